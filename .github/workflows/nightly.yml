@@ -101,9 +101,9 @@ jobs:
         with:
           name: harness
       - run: chmod +x harness
-      - run: ./harness suite bugs --simulated
+      - run: ./harness suite bugs --mode simulated
       - if: ${{ !cancelled() }}
-        run: ./harness test --simulated --seed "${GITHUB_RUN_NUMBER}000000" --runs 200000
+        run: ./harness test --mode simulated --seed "${GITHUB_RUN_NUMBER}000000" --runs 200000
 
   real-bugs:
     needs: build

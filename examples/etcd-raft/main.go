@@ -25,6 +25,7 @@ type options struct {
 	election        time.Duration
 	heartbeat       time.Duration
 	snapshotEntries uint64
+	batch           uint64
 	preVote         bool
 	join            bool
 	restore         string
@@ -67,6 +68,7 @@ func parseOptions() options {
 	election := flag.Uint("election-ms", 1000, "election timeout")
 	heartbeat := flag.Uint("heartbeat-ms", 100, "heartbeat interval")
 	flag.Uint64Var(&o.snapshotEntries, "snapshot-entries", 1000, "log entries between two snapshots")
+	flag.Uint64Var(&o.batch, "batch", 1048576, "maximum number of bytes in one append")
 	flag.BoolVar(&o.preVote, "pre-vote", true, "run a PreVote before each election")
 	flag.BoolVar(&o.join, "join", false, "with an empty disk, wait to be added instead of bootstrapping")
 	flag.StringVar(&o.restore, "restore", "", "create the data directory from this backup, then exit")

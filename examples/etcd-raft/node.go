@@ -56,7 +56,7 @@ func startNode(o options) (*node, error) {
 		ElectionTick:              int(o.election / o.heartbeat),
 		Storage:                   n.disk.memory,
 		Applied:                   n.applied,
-		MaxSizePerMsg:             1 << 20,
+		MaxSizePerMsg:             o.batch,
 		MaxInflightMsgs:           256,
 		MaxUncommittedEntriesSize: 1 << 26,
 		PreVote:                   o.preVote,

@@ -37,6 +37,7 @@ func raftConfig(o options) *raft.Config {
 	c.PreVoteDisabled = !o.preVote
 	c.SnapshotThreshold = o.snapshotEntries
 	c.SnapshotInterval = 200 * time.Millisecond // how often the threshold is checked
+	c.MaxAppendEntries = int(o.batch)
 	c.TrailingLogs = o.snapshotEntries / 10
 	c.ShutdownOnRemove = false
 	c.BatchApplyCh = true

@@ -26,6 +26,7 @@ const TRIALS: &[(Needs, Trial)] = &[
     (Needs::Packets, packets),
     (Needs::Clocks, clocks),
     (Needs::Disks, disks),
+    (Needs::Steps, steps),
 ];
 
 /// The capabilities of this machine.
@@ -87,6 +88,11 @@ fn links(sandbox: &doctor::Report) -> Result<String, TrialError> {
 fn packets(sandbox: &doctor::Report) -> Result<String, TrialError> {
     require_namespaces(sandbox)?;
     Ok("a switch between network namespaces".to_owned())
+}
+
+fn steps(sandbox: &doctor::Report) -> Result<String, TrialError> {
+    require_namespaces(sandbox)?;
+    clocks(sandbox).map(|_| "clocks that stand still, and messages that wait in the switch".to_owned())
 }
 
 fn require_namespaces(sandbox: &doctor::Report) -> Result<(), MissingCapability> {

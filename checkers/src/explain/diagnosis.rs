@@ -92,6 +92,13 @@ impl Diagnosis {
                 }
             }
         }
+        if evidence.expectations.relies_on_clocks
+            && let Some(skew) = faults
+                .iter()
+                .find(|fault| !fault.effect.skewed.is_empty() && fault.effect.impaired.is_empty())
+        {
+            errors.push(format!("The system relies on a limited drift of its clocks, which {} has not kept; this violation may need that drift.", skew.fault));
+        }
         if symptom.is_failure() {
             errors.extend(client_error(evidence, &nodes, symptom, case.first_event()));
         }

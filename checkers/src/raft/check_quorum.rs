@@ -58,7 +58,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     anomalies.excuse(Exception::UnsteadyLeader, excused);
     let leaders = run.steps().tenures.len();
     let valid = format!("{}, none for too long without a majority", count(leaders, "leader"));
-    let missing = format!("no leader was cut off for {}", seconds(limit(run)));
+    let missing = format!("no leader without another fault was cut off for {}", seconds(limit(run)));
     anomalies
         .finding(Opportunities::new(run.isolates_leader(limit(run)).into(), &missing), valid)
         .with_checked("leaders", leaders)

@@ -76,9 +76,12 @@ impl<'a> Conditions<'a> {
         let heartbeat = duration(settings.heartbeat_ms);
         let election = duration(settings.election_ms);
         let speed = Time::from(evidence.expectations.speed.unwrap_or(1).max(1));
-        let is_exact = settings.simulated && !settings.approximate;
-        let slack =
-            if is_exact { election / 2 } else { (REAL_SLACK_MIN / speed).max(10 * election).max(2 * SECOND) };
+        let slack = match settings {
+            RaftSettings { approximate: false, .. } if settings.simulated || settings.stepped => election / 2,
+            // Another library may look at a timer only once per election timeout, which can be twice the minimum.
+            RaftSettings { stepped: true, .. } => 2 * election,
+            _ => (REAL_SLACK_MIN / speed).max(10 * election).max(2 * SECOND),
+        };
         Some(Self {
             evidence,
             settings,
@@ -91,9 +94,14 @@ impl<'a> Conditions<'a> {
         })
     }
 
-    /// Whether timers are exact and never late, as only in the simulation.
+    /// Whether timers are exact and never late, as in a simulated or stepped run of raft-kv.
     pub(super) fn is_exact(&self) -> bool {
-        self.settings.simulated && !self.settings.approximate
+        (self.settings.simulated || self.settings.stepped) && !self.settings.approximate
+    }
+
+    /// Whether nothing is later than the slack unless a fault explains it, so that one late timer is a proof.
+    pub(super) fn is_punctual(&self) -> bool {
+        self.is_exact() || self.settings.stepped
     }
 
     /// Returns whether faults separated a leader without other faults from the majority for longer than `length`.
@@ -176,7 +184,7 @@ impl<'a> Conditions<'a> {
         });
         let aftermath =
             if delays { DELAY_MAX / self.speed * overlapping.count().max(1) as Time } else { RECONNECT };
-        // TCP doubles its retransmission timeout, so a real connection can stay silent for as long again.
+        // TCP and programs double the time between their attempts, so a real connection can stay silent for as long again.
         let lasted = fault.ended.map_or(0, |ended| ended.saturating_sub(fault.began));
         if self.settings.simulated { aftermath } else { aftermath.saturating_add(lasted) }
     }
@@ -204,6 +212,7 @@ impl<'a> Conditions<'a> {
         let mut times =
             self.operations(period).iter().map(|operation| operation.invoked_at).chain([period.until]);
         !self.settings.simulated
+            && !self.settings.stepped
             && times.any(|at| at.saturating_sub(std::mem::replace(&mut last, at)) > self.slack / 3)
     }
 

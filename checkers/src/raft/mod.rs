@@ -62,7 +62,7 @@ fn silent_nodes(evidence: &Evidence) -> Vec<NodeId> {
 const NO_ENTRIES: &str = "a log does not show the entries of a node";
 const NO_TRUNCATION: &str = "no log shows a truncation";
 const NO_VOTES: &str = "no log shows a vote of another node; is the log level too low?";
-const NOT_SIMULATED: &str = "only a simulated run has exact times";
+const NO_EXACT_TIMES: &str = "only a stepped or simulated run has exact times";
 
 /// Returns the finding of a checker of timers and messages for a run that has no [`conditions::Conditions`].
 fn without_settings(evidence: &Evidence) -> Finding {

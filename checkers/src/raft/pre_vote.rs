@@ -263,7 +263,7 @@ impl<'a> PreVoteRules<'_, 'a> {
         let flaw = match step.role {
             Role::PreCandidate | Role::Candidate => "it was seeking election itself".to_owned(),
             Role::Follower
-                if run.is_exact()
+                if run.is_punctual()
                     && step.progress.is_none_or(|contact| contact.at_ns() + length < step.place.at_ns())
                     && self.is_leaderless(node, period)
                     && run.is_steady(node, period) =>
@@ -273,7 +273,7 @@ impl<'a> PreVoteRules<'_, 'a> {
             Role::Follower | Role::Leader => return,
         };
         let what = format!("refused a PreVote to {candidate} because of a live leader, although {flaw}");
-        if self.has_all_answers {
+        if self.has_all_answers || step.role == Role::Follower {
             self.anomalies.add(AnomalyKind::PreVoteRefusedWithoutALeader, step.place, &what, &[]);
         } else if step.role == Role::PreCandidate {
             self.seeking.wrong.insert((node, step.at / run.election), (step.place, what));

@@ -1,8 +1,8 @@
 //! The checker `stable-leader`: leaders change and terms rise only if a fault, a transfer or a removal explains it.
 //!
 //! A leader that stays up loses its role by its own decision or by a campaign of another node, so these two events are
-//! judged. A leader that adopts a newer term is never at fault: the campaign may be much older than the leader. On real
-//! processes, load can explain any timeout, so only support for repeated challenges is a violation there.
+//! judged. A leader that adopts a newer term is never at fault: the campaign may be much older than the leader. In real
+//! time, load can explain any timeout, so only support for repeated challenges is a violation there.
 
 use evidence::history::trace::{Place, PreVoteAnswer, Term};
 use evidence::text::count;
@@ -12,7 +12,8 @@ use super::campaigns::Campaigns;
 use super::conditions::{Conditions, Window};
 use super::repeated::Repeated;
 use super::steps::{NodeStep, Reason, StepKind, Tenure};
-use super::{Anomalies, NOT_SIMULATED, without_settings};
+use super::{Anomalies, NO_EXACT_TIMES, without_settings};
+use crate::Verdict;
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Symptom};
 
 /// A fault explains an event for this number of election timeouts.
@@ -20,7 +21,7 @@ const EXPLAINED_TIMEOUTS: u64 = 2;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "stable-leader",
-    about: "a working leader is not deposed; in a simulated run, each election has a fault, a transfer or a removal as its cause",
+    about: "a working leader is not deposed; unless time is real, each election has a fault, a transfer or a removal as its cause",
     promise: Some("no needless elections"),
     symptom: Symptom::NeedlessElection,
     needs: TraceCoverage::Leadership,
@@ -32,12 +33,18 @@ pub(crate) const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
-    if !run.is_exact() {
+    if !run.is_punctual() {
         return if run.settings.check_quorum {
             repeated_challenges(run)
         } else {
-            Finding::skipped(NOT_SIMULATED)
+            Finding::skipped(NO_EXACT_TIMES)
         };
+    }
+    if !run.is_exact() && run.settings.check_quorum {
+        let repeated = repeated_challenges(run);
+        if repeated.verdict() == Verdict::Invalid {
+            return repeated;
+        }
     }
     if run.heartbeat > run.election / 2 {
         return Finding::skipped("with so few heartbeats, normal latency can cause an election");
@@ -47,10 +54,15 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         step_down(run, tenure, &mut anomalies);
     }
     let mut campaigns = 0;
+    let unrequested = Campaigns::of(run);
     for step in run.steps().all() {
         if let StepKind::Term { previous, reason: Reason::Campaign } = step.kind {
+            if !run.is_exact() && (!unrequested.contains(step) || unrequested.exception(step).is_some()) {
+                continue;
+            }
             campaigns += 1;
-            if step.term != previous + 1 {
+            // A log may lack a term.
+            if step.term != previous + 1 && run.is_exact() {
                 let what = format!("raised its term from {previous} to {} for one campaign", step.term);
                 anomalies.add(AnomalyKind::TermJump, step.place, &what, &[]);
             }
@@ -65,6 +77,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         .with_checked("campaigns", campaigns)
 }
 
+/// The period in which a fault can have caused a step.
+fn explaining(run: &Conditions<'_>, step: &NodeStep<'_>) -> Window {
+    Window::ending(step.at, EXPLAINED_TIMEOUTS * run.election + if run.is_exact() { 0 } else { run.slack })
+}
+
 /// Judges a leader that gives up its role within its term.
 fn step_down(run: &Conditions<'_>, tenure: &Tenure<'_>, anomalies: &mut Anomalies<'_>) {
     let Some(step) =
@@ -73,8 +90,14 @@ fn step_down(run: &Conditions<'_>, tenure: &Tenure<'_>, anomalies: &mut Anomalie
         return;
     };
     let leader = tenure.leader();
-    let period = Window::ending(step.at, EXPLAINED_TIMEOUTS * run.election);
-    if step.voters.contains(&leader) && step.has_majority(|voter| run.are_connected(leader, voter, period)) {
+    let period = explaining(run, &step);
+    // A log may not show that a leader has met a newer term.
+    let may_know_more = !run.evidence.is_traced()
+        && run.steps().all().any(|other| other.term > step.term && other.at <= step.at);
+    if !may_know_more
+        && step.voters.contains(&leader)
+        && step.has_majority(|voter| run.are_connected(leader, voter, period))
+    {
         let what =
             format!("stepped down in term {}, although no fault separated it from a majority", step.term);
         anomalies.add(AnomalyKind::StepDownWithoutACause, step.place, &what, &[election(tenure)]);
@@ -87,7 +110,7 @@ fn challenge(run: &Conditions<'_>, step: &NodeStep<'_>, term: Term, anomalies: &
     let Some(tenure) = steps.tenures.iter().find(|tenure| tenure.elected.term == term) else { return };
     let leader = tenure.leader();
     let candidate = step.place.node();
-    let period = Window::ending(step.at, EXPLAINED_TIMEOUTS * run.election);
+    let period = explaining(run, step);
     // From this time on, every node that is connected to the leader follows it.
     let established = tenure.elected.at.max(period.from) + run.heartbeat + run.slack;
     if candidate == leader || !(established..=tenure.until()).contains(&step.at) {

@@ -261,6 +261,7 @@ impl<'a> StoryLine<'a> {
                     pre_vote,
                     check_quorum,
                     simulated,
+                    stepped: self.words.contains(&"stepped"),
                     approximate: self.words.contains(&"approximate"),
                 });
             }

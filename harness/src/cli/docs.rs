@@ -127,7 +127,7 @@ fn wrong_names_and_values_are_noticed() {
         "test --system etcd@1.2.3",
         "test --system etcd --workload nonsense",
         "test --system redis --param nonsense=1",
-        "test --simulated --bug nonsense",
+        "test --mode simulated --bug nonsense",
         "compare --a pre-vote=maybe --b pre-vote=on",
         "suite finds nonsense",
         "suite nonsense",

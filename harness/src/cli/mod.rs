@@ -256,7 +256,7 @@ fn short_help(argument: clap::Arg) -> clap::Arg {
         "scenario",
         "workload",
         "time_limit",
-        "simulated",
+        "mode",
         "seed",
         "runs",
         "results",

@@ -1,17 +1,23 @@
 //! `harness replay`: repeats a recorded run, once or many times.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use super::locations::Locations;
 use crate::error::{Error, Result};
-use crate::plan::{Environment, Plan};
-use crate::report::{files::judge_run, print_progress};
+use crate::os::stop::StopRequest;
+use crate::plan::Plan;
+use crate::plan::consent::Admitted;
+use crate::report::{ProgressView, files::judge_run, print_progress};
 use crate::reproduce::local::{Replacements, localize};
 use crate::reproduce::replay::replay;
-use crate::results::run_dir::RunDir;
+use crate::results::run_dir::{Purpose, RunDir};
+use crate::results::steps;
+use crate::run::RunOptions;
 use crate::run::child::Runner;
 use crate::simulation;
+use crate::spec::Mode;
 
 #[derive(clap::Args)]
 pub(super) struct ReplayArgs {
@@ -28,14 +34,14 @@ pub(super) struct ReplayArgs {
     #[arg(long)]
     as_planned: bool,
     /// Run the clocks of all nodes N times faster [default: as recorded; a failure is also replayed once at speed 1]
-    #[arg(long, value_name = "N", conflicts_with = "simulated")]
+    #[arg(long, value_name = "N")]
     speed: Option<u32>,
-    /// Run the plan of a simulated run on real processes
+    /// Run the plan in this mode [default: as recorded]
     #[arg(long)]
-    real: bool,
-    /// Run the plan of a real run of raft-kv in the simulation; each repetition has other election timeouts and latencies
-    #[arg(long, conflicts_with_all = ["real", "jobs", "keep_going", "system", "binary"])]
-    simulated: bool,
+    mode: Option<Mode>,
+    /// Stop the time of a stepped run after this step, and leave the cluster standing until Ctrl-C
+    #[arg(long, value_name = "STEP", conflicts_with_all = ["runs", "jobs", "speed", "mode", "json", "keep_going"])]
+    until: Option<usize>,
     /// Continue until the time limit when a violation has been found
     #[arg(long)]
     keep_going: bool,
@@ -56,13 +62,28 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     let runner = Runner::new(args.locations.results.join("replay"), args.jobs);
     let runner = Runner { keep_going: args.keep_going, ..runner };
     let mut plan = recorded.read_plan()?;
-    if plan.simulation.is_some() && !args.real {
-        return simulated(&recorded, &plan, args);
+    let mode = args.mode.unwrap_or(plan.mode());
+    super::refuse_unused(
+        "unless the run was stepped",
+        &[("--until", args.until.is_some() && !plan.stepped)],
+    )?;
+    super::refuse_unused(
+        "except in real time",
+        &[("--speed", args.speed.is_some() && mode != Mode::RealTime)],
+    )?;
+    if mode == Mode::Simulated {
+        let options = [
+            ("--system or --binary", args.replacements != Replacements::default()),
+            ("--jobs", args.jobs.is_some()),
+            ("--keep-going", args.keep_going),
+        ];
+        super::refuse_unused("in the simulation", &options)?;
+        if plan.simulation.is_some() {
+            return simulated(&recorded, &plan, args);
+        }
     }
-    let unused = [("--real", args.real && plan.simulation.is_none())];
-    super::refuse_unused("for a run on real processes", &unused)?;
-    plan = plan.in_environment(args.simulated.then(Environment::default));
-    if args.simulated {
+    if mode != plan.mode() {
+        plan = plan.in_mode(mode);
         plan.check_system()?;
     }
     if let Some(speed) = args.speed {
@@ -72,6 +93,9 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     let (plan, local) = localize(&plan, &args.run, &args.replacements, args.allow_programs)?;
     plan.check_machine()?;
     plan.commands().iter().for_each(|command| print_progress(command));
+    if let Some(step) = args.until {
+        return stand(&recorded, plan, step, &args.locations);
+    }
     let mut replayed = replay(&recorded, &plan, &runner, args.runs.unwrap_or(1), args.as_planned)?;
     let mut object = replayed.to_json();
     object["ran"] = serde_json::json!(local);
@@ -80,16 +104,45 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     super::conclude(replayed.verdict(), replayed.error.take().map_or(printed, Err))
 }
 
+/// Repeats a stepped run in this process, up to a step.
+fn stand(
+    recorded: &RunDir,
+    mut plan: Admitted<Plan>,
+    step: usize,
+    locations: &Locations,
+) -> Result<ExitCode> {
+    let steps = steps::read(recorded)?;
+    let Some(until) = steps.get(..step).filter(|_| step > 0) else {
+        return Err(Error::usage(format!("--until {step}: the run has the steps 1 to {}", steps.len())));
+    };
+    let listeners = vec![SocketAddr::from(([127, 0, 0, 1], 0)); plan.nodes.into()];
+    let (sandbox, run) =
+        Locations { results: locations.results.join("replay") }.enter(&mut plan, Purpose::Test, listeners)?;
+    if !plan.stepped {
+        return Err(Error::harness("--until: the run cannot be stepped here"));
+    }
+    let runtime = crate::os::runtime()?;
+    let stop = StopRequest::on_signals(&runtime)?;
+    let options =
+        RunOptions { keep_pcap: true, keep_going: true, always_reports: true, until_step: Some(until) };
+    runtime.block_on(crate::run::run(
+        &plan,
+        &run,
+        &sandbox,
+        options,
+        &ProgressView::new("drive", 0),
+        &stop,
+    ))?;
+    if !stop.requested() {
+        return Err(Error::harness(format!("the replay has ended before step {step}"))
+            .help("`harness replay` shows where it differs"));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
 /// Simulates a recorded run again and checks that it has the same events.
 fn simulated(recorded: &RunDir, plan: &Plan, args: &ReplayArgs) -> Result<ExitCode> {
-    let options = [
-        ("--system or --binary", args.replacements != Replacements::default()),
-        ("--runs", args.runs.is_some()),
-        ("--jobs", args.jobs.is_some()),
-        ("--as-planned", args.as_planned),
-        ("--speed", args.speed.is_some()),
-        ("--keep-going", args.keep_going),
-    ];
+    let options = [("--runs", args.runs.is_some()), ("--as-planned", args.as_planned)];
     super::refuse_unused("without --real, because a simulated run repeats exactly", &options)?;
     if !simulation::is_same(recorded, plan)? {
         let message = "the simulation differs from the saved run, because this version of harness simulates differently";

@@ -72,7 +72,7 @@ impl SeriesArgs {
             entry.runs = self.runs.or(entry.runs);
         }
         let cases = cases(&suite.entries)?;
-        let is_simulated = cases.iter().all(|case| case.spec.simulated);
+        let is_simulated = cases.iter().all(|case| case.spec.is_simulated());
         super::refuse_unused(
             "in the simulation, whose seeds repeat their runs",
             &[("--keep-files", self.keep_files && is_simulated)],

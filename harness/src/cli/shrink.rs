@@ -18,7 +18,7 @@ pub(super) struct ShrinkArgs {
     /// Directory of the failed run, such as results/latest
     #[arg(value_name = "RUN")]
     run: PathBuf,
-    /// Maximum number of runs per candidate; the smallest plan gets twice as many at the end [default: 6]
+    /// Maximum number of runs per candidate; the smallest plan gets twice as many at the end [default: 6; 3 if stepped]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     runs: Option<u32>,
     /// Number of runs at the same time [default: number of cores]
@@ -58,7 +58,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
         failed.path().file_name().ok_or_else(|| Error::usage("the root directory is not a run directory"))?;
     let directory = args.locations.results.join("shrink").join(name);
     let runner = Runner::new(directory.join("runs"), args.jobs);
-    let tries = args.runs.unwrap_or(6);
+    let tries = args.runs.unwrap_or(if plan.stepped { 3 } else { 6 });
     let effort = Effort { tries, confirmations: 2 * tries, budget: args.budget.into() };
     let shrunk = shrink(&failed, &plan, &directory, &runner, effort)?;
     let program = super::program();

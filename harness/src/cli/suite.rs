@@ -10,6 +10,7 @@ use clap::builder::NonEmptyStringValueParser;
 use crate::error::{Error, Result};
 use crate::series::suite::{FILES, Suite, cases};
 use crate::series::{Judging, Shard};
+use crate::spec::Mode;
 
 /// The file that is used if none is named.
 const FILE: &str = "nightly.toml";
@@ -28,9 +29,9 @@ pub(super) struct SuiteArgs {
     /// Run the entries with these options instead of their own variations, such as system=./mykv.toml; can be repeated
     #[arg(long, value_name = "LIST", value_parser = crate::spec::list)]
     vary: Vec<String>,
-    /// Run all entries in the simulation of raft-kv
+    /// Run all entries in this mode
     #[arg(long)]
-    simulated: bool,
+    mode: Option<Mode>,
     /// For the suite `bugs`: search as in any other system, through a description, without a trace or knowledge of the bug
     #[arg(long)]
     black_box: bool,
@@ -62,18 +63,19 @@ pub(super) struct Init {
 impl SuiteArgs {
     pub(super) fn suite(&self) -> Result<Suite> {
         let default = if Path::new(FILE).exists() { FILE } else { FILES[0].0 };
-        let mut suite = Suite::find(self.suite.as_deref().unwrap_or(default), self.simulated)?;
+        let is_simulated = self.mode == Some(Mode::Simulated);
+        let mut suite = Suite::find(self.suite.as_deref().unwrap_or(default), is_simulated)?;
         if self.black_box {
             super::refuse_unused(
                 "except in the suite bugs",
                 &[("--black-box", self.suite.as_deref() != Some("bugs"))],
             )?;
-            suite = Suite::black_box(self.simulated)?;
+            suite = Suite::black_box(is_simulated)?;
         }
         suite.select(&self.entries)?;
         suite.vary(&self.vary);
-        suite.is_changed |= self.simulated || self.series.seed.is_some();
-        suite.entries.iter_mut().for_each(|entry| entry.run.simulated |= self.simulated);
+        suite.is_changed |= self.mode.is_some() || self.series.seed.is_some();
+        suite.entries.iter_mut().for_each(|entry| entry.run.mode = self.mode.or(entry.run.mode));
         Ok(suite)
     }
 }

@@ -35,7 +35,7 @@ pub(super) struct TestArgs {
     /// Allow this plan to start programs that you have not run before
     #[arg(long, requires = "plan", help_heading = super::series::OUTPUT)]
     allow_programs: bool,
-    /// The harness that starts this run has already found the programs of the plan on this machine
+    /// The harness that starts this run has already checked this machine, and found the programs of the plan
     #[arg(long, hide = true, requires = "plan")]
     localized: bool,
     /// Continue until the time limit when a violation has been found
@@ -144,8 +144,11 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
             None => program.verify()?,
         }
     }
-    let plan = admitted.admit(plan)?;
-    let (sandbox, directory) = locations.enter(&plan, Purpose::Test, Vec::new())?;
+    let mut plan = admitted.admit(plan)?;
+    if !args.localized {
+        plan.check_machine()?;
+    }
+    let (sandbox, directory) = locations.enter(&mut plan, Purpose::Test, Vec::new())?;
     let progress = ProgressView::new("drive", 0);
     directory.make_latest(&locations.results).unwrap_or_else(|error| progress.warn(&error.message));
     progress.phase("plan", &describe(&plan));
@@ -173,6 +176,7 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
         keep_pcap: series.keep_files,
         keep_going: args.keep_going,
         always_reports: !series.json,
+        until_step: None,
     };
     let judgement = runtime.block_on(run::run(&plan, &directory, &sandbox, options, &progress, &stop));
     directory.free_space(&plan);
@@ -184,7 +188,11 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
 
 fn describe(plan: &Plan) -> String {
     let bug = plan.settings.bug.as_ref().map(|bug| format!(" · bug {bug}")).unwrap_or_default();
-    let speed = plan.expectations.speed.map(|speed| format!(" at speed {speed}")).unwrap_or_default();
+    let speed = match plan.expectations.speed {
+        Some(speed) => format!(" at speed {speed}"),
+        None if plan.stepped => ", stepped".to_owned(),
+        None => String::new(),
+    };
     let reads = match plan.settings.reads {
         Reads::ReadIndex => "",
         Reads::Lease => " · lease reads",

@@ -9,11 +9,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use checkers::plain;
-use tokio::net::TcpListener;
 
 use super::locations::Locations;
 use crate::error::{Error, Result};
-use crate::os::forward::{ConnectionLimits, forward};
 use crate::os::stop::StopRequest;
 use crate::plan::Planner;
 use crate::plan::consent::Admitted;
@@ -66,29 +64,23 @@ pub(super) fn run(args: &UpArgs) -> Result<ExitCode> {
     };
     let plan = Planner::new(&Admitted::spec(spec, true)?, false)?
         .plan(args.seed.unwrap_or_else(super::fresh_seed))?;
-    let port = system.client.port().ok_or_else(|| {
+    system.client.port().ok_or_else(|| {
         Error::usage(format!("{}: the port for clients of its nodes is not known", plan.system))
             .help("add `port` to the table [client.lines] of its description")
     })?;
-    let plan = Admitted::plan(plan, true)?;
+    let mut plan = Admitted::plan(plan, true)?;
+    plan.check_machine()?;
     let endpoints = args.endpoints()?;
-    let (mut sandbox, directory) = args.locations.enter(&plan, Purpose::Up, endpoints.clone())?;
-    let listeners = std::mem::take(&mut sandbox.host_listeners);
+    let (sandbox, directory) = args.locations.enter(&mut plan, Purpose::Up, endpoints)?;
+
     let runtime = crate::os::runtime()?;
     let stop = StopRequest::on_signals(&runtime)?;
     runtime.block_on(async {
         let progress = ProgressView::new("drive", 0);
         let network = run::network(&plan, &sandbox, None)?;
         let cluster = boot(&plan, &directory, network, &progress, &stop).await?;
-        let limits = ConnectionLimits::for_each_of(listeners.len());
-        for ((node, listener), address) in cluster.node_ids().into_iter().zip(listeners).zip(endpoints) {
-            let listener = listener.set_nonblocking(true).and_then(|()| TcpListener::from_std(listener));
-            let listener = listener.map_err(|error| {
-                Error::harness(format!("failed to listen on {address} for {node}: {error}"))
-            })?;
-            let inside = (cluster.spec(node).address, port).into();
-            tokio::spawn(forward(listener, inside, limits));
-            super::print(&format!("  {node}       {}{address}\n", system.client.scheme()))?;
+        for (node, address) in cluster.publish(&sandbox.host_listeners)? {
+            super::print(&format!("  {node}       {address}\n"))?;
         }
         for (number, command) in system.examples(args.listen, plan.program.as_ref()).iter().enumerate() {
             let heading = if number == 0 { "try" } else { "" };

@@ -4,8 +4,13 @@
 //! the vDSO, which does not affect direct system calls. Histories and traces use the same clock, so their timestamps
 //! can be compared.
 
+use nemesis::clock::stepped;
+
 /// The time in nanoseconds.
 pub(crate) fn monotonic_ns() -> u64 {
+    if let Some(ns) = stepped::stamp_ns() {
+        return ns;
+    }
     let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `now` is a valid timespec that outlives the system call, and the system call writes only to `now`.
     let status = unsafe { libc::syscall(libc::SYS_clock_gettime, libc::CLOCK_MONOTONIC, &raw mut now) };

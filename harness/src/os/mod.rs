@@ -12,6 +12,7 @@ pub(crate) mod wrap;
 
 use std::path::Path;
 
+use nemesis::clock::stepped;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use crate::error::{Error, Result};
@@ -20,7 +21,7 @@ use crate::error::{Error, Result};
 /// sandbox.
 pub(crate) fn runtime() -> Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
+        .worker_threads(if stepped::is_on() { 1 } else { 2 })
         .enable_all()
         .build()
         .map_err(|error| Error::harness(format!("failed to start the runtime: {error}")))

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use crate::spec::left_out::Omitted;
 use crate::spec::scenario::Scenario;
-use checkers::{Counter, Exception, ExpectedFault, MajorityService, ServiceTimes, TimeLimit};
+use checkers::{Bound, Counter, Exception, ExpectedFault, MajorityService, ServiceTimes, TimeLimit};
 use nemesis::faults::BASIC_FAULTS;
-use nemesis::script::{Expectation, Schedule, Switch};
+use nemesis::script::{Expectation, Line, Schedule, Script, Switch};
+use systems::Reads;
 
 use super::Plan;
 use super::options::FaultSource;
@@ -19,6 +20,9 @@ impl Plan {
         self.expectations.nodes = self.node_ids();
         self.expectations.recovery_limit_ms = self.recovery_limit_ms;
         self.expectations.complete = true;
+        let mut restricted = self.system().excluded_faults.keys().chain(self.system().opt_in_faults.keys());
+        self.expectations.relies_on_clocks =
+            self.settings.reads == Reads::Lease || restricted.any(|fault| fault.starts_with("clock-"));
         match source {
             FaultSource::Named(scenarios) => {
                 self.time_limit_ms = self.time_limit_ms.max(self.schedule.length_ms(0));
@@ -26,6 +30,13 @@ impl Plan {
                 self.expect_scripts(|name, times| {
                     if BASIC_FAULTS.contains(&name) || name == "change-version" { times } else { 1 }
                 });
+
+                if scenarios
+                    .iter()
+                    .any(|scenario| scenario.lines.iter().any(|lines| matches!(lines[0], Line::Rounds(_))))
+                {
+                    self.expect_elections();
+                }
                 self.expect_bounds(scenarios);
                 // An assertion that holds says nothing if a fault was skipped.
                 if self.expectations.bounds.iter().any(|bound| bound.is_asserted) {
@@ -36,6 +47,10 @@ impl Plan {
                 {
                     self.expectations.ok_operations_min = 1;
                 }
+            }
+            FaultSource::Drawn(_) if self.schedule.0.iter().all(Script::conducts) => {
+                self.expect_drawn_scripts();
+                self.expect_elections();
             }
             FaultSource::Drawn(_) => self.expect_drawn_scripts(),
             FaultSource::Random(_) => {
@@ -58,6 +73,19 @@ impl Plan {
         self.time_limit_ms = self.schedule.length_ms(0).max(1);
         self.deadline_ms = None;
         self.expect_scripts(|name, times| if BASIC_FAULTS.contains(&name) { times.div_ceil(2) } else { 0 });
+    }
+
+    /// The faults between drawn moves often find no occasion. Such a run aims at elections instead.
+    fn expect_elections(&mut self) {
+        self.expectations.faults.clear();
+        self.expectations.operation_kinds.clear();
+        self.expectations.bounds.push(Bound {
+            counter: "leader_changes".to_owned(),
+            value: 1,
+            is_upper: false,
+            is_asserted: false,
+            because: "the run conducts elections".to_owned(),
+        });
     }
 
     fn expect_scripts(&mut self, required: fn(&str, u64) -> u64) {

@@ -16,6 +16,7 @@ mod maintenance;
 mod options;
 mod planner;
 mod random;
+mod rounds;
 mod scenarios;
 mod search;
 mod stage;
@@ -34,11 +35,13 @@ pub(crate) use options::{FaultSource, OPERATION_TIMEOUT_MS};
 pub use planner::Planner;
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
+pub(crate) use search::STEPPED;
 pub use search::{Covered, Dimension};
 pub(crate) use validate::BLACK_BOX;
 
 pub use crate::spec::scenario::Environment;
 use nemesis::actor::{Execution, Failover};
+use nemesis::faults::Needs;
 use nemesis::net::Tcp;
 use nemesis::script::Schedule;
 use serde::{Deserialize, Serialize};
@@ -46,8 +49,8 @@ use systems::program::Program;
 use systems::{ClientOptions, DescriptionFile, Padding, Settings, System, file, shell};
 
 use crate::error::{Error, Result};
-use crate::spec::RunSpec;
-use crate::spec::left_out::LeftOut;
+use crate::spec::left_out::{LeftOut, Omitted};
+use crate::spec::{Mode, RunSpec, scenario};
 use crate::workload::{self};
 
 /// The version of the format of plans.
@@ -120,6 +123,9 @@ pub struct Plan {
     /// What was requested, but is not part of this run.
     #[serde(default, skip_serializing_if = "LeftOut::is_empty")]
     pub left_out: LeftOut,
+    /// Whether a run on real processes is [stepped](nemesis::clock::stepped).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stepped: bool,
     /// The environment of a simulated run; `None` for a run on real processes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub simulation: Option<Environment>,
@@ -195,9 +201,54 @@ impl Plan {
             pre_vote: self.settings.has_pre_vote(),
             check_quorum: self.settings.has_check_quorum(),
             simulated: simulation.is_some(),
+            stepped: self.stepped,
             approximate: !self.system().settings.exact_timers,
         });
         self
+    }
+
+    /// How the time of the run passes.
+    pub fn mode(&self) -> Mode {
+        match self.simulation {
+            Some(_) => Mode::Simulated,
+            None if self.stepped => Mode::Stepped,
+            None => Mode::RealTime,
+        }
+    }
+
+    /// The same plan in another mode, which may not [allow](Self::check_system) its faults.
+    #[must_use]
+    pub fn in_mode(mut self, mode: Mode) -> Self {
+        self.stepped = mode == Mode::Stepped;
+        if self.stepped {
+            self.rate = self.rate.div_ceil(self.speed());
+            self.expectations.speed = None;
+        }
+        self.in_environment((mode == Mode::Simulated).then(Environment::default))
+    }
+
+    /// The plan that replaces a stepped one if the system cannot be stepped. Drawn scripts that conduct are left out.
+    ///
+    /// # Errors
+    ///
+    /// The user has named a scenario that conducts.
+    pub(crate) fn without_steps(&self, reason: &str) -> Result<Self> {
+        let mut plan = self.clone().in_mode(Mode::RealTime);
+        plan.left_out.add(Omitted::Mode, "stepped time", format!("{reason}; the run uses real time"));
+        if plan.schedule.needs(Needs::Steps) {
+            if let Some(name) = &plan.scenario {
+                return Err(Error::harness(format!("{name} needs a stepped run, but {reason}"))
+                    .help("choose a scenario without `hold`; see docs/stepped.md"));
+            }
+            plan.schedule.0.retain(|script| !script.conducts());
+            plan.expectations.bounds.clear();
+            if plan.schedule.0.is_empty() {
+                plan.schedule = stage::Stage::new(std::slice::from_ref(&plan))
+                    .by_weight(&scenario::select("all")?, &|_| 1.0)?;
+            }
+            plan.expect_drawn_scripts();
+        }
+        Ok(plan)
     }
 
     /// The same plan with other operations, election timeouts and latencies. Number 0 is this plan itself.
@@ -266,6 +317,7 @@ impl Plan {
         Execution {
             schedule: &self.schedule,
             seed: self.seed_of(RandomStream::Targets),
+            heartbeat_ms: self.settings.heartbeat_ms,
             election_ms: self.settings.election_ms,
             recovery_ms: self.recovery_limit_ms * u64::from(self.speed()),
             deadline_ms: self.deadline_ms,

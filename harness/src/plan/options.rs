@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 use crate::spec::faults::machine;
 use crate::spec::scenario::{self, Scenario};
 use crate::spec::syntax::plain;
-use crate::spec::{ClientTimeouts, ClusterSpec, OnOff, RunSpec, SYSTEM, Span};
+use crate::spec::{ClientTimeouts, ClusterSpec, Mode, OnOff, RunSpec, SYSTEM, Span, refuse_unused};
 use crate::workload::{self, Workload};
 use nemesis::faults::selection::{self, Choice};
 use nemesis::faults::{BASIC_FAULTS, Needs};
@@ -39,6 +39,7 @@ const FAST_ELECTION_MS: u64 = 200;
 const DEFAULT_SPEED_MAX: u64 = 10;
 /// The requests per election timeout under drawn scenarios.
 const RATE_PER_ELECTION: u64 = 35;
+const STEPPED_RATE_PER_ELECTION: u64 = 20;
 
 /// From where the scripts of a run come.
 #[derive(Clone, Debug)]
@@ -66,7 +67,7 @@ impl FaultSource {
             (None, None) if is_search || (!system.is_built_in && spec.draws_scenarios(system)) => {
                 scenario::select("all").map(Self::Drawn)
             }
-            (None, None) if spec.simulated => Ok(Self::Dense),
+            (None, None) if spec.is_simulated() => Ok(Self::Dense),
             (None, None) => random(&BASIC_FAULTS.join(",")),
         }
     }
@@ -76,6 +77,7 @@ impl RunSpec {
     /// Selects the scenario `tour` for a run of raft-kv, unless an option shapes its faults, its clients or its timing.
     pub(crate) fn or_tour(mut self) -> Self {
         let mut rest = self.clone();
+        rest.mode.take_if(|mode| *mode != Mode::Simulated);
         rest.cluster = ClusterSpec { bug: None, pre_vote: None, check_quorum: None, ..rest.cluster };
         rest.cluster.system.take_if(|system| system == SYSTEM);
         rest.cluster.nodes.take_if(|nodes| (3..=9).contains(nodes));
@@ -143,7 +145,8 @@ pub(super) fn resolve(
             unavailable_max_ms: spec.unavailable_max.map(|time| time.0),
             ..system.evidence()
         },
-        simulation: spec.simulated.then(Environment::default),
+        stepped: spec.mode == Some(Mode::Stepped),
+        simulation: spec.is_simulated().then(Environment::default),
         ..Plan::default()
     };
     plan.settings.check()?;
@@ -166,7 +169,11 @@ pub(super) fn resolve(
 }
 
 fn speed(plan: &Plan, spec: &RunSpec, source: &FaultSource) -> Result<u32> {
-    if spec.simulated {
+    if spec.is_simulated() {
+        return Ok(1);
+    }
+    if plan.stepped {
+        refuse_unused("in a stepped run", &[("--speed", spec.speed.is_some_and(|speed| speed != 1))])?;
         return Ok(1);
     }
     if let Some(speed) = spec.speed {
@@ -215,6 +222,10 @@ fn set_clients(plan: &mut Plan, spec: &RunSpec, workload: &Workload, source: &Fa
         }
         _ => {}
     }
+    // Requests are most of the cost of a stepped run, and none has to catch a short moment.
+    if plan.stepped {
+        rate = (STEPPED_RATE_PER_ELECTION * 1000).div_ceil(election_ms) as u32;
+    }
     let concurrency = (u32::from(plan.nodes) * per_node).max(CONCURRENCY_MIN);
     plan.concurrency = spec.concurrency.or(workload.load.map(|load| load.concurrency)).unwrap_or(concurrency);
     plan.rate = spec.rate.or(workload.load.map(|load| load.rate)).unwrap_or(rate);
@@ -248,6 +259,7 @@ impl Plan {
                 ..ClusterSpec::default()
             },
             speed: self.expectations.speed,
+            mode: self.stepped.then_some(Mode::Stepped),
             workload: Some(self.workload.clone()),
             tcp: Some(Assignments(tcp.collect())),
             rate: Some(self.rate),

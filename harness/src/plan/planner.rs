@@ -23,6 +23,8 @@ use crate::spec::{RunSpec, Span, refuse_unused};
 
 /// The length of a run in a search, in election timeouts. Short runs have more combinations of settings, and shrink sooner.
 const SEARCH_TIMEOUTS: u64 = 45;
+/// The same for a run that conducts, in which each election counts as one.
+const CONDUCTED_TIMEOUTS: u64 = 16;
 
 /// The length of a simulated run with dense faults, in election timeouts.
 const DENSE_TIMEOUTS: u64 = 20;
@@ -39,6 +41,8 @@ pub struct Planner {
     is_search: bool,
     /// The scenarios of a search in the order in which they lead, each with its options if the system allows them.
     leading: Vec<(Arc<Scenario>, String)>,
+    /// The same for those that conduct. It is empty if the search has no stepped runs.
+    conducting: Vec<(Arc<Scenario>, String)>,
 }
 
 impl Planner {
@@ -50,7 +54,7 @@ impl Planner {
     /// Fails if an option is invalid or the system is not available. A usage error names the invalid option.
     pub fn new(given: &Admitted<RunSpec>, is_search: bool) -> Result<Self> {
         let (system, _) = given.cluster.system()?;
-        if given.simulated {
+        if given.is_simulated() {
             check_simulated(system)?;
             refuse_unused("in the simulation", &[("--speed", given.speed.is_some())])?;
         }
@@ -62,7 +66,7 @@ impl Planner {
         Ok(planner)
     }
 
-    /// Like [`new`](Self::new), for options of `harness test` such as `--simulated --bug stale-read`.
+    /// Like [`new`](Self::new), for options of `harness test` such as `--mode simulated --bug stale-read`.
     ///
     /// # Errors
     ///
@@ -78,7 +82,14 @@ impl Planner {
         source: FaultSource,
     ) -> Result<Self> {
         let base = programs.admit(resolve(programs, given, &RunSpec::default(), &source)?)?;
-        Ok(Self { base, source, given: given.clone(), is_search: false, leading: Vec::new() })
+        Ok(Self {
+            base,
+            source,
+            given: given.clone(),
+            is_search: false,
+            leading: Vec::new(),
+            conducting: Vec::new(),
+        })
     }
 
     fn prepare_search(&mut self) -> Result<()> {
@@ -92,7 +103,8 @@ impl Planner {
         let mut leading = Vec::new();
         for scenario in scenarios {
             let mut wanted = scenario.prefers.to_settings().join(",");
-            let mut options = self.search_options(scenario, &wanted, &Covered::default(), rng);
+            let mut options =
+                self.search_options(scenario, &wanted, scenario.conducts(), &Covered::default(), rng);
             let plan = self.resolve(&mut options, Some(scenario));
             if !options.contains(&wanted) {
                 wanted.clear();
@@ -105,7 +117,8 @@ impl Planner {
         // A long scenario seldom fits into the run of another one, so these lead first.
         leading.shuffle(rng);
         leading.order_by(|(is_short, _)| *is_short);
-        self.leading = leading.into_iter().map(|(_, scenario)| scenario).collect();
+        (self.conducting, self.leading) =
+            leading.into_iter().map(|(_, scenario)| scenario).partition(|(scenario, _)| scenario.conducts());
         Ok(())
     }
 
@@ -216,11 +229,11 @@ impl Planner {
     /// Returns the plan of a seed without its faults, and the options that the seed has drawn.
     fn draw_options(&self, seed: u64, covered: &Covered) -> (Plan, Vec<String>) {
         let rng = &mut Pcg64Mcg::seed_from_u64(seed);
-        let environment = self.given.simulated.then(|| self.environment(rng));
-        let leader = self.leader(seed);
+        let environment = self.given.is_simulated().then(|| self.environment(rng));
+        let (leader, is_stepped) = self.turn(seed, covered);
         let mut options = Vec::new();
         if let Some((scenario, wanted)) = leader {
-            options = self.search_options(scenario, wanted, covered, rng);
+            options = self.search_options(scenario, wanted, is_stepped, covered, rng);
         } else if let FaultSource::Dense = self.source {
             options = search::draw_options(search::FOR_SIMULATION, rng);
             options.push(format!("time-limit={}ms", DENSE_TIMEOUTS * self.base.settings.election_ms));
@@ -256,8 +269,26 @@ impl Planner {
         }
     }
 
-    fn leader(&self, seed: u64) -> Option<&(Arc<Scenario>, String)> {
-        self.leading.get(seed.wrapping_sub(1).checked_rem(self.leading.len() as u64)? as usize)
+    /// Returns the scenario that leads the run of a seed, and whether the run is stepped. Every second run conducts, and is
+    /// short. An ordinary scenario leads a real-time run and a stepped one in turn, once a short run has shown that stepping pays.
+    fn turn(&self, seed: u64, covered: &Covered) -> (Option<&(Arc<Scenario>, String)>, bool) {
+        let number = seed.wrapping_sub(1) as usize;
+        let is_futile = covered.is_stepping_futile().filter(|_| self.given.mode.is_none());
+        let ordinary = self.leading.len().max(1);
+        if self.conducting.is_empty() || (is_futile == Some(true) && !self.leading.is_empty()) {
+            return (self.leading.get(number % ordinary), false);
+        }
+        if self.leading.is_empty() {
+            return (self.conducting.get(number % self.conducting.len()), true);
+        }
+        if number % 2 == 1 {
+            return (self.conducting.get(number / 2 % self.conducting.len()), true);
+        }
+        let turn = number / 2;
+        (
+            self.leading.get(turn % ordinary),
+            is_futile.is_some() && (turn % ordinary + turn / ordinary) % 2 == 1,
+        )
     }
 
     /// Draws the options of a run that this scenario leads.
@@ -265,6 +296,7 @@ impl Planner {
         &self,
         leader: &Scenario,
         wanted: &str,
+        is_stepped: bool,
         covered: &Covered,
         rng: &mut Pcg64Mcg,
     ) -> Vec<String> {
@@ -274,12 +306,19 @@ impl Planner {
             / if self.given.speed.is_some() { 1 } else { u64::from(speed) };
         let nodes = leader.nodes.choose(rng).unwrap_or(&3);
         let mut options = vec![format!("nodes={nodes},speed={speed},time-limit={limit_ms}ms")];
+        if is_stepped {
+            let timeouts = if leader.conducts() { CONDUCTED_TIMEOUTS } else { SEARCH_TIMEOUTS };
+            options.push(format!(
+                "nodes={nodes},mode=stepped,speed=1,time-limit={}ms",
+                timeouts * self.base.settings.election_ms
+            ));
+        }
         options.extend(search::draw_options(search::FOR_SCENARIOS, rng));
         for option in &system.defaults.vary {
             // Most scenarios need the default of any setting that another one names, such as reads without a lease.
             let is_reserved =
                 !option.starts_with("workload") && self.leading.iter().any(|(_, wanted)| wanted == option);
-            if rng.random_bool(search::DESCRIBED) && !is_reserved {
+            if rng.random_bool(if leader.conducts() { 0.5 } else { search::DESCRIBED }) && !is_reserved {
                 options.push(option.clone());
             }
         }
@@ -316,9 +355,12 @@ impl Planner {
 
     /// Returns the factor for the weight of a scenario in this plan.
     fn preference(&self, scenario: &Scenario, plan: &Plan, options: &[String], covered: &Covered) -> f64 {
-        let Some((leader, _)) = self.leader(plan.seed) else { return 1.0 };
+        let Some((leader, _)) = self.turn(plan.seed, covered).0 else { return 1.0 };
         if leader.name == scenario.name {
             return f64::INFINITY;
+        }
+        if leader.conducts() != scenario.conducts() {
+            return 0.0;
         }
         // With a long retransmission timeout, a lost packet stalls a connection for longer than other scenarios allow.
         if plan.tcp.rto_min_ms > self.base.tcp.rto_min_ms {

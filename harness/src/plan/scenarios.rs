@@ -5,7 +5,7 @@ use std::sync::Arc;
 use checkers::TraceCoverage;
 use checkers::timeline::Counter;
 use nemesis::faults::{FAULTS, Needs, Params};
-use nemesis::script::{Condition, Injection, Line, Schedule, Script, Step};
+use nemesis::script::{Condition, Injection, Line, Move, Schedule, Script, Step};
 use nemesis::target::Target;
 use rand::RngExt;
 use rand::seq::SliceRandom;
@@ -20,6 +20,8 @@ use crate::spec::scenario::Scenario;
 /// The wait for an event that the system does not show, in election timeouts: the longest timeout, and an election.
 const BLIND_WAIT: u64 = 3;
 
+/// Each concurrent write of a client program needs a process.
+const PROGRAM_WRITES_MAX: u64 = 8;
 /// A day of scripts that take a second each.
 const SCRIPTS_MAX: usize = 100_000;
 
@@ -124,6 +126,11 @@ impl Stage<'_> {
         // The numbers of the faults that are not injected.
         let mut missing = Vec::new();
         for lines in &scenario.lines {
+            if let Line::Rounds(amount) = &lines[0] {
+                let rounds = amount.draw(1, &mut self.rng);
+                self.rounds(&mut script, rounds, missing.len());
+                continue;
+            }
             match (self.choose(lines, chosen), &lines[0]) {
                 (Ok(Some(step)), _) => {
                     script.steps.push(step);
@@ -164,7 +171,12 @@ impl Stage<'_> {
         }
         let mut refusal = Error::usage("no fault is possible");
         for line in lines {
-            let step = line.draw(self.plan.settings.election_ms, &mut self.rng);
+            let mut step = line.draw(self.plan.settings.election_ms, &mut self.rng);
+            if let Some(Step::Move(Move::Write(times, _))) = &mut step
+                && self.plan.system().client.is_program()
+            {
+                *times = PROGRAM_WRITES_MAX.min(*times);
+            }
             let Some(Step::Inject(Injection { fault, params, target })) = step else { return Ok(step) };
             match self.allows(fault, &params, chosen) {
                 Ok(()) => return Ok(Some(self.inject(fault, &params, target))),
@@ -180,7 +192,8 @@ impl Stage<'_> {
         for &fault in FAULTS {
             let targets = self.targets(fault);
             // These faults need more preparation or more time than a scenario gives them.
-            let is_slow = matches!(fault.needs, Needs::Membership | Needs::Versions | Needs::Backups);
+            let is_slow =
+                matches!(fault.needs, Needs::Membership | Needs::Versions | Needs::Backups | Needs::Steps);
             let fits = match target {
                 Some(target) => {
                     targets.contains(&Target::One) && fault.parse_target(&target.to_string()).is_ok()

@@ -66,6 +66,9 @@ pub(super) const DESCRIBED: f64 = 0.35;
 /// The factor by which a scenario is preferred if what it expects is missing, and avoided if the run lacks its settings.
 const PREFERENCE: f64 = 4.0;
 
+/// What stands for the speed of a stepped run.
+pub(crate) const STEPPED: &str = "stepped";
+
 /// Draws options such as `nodes=5`.
 pub(super) fn draw_options(variations: Variations, rng: &mut Pcg64Mcg) -> Vec<String> {
     let mut options = Vec::new();
@@ -97,7 +100,7 @@ pub enum Dimension {
     Scenarios,
     /// The runs of each workload.
     Workloads,
-    /// The runs at each speed.
+    /// The runs at each speed, and the stepped ones.
     Speeds,
     /// Those of them in which the machine was overloaded, or the cluster did not keep up.
     Strained,
@@ -127,6 +130,13 @@ impl Covered {
 
     fn times(&self, kind: Dimension, name: &str) -> u64 {
         self.0.get(&kind).and_then(|items| items.get(name)).copied().unwrap_or(0)
+    }
+
+    /// Whether most stepped runs have had to use real time, or were costly; `None` before the first one has ended.
+    pub(super) fn is_stepping_futile(&self) -> Option<bool> {
+        let stepped = self.times(Dimension::Speeds, STEPPED);
+        let strained = self.times(Dimension::Strained, STEPPED);
+        (stepped + strained > 0).then_some(2 * strained > stepped)
     }
 
     /// Returns the highest speed up to this one at which at most a third of the runs have strained the machine.

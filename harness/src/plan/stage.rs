@@ -1,5 +1,6 @@
 //! What all sources of scripts share: the runs for which they draw, and the decision whether these allow a fault.
 
+use checkers::TraceCoverage;
 use nemesis::faults::{Fault, Needs, Params};
 use nemesis::script::{Injection, Script, Step};
 use nemesis::target::Target;
@@ -48,7 +49,7 @@ impl<'a> Stage<'a> {
         for &(plan, system) in &self.sides {
             // No run starts without processes and links, and the other faults depend only on the system.
             let needs_probe = plan.simulation.is_none()
-                && matches!(fault.needs, Needs::Packets | Needs::Clocks | Needs::Disks);
+                && matches!(fault.needs, Needs::Packets | Needs::Clocks | Needs::Disks | Needs::Steps);
             check_support(fault, needs_probe.then(machine).transpose()?, system)?;
             plan.check_injection(fault, params)?;
             if plan.nodes < fault.nodes_min {
@@ -99,10 +100,17 @@ fn risk(
     if chosen == ChosenBy::Name {
         return None;
     }
+    if fault.needs == Needs::Steps && chosen == ChosenBy::Group {
+        return Some("it is meant for scenarios");
+    }
     if fault.needs == Needs::Versions && plan.other_program.is_none() {
         return Some("it needs --other-version");
     }
     if chosen == ChosenBy::Seed {
+        if fault.needs == Needs::Steps && !plan.expectations.trace_coverage.covers(TraceCoverage::Leadership)
+        {
+            return Some("its moves assume the elections of Raft");
+        }
         let own = &plan.settings;
         let usual = &system.default_settings;
         if fault.needs == Needs::Clocks && own.reads == Reads::Lease && !params.has_word("clock", "realtime")

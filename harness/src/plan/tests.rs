@@ -9,7 +9,7 @@ use crate::error::Result;
 use crate::spec::RunSpec;
 
 fn plan(options: &str, seed: u64) -> Result<Plan> {
-    Planner::from_words(&format!("--simulated {options}"))?.plan(seed)
+    Planner::from_words(&format!("--mode simulated {options}"))?.plan(seed)
 }
 
 fn faults(plan: &Plan) -> Vec<&str> {

@@ -5,14 +5,14 @@ use std::path::Path;
 use checkers::Consistency;
 use checkers::history::OpKind;
 use checkers::model::Object;
-use nemesis::faults::{Fault, NAMED_PROCESS, Params};
+use nemesis::faults::{Fault, NAMED_PROCESS, Needs, Params};
 use nemesis::script::{Script, Step};
 use systems::names::is_plain_name;
 use systems::{Action, Guard, MAIN_PROCESS, System, TIMEOUT_MAX_MS};
 
 use super::{Plan, maintenance};
 use crate::error::{Error, Result};
-use crate::spec::{SYSTEM, Span};
+use crate::spec::{SYSTEM, Span, refuse_unused};
 use crate::workload::{self, Workload};
 
 /// The bundled description of raft-kv without its trace. In the simulation too, the checkers then get only its log and its status.
@@ -162,10 +162,17 @@ impl Plan {
             check_simulated(system)?;
             if !self.tcp.is_default() {
                 return Err(
-                    Error::usage("--tcp: TCP parameters cannot be simulated").help("remove --simulated")
+                    Error::usage("--tcp: TCP parameters cannot be simulated").help("remove --mode simulated")
                 );
             }
         }
+        refuse_unused(
+            "in a stepped run",
+            &[
+                ("--tcp", self.stepped && !self.tcp.is_default()),
+                ("--speed", self.stepped && self.speed() > 1),
+            ],
+        )?;
         system.check(self.nodes, self.program.as_ref(), &self.settings)?;
         let workload = workload::find(&self.workload)?;
 
@@ -215,11 +222,33 @@ impl Plan {
         }
     }
 
+    /// Checks that a script may hold messages and advance single clocks.
+    fn check_conducting(&self) -> Result<()> {
+        let system = self.system();
+        let (reason, help) = if !self.stepped {
+            ("it needs a stepped run", "add --mode stepped")
+        } else if !system.shows_leader {
+            ("the system does not show its leader", "add `library` or a [leader] section to its description")
+        } else if !workload::find(&self.workload)?.is_plain() || self.needs_real_time().is_some() {
+            ("the promises of this workload rely on clocks", "choose --workload register")
+        } else {
+            return Ok(());
+        };
+        Err(Error::usage(reason).help(help))
+    }
+
     /// Checks that the system has the process, the action and the failpoint that the settings of a fault name.
     pub(super) fn check_injection(&self, fault: &Fault, params: &Params) -> Result<()> {
         let name = &self.system;
-        if self.simulation.is_some() && !fault.is_simulated() {
-            return Err(Error::usage("it cannot be simulated").help("remove --simulated"));
+        if self.simulation.is_some() && (!fault.is_simulated() || params.has_word("ask", "once")) {
+            return Err(Error::usage("it cannot be simulated").help("remove --mode simulated"));
+        }
+        if self.stepped && fault.needs == Needs::Packets {
+            return Err(Error::usage("it acts through the timers of TCP, which cannot be stepped")
+                .help("choose --mode real-time"));
+        }
+        if fault.needs == Needs::Steps {
+            self.check_conducting()?;
         }
         if let Some(process) = params.optional_word(NAMED_PROCESS.name) {
             let further: Vec<_> = self.system().processes.keys().map(String::as_str).collect();
@@ -258,6 +287,11 @@ pub(super) fn check_simulated(system: &System) -> Result<()> {
 
 /// Checks each step of a script for a cluster of this size.
 pub(super) fn check_script(script: &Script, nodes: u16) -> Result<()> {
+    if let Some(step) = script.move_without_hold() {
+        return Err(
+            Error::usage(format!("`{step}`: no `hold` is in force")).help("write `hold all` before it")
+        );
+    }
     let mut faults = 0;
     for step in &script.steps {
         script.check(step, faults, nodes).map_err(|error| Error::usage(format!("`{step}`: {error}")))?;

@@ -8,3 +8,4 @@ pub mod judgement;
 pub(crate) mod recorded;
 pub mod run_dir;
 pub(crate) mod signature;
+pub mod steps;

@@ -5,6 +5,7 @@
 //! results/raft-kv-register/20261124T101500-1/
 //!     plan.json        the plan, saved before any process starts
 //!     history.jsonl    operations and faults, written during the run
+//!     steps.jsonl      the steps of a stepped run
 //!     findings.json    findings of the checkers
 //!     report.html      the report for people (if the run is not valid, or on request)
 //!     traffic.json     number of packets that the nodes sent to each other until the last heal
@@ -166,6 +167,11 @@ impl RunDir {
     /// The path of `history.jsonl`.
     pub fn history(&self) -> PathBuf {
         stored(self.path.join("history.jsonl"))
+    }
+
+    /// The path of `steps.jsonl`.
+    pub fn steps(&self) -> PathBuf {
+        stored(self.path.join("steps.jsonl"))
     }
 
     /// The path of `findings.json`.

@@ -13,14 +13,16 @@
 //! (`info`), a new process replaces the old one at the same node. The old process must not send more operations,
 //! because its last operation may still take effect.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::monotonic_ns;
-use checkers::history::{Completion, NodeId, Op, Phase};
+use checkers::history::{Completion, NodeId, Op, Phase, Reply};
 use checkers::sort::OrderBy;
 use checkers::timeline::Moment;
 use checkers::{Consistency, overload};
+use nemesis::clock::stepped;
 use nemesis::script::Schedule;
 use nemesis::{actor, mutant};
 use parking_lot::Mutex;
@@ -31,6 +33,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Error, Result};
+use crate::os::periodic::Periodic;
 use crate::os::stop::StopRequest;
 use crate::plan::{OPERATION_TIMEOUT_MS, Plan, RandomStream};
 use crate::report::ProgressView;
@@ -47,6 +50,8 @@ pub(crate) const PROBE_PERIOD: Duration = Duration::from_millis(50);
 const FINAL_READ_ATTEMPTS: u32 = 5;
 /// Maximum duration of the reads after a violation has ended the run.
 const READ_AGAIN_LIMIT: Duration = Duration::from_secs(5);
+/// An outage is long after this number of election timeouts, which suffice for a usual election.
+const OUTAGE_TIMEOUTS: usize = 3;
 const PROGRESS_PERIOD: Duration = Duration::from_millis(250);
 
 /// What all phases and client tasks of a run share.
@@ -70,14 +75,17 @@ impl Driver {
         let workers = self.ready(self.workers()).await;
 
         recorder.phase(Phase::Drive);
-        let clients = self.start_clients(workers, &end_of_clients);
-        let monitor = super::overload::monitor(Arc::clone(recorder))?;
+        let mut clients = self.start_clients(workers, &end_of_clients);
+        let monitor =
+            if plan.stepped { self.pace_outages() } else { super::overload::monitor(Arc::clone(recorder)) }?;
         let sent_before = self.packets_sent();
         tokio::select! {
-            healed = self.nemesis() => healed?,
-            () = self.show_progress(progress) => unreachable!("`show_progress` never returns"),
-        }
+                    biased; healed = self.nemesis() => healed?,
+        () = self.write_on_request(&mut clients) => unreachable!("`write_on_request` never returns"),
+                    () = self.show_progress(progress) => unreachable!("`show_progress` never returns"),
+                }
         let packets = self.packets_sent() - sent_before;
+        let has_written = self.cluster.observer().counts().last_write_request > 0;
         if !stop.requested() {
             let healed =
                 if plan.schedule.injections().next().is_none() { "" } else { "all faults are healed; " };
@@ -85,6 +93,9 @@ impl Driver {
             let probes = self.ready(self.probes()).await;
             recorder.phase(Phase::Recovery);
             self.probe_all_nodes(probes).await;
+            if !has_written && plan.schedule.injections().next().is_none() {
+                stepped::give_up("no write has succeeded, although there was no fault");
+            }
         }
         end_of_clients.request();
         clients.join_all().await;
@@ -114,6 +125,37 @@ impl Driver {
             recorder.phase(Phase::End);
         }
         Ok(packets)
+    }
+
+    /// Slows stepped time down to real time during a long outage. A node may wait for something that no trace of its system calls
+    /// shows, such as the processor's cycle counter or a timer of TCP, and it must not look stuck for that.
+    fn pace_outages(self: &Arc<Self>) -> Result<Periodic> {
+        let driver = Arc::clone(self);
+        let mut samples = VecDeque::new();
+        let examine = move |is_last: bool| {
+            let observer = driver.cluster.observer();
+            let counts = observer.counts();
+            let mut progress = vec![counts.last_write_request];
+            // Without a fault, each node must answer.
+            if driver.recorder.in_force().is_empty() {
+                progress.extend(
+                    driver
+                        .cluster
+                        .node_ids()
+                        .into_iter()
+                        .take(driver.plan.concurrency as usize)
+                        .map(|node| counts.get("answers", Some(node))),
+                );
+            }
+            if is_last || !observer.has_majority() {
+                samples.clear();
+            }
+            let earlier: Vec<_> =
+                if samples.len() < OUTAGE_TIMEOUTS { None } else { samples.pop_front() }.unwrap_or_default();
+            stepped::pace(earlier.iter().zip(&progress).any(|(then, now)| then == now));
+            samples.push_back(progress);
+        };
+        Periodic::start("monitor", Duration::from_millis(self.plan.settings.election_ms), Box::new(examine))
     }
 
     /// The number of packets that the nodes have sent to each other since boot, as counted by the network switch of the
@@ -192,6 +234,31 @@ impl Driver {
             tasks.spawn(process.work(period, Pcg64Mcg::seed_from_u64(seeds.random()), end.clone()));
         }
         tasks
+    }
+
+    /// Starts a process for each write that a script requests, until the caller drops this future.
+    async fn write_on_request(self: &Arc<Self>, clients: &mut JoinSet<()>) {
+        let Some(conductor) = self.cluster.conductor() else { return std::future::pending().await };
+        let mut rng = Pcg64Mcg::seed_from_u64(!self.plan.seed_of(RandomStream::Operations));
+        // The start of a client can be that of a program.
+        let idle = Arc::new(Mutex::new(BTreeMap::new()));
+        loop {
+            let node = conductor.requested_write().await;
+            let slot = ClientSlot::probe(self.plan.concurrency, node);
+            let mut process = idle
+                .lock()
+                .remove(&node)
+                .unwrap_or_else(|| self.process(node, slot, self.plan.operation_timeout_ms));
+            let mut op = process.next(&mut rng);
+            while !has_written(&op, &Completion::Ok(Reply::Write)) {
+                op = process.next(&mut rng);
+            }
+            let idle = Arc::clone(&idle);
+            clients.spawn(async move {
+                process.perform(&op).await;
+                idle.lock().insert(node, process);
+            });
+        }
     }
 
     /// The processes of the drive and recovery phases.
@@ -336,7 +403,7 @@ impl Driver {
                 in_force: self.recorder.in_force(),
                 roles: self.cluster.node_ids().into_iter().map(|node| (node, observer.role(node))).collect(),
             });
-            sleep(PROGRESS_PERIOD).await;
+            sleep(PROGRESS_PERIOD * if self.plan.stepped { 8 } else { 1 }).await;
         }
     }
 }

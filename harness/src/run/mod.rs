@@ -3,6 +3,7 @@
 pub mod boot;
 pub(crate) mod child;
 pub mod cluster;
+mod conductor;
 pub(crate) mod drive;
 mod ledger;
 mod observer;
@@ -16,8 +17,9 @@ use checkers::history::Header;
 use checkers::model::Object;
 use checkers::{Consistency, Verdict};
 use nemesis::capability::DEFECT_HELP;
+use nemesis::clock::stepped;
 use nemesis::faults::Needs;
-use nemesis::net::{Network, NetworkOptions, Sandbox};
+use nemesis::net::{Network, NetworkOptions, Sandbox, Tcp};
 
 use crate::error::{Error, Result};
 use crate::os::clock::monotonic_ns;
@@ -29,15 +31,17 @@ use crate::report::files::report;
 use crate::results::evidence::{read_plan_and_history, with_traces};
 use crate::results::judgement::Judgement;
 use crate::results::run_dir::RunDir;
+use crate::results::steps::{self, Agreement, StepRecord};
 use crate::run::boot::boot;
 use crate::run::cluster::RunningCluster;
+use crate::run::conductor::Conductor;
 use crate::run::ledger::Ledger;
 use crate::run::recorder::Recorder;
 use crate::spec::left_out::{LeftOut, Omitted};
 
 /// Options of a run that are not part of the plan.
 #[derive(Clone, Copy, Debug)]
-pub struct RunOptions {
+pub struct RunOptions<'a> {
     /// Whether the packet capture and long logs are kept even if the run is valid.
     pub keep_pcap: bool,
     /// Whether the run continues until its time limit even if a violation has been found. Otherwise, the violation ends
@@ -45,6 +49,8 @@ pub struct RunOptions {
     pub keep_going: bool,
     /// Whether a valid run gets a report page too.
     pub always_reports: bool,
+    /// The recorded steps after which a replay stands still.
+    pub until_step: Option<&'a [StepRecord]>,
 }
 
 /// Runs a plan in a sandbox and judges the run. After Ctrl-C, the events recorded so far are judged.
@@ -52,7 +58,7 @@ pub async fn run(
     plan: &Admitted<Plan>,
     run: &RunDir,
     sandbox: &Sandbox,
-    options: RunOptions,
+    options: RunOptions<'_>,
     progress: &ProgressView,
     stop: &StopRequest,
 ) -> Result<Judgement> {
@@ -66,7 +72,7 @@ pub async fn run(
     let recorder = Arc::new(Recorder::create(&run.history(), &header, stop.clone())?);
     let phases = Phases { plan, run, sandbox, options, progress, stop, recorder };
     let cluster = phases.boot(&real).await?;
-    let driven = phases.drive(&real, &cluster).await;
+    let driven = tokio::select! { biased; Err(error) = phases.stand(&cluster) => Err(error), driven = phases.drive(&real, &cluster) => driven };
     let has_switch = cluster.network().is_running();
     let stopped = phases.stop(cluster);
     if !has_switch {
@@ -83,7 +89,7 @@ struct Phases<'a> {
     plan: &'a Plan,
     run: &'a RunDir,
     sandbox: &'a Sandbox,
-    options: RunOptions,
+    options: RunOptions<'a>,
     progress: &'a ProgressView,
     stop: &'a StopRequest,
     recorder: Arc<Recorder>,
@@ -92,10 +98,17 @@ struct Phases<'a> {
 impl Phases<'_> {
     /// Starts the nodes, and waits until all serve. `real` is the plan in real time.
     async fn boot(&self, real: &Admitted<Plan>) -> Result<RunningCluster> {
-        let network = network(real, self.sandbox, Some(self.run.pcap()))?;
+        let network = network(real, self.sandbox, Some(self.run.pcap()))
+            .inspect_err(|error| stepped::give_up(&error.message))?;
         let mut booted = boot(real, self.run, network, self.progress, self.stop).await;
         if let (Err(error), speed @ 2..) = (&mut booted, real.speed()) {
             error.message += &format!(" (the clocks ran {speed} times faster; try --speed 1)");
+        }
+        if let Err(error) = &booted
+            && !self.stop.requested()
+        {
+            // A boot in real time shows whether stepping was the cause.
+            stepped::give_up(&error.message);
         }
         let cluster = booted?;
         cluster.sync_disks()?;
@@ -133,11 +146,31 @@ impl Phases<'_> {
         Ok(())
     }
 
+    /// For `replay --until`: waits until the time stands still, and says where the user finds the nodes.
+    async fn stand(&self, cluster: &RunningCluster) -> Result<()> {
+        let (Some(recorded), Some(conductor)) = (self.options.until_step, cluster.conductor()) else {
+            return Ok(());
+        };
+        conductor.stand_after(recorded.len()).await;
+        let own = steps::read(self.run)?;
+        self.progress.clear();
+        self.progress.phase("stand", &format!("after step {}; {}", own.len(), Agreement::of(recorded, &own)));
+        cluster.copy_disks_to_run_dir()?;
+        for (node, address) in cluster.publish(&self.sandbox.host_listeners)? {
+            self.progress.phase(&node.to_string(), &address);
+        }
+        self.progress.phase("files", &format!("logs and data are in {}/nodes", self.run.path().display()));
+        self.progress
+            .phase("stop", "Ctrl-C; until then, nodes get your requests, but no message of another node");
+        Ok(())
+    }
+
     /// Ends the nodes, and completes the files of the run.
     fn stop(&self, cluster: RunningCluster) -> Result<()> {
         for (endpoint, packets) in cluster.network().interface_drops() {
             tracing::warn!(%endpoint, packets, "a network interface dropped packets without a fault");
         }
+        let conducted = cluster.conductor().map_or(Ok(()), Conductor::finish);
         cluster.stop_all();
         let mut completed = self.plan.clone();
         completed.left_out.set_features(&cluster.unsupported());
@@ -145,7 +178,7 @@ impl Phases<'_> {
         if completed.left_out != self.plan.left_out {
             self.warn(completed.write(&self.run.plan()));
         }
-        let observed = cluster.observer().finish();
+        let observed = cluster.observer().finish().and(conducted);
         for node in self.warn(cluster.copy_disks_to_run_dir()).unwrap_or_default() {
             let capacity_mib = nemesis::disk::CAPACITY_BYTES >> 20;
             self.progress.warn(&format!(
@@ -201,12 +234,17 @@ fn lacking(sandbox: &Sandbox) -> LeftOut {
 
 /// Creates the network of a plan.
 pub fn network(plan: &Plan, sandbox: &Sandbox, pcap: Option<PathBuf>) -> Result<Network> {
-    let options = NetworkOptions {
+    let mut options = NetworkOptions {
         seed: plan.seed_of(RandomStream::Packets),
         pcap,
         tcp: plan.tcp.clone(),
         ..NetworkOptions::default()
     };
+    if plan.stepped && sandbox.kind().has_namespaces() {
+        options.tcp = Tcp::stepped();
+        // Most messages then fit into one segment.
+        options.mtu = 60_000;
+    }
     sandbox.network(&plan.node_ids(), options).map_err(|error| Error::harness(&error).help(error.help()))
 }
 

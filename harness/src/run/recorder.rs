@@ -17,6 +17,7 @@ use checkers::history::{
 };
 use checkers::linearizable::LiveCheck;
 use nemesis::actor::FaultRecord;
+use nemesis::clock::stepped;
 use nemesis::faults::heal::FINAL_HEAL;
 use nemesis::mutant;
 use parking_lot::Mutex;
@@ -117,7 +118,14 @@ impl Recorder {
             FaultPhase::Heal if fault == FINAL_HEAL => self.in_force.lock().clear(),
             FaultPhase::Heal => self.in_force.lock().retain(|active| active.injection != *injection),
         }
-        self.record(|time| record.clone().into_event(time));
+        self.record(|time| {
+            let mut record = record.clone();
+            // The duration of a stepped fault lacks the nanoseconds that order the events of one millisecond.
+            if stepped::is_on() {
+                record.took += Duration::from_nanos((self.origin_ns + time) % 1_000_000);
+            }
+            record.into_event(time)
+        });
     }
 
     /// The time on the clock of the history.

@@ -14,6 +14,7 @@ use crate::spec::left_out::Omitted;
 
 /// The time that a run needs to boot, recover and be judged, in seconds.
 const OVERHEAD_S: f64 = 3.0;
+const STEPPED_SPEED: f64 = 5.0;
 
 pub(super) struct Prepared {
     /// The expected time of a run on real processes, in seconds.
@@ -44,7 +45,7 @@ impl Prepared {
             Admitted::spec(case.spec.clone(), options.allows_programs).map_err(|error| named(case, error))
         };
         let specs = cases.iter().map(admit).collect::<Result<Vec<_>>>()?;
-        if cases.iter().any(|case| !case.spec.simulated) {
+        if cases.iter().any(|case| !case.spec.is_simulated()) {
             // A defect of the probe must end the series, and not only the cases that need it.
             crate::spec::faults::machine()?;
         }
@@ -56,7 +57,10 @@ impl Prepared {
                 let plan = planner.plan(seed)?;
                 plan.check_machine()?;
                 if plan.simulation.is_none() {
-                    run_s = plan.duration().as_secs_f64() + OVERHEAD_S;
+                    // A stepped run is usually several times shorter than its time, but a search may have runs in real time too.
+                    let is_short = planner.base.stepped || (plan.stepped && spec.time_limit.is_none());
+                    run_s = OVERHEAD_S
+                        + plan.duration().as_secs_f64() / if is_short { STEPPED_SPEED } else { 1.0 };
                 }
                 Ok(planner)
             });

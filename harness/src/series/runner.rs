@@ -132,9 +132,10 @@ impl<'a> SeriesRunner<'a> {
 
     /// Performs units until none is left or fits. Returns `None` if a program under test has changed.
     pub(super) fn run(&self) -> Result<Option<SeriesEnd>> {
-        let is_simulated = self.cases.iter().all(|known| known.case.spec.simulated);
-        let is_paced = self.worker.options.jobs.is_none() && !is_simulated;
-        let most = cores() * if is_simulated { 1 } else { JOBS_PER_CORE };
+        // A run whose time is not real never waits, and load cannot harm it.
+        let never_waits = self.cases.iter().all(|known| known.config().is_none_or(|plan| plan.stepped));
+        let is_paced = self.worker.options.jobs.is_none() && !never_waits;
+        let most = cores() * if never_waits { 1 } else { JOBS_PER_CORE };
         let jobs = self.worker.options.jobs.map_or(most, |jobs| jobs as usize);
         let all_runs = (0..self.cases.len()).filter_map(|case| self.worker.entry(case).runs).sum::<u64>()
             / self.worker.options.shard.of;
@@ -171,7 +172,7 @@ impl<'a> SeriesRunner<'a> {
         if is_interrupted() || has_changed {
             // The unit will be repeated, but a failure on real processes may not recur.
             for group in record.tally.failures {
-                if !case.spec.simulated && group.signature.problem.is_of_system() {
+                if !case.spec.is_simulated() && group.signature.problem.is_of_system() {
                     self.worker.journal.append(&JournalLine::Carried(group.into()))?;
                 }
             }
@@ -179,7 +180,7 @@ impl<'a> SeriesRunner<'a> {
         }
         let now_s = record.ended_s;
         // Simulated runs are too many for a line each.
-        if !case.spec.simulated || now_s - state.printed_s > 10.0 {
+        if !case.spec.is_simulated() || now_s - state.printed_s > 10.0 {
             state.printed_s = now_s;
             progress.line(&format!(
                 "after {now_s:.0} s · {} · seed {} · {}",
@@ -288,7 +289,7 @@ impl<'a> SeriesRunner<'a> {
         let known = &self.cases[case].case;
         let progress = &state.cases[case];
         // A comparison has no batches, because its number of runs can still grow.
-        let runs = runs_of(progress.next, known.spec.simulated && !entry.replaces_pairs());
+        let runs = runs_of(progress.next, known.spec.is_simulated() && !entry.replaces_pairs());
         let first = entry.seed?;
         let replacements = compare::replacements(entry, &state.tallies[self.worker.cases_of(known.entry)]);
         let end = runs

@@ -298,8 +298,9 @@ impl SuiteEntry {
             .map_err(|error| error.within(format!("`{variation}`")))?
             .over(&self.run);
         let draws_scenarios = spec.cluster.system().is_ok_and(|(system, _)| spec.draws_scenarios(system));
-        let is_dense =
-            spec.simulated && spec.scenario.is_none() && spec.cluster.system.as_deref() != Some(BLACK_BOX);
+        let is_dense = spec.is_simulated()
+            && spec.scenario.is_none()
+            && spec.cluster.system.as_deref() != Some(BLACK_BOX);
         crate::spec::refuse_unused(
             "without a scenario",
             &[("faults-only", self.faults_only && spec.scenario.is_none())],
@@ -419,7 +420,10 @@ mod tests {
             let suite = Suite::parse("n", &format!("[[entries]]\nname = 'a'\nrun = {{ {run} }}")).expect(run);
             cases(&suite.entries).expect(run)[0].is_guided
         };
-        assert_eq!(["nodes = 3", "faults = 'all'", "simulated = true"].map(is_guided), [true, false, false]);
+        assert_eq!(
+            ["nodes = 3", "faults = 'all'", "mode = 'simulated'"].map(is_guided),
+            [true, false, false]
+        );
     }
 
     #[test]

@@ -17,7 +17,7 @@ use super::suite::PACKETS;
 use super::tally::{FailureGroup, Sample, Tally};
 use super::{Prepared, examples};
 use crate::error::{ErrorOrigin, Result};
-use crate::plan::{Covered, Dimension, Plan};
+use crate::plan::{Covered, Dimension, Plan, STEPPED};
 use crate::report::files::judge_run;
 use crate::report::print_progress;
 use crate::results::evidence::read_evidence;
@@ -28,6 +28,9 @@ use crate::run::child::{self, is_interrupted};
 use crate::series::SeriesOptions;
 use crate::series::suite::SuiteEntry;
 use crate::simulation::{self, simulate};
+
+/// A stepped run with more processor seconds is costly. A usual one takes 2 to 10.
+const COSTLY_S: f64 = 30.0;
 
 /// A run on real processes, or a batch of simulated runs.
 #[derive(Clone, Debug, PartialEq)]
@@ -167,6 +170,9 @@ impl<'a> Worker<'a> {
     /// Adds a run on real processes, saves examples of it, and removes its directory unless that is needed.
     fn add_real(&self, plan: &Plan, result: child::RunResult, record: &mut Record) -> Result<()> {
         let child::RunResult { found, run, cpu_s } = result;
+        let should_step = plan.stepped;
+        // The run may have changed its mode.
+        let plan = &run.read_plan()?;
         let directory = &self.journal.directory;
         // One example of what is tolerated is enough: that of the expected violation, or else of the likely cause.
         let expected = &self.cases[record.case].case.expect.violations;
@@ -180,6 +186,9 @@ impl<'a> Worker<'a> {
             FinishedRun { plan, evidence, found, run: Some(&run), packets: run.read_traffic() },
         );
         tally.cpu_s = cpu_s;
+        if should_step && (!plan.stepped || cpu_s > COSTLY_S) {
+            tally.covered.add(Dimension::Strained, STEPPED, 1);
+        }
         if plan.speed() > 1 && (is_overloaded(evidence) || tally.unjudged > 0) {
             tally.covered.add(Dimension::Strained, &plan.speed().to_string(), 1);
         }
@@ -342,7 +351,9 @@ fn covered(plan: &Plan, evidence: &Evidence, summary: &Summary, values: &BTreeMa
         }
     }
     covered.add(Dimension::Workloads, &plan.workload, 1);
-    if plan.simulation.is_none() {
+    if plan.stepped {
+        covered.add(Dimension::Speeds, STEPPED, 1);
+    } else if plan.simulation.is_none() {
         covered.add(Dimension::Speeds, &plan.speed().to_string(), 1);
     }
     // The scripts of random faults are named after these.

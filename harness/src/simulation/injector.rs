@@ -62,7 +62,10 @@ impl TimeSource for Simulated<'_> {
     }
 
     fn sleep_until(&self, due: Duration) {
-        self.0.borrow_mut().run_until(nanos(due));
+        let mut world = self.0.borrow_mut();
+        world.run_until(nanos(due));
+        // After a flood, nothing happens any more, but the heals still wait for their times.
+        world.shared.agenda.now = world.shared.agenda.now.max(nanos(due));
     }
 }
 

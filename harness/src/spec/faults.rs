@@ -35,7 +35,7 @@ pub(crate) fn check_support(fault: &Fault, machine: Option<&Capabilities>, syste
     if let Some(missing) = machine.and_then(|machine| machine.missing(fault.needs)) {
         let can_simulate = fault.is_simulated() && name == super::SYSTEM;
         let other =
-            if can_simulate { "\nor add --simulated, which needs nothing from the machine" } else { "" };
+            if can_simulate { "\nor add --mode simulated, which needs nothing from the machine" } else { "" };
         return Err(Error::harness(&missing.reason).help(format!("{}{other}", missing.help)));
     }
     let (action, missing) = match fault.needs {

@@ -35,6 +35,19 @@ impl From<bool> for OnOff {
     }
 }
 
+/// How the time of a run passes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Mode {
+    /// Real processes, whose clocks stand still while any of them computes; messages arrive one at a time
+    Stepped,
+    /// Real processes on real clocks, with the races of their threads and the behaviour of TCP
+    #[default]
+    RealTime,
+    /// raft-kv without processes; unless you choose faults, each seed draws many overlapping ones, and the settings
+    Simulated,
+}
+
 /// The cluster under test and its settings.
 #[derive(Clone, Debug, Default, PartialEq, clap::Args, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
@@ -127,12 +140,12 @@ pub struct RunSpec {
     /// The default is at least 30 election timeouts. Named scenarios take the time that they need, and repeat within this limit
     #[arg(long, value_name = "TIME")]
     pub time_limit: Option<Span>,
-    /// Simulate raft-kv in virtual time; starts no nodes
+    /// stepped, real-time (the default) or simulated
     ///
-    /// With --faults or --scenario, a seed has the same plan as on real processes. Otherwise, each seed draws many overlapping
-    /// faults, and also the size, settings, workload and rate that you do not set
-    #[arg(long)]
-    pub simulated: bool,
+    /// In a stepped run, all clocks stand still while any process computes, and messages arrive one at a time. A search and
+    /// some scenarios choose it by themselves. The simulation runs raft-kv without processes, by default with dense faults
+    #[arg(long, value_name = "MODE", hide_possible_values = true)]
+    pub mode: Option<Mode>,
     /// Version as which the fault `change-version` restarts nodes, or the path of its program, which contains a slash
     #[arg(long, value_name = "VERSION|PATH", value_parser = NonEmptyStringValueParser::new(), help_heading = CLUSTER)]
     pub other_version: Option<String>,
@@ -192,6 +205,10 @@ pub fn list(text: &str) -> std::result::Result<String, String> {
 }
 
 impl RunSpec {
+    pub(crate) fn is_simulated(&self) -> bool {
+        self.mode == Some(Mode::Simulated)
+    }
+
     /// The program of the other version, if `--other-version` is a path.
     pub(crate) fn other_binary(&self) -> Option<&String> {
         self.other_version.as_ref().filter(|text| text.contains('/'))

@@ -7,6 +7,7 @@ use std::fmt::Display;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
+use nemesis::faults::Needs;
 use nemesis::script::{Expectation, Line, Script, alternatives};
 use nemesis::target::{Target, TargetError};
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,7 @@ use toml::Spanned;
 
 use super::RunSpec;
 use crate::error::{Error, Result};
+use crate::spec::Mode;
 
 /// The built-in scenarios, in the order of their file.
 pub static SCENARIOS: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
@@ -107,7 +109,7 @@ fn options<'de, D: serde::Deserializer<'de>>(text: D) -> Result<RunSpec, D::Erro
     // A scenario may come from anyone, so it must not choose programs.
     let others =
         [&spec.cluster.system, &spec.cluster.binary, &spec.other_version, &spec.faults, &spec.scenario];
-    if spec.simulated || others.into_iter().any(Option::is_some) {
+    if spec.is_simulated() || others.into_iter().any(Option::is_some) {
         return Err(refuse(
             "only the command line can choose the system, its programs, the faults or the simulation"
                 .to_owned(),
@@ -152,6 +154,9 @@ pub(crate) fn read(file: &str, text: &str) -> Result<Vec<Arc<Scenario>>> {
     for (name, table) in tables {
         let mut scenario = Scenario { name, digest: digest.clone(), ..table };
         scenario.parse_steps(&source)?;
+        if scenario.conducts() {
+            scenario.prefers.mode = Some(Mode::Stepped);
+        }
         scenarios.insert(scenario.steps.span().start, Arc::new(scenario));
     }
     if scenarios.is_empty() {
@@ -178,6 +183,13 @@ impl SourceFile<'_> {
 }
 
 impl Scenario {
+    /// Whether it needs a stepped run.
+    pub(crate) fn conducts(&self) -> bool {
+        self.lines.iter().any(
+            |lines| matches!(&lines[0], Line::Inject(injection, _) if injection.fault.needs == Needs::Steps),
+        )
+    }
+
     fn parse_steps(&mut self, source: &SourceFile<'_>) -> Result<()> {
         let mut end = self.steps.span().start;
         if !(0.0..=1000.0).contains(&self.weight.unwrap_or(1.0))
@@ -205,6 +217,11 @@ impl Scenario {
                 continue;
             }
             for line in &lines {
+                let follows_rounds = self.lines.iter().any(|earlier| matches!(earlier[0], Line::Rounds(_)));
+                if (matches!(line, Line::Rounds(_)) && lines.len() > 1) || (follows_rounds && line.is_fault())
+                {
+                    return Err(source.error(start, &"`rounds` has its own faults, so it can be no alternative, and no fault can follow it"));
+                }
                 if line.is_fault() != lines[0].is_fault() || matches!(line, Line::Expect(_)) {
                     return Err(source
                         .error(start, &"a choice is either among faults and `-`, or among heals and waits"));

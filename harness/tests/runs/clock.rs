@@ -33,23 +33,12 @@ fn followers_with_fast_clocks_campaign_against_a_working_leader() {
     let scratch = Scratch::new("campaign");
     let faults = "clock-rate:followers:clock=monotonic:rate_percent=1500";
     let mut args = vec!["test", "--seed", "3", "--nodes", "3", "--time-limit", "8", "--faults", faults];
-    args.extend(["--pre-vote", "off", "--heartbeat", "300ms", "--rate", "2", "--json"]);
+    args.extend(["--pre-vote", "off", "--heartbeat", "300ms", "--rate", "2", "--mode=stepped", "--json"]);
     let output = harness(scratch.path(), &args).output().expect("the harness starts");
     assert_ne!(output.status.code(), Some(1), "{}", shown(&output));
     let object = object(&output);
-    if object["leader_changes"] == 0 {
-        ignore_if_overloaded(&scratch);
-    }
-    assert!(object["leader_changes"].as_u64() >= Some(1), "{}", shown(&output));
-}
 
-/// raft-kv drops the ticks that it misses. So a fast clock shortens its timeouts only if it gets a processor every millisecond.
-fn ignore_if_overloaded(scratch: &Scratch) {
-    let history =
-        std::fs::read_to_string(scratch.path().join("latest/history.jsonl")).expect("the run has a history");
-    if history.contains(r#""type":"overload""#) {
-        test_runner::ignore("the machine was too busy for fast ticks");
-    }
+    assert!(object["leader_changes"].as_u64() >= Some(1), "{}", shown(&output));
 }
 
 const ELECTION_MS: u64 = 2000;
@@ -87,10 +76,8 @@ wait 1s
 """
 "#;
 
-/// With a fast clock, a follower campaigns before the minimum election timeout has passed in real time. With a slow
-/// clock, a follower campaigns later than with a correct clock. A busy machine delays all nodes, so the follower with
-/// the fast clock may campaign later than expected. The test still passes if this follower waits less than half as long
-/// as a follower with a correct clock. The random choice of the election timeouts cannot cause such a large difference.
+/// With a fast clock, a follower campaigns before the minimum election timeout has passed. With a slow
+/// clock, a follower campaigns later than with a correct clock.
 #[apply(case)]
 fn election_timeouts_follow_the_clock_of_the_node() {
     require(Needs::Clocks);
@@ -100,7 +87,7 @@ fn election_timeouts_follow_the_clock_of_the_node() {
     let scenario = scenario.to_str().expect("a plain path");
     let election_ms = format!("{ELECTION_MS}ms");
     let mut args = vec!["test", "--seed", "1", "--scenario", scenario, "--election-timeout", &election_ms];
-    args.extend(["--heartbeat", "50ms", "--rate", "50", "--json"]);
+    args.extend(["--heartbeat", "50ms", "--rate", "5", "--mode=stepped", "--json"]);
     let output = harness(scratch.path(), &args).output().expect("the harness starts");
     assert_eq!(output.status.code(), Some(0), "{}", shown(&output));
 
@@ -114,11 +101,7 @@ fn election_timeouts_follow_the_clock_of_the_node() {
     );
 
     assert!(slow.is_none_or(|slow| slow > right), "{delays_ms:?}");
-    let is_faster = fast < least_ms || 2 * fast < right;
-    if !is_faster {
-        ignore_if_overloaded(&scratch);
-    }
-    assert!(is_faster, "{delays_ms:?}");
+    assert!(fast <= ELECTION_MS / 4, "{delays_ms:?}");
 }
 
 /// Returns the time from each kill of the leader until another node campaigned, in milliseconds. `None` means that no

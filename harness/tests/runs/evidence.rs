@@ -162,9 +162,11 @@ fn every_promise_that_holds_in_a_run_of_a_described_system_fails_after_a_planted
     // The leader is down for longer than the limit.
     let text = "[long]\nsteps = '''wait 1\nkill leader\nwait 14'''";
     std::fs::write(&scenario, text).expect("our own file");
-    let planner =
-        Planner::from_words(&format!("--simulated --nodes 3 --rate 20 --scenario {}", scenario.display()))
-            .expect("options");
+    let planner = Planner::from_words(&format!(
+        "--mode simulated --nodes 3 --rate 20 --scenario {}",
+        scenario.display()
+    ))
+    .expect("options");
     let run = planner.plan(1).expect("a plan");
     let complete = simulate(&run).expect("a simulation").evidence;
     let saved = save_in(scratch.path(), &run).expect("a run directory");

@@ -66,7 +66,7 @@ const CALLS: &[Call] = &[
     (&["shrink", ""], USAGE, "RUN"),
     (&["explain", ""], USAGE, "RUN"),
     (&["report", "invalid", "--save", ""], USAGE, "is not a valid name"),
-    (&["test", "--simulated", "--bug", ""], USAGE, "--bug"),
+    (&["test", "--mode=simulated", "--bug", ""], USAGE, "--bug"),
     (&["list", ""], USAGE, "KIND"),
     (&["list", "faults", "--system", ""], USAGE, "--system"),
     (&["doctor", "--fetch", ""], USAGE, "NAME"),
@@ -76,7 +76,7 @@ const CALLS: &[Call] = &[
     (&["test", "--results", "\u{ff}"], USAGE, "UTF-8"),
     (&["check", "\u{ff}"], USAGE, "cannot open the run"),
     (&["test", "--plan", "\u{ff}"], USAGE, "cannot read"),
-    (&["test", "--simulated", "--seed", "\u{ff}"], USAGE, "UTF-8"),
+    (&["test", "--mode=simulated", "--seed", "\u{ff}"], USAGE, "UTF-8"),
     // Numbers at the limits of their types.
     (&["test", "--faults", "kill:leader+18446744073709551615"], USAGE, "target"),
     (&["test", "--faults", "kill:followers-18446744073709551615"], USAGE, "target"),
@@ -100,14 +100,14 @@ const CALLS: &[Call] = &[
     (&["up", "--nodes", "65535"], USAGE, "--nodes"),
     (&["up", "--listen", "127.0.0.1:65535"], USAGE, "--listen"),
     (&["up", "--listen", "[::1]:1"], USAGE, "IPv4"),
-    (&["test", "--simulated", "--seed", "18446744073709551614", "--runs", "1", "--results", "made"], VALID, "1 run"),
-    (&["test", "--simulated", "--seed", MAX, "--runs", "1"], USAGE, "--seed"),
-    (&["test", "--simulated", "--runs", MAX], USAGE, "--runs"),
-    (&["test", "--simulated", "--system", "etcd"], USAGE, "only raft-kv"),
+    (&["test", "--mode=simulated", "--seed", "18446744073709551614", "--runs", "1", "--results", "made"], VALID, "1 run"),
+    (&["test", "--mode=simulated", "--seed", MAX, "--runs", "1"], USAGE, "--seed"),
+    (&["test", "--mode=simulated", "--runs", MAX], USAGE, "--runs"),
+    (&["test", "--mode=simulated", "--system", "etcd"], USAGE, "only raft-kv"),
     (&["suite", "bugs", "stale-red"], USAGE, "stale-read"),
     (&["suite", "bugs", "--runs", "0"], USAGE, "--runs"),
-    (&["test", "--simulated", "--runs", "0"], USAGE, "--runs"),
-    (&["test", "--simulated", "--nodes", "65535"], USAGE, "--nodes"),
+    (&["test", "--mode=simulated", "--runs", "0"], USAGE, "--runs"),
+    (&["test", "--mode=simulated", "--nodes", "65535"], USAGE, "--nodes"),
     (&["compare", "--a", "nodes=3", "--b", "nodes=5", "--seed", MAX], USAGE, "--seed"),
     (&["compare", "--a", "nodes=3", "--b", "nodes=5", "--jobs", MAX], USAGE, "--jobs"),
     (&["compare", "--a", "nodes=3", "--b", "plan=valid/plan.json"], USAGE, "--plan"),
@@ -337,7 +337,7 @@ fn prepare(at: &Path) {
 
 /// Creates the directory of a valid run from a simulation.
 fn write_run(at: &Path) {
-    let simulated = Planner::from_words("--simulated --nodes 5 --workload register")
+    let simulated = Planner::from_words("--mode simulated --nodes 5 --workload register")
         .and_then(|planner| planner.plan(1))
         .expect("the options are valid");
     let mut plan = Planner::from_words("--faults none")
@@ -399,7 +399,7 @@ fn write_errors_of_the_output_do_not_hide_a_violation() {
         ("check invalid", INVALID),
         ("check invalid --json", INVALID),
         ("explain invalid", INVALID),
-        ("test --simulated --runs 1", VALID),
+        ("test --mode simulated --runs 1", VALID),
         ("list", VALID),
         ("list scenarios", VALID),
         ("suite conformance --list", VALID),

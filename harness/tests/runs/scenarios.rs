@@ -76,7 +76,7 @@ fn every_scenario_fails_on_its_bug_and_not_without_it() {
             return None;
         }
         let violated = |run: &RunSpec, seed| {
-            let planner = Planner::from_words(&format!("--simulated {}", run.to_options()));
+            let planner = Planner::from_words(&format!("--mode simulated {}", run.to_options()));
             let findings = planner.and_then(|planner| simulate(&planner.plan(seed)?)).expect(name).judge();
             let violations = findings.into_iter().filter(|finding| finding.verdict() == Verdict::Invalid);
             violations.map(|finding| finding.checker).collect::<Vec<_>>()
@@ -149,7 +149,7 @@ fn a_missed_expectation_is_unknown_and_a_broken_assertion_is_invalid() {
         ("assert leader_changes >= 2", 1, "leader_changes was 1"),
     ] {
         let text = format!("[mine]\nsteps = '''kill leader\nuntil successor\nwait 3\n{line}'''");
-        let output = run_file(&scratch, &text, "--simulated --json", status);
+        let output = run_file(&scratch, &text, "--mode simulated --json", status);
         assert!(output.contains(message), "{output}");
     }
 }
@@ -185,6 +185,6 @@ fn a_mistake_is_refused_with_its_file_line_and_column() {
 #[apply(case)]
 fn a_scenario_whose_expectations_the_system_cannot_show_is_not_valid() {
     let text = "[mine]\nsteps = '''wait 1\nexpect appends'''";
-    let output = run_file(&Scratch::new("unseen"), text, "--system black-box --simulated", 2);
+    let output = run_file(&Scratch::new("unseen"), text, "--system black-box --mode simulated", 2);
     assert!(output.contains("appends"), "{output}");
 }

@@ -57,7 +57,8 @@ fn sweep_of_the_search_finds_bugs_in_voting_from_the_log_alone() {
         ("stale-read", true),
     ];
     let names = bugs.map(|(name, _)| name).join(" ");
-    let summary = run(scratch.path(), &format!("suite bugs {names} --black-box --simulated --jobs 1"), 0);
+    let summary =
+        run(scratch.path(), &format!("suite bugs {names} --black-box --mode simulated --jobs 1"), 0);
     for (name, is_seen_by_clients) in bugs {
         let mut cases = summary["cases"].as_array().expect("cases").iter();
         let case = cases.find(|case| case["name"] == name).expect(name);
@@ -70,7 +71,8 @@ fn sweep_of_the_search_finds_bugs_in_voting_from_the_log_alone() {
 #[ignore = "a long sweep; runs every night"]
 fn sweep_of_all_scenarios_causes_no_alarm() {
     let scratch = Scratch::new("scenarios-correct");
-    let summary = run(scratch.path(), "test --system black-box --simulated --seed 1 --runs 60 --jobs 1", 0);
+    let summary =
+        run(scratch.path(), "test --system black-box --mode simulated --seed 1 --runs 60 --jobs 1", 0);
     let covered = &summary["cases"][0]["covered"];
     for scenario in scenario::select("all").expect("the built-in ones") {
         assert!(covered["scenarios"][&scenario.name].as_u64() > Some(0), "{}: {covered}", scenario.name);
@@ -114,6 +116,7 @@ fn a_wait_that_expires_is_named_in_the_result() {
     let file = scratch.path().join("vain.toml");
     fs::write(&file, "[vain]\nsteps = \"partition follower\\nuntil leader within 2\"")
         .expect("the file is ours");
-    let run = run(scratch.path(), &format!("test --simulated --seed 1 --scenario {}", file.display()), 0);
+    let run =
+        run(scratch.path(), &format!("test --mode simulated --seed 1 --scenario {}", file.display()), 0);
     assert!(run["findings"].to_string().contains("expired, such as until"), "{run}");
 }

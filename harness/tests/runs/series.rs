@@ -17,8 +17,8 @@ const CALM_WORDS: &str = "--faults none --nodes 3 --time-limit 2s --rate 30";
 const NIGHT: &str = "nightly --night 2026-12-05 --runs 6";
 /// Leases are unsafe if clocks are skewed, so these runs fail with most seeds.
 const LEASES: &str =
-    "simulated = true, reads = 'lease', scenario = 'slow-leader-is-cut-off', nodes = 3, rate = 5";
-const KILLS: &str = "simulated = true, faults = 'kill:follower', nodes = 3, time-limit = '5s', rate = 10";
+    "mode = 'simulated', reads = 'lease', scenario = 'slow-leader-is-cut-off', nodes = 3, rate = 5";
+const KILLS: &str = "mode = 'simulated', faults = 'kill:follower', nodes = 3, time-limit = '5s', rate = 10";
 
 /// A working directory with its own cache, so that no consent is known.
 struct Place(Scratch);
@@ -222,7 +222,7 @@ fn a_comparison_is_interrupted_resumed_sharded_and_merged_and_its_runs_are_clean
 
 #[apply(case)]
 fn a_comparison_ends_when_it_has_its_answer() {
-    let command = "compare --simulated --a pre-vote=off --b pre-vote=on --scenario highest-node-flaps --rate 10 --jobs 1";
+    let command = "compare --mode simulated --a pre-vote=off --b pre-vote=on --scenario highest-node-flaps --rate 10 --jobs 1";
     Place::new("answer").ends(command, 0, "in 9 of 9 pairs");
 }
 

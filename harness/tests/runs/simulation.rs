@@ -1,5 +1,5 @@
 //! Tests the simulation and the kill matrix. Runs of correct Raft must be valid, and planted bugs must be found.
-//! `harness test --simulated` runs any number of seeds, and the nightly run uses thousands.
+//! `harness test --mode simulated` runs any number of seeds, and the nightly run uses thousands.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use raft_kv::bugs::BUGS;
 use crate::common::{Scratch, harness, object, shown};
 
 fn plan(options: &str, seed: u64) -> Plan {
-    Planner::from_words(&format!("--simulated {options}"))
+    Planner::from_words(&format!("--mode simulated {options}"))
         .and_then(|planner| planner.plan(seed))
         .expect(options)
 }
@@ -72,7 +72,7 @@ fn ramps_and_links_are_simulated_and_tcp_parameters_are_refused() {
     assert!(elections(0) > elections(3000), "only a sudden delay makes the leader step down");
     for options in ["--faults slow-tcp", "--tcp congestion=reno"] {
         assert!(
-            Planner::from_words(&format!("--simulated {options}"))
+            Planner::from_words(&format!("--mode simulated {options}"))
                 .and_then(|planner| planner.plan(1))
                 .is_err_and(|error| error.message.contains("cannot be simulated"))
         );
@@ -164,7 +164,7 @@ fn an_option_without_effect_is_refused_or_named() {
         &["shrink", &run, "--runs", "5"],
         &["test", "--plan", "plan.json", "--nodes", "3"],
         &["test", "--jobs", "3"],
-        &["test", "--simulated", "--speed", "2"],
+        &["test", "--mode=simulated", "--speed", "2"],
         &["test", "--param", "lease_margin=50"],
         &["suite", "finds", "--night", "2026-12-05"],
     ];
@@ -191,7 +191,7 @@ fn a_message_storm_ends_the_run_with_a_finding() {
 #[ignore = "a long sweep; runs every night"]
 fn sweep_of_the_kill_matrix_finds_every_bug_without_a_false_alarm() {
     let scratch = Scratch::new("kill-matrix");
-    let args = ["suite", "bugs", "exposing", "--simulated", "--json"];
+    let args = ["suite", "bugs", "exposing", "--mode=simulated", "--json"];
     let output = harness(scratch.path(), &args).output().expect("the harness starts");
     let summary = object(&output);
     let cases = summary["cases"].as_array().expect("a list");
@@ -208,7 +208,7 @@ fn a_failure_recurs_in_the_other_environment() {
     let scratch = Scratch::new("other-environment");
     let plan = plan("--bug forget-vote --faults kill:all --nodes 3 --time-limit 5 --rate 30", 1);
     let mut run = save_in(scratch.path(), &plan).expect("writable").path().display().to_string();
-    for environment in ["--real", "--simulated"] {
+    for environment in ["--mode=real-time", "--mode=simulated"] {
         let output = harness(scratch.path(), &["replay", environment, "--json", &run])
             .output()
             .expect("the harness starts");

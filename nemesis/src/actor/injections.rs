@@ -20,6 +20,7 @@ use super::pace::TimeSource;
 use super::record::{FaultRecord, Records, delayed_by, skipped};
 use crate::Rng;
 use crate::faults::{Fault, FaultError, InjectionParams, Needs, Params, heal};
+use crate::net::Link;
 use crate::script::{Injection, Script};
 use crate::target::roles::{Assigned, Resolver};
 use crate::target::{Roles, Target, TargetError};
@@ -126,6 +127,13 @@ impl<'a, I: Injector> Injections<'a, I> {
         self.open.values().any(|(_, stage)| matches!(stage, Stage::Healing(_)))
     }
 
+    /// Whether the injection or the heal of such a fault is in progress.
+    pub(super) fn is_proving(&self, needs: Needs) -> bool {
+        self.open.values().any(|(open, stage)| {
+            open.injection.fault.needs == needs && matches!(stage, Stage::Injecting(_) | Stage::Healing(_))
+        })
+    }
+
     pub(super) fn effects(&self) -> impl Iterator<Item = FaultEffect> {
         self.open.values().map(|(open, _)| open.changes.effect())
     }
@@ -140,9 +148,21 @@ impl<'a, I: Injector> Injections<'a, I> {
         Ok(self.resolver().resolve(target, rng)?.0)
     }
 
+    /// Returns the links that a target has at this moment: those that it names, or else those among its nodes.
+    pub(super) fn links_of(&mut self, target: &Target) -> Result<Vec<Link>, TargetError> {
+        let rng = &mut Rng::new(self.seed, self.begun as u64);
+        let (nodes, links) = self.resolver().resolve(target, rng)?;
+        Ok(links.map_or_else(|| super::conduct::links_between(&nodes, &nodes), Vec::from_iter))
+    }
+
     fn resolver(&mut self) -> Resolver<'_> {
         let mut affected = self.down();
-        affected.extend(self.open.values().flat_map(|(open, _)| &open.nodes));
+        affected.extend(
+            self.open
+                .values()
+                .filter(|(open, _)| open.injection.fault.needs != Needs::Steps)
+                .flat_map(|(open, _)| &open.nodes),
+        );
         Resolver {
             all: self.injector.nodes(),
             leader: self.injector.leader(),

@@ -27,6 +27,11 @@ pub trait Injector: Sized {
     fn is_down(&mut self, node: NodeId) -> bool;
     /// The counters of the run so far.
     fn counts(&mut self) -> CounterValues;
+    /// The messages and clocks of a stepped run.
+    fn steps(&mut self) -> Option<&dyn crate::cluster::Steps> {
+        None
+    }
+
     /// Starts an injection.
     fn inject(&mut self, fault: &'static Fault, injection: InjectionParams<'_>, rng: Rng) -> TaskState<Self>;
     /// Repeats the action of a periodic fault.

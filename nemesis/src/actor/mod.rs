@@ -11,6 +11,7 @@
 //! No step has a planned time, so a slow system makes a run longer, and never changes the order of its steps. Every wait has
 //! a limit. However the schedule ends, [`run`] heals all faults before it returns.
 
+mod conduct;
 mod failover;
 mod injections;
 mod injector;
@@ -53,6 +54,8 @@ pub struct Execution<'a> {
     pub seed: u64,
     /// The minimum election timeout.
     pub election_ms: u64,
+    /// The time between two heartbeats.
+    pub heartbeat_ms: u64,
     /// The time within which the cluster must serve again between two scripts.
     pub recovery_ms: u64,
     /// The time after which no further script begins.
@@ -194,6 +197,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
                     before = self.faults.injector.counts();
                 }
                 Step::Wait(time_ms) => self.sleep(*time_ms)?,
+                Step::Move(step) => self.conduct(step)?,
                 Step::Until(condition, limit_ms) => {
                     self.until(condition, *limit_ms, &before)?;
                     before = self.faults.injector.counts();

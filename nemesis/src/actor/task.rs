@@ -26,6 +26,7 @@ use super::pace::TimeSource;
 use crate::Rng;
 use crate::cluster::{
     ActiveFault, Clients, Clocks, Cluster, Disks, Failpoints, Links, Maintenance, Membership, Processes,
+    Steps,
 };
 use crate::faults::{Fault, FaultError, InjectionParams, heal};
 
@@ -105,6 +106,10 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
 
     fn is_down(&mut self, node: NodeId) -> bool {
         self.cluster().processes().pid(node).is_none()
+    }
+
+    fn steps(&mut self) -> Option<&dyn Steps> {
+        self.cluster().steps()
     }
 
     fn counts(&mut self) -> CounterValues {
@@ -235,6 +240,10 @@ impl Cluster for Borrowed<'_> {
 
     fn clients(&mut self) -> Option<&mut dyn Clients> {
         self.get_mut().clients()
+    }
+
+    fn steps(&self) -> Option<&dyn Steps> {
+        self.get().steps()
     }
 
     fn counts(&self) -> CounterValues {

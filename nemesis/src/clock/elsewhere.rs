@@ -43,6 +43,10 @@ impl NodeClock {
         match self.0 {}
     }
 
+    pub fn advance(&self, _time: std::time::Duration) {
+        match self.0 {}
+    }
+
     pub fn is_skewed(&self, _clock: Clock) -> bool {
         match self.0 {}
     }
@@ -57,5 +61,33 @@ impl NodeClock {
 
     pub fn is_mapped_by(&self, _pid: Pid) -> io::Result<bool> {
         match self.0 {}
+    }
+}
+
+/// No run is stepped on this machine.
+#[allow(missing_docs, reason = "documented in `node/stepped/mod.rs`")]
+pub mod stepped {
+    pub fn enter(_nodes: usize, _seed: u64) -> std::io::Result<()> {
+        Err(std::io::Error::other(crate::clock::probe::UNSUPPORTED))
+    }
+
+    pub fn is_on() -> bool {
+        false
+    }
+
+    pub fn stamp_ns() -> Option<u64> {
+        None
+    }
+
+    pub fn settle() {}
+
+    pub fn stand() {}
+
+    pub fn pace(_is_paced: bool) {}
+
+    pub fn give_up(_reason: &str) {}
+
+    pub(crate) fn now_ns(_id: i32) -> Option<i64> {
+        None
     }
 }

@@ -52,6 +52,7 @@
 //! | what a fault does to a clock | `node/mod.rs`, then `node/page.rs` and `mapping.rs` |
 //! | how a process gets the hook | `node/launch.rs`, then `inject.rs` (with `vdso.rs`, `tracee.rs`) and `hook.rs` |
 //! | how timeouts are adjusted | `node/tracer.rs`, then `filter.rs` and `waits.rs` |
+//! | how a stepped run stops all clocks | `node/stepped/mod.rs` |
 //! | how it is verified | `probe.rs`; for real programs `nemesis/tests/sandbox/clock/` |
 
 use std::fmt;
@@ -63,7 +64,7 @@ mod node;
 pub mod probe;
 
 pub use child::Child;
-pub use node::NodeClock;
+pub use node::{NodeClock, stepped};
 pub use probe::test;
 
 /// A clock that processes read. Each value includes all variants of the clock, for instance the coarse clock.
@@ -201,6 +202,9 @@ impl ClusterTime {
 
 /// Returns the time of the clock with this kernel id, in nanoseconds.
 fn now_ns(id: i32) -> io::Result<i64> {
+    if let Some(ns) = stepped::now_ns(id) {
+        return Ok(ns);
+    }
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the kernel writes only to `time`.
     match unsafe { libc::clock_gettime(id, &raw mut time) } {

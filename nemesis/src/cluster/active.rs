@@ -49,6 +49,9 @@ pub struct ActiveFault {
     pub cut: BTreeMap<Link, LinkCounters>,
     /// Those of them that refuse connections.
     pub(crate) refused: BTreeSet<Link>,
+    /// The links whose messages wait for the script, and the nodes whose clocks and messages it may control meanwhile.
+    pub(crate) held: BTreeSet<Link>,
+    pub(crate) conducted: BTreeSet<NodeId>,
     /// Links whose connections are reset repeatedly.
     pub(crate) reset: BTreeSet<Link>,
     /// The connections that were reset so far, and those that stayed open.
@@ -152,6 +155,7 @@ impl ActiveFault {
             && self.removed.is_empty()
             && self.clients.is_empty()
             && self.cut.is_empty()
+            && self.held.is_empty()
             && self.reset.is_empty()
             && self.impairment.is_empty()
             && self.tcp.is_empty()
@@ -187,6 +191,8 @@ impl ActiveFault {
         };
         effect.faulty_disk.extend(self.flips.iter().map(|flip| flip.node));
         effect.impaired.extend(self.tcp.keys().chain(self.processes.iter().map(|(node, _)| node)));
+        effect.skewed.extend(&self.conducted);
+        effect.impaired.extend(&self.conducted);
         for link in self.cut.keys() {
             match (link.from, link.to) {
                 (Endpoint::Node(from), Endpoint::Node(to)) => drop(effect.cut.insert((from, to))),
@@ -222,6 +228,7 @@ impl ActiveFault {
             union.removed.extend(&active.removed);
             union.clients.extend(&active.clients);
             union.cut.extend(&active.cut);
+            union.held.extend(&active.held);
             union.refused.extend(&active.refused);
             union.tcp.extend(active.tcp.clone());
             union.disk_rules.extend(active.disk_rules.clone());

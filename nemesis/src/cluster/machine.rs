@@ -5,6 +5,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::io::Write;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Sender, channel};
@@ -13,6 +14,7 @@ use std::thread::Builder;
 use evidence::history::NodeId;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
+use rand::RngExt;
 
 use crate::disk::{Disk, syncfs};
 use crate::net::{self, Network, SandboxKind};
@@ -30,7 +32,11 @@ pub struct PrivateDirectory {
 }
 
 /// The machine of a node, from one boot until the next power loss.
-pub struct Machine(Sender<Box<dyn FnOnce() + Send>>);
+pub struct Machine {
+    work: Sender<Box<dyn FnOnce() + Send>>,
+    /// The end that keeps the pipe of random bytes open.
+    random: Option<File>,
+}
 
 impl Machine {
     /// Creates the machine of a node. If it has a faulty disk, `sync` and `syncfs` reach this disk.
@@ -46,7 +52,7 @@ impl Machine {
     ) -> io::Result<Self> {
         let (sender, work) = channel::<Box<dyn FnOnce() + Send>>();
         Builder::new().name(node.to_string()).spawn(move || work.into_iter().for_each(|work| work()))?;
-        let machine = Self(sender);
+        let machine = Self { work: sender, random: None };
         match network.kind() {
             SandboxKind::Root | SandboxKind::User => machine.run(move || {
                 unshare(CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWNS)?;
@@ -63,10 +69,30 @@ impl Machine {
         Ok(machine)
     }
 
+    /// Replaces `/dev/urandom` and `/dev/random` by a pipe with the bytes of this generator. `scratch` is an unused path.
+    ///
+    /// # Errors
+    ///
+    /// The machine has no mount namespace, or the pipe cannot be created.
+    pub fn seed(&mut self, scratch: PathBuf, mut rng: crate::Rng) -> io::Result<()> {
+        nix::unistd::mkfifo(&scratch, nix::sys::stat::Mode::from_bits_truncate(0o644))?;
+        self.random = Some(File::options().read(true).write(true).open(&scratch)?);
+        let mut pipe = File::options().write(true).open(&scratch)?;
+        Builder::new()
+            .name("random".into())
+            .spawn(move || while pipe.write_all(&rng.random::<[u8; 4096]>()).is_ok() {})?;
+        self.run(move || {
+            for device in ["/dev/urandom", "/dev/random"] {
+                bind(&scratch, Path::new(device))?;
+            }
+            fs::remove_file(scratch)
+        })
+    }
+
     /// Runs `work` on the thread of the machine. The processes that it starts belong to the machine.
     pub fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let (sender, result) = channel();
-        self.0
+        self.work
             .send(Box::new(move || drop(sender.send(work()))))
             .expect("the thread lives as long as the machine");
         result.recv().expect("the work does not panic")

@@ -21,10 +21,12 @@ use crate::os::ListPids;
 mod active;
 pub mod machine;
 mod maintenance;
+mod steps;
 
 pub use active::{ActiveFault, Flip, Paused, Slowed};
 pub(crate) use active::{SkewedClock, Storm};
 pub use maintenance::{Compacted, Maintenance, VersionChange};
+pub use steps::Steps;
 
 /// Starts, stops and lists the OS processes of the nodes.
 pub trait Processes {
@@ -234,6 +236,11 @@ pub trait Disks {
 pub trait Cluster {
     /// All nodes, in ascending order.
     fn nodes(&self) -> Vec<NodeId>;
+
+    /// The messages and clocks of a stepped run.
+    fn steps(&self) -> Option<&dyn Steps> {
+        None
+    }
     /// The leader of the highest known term; `None` if this leader is down or not known.
     fn leader(&self) -> Option<NodeId>;
     /// The processes of the nodes.

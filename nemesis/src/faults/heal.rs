@@ -37,6 +37,7 @@ pub fn changes(
 ) -> FaultResult<Receipt> {
     // Disks are repaired and failpoints are disarmed before nodes start. Members are added when their nodes run.
     const PARTS: &[fn(&mut FaultContext<'_>, &ActiveFault) -> FaultResult] = &[
+        super::hold::restore,
         connections::restore,
         partitions::restore,
         packets::restore,

@@ -13,6 +13,7 @@ mod context;
 mod disk;
 mod error;
 pub mod heal;
+mod hold;
 mod maintenance;
 mod members;
 mod model;
@@ -78,6 +79,7 @@ pub const FAULTS: &[&Fault] = &[
     &packets::impairments::BANDWIDTH,
     &packets::impairments::FLAP,
     &packets::slow_tcp::SLOW_TCP,
+    &hold::HOLD,
     &clock::skews::CLOCK_STEP,
     &clock::skews::CLOCK_RATE,
     &clock::skews::CLOCK_FREEZE,
@@ -352,6 +354,8 @@ pub enum Needs {
     Versions,
     /// The data of all nodes, which the system must be able to restore from a backup.
     Backups,
+    /// The messages and clocks of a stepped run.
+    Steps,
 }
 
 impl Needs {
@@ -360,7 +364,7 @@ impl Needs {
         match self {
             Self::Processes | Self::Failpoints => "process",
             Self::Links => "partitions",
-            Self::Packets => "packets",
+            Self::Packets | Self::Steps => "packets",
             Self::Clocks => "clock",
             Self::Membership => "members",
             Self::Disks => "disk",

@@ -6,10 +6,12 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
+use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use nix::poll::{PollFd, PollFlags, ppoll};
 use nix::sys::socket::{setsockopt, sockopt};
 use socket2::{Socket, Type};
 
@@ -145,7 +147,7 @@ fn along((sender, receiver): &(Socket, Socket), burst: &Burst, began: Instant) -
     // the buffer size.
     setsockopt(receiver, sockopt::RcvBufForce, &RECEIVE_BYTES)
         .or_else(|_| setsockopt(receiver, sockopt::RcvBuf, &RECEIVE_BYTES))?;
-    receiver.set_read_timeout(Some(LOOK))?;
+
     let all_sent = AtomicBool::new(false);
     thread::scope(|scope| {
         let receiving = scope.spawn(|| receive(receiver, burst, began, &all_sent));
@@ -154,6 +156,13 @@ fn along((sender, receiver): &(Socket, Socket), burst: &Burst, began: Instant) -
         let result = receiving.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         sent.and(result)
     })
+}
+
+/// Fails with `WouldBlock` after the limit. The timeout of a socket would not follow the time of a stepped run.
+pub(super) fn read_within(mut socket: &Socket, buffer: &mut [u8], limit: Duration) -> io::Result<usize> {
+    socket.set_nonblocking(true)?;
+    ppoll(&mut [PollFd::new(socket.as_fd(), PollFlags::POLLIN)], Some(limit.into()), None)?;
+    socket.read(buffer)
 }
 
 fn transmit(mut sender: &Socket, burst: &Burst, began: Instant) -> io::Result<()> {
@@ -169,7 +178,7 @@ fn transmit(mut sender: &Socket, burst: &Burst, began: Instant) -> io::Result<()
 }
 
 fn receive(
-    mut receiver: &Socket,
+    receiver: &Socket,
     burst: &Burst,
     began: Instant,
     all_sent: &AtomicBool,
@@ -186,7 +195,7 @@ fn receive(
             quiet_since = Instant::now();
             sent_at = quiet_since;
         }
-        match receiver.read(&mut buffer[filled..]) {
+        match read_within(receiver, &mut buffer[filled..], LOOK) {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(length) if is_stream && filled + length < buffer.len() => filled += length,
             Ok(length) => {

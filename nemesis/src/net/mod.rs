@@ -16,6 +16,7 @@
 mod burst;
 mod capture;
 pub mod doctor;
+mod held;
 mod interface;
 mod kept;
 pub mod link;
@@ -35,6 +36,7 @@ mod tcp;
 
 pub use burst::{Arrival, Burst, BurstResult};
 pub use capture::CaptureState;
+pub use held::{LATENCY, Waiting};
 pub(crate) use namespace::become_root_of;
 pub use network::{Network, NetworkError, NetworkOptions};
 pub use relay::foreign;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, TcpStream};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -394,7 +394,11 @@ impl Network {
         }
     }
 
-    fn switched(&self) -> io::Result<&SwitchedNetwork> {
+    pub(super) fn table(&self) -> &Table {
+        &self.inner.table
+    }
+
+    pub(super) fn switched(&self) -> io::Result<&SwitchedNetwork> {
         match &self.inner.forwarder {
             Forwarder::Switch(switched) => Ok(switched),
             Forwarder::Relay(_) => Err(io::Error::other("the sandbox has no network namespaces")),
@@ -409,7 +413,7 @@ impl Network {
         self.inner.mark.of_node(self.inner.hosts[self.number(node.into())].1)
     }
 
-    fn number(&self, endpoint: Endpoint) -> usize {
+    pub(super) fn number(&self, endpoint: Endpoint) -> usize {
         self.inner
             .hosts
             .iter()
@@ -483,17 +487,15 @@ fn host_of(node: NodeId) -> Result<u8, NetworkError> {
     if (1..=NODE_MAX).contains(&node.0) { Ok(node.0 as u8) } else { Err(NetworkError::Node(node)) }
 }
 
-fn arrives(mut receiver: &Socket, token: &[u8], wait: Duration) -> io::Result<bool> {
+fn arrives(receiver: &Socket, token: &[u8], wait: Duration) -> io::Result<bool> {
     let deadline = Instant::now() + wait;
     let mut buffer = [0; 64];
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
-        // A timeout of 0 µs would never end.
-        if left.as_micros() == 0 {
+        if left.is_zero() {
             return Ok(false);
         }
-        receiver.set_read_timeout(Some(left))?;
-        match receiver.read(&mut buffer) {
+        match burst::read_within(receiver, &mut buffer, left) {
             Ok(length) if buffer[..length] == *token => return Ok(true),
             Ok(_) => {}
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {}

@@ -47,6 +47,9 @@ pub(super) struct Segment {
     pub(super) is_retransmitted: bool,
     /// Whether the segment has the flag RST.
     pub(super) is_reset: bool,
+    /// The sequence number, and the length of the data.
+    pub(super) sequence: u32,
+    pub(super) bytes: usize,
 }
 
 /// Reads the TCP segment in a packet; `None` for other protocols and for IP fragments.
@@ -57,7 +60,13 @@ pub(super) fn segment(packet: &[u8]) -> Option<Segment> {
     }
     let header = usize::from(body[12] >> 4) * 4;
     let is_retransmitted = body.len() > header || body[13] & SYN_OR_FIN != 0;
-    Some(Segment { ports: (word(body, 0), word(body, 2)), is_retransmitted, is_reset: body[13] & RST != 0 })
+    Some(Segment {
+        ports: (word(body, 0), word(body, 2)),
+        is_retransmitted,
+        is_reset: body[13] & RST != 0,
+        sequence: u32::from(word(body, 4)) << 16 | u32::from(word(body, 6)),
+        bytes: body.len().saturating_sub(header),
+    })
 }
 
 /// Whether the packet is a UDP datagram, or a fragment of one.
@@ -74,6 +83,19 @@ pub(super) fn reset_for(packet: &[u8]) -> Option<Vec<u8>> {
     let (numbers, flags) =
         if body[13] & ACK == 0 { ([0, number(4).wrapping_add(1)], RST | ACK) } else { ([number(8), 0], RST) };
     Some(tcp(SocketAddrV4::new(destination, ports.1), SocketAddrV4::new(source, ports.0), numbers, flags))
+}
+
+/// Returns the source and the destination of a TCP segment.
+pub(super) fn ends(packet: &[u8]) -> Option<(SocketAddrV4, SocketAddrV4)> {
+    let ports = segment(packet)?.ports;
+    let (source, destination) = addresses(packet)?;
+    Some((SocketAddrV4::new(source, ports.0), SocketAddrV4::new(destination, ports.1)))
+}
+
+/// Returns the reset that the sender could have sent in place of this segment.
+pub(super) fn reset_instead(packet: &[u8]) -> Option<Vec<u8>> {
+    let (source, destination) = ends(packet)?;
+    Some(tcp(source, destination, [segment(packet)?.sequence, 0], RST))
 }
 
 /// Returns a segment that the end of an open connection answers with an acknowledgement (RFC 5961, section 4).
@@ -233,7 +255,7 @@ mod tests {
         assert!(!alter_bit(&mut acknowledgement, 3));
         assert_eq!(
             segment(&acknowledgement),
-            Some(Segment { ports: (0, 0), is_retransmitted: false, is_reset: false })
+            Some(Segment { ports: (0, 0), is_retransmitted: false, is_reset: false, sequence: 0, bytes: 0 })
         );
         acknowledgement[33] = 0x02;
         assert!(

@@ -130,6 +130,8 @@ pub(super) struct Table {
     pub(super) is_off: Vec<AtomicBool>,
     /// The TCP port of the harness that a machine reaches even then, so that its TCP parameters can be read.
     pub(super) probe_port: AtomicU16,
+    /// The segments that wait in a stepped run.
+    pub(super) held: super::held::HeldSegments,
 }
 
 impl Table {
@@ -144,6 +146,7 @@ impl Table {
             unrouted: Mutex::default(),
             is_off: (0..ports).map(|_| AtomicBool::default()).collect(),
             probe_port: AtomicU16::default(),
+            held: super::held::HeldSegments::new(links),
         })
     }
 
@@ -182,6 +185,7 @@ impl Table {
 
     pub(super) fn ease(&self, links: impl IntoIterator<Item = usize>) {
         self.eased.lock().extend(links);
+        self.held.notify();
         if let Err(errno) = self.wake.write(1) {
             tracing::warn!(%errno, "failed to wake the switch; connections recover only with the next TCP retransmission");
         }

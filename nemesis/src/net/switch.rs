@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use crate::clock::stepped;
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 use nix::sys::eventfd::EventFd;
@@ -44,6 +45,7 @@ pub(super) struct Port {
     pub(super) address: Ipv4Addr,
     /// The descriptor of the endpoint's `tun0`.
     pub(super) tun: OwnedFd,
+    pub(super) is_node: bool,
 }
 
 struct LinkState {
@@ -189,6 +191,37 @@ impl Switch {
             counted.blocked += 1;
             let reset = packet::reset_for(packet).and_then(|reset| write(&self.ports[from].tun, &reset).ok());
             counted.refused += u64::from(reset.is_some());
+            // No keepalive of the peer will find the dead connection in stepped time, so it gets a reset when the link returns.
+            if stepped::is_on()
+                && let Some(reset) = packet::reset_instead(packet)
+                && let Some(segment) = packet::segment(&reset)
+            {
+                table.held.keep(number, segment, &reset, Instant::now(), true);
+            }
+            return;
+        }
+        if stepped::is_on()
+            && let Some(segment) = packet::segment(packet)
+        {
+            let rule = &rules[number];
+            let is_cut = rule.block || is_silenced(to);
+            let delay = match self.links[number].link.decide(rule, now, packet.len()) {
+                Fate::Sent(Passage::Due { at, .. }, _) => at - now,
+                _ => rule.flap.map_or(rule.delay, |flap| flap.down),
+            };
+            counted.blocked += u64::from(is_cut);
+            counted.delayed += u64::from(!delay.is_zero());
+            // An answer to a client wakes no node, so it needs no step of its own.
+            let must_wait = is_cut || (segment.bytes > 0 && (self.ports[to].is_node || !delay.is_zero()));
+            if !table.held.keep(
+                number,
+                segment,
+                packet,
+                Instant::now() + delay.max(super::held::LATENCY),
+                must_wait,
+            ) {
+                deliver(&self.ports[to].tun, counted, packet);
+            }
             return;
         }
         if is_silenced(to) {
@@ -259,7 +292,7 @@ impl Switch {
         counted.corrupted += u64::from(corrupt.is_some_and(|draw| packet::flip_bit(packet, draw)));
         counted.altered += u64::from(alter.is_some_and(|draw| packet::alter_bit(packet, draw)));
         if at <= now {
-            deliver(&self.ports[self.table.end(link)], counted, packet);
+            deliver(&self.ports[self.table.end(link)].tun, counted, packet);
             return;
         }
         let waiting_bytes = &mut self.links[link].waiting_bytes;
@@ -292,14 +325,14 @@ impl Switch {
                 counted.blocked += 1;
                 self.links[link].kept.dropped(&packet);
             } else {
-                deliver(&self.ports[self.table.end(link)], counted, &packet);
+                deliver(&self.ports[self.table.end(link)].tun, counted, &packet);
             }
         }
     }
 }
 
-fn deliver(to: &Port, counted: &mut LinkCounters, packet: &[u8]) {
-    match write(&to.tun, packet) {
+pub(super) fn deliver(tun: &OwnedFd, counted: &mut LinkCounters, packet: &[u8]) {
+    match write(tun, packet) {
         Ok(bytes) => {
             counted.delivered_bytes += bytes as u64;
             counted.delivered += 1;

@@ -55,7 +55,7 @@ impl SwitchedNetwork {
                 .map_err(failed)?;
             let tun = port.try_clone().step(SetupStep::AttachTun).map_err(failed)?;
             networks.push(EndpointNetwork { address, namespace, tun });
-            ports.push(Port { address, tun: port });
+            ports.push(Port { address, tun: port, is_node: endpoint != Endpoint::Harness });
         }
 
         let captured = Arc::new(Mutex::new(CaptureState::default()));

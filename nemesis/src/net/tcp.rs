@@ -10,6 +10,7 @@ use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
+use crate::clock::stepped;
 use evidence::history::NodeId;
 use nix::errno::Errno;
 use nix::net::if_::if_nametoindex;
@@ -25,10 +26,24 @@ const RTAX_LOCK: u16 = 1;
 const RTAX_INITCWND: u16 = 11;
 const RTAX_RTO_MIN: u16 = 13;
 const RTAX_INITRWND: u16 = 14;
+const RTAX_QUICKACK: u16 = 15;
 const RTAX_CC_ALGO: u16 = 16;
 /// The initial receive window of Linux, in segments: 64 KiB at the usual MTU.
 const RECEIVE_WINDOW: u32 = 44;
 const SLOW_START: &str = "/proc/sys/net/ipv4/tcp_slow_start_after_idle";
+
+/// The settings of a stepped run's own namespaces that keep TCP from acting on real time, and from discarding a segment that has waited.
+const STEPPED: [(&str, &str); 9] = [
+    ("timestamps", "0"),
+    ("early_retrans", "0"),
+    ("autocorking", "0"),
+    ("invalid_ratelimit", "0"),
+    ("max_tw_buckets", "0"),
+    ("no_metrics_save", "1"),
+    ("syn_retries", "127"),
+    ("rmem", "4096 4000000 8000000"),
+    ("wmem", "4096 4000000 8000000"),
+];
 
 /// The TCP parameters of an endpoint. The defaults are those of an unmodified Linux kernel.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +71,16 @@ impl Default for Tcp {
 }
 
 impl Tcp {
+    /// The parameters of a stepped run, with which TCP neither retransmits nor holds back data.
+    pub fn stepped() -> Self {
+        Self {
+            congestion: "reno".to_owned(),
+            rto_min_ms: 100_000,
+            initial_window: 400,
+            slow_start_after_idle: false,
+        }
+    }
+
     /// Whether all parameters have their default values.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
@@ -70,23 +95,39 @@ impl Tcp {
             metric(RTAX_RTO_MIN, self.rto_min_ms),
             metric(RTAX_INITCWND, self.initial_window),
             metric(RTAX_INITRWND, self.initial_window.max(RECEIVE_WINDOW)),
+            metric(RTAX_QUICKACK, stepped::is_on().into()),
             attribute(RTAX_CC_ALGO, self.congestion.as_bytes()),
         ];
         // The second route leads multicasts and broadcasts to the switch.
-        for (network, prefix) in
-            [(address & Ipv4Addr::new(255, 255, 255, 0), 24), (Ipv4Addr::new(224, 0, 0, 0), 3)]
-        {
+        let to_switch = [libc::RT_TABLE_MAIN, libc::RTPROT_STATIC, libc::RT_SCOPE_LINK, libc::RTN_UNICAST];
+        let mut routes = vec![
+            (address & Ipv4Addr::new(255, 255, 255, 0), 24, to_switch),
+            (Ipv4Addr::new(224, 0, 0, 0), 3, to_switch),
+        ];
+        if stepped::is_on() {
+            // A delayed acknowledgement within a node would take real time too.
+            let local = [libc::RT_TABLE_LOCAL, libc::RTPROT_KERNEL, libc::RT_SCOPE_HOST, libc::RTN_LOCAL];
+            routes.extend([(address, 32, local), (Ipv4Addr::LOCALHOST, 32, local)]);
+        }
+        for (network, prefix, kind) in routes {
+            let (address, interface) =
+                if network.is_loopback() { (network, "lo") } else { (address, interface::NAME) };
             let route = [
                 // struct rtmsg: family, prefix lengths of destination and source, TOS; table, protocol, scope, type; flags.
                 vec![libc::AF_INET as u8, prefix, 0, 0],
-                vec![libc::RT_TABLE_MAIN, libc::RTPROT_STATIC, libc::RT_SCOPE_LINK, libc::RTN_UNICAST],
+                kind.to_vec(),
                 vec![0; 4],
                 attribute(libc::RTA_DST, &network.octets()),
                 attribute(libc::RTA_PREFSRC, &address.octets()),
-                attribute(libc::RTA_OIF, &if_nametoindex(interface::NAME)?.to_ne_bytes()),
+                attribute(libc::RTA_OIF, &if_nametoindex(interface)?.to_ne_bytes()),
                 attribute(libc::RTA_METRICS, &metrics.concat()),
             ];
             netlink::request(libc::RTM_NEWROUTE, libc::NLM_F_CREATE | libc::NLM_F_REPLACE, &route.concat())?;
+        }
+        if stepped::is_on() {
+            for (name, value) in STEPPED {
+                fs::write(format!("/proc/sys/net/ipv4/tcp_{name}"), value)?;
+            }
         }
         // Containers often mount `/proc/sys` read-only, so the sysctl is written only if it must change.
         let wanted = if self.slow_start_after_idle { "1" } else { "0" };

@@ -22,6 +22,64 @@ pub enum Step {
     Wait(u64),
     /// Waits until the condition holds, at most for this time.
     Until(Condition, u64),
+    /// Conducts a stepped run, while the fault `hold` is in force.
+    Move(Move),
+}
+
+/// What a script does with the messages and clocks of a stepped run.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Move {
+    /// Makes a node the leader.
+    Elect {
+        /// The node.
+        candidate: Target,
+        /// The nodes that get its requests; by default, all.
+        voters: Option<Target>,
+    },
+    /// Delivers what waits on some links.
+    Deliver {
+        /// The links, or the nodes between which they are.
+        links: Target,
+        /// The number of round trips; by default, until nothing waits.
+        trips: Option<u64>,
+        /// Whether it stops when the leader among these nodes commits.
+        until_commit: bool,
+    },
+    /// Loses what waits on these links.
+    Lose(Target),
+    /// Sends this number of writes to each of these nodes.
+    Write(u64, Target),
+    /// Advances only the clocks of these nodes, by this time.
+    Advance(u64, Target),
+}
+
+impl Move {
+    /// Its targets, the main one first.
+    pub fn targets(&self) -> Vec<&Target> {
+        match self {
+            Self::Elect { candidate, voters } => [candidate].into_iter().chain(voters).collect(),
+            Self::Deliver { links: target, .. }
+            | Self::Lose(target)
+            | Self::Write(_, target)
+            | Self::Advance(_, target) => vec![target],
+        }
+    }
+}
+
+impl fmt::Display for Move {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Elect { candidate, voters: None } => write!(f, "elect {candidate}"),
+            Self::Elect { candidate, voters: Some(voters) } => write!(f, "elect {candidate} by {voters}"),
+            Self::Deliver { links, trips, until_commit } => {
+                let trips = trips.map(|trips| format!("{trips} ")).unwrap_or_default();
+                write!(f, "deliver {trips}{links}{}", if *until_commit { " until commit" } else { "" })
+            }
+            Self::Lose(links) => write!(f, "lose {links}"),
+            Self::Write(times, nodes) => write!(f, "write {times} at {nodes}"),
+            Self::Advance(time_ms, nodes) => write!(f, "advance {time_ms}ms at {nodes}"),
+        }
+    }
 }
 
 /// A fault with its settings and its target.
@@ -68,6 +126,10 @@ pub enum Line {
     Injected(Amount),
     /// `until 4 answers by TARGET within 2`: the rise, the counter, the nodes and the limit.
     Until(Amount, &'static Counter, Option<Target>, Amount),
+    /// `elect`, `deliver`, `lose`, `write` or `advance`, with the range of its number if it has one.
+    Move(Move, Option<Amount>),
+    /// `rounds 4..8`: this number of drawn elections, each with its writes, deliveries and crashes.
+    Rounds(Amount),
     /// `expect …` or `assert …`.
     Expect(Expectation),
 }
@@ -100,7 +162,8 @@ pub struct Amount {
 }
 
 impl Amount {
-    fn draw(self, election_ms: u64, rng: &mut Rng) -> u64 {
+    /// Draws a number, or a time in milliseconds.
+    pub fn draw(self, election_ms: u64, rng: &mut Rng) -> u64 {
         let unit = self.unit.unwrap_or(election_ms) as f64;
         rng.random_range((self.min * unit).round() as u64..=(self.max * unit).round() as u64)
     }
@@ -130,7 +193,16 @@ impl Line {
                 Condition::Counted { counter: counter.name, times: draw(times), by: by.clone() },
                 draw(limit),
             ),
-            Self::Any(_) | Self::Nothing | Self::Expect(_) => return None,
+            Self::Move(step, amount) => {
+                let mut step = step.clone();
+                match (&mut step, amount.as_ref().map(draw)) {
+                    (Move::Deliver { trips, .. }, drawn) => *trips = drawn,
+                    (Move::Write(number, _) | Move::Advance(number, _), Some(drawn)) => *number = drawn,
+                    _ => {}
+                }
+                Step::Move(step)
+            }
+            Self::Rounds(_) | Self::Any(_) | Self::Nothing | Self::Expect(_) => return None,
         })
     }
 }
@@ -148,6 +220,7 @@ impl fmt::Display for Step {
                 f.write_str("heal")?;
                 numbers.iter().try_for_each(|number| write!(f, " {number}"))
             }
+            Self::Move(step) => step.fmt(f),
             Self::Wait(time_ms) => write!(f, "wait {time_ms}ms"),
             Self::Until(condition, limit_ms) => write!(f, "until {condition} within {limit_ms}ms"),
         }

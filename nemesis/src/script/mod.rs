@@ -18,7 +18,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub use line::{Condition, Expectation, Injection, Line, Step, Switch};
+pub use line::{Condition, Expectation, Injection, Line, Move, Step, Switch};
 pub use parse::{SyntaxError, alternatives};
 
 use crate::Rng;
@@ -124,8 +124,8 @@ impl Script {
         let event_ms = election_ms * 3 / 2;
         let lengths = self.steps.iter().map(|step| match step {
             Step::Wait(time_ms) => *time_ms,
-            Step::Until(..) => event_ms,
-            Step::Inject(_) | Step::Heal(_) => 0,
+            Step::Until(..) | Step::Move(Move::Elect { .. }) => event_ms,
+            Step::Inject(_) | Step::Heal(_) | Step::Move(_) => 0,
         });
         event_ms + lengths.sum::<u64>()
     }
@@ -162,7 +162,36 @@ impl Script {
                 None => Ok(()),
             },
             Step::Wait(_) | Step::Until(..) => Ok(()),
+            Step::Move(step) => Ok(step
+                .targets()
+                .iter()
+                .try_for_each(|target| target.check_with(&self.roles, size.into()))?),
         }
+    }
+
+    /// Whether it holds messages, and so needs a stepped run.
+    pub fn conducts(&self) -> bool {
+        self.injections().any(|injection| injection.fault.needs == Needs::Steps)
+    }
+
+    /// Returns a move during which no `hold` is in force. The checkers would not know that it has moved clocks and lost messages.
+    pub fn move_without_hold(&self) -> Option<&Step> {
+        let mut holds = Vec::new();
+        let mut faults = 0;
+        for step in &self.steps {
+            match step {
+                Step::Inject(injection) => {
+                    faults += 1;
+                    if injection.fault.needs == Needs::Steps {
+                        holds.push(faults);
+                    }
+                }
+                Step::Heal(numbers) => holds.retain(|hold| !numbers.is_empty() && !numbers.contains(hold)),
+                Step::Move(_) if holds.is_empty() => return Some(step),
+                _ => {}
+            }
+        }
+        None
     }
 
     /// Adapts the heals after the fault with this number has been left out.

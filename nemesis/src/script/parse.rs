@@ -4,6 +4,8 @@
 //! line   = FAULT {":" NAME "=" VALUE} TARGET | "any" [TARGET] | "-" | "heal" {NUMBER} | "wait" amount
 //!        | "until" ("injected" | [amount] COUNTER ["by" TARGET]) ["within" amount]
 //!        | ("expect" | "assert") COUNTER [(">=" | "<=") NUMBER] ["if" switch {"," switch}] ["because" TEXT]
+//!        | "elect" TARGET ["by" TARGET] | "deliver" [amount] TARGET ["until commit"] | "lose" TARGET
+//!        | ("write" | "advance") amount "at" TARGET | "rounds" amount
 //! amount = NUMBER [".." NUMBER] ["t" | "ms" | "s"]
 //! ```
 //!
@@ -15,10 +17,10 @@ use evidence::timeline::{COUNTERS, Counter};
 use winnow::ascii::{dec_uint, digit1, space0};
 use winnow::combinator::{alt, eof, opt, peek, preceded, repeat, separated, separated_pair, terminated};
 use winnow::error::StrContext::Label;
-use winnow::token::{rest, take_till};
+use winnow::token::{rest, take_till, take_until};
 use winnow::{Parser, Result};
 
-use super::line::{Amount, Expectation, Injection, Line, Switch};
+use super::line::{Amount, Expectation, Injection, Line, Move, Switch};
 use crate::faults::{self, Params};
 use crate::target::Target;
 
@@ -105,11 +107,49 @@ fn statement(input: &mut &str) -> Result<Line> {
         until(input)
     } else if keyword(input, "expect") {
         expectation(input, false)
+    } else if keyword(input, "rounds") {
+        amount(input, Some(1)).map(Line::Rounds)
     } else if keyword(input, "assert") {
         expectation(input, true)
+    } else if let Some(name) =
+        ["elect", "deliver", "lose", "write", "advance"].into_iter().find(|name| keyword(input, name))
+    {
+        conduct(input, name)
     } else {
         injection(input)
     }
+}
+
+fn conduct(input: &mut &str, name: &str) -> Result<Line> {
+    let links = |input: &mut &str| {
+        alt((take_until(1.., " until"), rest)).try_map(|text: &str| text.trim().parse()).parse_next(input)
+    };
+    let mut number = None;
+    if name == "write" || name == "advance" || (name == "deliver" && input.starts_with(char::is_numeric)) {
+        number = Some(amount(input, (name != "advance").then_some(1))?);
+    }
+    let step = match name {
+        "elect" => Move::Elect {
+            candidate: nodes(input)?,
+            voters: keyword(input, "by").then(|| nodes(input)).transpose()?,
+        },
+        "deliver" => Move::Deliver {
+            links: links(input)?,
+            trips: None,
+            until_commit: opt(" until commit").parse_next(input)?.is_some(),
+        },
+        "lose" => Move::Lose(links(input)?),
+        _ => {
+            (space0, "at ", space0).context(Label("`at` and a target")).parse_next(input)?;
+            if name == "write" { Move::Write(0, nodes(input)?) } else { Move::Advance(0, nodes(input)?) }
+        }
+    };
+    Ok(Line::Move(step, number))
+}
+
+fn nodes(input: &mut &str) -> Result<Target> {
+    let target = word.try_map(str::parse).verify(|target| !matches!(target, Target::Links(_)));
+    target.context(Label("nodes, such as `leader` or `@old`")).parse_next(input)
 }
 
 /// Consumes this word, if it comes next.
@@ -188,8 +228,7 @@ fn until(input: &mut &str) -> Result<Line> {
         .parse_next(input)?;
     let mut by = None;
     if counter.is_by_node() && keyword(input, "by") {
-        let target = word.try_map(str::parse).verify(|target| !matches!(target, Target::Links(_)));
-        by = Some(target.context(Label("nodes, such as `leader` or `@old`")).parse_next(input)?);
+        by = Some(nodes(input)?);
     }
     let usual = if counter.name.starts_with("successor") { SUCCESSOR_LIMIT } else { LIMIT };
     Ok(Line::Until(times, counter, by, limit(input, usual)?))

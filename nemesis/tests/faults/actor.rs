@@ -47,6 +47,7 @@ fn execution(schedule: &Schedule) -> Execution<'_> {
     Execution {
         schedule,
         seed: 7,
+        heartbeat_ms: 100,
         election_ms: 1000,
         recovery_ms: 20_000,
         deadline_ms: Some(100_000),

@@ -123,6 +123,10 @@ pub struct Expectations {
     /// Whether faults that take the leader away must lead to a successor that acknowledges a write, at least once.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub successor: bool,
+
+    /// Whether the system may break its promises if its clocks drift apart, as one with leases does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub relies_on_clocks: bool,
     /// The time limit for recovery, in milliseconds. After all faults are healed, each node must complete a write
     /// within this time.
     pub recovery_limit_ms: u64,
@@ -203,6 +207,9 @@ pub struct RaftSettings {
     /// Whether the run is simulated: without a recorded fault, no node is late, no message is lost, and a message or a
     /// sync takes at most a twentieth of `election_ms`.
     pub simulated: bool,
+    /// Whether the same holds for real processes, because their time was stepped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stepped: bool,
     /// Whether the timers of the system only resemble those above. Its trace is then judged by the rules for logs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub approximate: bool,

@@ -150,6 +150,15 @@ pub const COUNTERS: &[Counter] = &[
     },
     // Elections.
     Counter {
+        name: "timeouts",
+        about: "rounds of PreVotes, and campaigns",
+        needs: TraceCoverage::Leadership,
+        observables: &[Observable::Candidate],
+        ..counter(Events(|_, _, event| {
+            matches!(event, TraceEvent::PreVote { .. } | TraceEvent::Role { role: Role::Candidate, .. })
+        }))
+    },
+    Counter {
         name: "campaigns",
         about: "votes of nodes for themselves",
         needs: TraceCoverage::Leadership,
@@ -197,6 +206,12 @@ pub const COUNTERS: &[Counter] = &[
         ..counter(Onsets(|state| state.links.disturbed && state.links.could_lead().next().is_none()))
     },
     // Logs and snapshots.
+    Counter {
+        name: "commits",
+        about: "rises of the commit index of a node",
+        needs: TraceCoverage::Everything,
+        ..counter(Events(|_, _, event| matches!(event, TraceEvent::Commit { .. })))
+    },
     Counter {
         name: "appends",
         about: "batches of entries that a node appended to its log",

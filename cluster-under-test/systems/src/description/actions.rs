@@ -229,7 +229,7 @@ impl DescriptionFile {
     }
 
     /// Returns the indexes that the node reports.
-    pub(super) fn status(&self, node: &NodeSpec) -> Result<Progress, ActionError> {
+    pub fn status(&self, node: &NodeSpec) -> Result<Progress, ActionError> {
         let output = self.perform(Action::Status, node, Vec::new())?;
         Ok(Progress {
             last: output.number("last")?,

@@ -8,7 +8,7 @@ use checkers::log_lines::printable;
 use checkers::text::count;
 use checkers::timeline::Counter;
 use checkers::{CHECKERS, Checker, Verdict};
-use nemesis::faults::FAULTS;
+use nemesis::faults::{FAULTS, Needs};
 use nemesis::script::Expectation;
 use systems::{NodeSpec, Observe, System};
 
@@ -20,6 +20,7 @@ use crate::plan::{FaultSource, Plan, Planner};
 use crate::results::evidence::read_evidence;
 use crate::run::child::{RunResult, Runner};
 use crate::spec::faults::{check_support, machine, opt_in_reason};
+use crate::spec::left_out::Omitted;
 use crate::spec::scenario::{self, Scenario};
 use crate::spec::{ClusterSpec, RunSpec};
 use checkers::history::OpKind;
@@ -73,6 +74,7 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
     let system = plan.system();
     failover(&plan, &ran)?;
     patterns(system, &plan, &ran)?;
+    line("stepping", &stepping(&plan, &runner).unwrap_or_else(|error| format!("NO: {}", error.message)))?;
     if !system.supports(OpKind::Cas) {
         line("clients", "have no compare-and-set; add `cas`")?;
     }
@@ -139,6 +141,41 @@ fn trial(base: &Plan, spec: &RunSpec, runner: &Runner) -> Result<(Admitted<Plan>
     let ran =
         runner.run(&plan).map_err(|error| Error { message: "the trial has failed".to_owned(), ..error })?;
     Ok((plan, ran))
+}
+
+/// Steps a run in which each node is elected once, or without a visible leader, in which a node restarts.
+fn stepping(programs: &Admitted<Plan>, runner: &Runner) -> Result<String> {
+    let conducts = programs.system().shows_leader && machine()?.missing(Needs::Steps).is_none();
+    let elections = ["n1", "n2", "n3"].map(|node| format!("elect {node}"));
+    let steps = if conducts {
+        format!("hold all\ndeliver all\n{}", elections.join("\ndeliver all\n"))
+    } else {
+        "kill one".to_owned()
+    };
+    let text = format!("[trial]\nprefers = 'mode=stepped,nodes=3'\nsteps = '''{steps}\nheal\nwait 3'''");
+    let mut plan = Planner::with_programs(
+        programs,
+        &RunSpec::default(),
+        FaultSource::Named(scenario::read("trial", &text)?),
+    )?
+    .plan(1)?;
+    // Only a run without a named scenario continues in real time, and records why.
+    plan.scenario = None;
+    let ran = runner.run(&programs.admit(plan)?)?;
+    if let Some(reason) = ran.run.read_plan()?.left_out.reason(Omitted::Mode) {
+        return Ok(format!("NO: {reason}"));
+    }
+    let (evidence, _) = read_evidence(&ran.run)?;
+    let changes = checkers::counters(&evidence).get("leader_changes").copied().unwrap_or(0);
+    let control = if conducts {
+        format!("3 conducted elections caused {}", count(changes as usize, "leader change"))
+    } else {
+        "scenarios cannot conduct".to_owned()
+    };
+    Ok(format!(
+        "works; {control}; the trial took {:.1} processor seconds, and is {}",
+        ran.cpu_s, ran.found.verdict
+    ))
 }
 
 fn failover(plan: &Plan, ran: &RunResult) -> Result<()> {

@@ -4,6 +4,7 @@
 //! maud, or is data that the script shows as text; a content security policy blocks every other script.
 
 pub(crate) mod frame;
+mod sequence;
 
 use std::cmp::Reverse;
 
@@ -50,8 +51,9 @@ impl RunPage<'_> {
     /// The report as HTML.
     pub(crate) fn to_html(&self) -> String {
         let mut page = String::new();
+        let steps = self.steps().into_string();
         for limit in OPERATIONS_MAX {
-            page = self.with_operations(limit);
+            page = self.with_operations(limit, &steps);
             if page.len() <= BYTES_MAX {
                 break;
             }
@@ -59,7 +61,21 @@ impl RunPage<'_> {
         page
     }
 
-    fn with_operations(&self, limit: usize) -> String {
+    /// The steps up to the end of the violation, if the run was stepped.
+    fn steps(&self) -> Markup {
+        let steps = match crate::results::steps::read(self.run) {
+            Ok(steps) if steps.is_empty() => return html!(),
+            Ok(steps) => steps,
+            Err(error) => return html!(p.note { (error.message) }),
+        };
+        let origin_ns = self.evidence.history.header().origin_ns;
+        let (_, until_ms) = Chart::new(self.evidence, self.findings, self.diagnosis, OPERATIONS_MAX[3]).focus;
+        let until_ns =
+            self.diagnosis.map_or(u64::MAX, |_| origin_ns.saturating_add(((until_ms + 1.0) * 1e6) as u64));
+        sequence::draw(&steps, self.plan.nodes.into(), origin_ns, until_ns)
+    }
+
+    fn with_operations(&self, limit: usize, steps: &str) -> String {
         let timeline = Chart::new(self.evidence, self.findings, self.diagnosis, limit);
         let logs = timeline.nodes.iter().filter_map(|name| {
             let node = name.parse::<NodeId>().ok()?;
@@ -84,6 +100,7 @@ impl RunPage<'_> {
             ("css", STYLE),
             ("summary", &self.summary(&timeline).into_string()),
             ("counterexample", picture),
+            ("steps", steps),
             ("data", &data),
             ("js", SCRIPT),
         ])

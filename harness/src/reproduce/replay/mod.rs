@@ -21,6 +21,7 @@ use crate::report::{ProgressView, print_progress};
 use crate::results::evidence::read_evidence;
 use crate::results::findings::{read_findings, sought_kinds};
 use crate::results::run_dir::RunDir;
+use crate::results::steps::{self, Agreement};
 use crate::run::child::Runner;
 use crate::simulation::save_in;
 
@@ -50,6 +51,9 @@ struct Repetition {
     /// The kinds of its violations.
     kinds: Vec<String>,
     run: std::path::PathBuf,
+    /// For a stepped replay of a stepped run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    steps: Option<Agreement>,
 }
 
 /// Repeats the recorded run, whose plan is `admitted`. If `as_planned`, the plan is used without changes. Otherwise, the
@@ -69,7 +73,8 @@ pub fn replay(
     let original_kinds = sought_kinds(recorded.path())?;
     let runner = &runner.seeking(&original_kinds);
     let mut plan = Plan::clone(admitted);
-    if !as_planned {
+    let recorded_steps = if plan.stepped { steps::read(recorded)? } else { Vec::new() };
+    if !as_planned && recorded_steps.is_empty() {
         let evidence = read_evidence(recorded)?.0;
         plan.schedule = with_recorded_roles(&plan, &evidence);
         // Random faults have begun at any time, so their whole schedule offers as many chances as a repetition.
@@ -94,6 +99,8 @@ pub fn replay(
         let summary =
             first.map(|finding| format!(" · {}: {}", finding.checker, finding.summary)).unwrap_or_default();
         progress.line(&format!("run {} of {times} · {}{summary}", nth + 1, found_again.verdict));
+        let own_steps = steps::read(&run)?;
+        let are_stepped = !recorded_steps.is_empty() && !own_steps.is_empty();
         // The repetitions end in any order. The map sorts them by number.
         runs.insert(
             nth,
@@ -102,6 +109,7 @@ pub fn replay(
                 reproduced,
                 kinds: found_again.kinds(),
                 run: run.path().to_owned(),
+                steps: are_stepped.then(|| Agreement::of(&recorded_steps, &own_steps)),
             },
         );
         let hits = runs.values().filter(|repeat| repeat.reproduced).count();
@@ -162,6 +170,13 @@ impl Replayed {
         for kind in kinds.iter().filter(|kind| kinds.len() > 1 || ***kind != original) {
             let runs = seen.clone().filter(|other| other == kind).count();
             text += &format!("           {runs} of {times}: {}\n", one_line(kind));
+        }
+        let mut agreements = BTreeMap::<_, usize>::new();
+        for steps in self.runs.iter().filter_map(|run| run.steps.as_ref()) {
+            *agreements.entry((steps.equal, steps.to_string())).or_default() += 1;
+        }
+        for ((_, agreement), runs) in agreements.iter().rev() {
+            text += &format!("  steps      {runs} of {times}: {agreement}\n");
         }
         if let Some(normal) = &self.at_normal_speed {
             text += &format!("  speed 1  {} of {}\n", normal.hits(), normal.runs.len());

@@ -3,7 +3,7 @@
 use crate::plan::Environment;
 use checkers::Bound;
 use checkers::text::joined;
-use nemesis::script::{Injection, Schedule, Script, Step};
+use nemesis::script::{Injection, Move, Schedule, Script, Step};
 use nemesis::target::Target;
 use serde::{Deserialize, Serialize};
 
@@ -62,7 +62,7 @@ impl Candidate {
         add("on 3 nodes".to_owned(), &|own| own.nodes = own.nodes.min(3));
         for option in &self.options {
             // Without these, a run would only take longer.
-            if !["speed=", "rate="].iter().any(|name| option.starts_with(name)) {
+            if !["mode=", "speed=", "rate="].iter().any(|name| option.starts_with(name)) {
                 add(format!("without {option}"), &|own| own.options.retain(|other| other != option));
             }
         }
@@ -128,10 +128,11 @@ pub(super) fn without(script: &Script, positions: std::ops::Range<usize>) -> Scr
     smaller
 }
 
-/// Returns a shorter wait, or a fault on fewer nodes.
+/// Returns fewer writes, a shorter wait, or a fault on fewer nodes.
 fn simpler(step: &Step) -> Option<Step> {
     let mut step = step.clone();
     match &mut step {
+        Step::Move(Move::Write(times @ 2.., _)) => *times /= 2,
         Step::Wait(time_ms) if *time_ms >= 2 * WAIT_MIN_MS => *time_ms /= 2,
         Step::Inject(Injection { target: target @ (Target::LeaderAnd(_) | Target::Minority), .. }) => {
             *target = Target::Leader;

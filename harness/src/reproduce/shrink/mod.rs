@@ -29,8 +29,8 @@ use crate::results::findings::{SavedFindings, read_findings, sought_kinds};
 use crate::results::run_dir::RunDir;
 use crate::run::child::Runner;
 use crate::simulation::{save_in, simulate, sweep};
-use crate::spec::{RunSpec, SYSTEM, scenario};
-use edit::Candidate;
+use crate::spec::{Mode, RunSpec, SYSTEM, scenario};
+use edit::{Candidate, Edit};
 use nemesis::faults::Needs;
 use nemesis::script::{Schedule, Script, Step};
 
@@ -256,7 +256,8 @@ impl Shrinker<'_> {
             simulation: plan.simulation,
         };
         self.plan(&candidate, plan.seed)?;
-        for option in &options {
+        // A `hold` implies the mode, but an edit may remove it.
+        for option in options.iter().filter(|option| !option.starts_with("mode=")) {
             let mut shorter = candidate.clone();
             shorter.options.retain(|other| other != option);
             if self.plan(&shorter, plan.seed).is_ok_and(|same| same.options() == plan.options()) {
@@ -281,14 +282,22 @@ impl Shrinker<'_> {
             edits.retain(|(_, candidate)| refused.iter().all(|trial| trial.candidate != *candidate));
             // An edit that was refused for a larger candidate will probably be refused again.
             edits.order_by(|(about, _)| refused.iter().filter(|trial| trial.about == *about).count());
-            let Some((about, candidate)) =
-                edits.into_iter().find(|(_, candidate)| self.plan(candidate, 0).is_ok())
-            else {
-                return Ok(true);
-            };
-            if Instant::now() >= deadline {
-                return Ok(false);
+            let first = &self.state.accepted[0];
+            let is_reliable = self.original.stepped && first.hits == first.tries;
+            let at_once = if is_reliable { self.runner.jobs as usize } else { 1 };
+            let mut edits: Vec<_> = edits
+                .into_iter()
+                .filter(|(_, candidate)| self.plan(candidate, 0).is_ok())
+                .take(at_once)
+                .collect();
+            if edits.is_empty() || Instant::now() >= deadline {
+                return Ok(edits.is_empty());
             }
+            if is_reliable {
+                self.run_each_once(edits)?;
+                continue;
+            }
+            let (about, candidate) = edits.remove(0);
             let trial = self.run(&about, candidate, tries, &|hits, left| {
                 is_undecided(hits, left) && Instant::now() < deadline
             })?;
@@ -300,6 +309,30 @@ impl Shrinker<'_> {
             }
             self.save()?;
         }
+    }
+
+    /// Tries several edits at the same time, and accepts the first that fails. One stepped run says enough about each.
+    fn run_each_once(&mut self, edits: Vec<Edit>) -> Result<()> {
+        let seed = self.smallest().seed;
+        let results = sweep(0..edits.len() as u64, |nth| {
+            let ran = self
+                .runner
+                .seeking(&self.kinds)
+                .run(&self.original.admit(self.plan(&edits[nth as usize].1, seed)?)?)?;
+            ran.run.remove().map(|()| u32::from(ran.found.shows(&self.kinds)))
+        });
+        let mut accepted = None;
+        for ((about, candidate), hits) in edits.into_iter().zip(results.into_values()) {
+            let trial = Trial { about, candidate, hits: hits?, tries: 1, seed };
+            self.progress.line(&format!("  {}: failed in {} of 1", trial.about, trial.hits));
+            if trial.hits == 0 {
+                self.state.refused.push(trial);
+            } else {
+                accepted.get_or_insert(trial);
+            }
+        }
+        self.state.accepted.extend(accepted);
+        self.save()
     }
 
     /// The number of runs that must fail, out of `tries`.
@@ -318,7 +351,7 @@ impl Shrinker<'_> {
         let plan = self.original;
         let path = |program: &Program| program.path.display().to_string();
         let mut system = plan.system().file.selector();
-        let mut spec = RunSpec { simulated: plan.simulation.is_some(), ..RunSpec::default() };
+        let mut spec = RunSpec { mode: plan.simulation.and(Some(Mode::Simulated)), ..RunSpec::default() };
         match &plan.program {
             Some(program) if program.package.is_some() => system += &format!("@{}", program.version),
             Some(program) if was_given(plan, program) => spec.cluster.binary = Some(path(program)),

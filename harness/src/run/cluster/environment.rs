@@ -164,6 +164,8 @@ impl RunningCluster {
         let mut full = Vec::new();
         for (&node, disk) in &self.shared.disks {
             let (data, journal) = (self.shared.run.data(node), self.shared.run.disk_journal(node));
+            let _has_no_earlier_copy =
+                std::fs::remove_dir_all(&data).and_then(|()| std::fs::create_dir(&data));
             disk.dump_to(&data).map_err(|error| Error::io("copy a disk to", &data, &error))?;
             std::fs::write(&journal, disk.journal()).map_err(|error| Error::io("write", &journal, &error))?;
             if disk.refused_by_capacity() > 0 {
@@ -173,7 +175,7 @@ impl RunningCluster {
         Ok(full)
     }
 
-    fn clock(&self, node: NodeId) -> &NodeClock {
+    pub(super) fn clock(&self, node: NodeId) -> &NodeClock {
         self.shared.clocks.get(&node).expect("either all nodes have a clock or none")
     }
 }
@@ -181,16 +183,18 @@ impl RunningCluster {
 /// Creates one clock per node if the plan contains clock faults or has a speed. Otherwise returns an empty map, so that
 /// the run has no overhead from the hooks that skew clocks.
 pub(super) fn clocks(plan: &Plan, nodes: &[NodeId]) -> Result<BTreeMap<NodeId, NodeClock>> {
-    let Some(mut level) = plan.schedule.clock_level().max((plan.speed() > 1).then_some(ClockLevel::Waits))
-    else {
+    let is_traced = plan.speed() > 1 || plan.stepped;
+    let Some(mut level) = plan.schedule.clock_level().max(is_traced.then_some(ClockLevel::Waits)) else {
         return Ok(BTreeMap::new());
     };
-    if plan.described.is_some() && nemesis::clock::test(ClockLevel::Waits).is_ok() {
+    if !is_traced && plan.described.is_some() && nemesis::clock::test(ClockLevel::Waits).is_ok() {
         // The command of a system description may be a script, which executes other programs. A newly executed program
         // gets the clock hook only if the harness traces its process, as it does with `Level::Waits`.
         level = ClockLevel::Waits;
     }
-    nemesis::clock::test(level).map_err(|reason| Error::harness(&reason).help(reason.help()))?;
+    if !plan.stepped {
+        nemesis::clock::test(level).map_err(|reason| Error::harness(&reason).help(reason.help()))?;
+    }
     let time = ClusterTime::new(plan.speed());
     let clock = |&node| NodeClock::with_time(level, time).map(|clock| (node, clock));
     nodes.iter().map(clock).collect::<std::io::Result<_>>().map_err(|error| {
@@ -210,7 +214,12 @@ pub(super) fn disks(plan: &Plan, run: &RunDir) -> Result<BTreeMap<NodeId, Arc<Di
         let at = at.canonicalize().map_err(|error| Error::io("find", &at, &error))?;
         let disk = Disk::mount(Path::new(disk::DEVICE), &at, disk::CAPACITY_BYTES)
             .map_err(|error| Error::harness(&error).help(error.help()))?;
-        let mean_us = SYNC_US[plan.seed_of(RandomStream::Nodes) as usize % SYNC_US.len()];
+        // A step includes its syncs.
+        let mean_us = if plan.stepped {
+            0
+        } else {
+            SYNC_US[plan.seed_of(RandomStream::Nodes) as usize % SYNC_US.len()]
+        };
         disk.set_sync_time(
             Duration::from_micros(mean_us) / plan.speed(),
             nemesis::Rng::new(plan.seed_of(RandomStream::Nodes), node.0.into()),

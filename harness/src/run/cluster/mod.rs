@@ -16,7 +16,9 @@ use errors::Errors;
 use machine::RunningNode;
 use members::MemberChanges;
 use nemesis::clock::NodeClock;
-use nemesis::cluster::{Clients, Clocks, Disks, Failpoints, Links, Maintenance, Membership, Processes};
+use nemesis::cluster::{
+    Clients, Clocks, Disks, Failpoints, Links, Maintenance, Membership, Processes, Steps,
+};
 use nemesis::disk::{Disk, FaultyDisk};
 use nemesis::faults::Needs;
 use nemesis::net::Network;
@@ -26,9 +28,11 @@ use rand_pcg::Pcg64Mcg;
 use systems::{Action, NodeSpec, StateDigest, System};
 
 use crate::error::{Error, Result};
+use crate::os::forward::{ConnectionLimits, forward};
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, RandomStream};
 use crate::results::run_dir::RunDir;
+use crate::run::conductor::Conductor;
 use crate::run::observer::{ObservedFiles, Observer};
 use nemesis::cluster::machine::{Machine, PrivateDirectory};
 
@@ -43,6 +47,7 @@ mod machine;
 mod maintenance;
 mod members;
 mod processes;
+mod steps;
 
 pub use deaths::Death;
 
@@ -67,7 +72,9 @@ struct ClusterParts {
     /// The disks on which the nemesis can inject faults, one per node. If the plan contains no disk faults, this map is
     /// empty. The disks are unmounted after the processes of the nodes have ended.
     disks: BTreeMap<NodeId, Arc<Disk>>,
-    observer: Observer,
+    observer: Arc<Observer>,
+    /// Only a stepped run has one.
+    conductor: Option<Conductor>,
     /// The nodes that are up.
     machines: Mutex<BTreeMap<NodeId, RunningNode>>,
     errors: BTreeMap<NodeId, Mutex<Errors>>,
@@ -148,7 +155,7 @@ impl RunningCluster {
             trace: spec.trace.clone(),
             logs: run.logs(spec.id).into(),
         };
-        let observer = Observer::start(specs.values().map(observed).collect())?;
+        let observer = Arc::new(Observer::start(specs.values().map(observed).collect())?);
         if let Some(file) = system.recorded() {
             for (period, ask, spec) in specs.values().flat_map(|spec| {
                 file.polls().into_iter().map(move |(period, ask)| (period, ask, spec.clone()))
@@ -156,6 +163,8 @@ impl RunningCluster {
                 observer.poll(spec.id, period, Box::new(move || ask(file, &spec)))?;
             }
         }
+        let conductor =
+            plan.stepped.then(|| Conductor::start(run, &nodes, &network, &observer, &disks)).transpose()?;
         let clocks = environment::clocks(plan, &nodes)?;
         let errors = specs.values().map(|spec| (spec.id, Mutex::new(Errors::new(spec, system)))).collect();
         Ok(Self {
@@ -170,6 +179,7 @@ impl RunningCluster {
                 private: environment::private_directories(plan, run),
                 disks,
                 observer,
+                conductor,
                 machines: Mutex::default(),
                 errors,
                 nodes: Mutex::default(),
@@ -210,6 +220,31 @@ impl RunningCluster {
     /// The observer, which derives the current leader from the traces.
     pub fn observer(&self) -> &Observer {
         &self.shared.observer
+    }
+
+    pub(super) fn conductor(&self) -> Option<&Conductor> {
+        self.shared.conductor.as_ref()
+    }
+
+    /// Forwards the connections of these listeners on the host to the nodes, if their port is known. Returns the addresses.
+    pub(crate) fn publish(&self, listeners: &[std::net::TcpListener]) -> Result<Vec<(NodeId, String)>> {
+        let client = &self.system().client;
+        let Some(port) = client.port() else { return Ok(Vec::new()) };
+        let limits = ConnectionLimits::for_each_of(listeners.len());
+        let publish = |(spec, listener): (&NodeSpec, &std::net::TcpListener)| {
+            listener.set_nonblocking(true)?;
+            tokio::spawn(forward(
+                tokio::net::TcpListener::from_std(listener.try_clone()?)?,
+                (spec.address, port).into(),
+                limits,
+            ));
+            Ok((spec.id, format!("{}{}", client.scheme(), listener.local_addr()?)))
+        };
+        self.specs()
+            .zip(listeners)
+            .map(publish)
+            .collect::<std::io::Result<_>>()
+            .map_err(|error| Error::harness(format!("failed to listen for clients: {error}")))
     }
 
     /// The network that connects the nodes.
@@ -298,6 +333,10 @@ impl nemesis::cluster::Cluster for RunningCluster {
 
     fn clients(&mut self) -> Option<&mut dyn Clients> {
         Some(self)
+    }
+
+    fn steps(&self) -> Option<&dyn Steps> {
+        self.conductor().and(Some(self))
     }
 
     fn counts(&self) -> CounterValues {

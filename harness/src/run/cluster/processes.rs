@@ -166,7 +166,10 @@ impl RunningCluster {
         // its pid.
         let machines = self.shared.machines.lock();
         let machine = machines.get(&node).ok_or(ClusterError::Down(node))?;
-        machine.all.signal(signal).map_err(|source| ClusterError::Os { action, node, source })
+        machine.all.signal(signal).map_err(|source| ClusterError::Os { action, node, source })?;
+        // A traced thread also looks stopped before it has got the signal.
+        nemesis::clock::stepped::settle();
+        Ok(())
     }
 
     /// The specification with which the node starts now.
@@ -201,12 +204,7 @@ impl RunningCluster {
             let mut hosts = self.shared.hosts.lock();
             let host = match hosts.entry(node) {
                 Entry::Occupied(host) => host.into_mut(),
-                Entry::Vacant(none) => none.insert(Machine::boot(
-                    node,
-                    self.network(),
-                    self.shared.private.clone(),
-                    self.shared.disks.get(&node).map(|disk| &**disk),
-                )?),
+                Entry::Vacant(none) => none.insert(self.boot_machine(node)?),
             };
             let process = host.run(move || match cluster.shared.clocks.get(&node) {
                 Some(clock) if is_boot => clock.spawn(command),
@@ -226,6 +224,25 @@ impl RunningCluster {
             });
         }
         Ok(first.expect("a plan names only processes that the nodes have"))
+    }
+
+    fn boot_machine(&self, node: NodeId) -> std::io::Result<Machine> {
+        let shared = &self.shared;
+        let mut machine = Machine::boot(
+            node,
+            self.network(),
+            shared.private.clone(),
+            shared.disks.get(&node).map(|disk| &**disk),
+        )?;
+        if shared.plan.stepped && self.network().kind().has_namespaces() {
+            // Each boot gets other bytes.
+            let (_, transitions) = shared.observer.refresh(node);
+            machine.seed(
+                std::path::absolute(shared.run.node(node).join("random"))?,
+                nemesis::Rng::new(self.spec(node).seed, transitions),
+            )?;
+        }
+        Ok(machine)
     }
 
     /// Why the steps that follow the start of a node are not done yet; `None` if they are, or if the node is down.

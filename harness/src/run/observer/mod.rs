@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use checkers::Trace;
 use checkers::history::{NodeId, Time};
-use checkers::timeline::{CounterValues, Moment, Timeline};
+use checkers::timeline::{CounterValues, Moment, NodeState, Timeline};
 use checkers::trace::{Progress, TraceEvent};
 use parking_lot::Mutex;
 use source::TraceSource;
@@ -65,14 +65,17 @@ impl Traces {
 
     /// Records the status of a node, unless the node has reported an event during the request. So a status belongs to the
     /// process and the role that precede it in the trace, and follows every line that any node had logged before it.
-    fn poll(&self, node: NodeId, ask: &dyn Fn() -> Option<Progress>) {
+    fn poll(&self, node: NodeId, ask: &dyn Fn() -> Option<Progress>) -> Option<Progress> {
         let seen = || self.view.lock().nodes.get(&node).map_or((0, None), |seen| (seen.lines, seen.status));
         self.follow(node, TraceSource::read);
         let (lines, last) = seen();
         let is_new = |status: &Progress| {
             last.is_none_or(|(last, at)| last != *status || at.elapsed() >= STATUS_REPEAT)
         };
-        let Some(status) = ask().filter(is_new) else { return };
+        let status = ask()?;
+        if !is_new(&status) {
+            return Some(status);
+        }
         self.read_all();
         self.follow(node, |source| {
             let mut read = source.read()?;
@@ -82,6 +85,7 @@ impl Traces {
             }
             Ok(read)
         });
+        Some(status)
     }
 }
 
@@ -109,6 +113,8 @@ struct NodeView {
     lines: u64,
     /// The last response to a status request, with its time.
     status: Option<(Progress, Instant)>,
+    /// How often it has started or ended, which is odd while it is up.
+    transitions: u64,
 }
 
 impl Observer {
@@ -178,6 +184,18 @@ impl Observer {
         self.traces.view.lock().timeline.state.leader()
     }
 
+    /// Reads what a node has just written. Returns its state, and how often it has started or ended.
+    pub fn refresh(&self, node: NodeId) -> (NodeState, u64) {
+        self.traces.follow(node, TraceSource::read);
+        let view = self.traces.view.lock();
+        (view.timeline.state.nodes[&node], view.nodes.get(&node).map_or(0, |seen| seen.transitions))
+    }
+
+    /// Asks a node for its status now.
+    pub fn ask(&self, node: NodeId, ask: &dyn Fn() -> Option<Progress>) -> Option<Progress> {
+        self.traces.poll(node, ask)
+    }
+
     /// The role and the term of a node, such as `follower` and 5. `None` if the node is down or has reported no role.
     pub fn role(&self, node: NodeId) -> Option<(String, u64)> {
         let state = self.traces.view.lock().timeline.state.nodes[&node];
@@ -199,6 +217,11 @@ impl Observer {
         now
     }
 
+    /// Whether the faults in force leave a healthy majority.
+    pub fn has_majority(&self) -> bool {
+        self.traces.view.lock().timeline.state.links.spares_majority()
+    }
+
     /// The counters so far.
     pub fn counts(&self) -> CounterValues {
         self.traces.view.lock().timeline.counts()
@@ -207,6 +230,7 @@ impl Observer {
     /// Records that a node is about to start; with `is_empty`, after its data was deleted.
     pub fn up(&self, node: NodeId, is_empty: bool) {
         self.traces.follow(node, |source| source.start(is_empty));
+        self.traces.view.lock().nodes.entry(node).or_default().transitions |= 1;
     }
 
     /// Records that the processes of a node have ended. The node no longer counts as leader, and an exit event is added
@@ -215,7 +239,10 @@ impl Observer {
     pub fn down(&self, node: NodeId) {
         self.traces.follow(node, TraceSource::exit);
         // The line of the exit may not have been written.
-        self.traces.view.lock().timeline.state.nodes.entry(node).or_default().role = None;
+        let view = &mut *self.traces.view.lock();
+        view.timeline.state.nodes.entry(node).or_default().role = None;
+        let transitions = &mut view.nodes.entry(node).or_default().transitions;
+        *transitions = transitions.next_multiple_of(2);
     }
 }
 

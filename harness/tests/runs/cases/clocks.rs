@@ -5,7 +5,7 @@ use test_runner::{Needs, require};
 use super::Checkout;
 
 /// Returns a checkout whose `mine.toml` is a store with this Python script beside it.
-fn with_script(name: &str, script: &str) -> Checkout {
+pub(super) fn with_script(name: &str, script: &str) -> Checkout {
     let checkout = Checkout::new(name);
     checkout.write(
         "beside.py",

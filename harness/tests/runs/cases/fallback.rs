@@ -87,7 +87,7 @@ fn without_seccomp_and_ptrace_a_stale_read_is_found_and_other_systems_get_one_er
     assert_eq!(faults(&checkout, "installed"), "kill,partition,pause");
     let text = checkout.run(255, "test --system black-box --runs 4");
     assert_eq!(text.matches("cannot run black-box").count(), 1, "{text}");
-    assert!(checkout.run(255, "test --faults loss").contains("--simulated"));
+    assert!(checkout.run(255, "test --faults loss").contains("--mode simulated"));
 }
 
 #[apply(case)]
@@ -149,7 +149,7 @@ fn a_crash_that_the_relay_may_have_caused_is_unknown_and_another_one_is_invalid(
 fn the_report_of_a_comparison_fits_the_terminal() {
     let checkout = Checkout::without_python("narrow");
     let mut command = checkout.command(
-        "compare --a pre-vote=off --b pre-vote=on --scenario highest-node-flaps --simulated --runs 2",
+        "compare --a pre-vote=off --b pre-vote=on --scenario highest-node-flaps --mode simulated --runs 2",
     );
     let text = String::from_utf8(command.env("COLUMNS", "80").output().expect("the harness starts").stdout)
         .expect("text");

@@ -22,14 +22,11 @@ fn assert_outage(checkout: &Checkout) {
 
 #[apply(case)]
 fn a_leader_that_is_never_replaced_stays_cut_off_until_availability_fails() {
+    require(Needs::Clocks);
     let checkout = Checkout::new("no-failover");
-    let test = "test --seed 1 --system no-failover.toml --nodes 3 --rate 50 --scenario ./kill-then-cut.toml";
-    let output = checkout.command(test).output().expect("the harness starts");
-    // An overload of the machine makes the same outage unknown.
-    if checkout.finding("availability")["doubts"][0]["reason"] != "overload" {
-        assert_eq!(output.status.code(), Some(1));
-        assert_outage(&checkout);
-    }
+    let test = "test --seed 1 --system no-failover.toml --mode stepped --nodes 3 --rate 50 --scenario ./kill-then-cut.toml";
+    checkout.run(1, test);
+    assert_outage(&checkout);
     let partition = records(&checkout, "partition");
     assert!(time(&partition[1], "began") - time(&partition[0], "time") > 3_600_000_000, "{partition:?}");
 }
@@ -40,7 +37,7 @@ fn random_faults_and_fixed_waits_last_until_the_failover_too() {
     let checkout = Checkout::new("deaf-leader");
     checkout.write("deaf.toml", "[deaf]\nsteps = \"partition-deaf leader\\nwait 2.1\"");
     for faults in ["--faults partition-deaf:leader", "--scenario ./deaf.toml"] {
-        let test = format!("test --simulated --seed 1 --nodes 3 --rate 20 --time-limit 8 {faults}");
+        let test = format!("test --mode simulated --seed 1 --nodes 3 --rate 20 --time-limit 8 {faults}");
         checkout.run(0, &test);
         assert!(checkout.finding("availability")["checked"]["failovers"].as_u64() > Some(0));
         checkout.run(1, &format!("{test} --bug no-check-quorum"));
@@ -51,7 +48,7 @@ fn random_faults_and_fixed_waits_last_until_the_failover_too() {
 #[apply(case)]
 fn a_slight_delay_excuses_no_outage() {
     let checkout = Checkout::new("outage-under-delay");
-    let test = "test --simulated --seed 1 --rate 30 --scenario outage-under-delay.toml";
+    let test = "test --mode simulated --seed 1 --rate 30 --scenario outage-under-delay.toml";
     checkout.run(0, test);
     checkout.run(1, &format!("{test} --check-quorum off"));
     assert_outage(&checkout);
@@ -61,7 +58,7 @@ fn a_slight_delay_excuses_no_outage() {
 #[apply(case)]
 fn a_leader_that_reaches_only_a_learner_must_step_down() {
     let checkout = Checkout::new("leader-with-learner");
-    let test = "test --system black-box --simulated --seed 1 --nodes 4 --rate 10 \
+    let test = "test --system black-box --mode simulated --seed 1 --nodes 4 --rate 10 \
                 --scenario ./leader-stays-with-a-learner.toml";
     checkout.run(0, test);
     assert!(checkout.finding("check-quorum")["opportunities"].as_u64() > Some(0));
@@ -72,7 +69,7 @@ fn a_leader_that_reaches_only_a_learner_must_step_down() {
 #[apply(case)]
 fn a_learner_must_catch_up() {
     let checkout = Checkout::new("learner-stays");
-    let test = "test --system black-box --simulated --seed 1 --nodes 3 --rate 10 \
+    let test = "test --system black-box --mode simulated --seed 1 --nodes 3 --rate 10 \
                 --snapshot-entries 2 --scenario ./learner-stays.toml";
     checkout.run(0, test);
     checkout.run(1, &format!("{test} --bug no-snapshot-for-laggard"));

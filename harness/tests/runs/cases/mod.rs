@@ -15,6 +15,7 @@ mod liveness;
 mod logs;
 mod nights;
 mod records;
+mod stepped;
 
 /// A copy of the files in `tests/cases/`, in which commands run with `harness` on the `PATH`.
 struct Checkout(Scratch);

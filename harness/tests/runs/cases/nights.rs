@@ -118,7 +118,8 @@ fn a_series_with_changed_scenarios_starts_anew() {
     let checkout = Checkout::new("scenarios");
     let run = |fault: &str| {
         checkout.write("mine.toml", &format!("[one]\nsteps = \"{fault} leader\\nuntil successor\""));
-        checkout.run(0, "test --system black-box --simulated --scenario mine.toml --time-limit 5s --runs 1")
+        checkout
+            .run(0, "test --system black-box --mode simulated --scenario mine.toml --time-limit 5s --runs 1")
     };
     run("kill");
     has(&run("pause"), &["scenario changed, so the series starts anew"]);
@@ -129,8 +130,8 @@ fn both_sides_of_a_comparison_get_the_same_faults() {
     let checkout = Checkout::new("paired");
     for options in [
         "--system black-box --runs 1 --jobs 2",
-        "--system black-box --simulated --runs 6",
-        "--simulated --runs 8",
+        "--system black-box --mode simulated --runs 6",
+        "--mode simulated --runs 8",
     ] {
         let summary = checkout.summary(&format!(
             "compare --a pre-vote=off --b pre-vote=on --nodes 3 --time-limit 5s {options}"
@@ -152,7 +153,7 @@ fn a_pair_that_misses_its_aim_is_replaced_and_counted() {
         "[mine]\nsteps = '''wait 2\nkill {follower|leader|leader|leader}\nwait 6\nexpect leader_change'''",
     );
     let summary = checkout.summary(
-        "compare --simulated --a pre-vote=off --b pre-vote=on --scenario mine.toml --rate 20 --runs 12",
+        "compare --mode simulated --a pre-vote=off --b pre-vote=on --scenario mine.toml --rate 20 --runs 12",
     );
     let pairs = &summary["cases"][0]["pairs"];
     assert!(pairs["used"] == 12 && pairs["replaced"].as_u64() > Some(0), "{pairs}");

@@ -57,15 +57,15 @@ fn jump(code: u16, k: u32, then: u8, otherwise: u8) -> libc::sock_filter {
     libc::sock_filter { code, jt: then, jf: otherwise, k }
 }
 
-/// The filter as a BPF program.
-pub(super) fn program() -> Vec<libc::sock_filter> {
+/// The filter as a BPF program, which also stops these further calls.
+pub(super) fn program(further: &[(i64, Timed)]) -> Vec<libc::sock_filter> {
     let mut program = vec![
         op(LOAD, ARCHITECTURE),
         jump(IF_EQUAL, ARCHITECTURE_X86_64, 1, 0),
         op(RETURN, ALLOW),
         op(LOAD, NUMBER),
     ];
-    for &(number, timed) in waits::TRACED {
+    for &(number, timed) in waits::TRACED.iter().chain(further) {
         let number = u32::try_from(number).expect("system calls have small numbers");
         // If the system call is `number`, the filter program runs this block, which decides whether the system call is
         // traced. Otherwise the program skips the block and compares the next number.
@@ -139,7 +139,7 @@ mod tests {
         for (nth, argument) in arguments.iter().enumerate() {
             data[16 + 8 * nth..24 + 8 * nth].copy_from_slice(&argument.to_le_bytes());
         }
-        let program = program();
+        let program = program(&[]);
         let (mut at, mut value) = (0, 0);
         loop {
             let op = program[at];

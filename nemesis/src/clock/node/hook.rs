@@ -46,7 +46,7 @@ global_asm!(
     "jnz 7f",
     "mov edi, r12d",
     "mov rsi, rbx",
-    "call [rip + 41b]",
+    "call 43f",
     "test eax, eax",
     "jnz 8f",
     "mov ecx, [r13 + 8]",
@@ -92,9 +92,27 @@ global_asm!(
     "jnz 2b",
     "mov edi, r12d",
     "mov rsi, rbx",
-    "call [rip + 41b]",
+    "call 43f",
     "jmp 8b",
     "9:",
+    // Reads the clock of the machine. In a stepped run, the control page has its reading.
+    "43:",
+    "cmp edi, 15",
+    "ja 5f",
+    "mov eax, edi",
+    "shl eax, 5",
+    "add rax, [rip + 40b]",
+    "mov rax, [rax + 88]",
+    "test rax, rax",
+    "jz 5f",
+    "xor edx, edx",
+    "mov ecx, 1000000000",
+    "div rcx",
+    "mov [rsi], rax",
+    "mov [rsi + 8], rdx",
+    "xor eax, eax",
+    "ret",
+    "5:",
     "jmp [rip + 41b]",
     ".p2align 4",
     "nemesis_clock_hook_timeofday:", // (timeval: rdi, timezone: rsi), either may be null
@@ -145,6 +163,11 @@ global_asm!(
     "2:",
     "add rsp, 24",
     "ret",
+    // Makes the C library use the system call instead.
+    "nemesis_clock_hook_none:",
+    "endbr64",
+    "mov rax, -38", // ENOSYS
+    "ret",
     "nemesis_clock_hook_end:",
     ".popsection",
 );
@@ -154,6 +177,7 @@ unsafe extern "C" {
     fn nemesis_clock_hook_gettime();
     fn nemesis_clock_hook_timeofday();
     fn nemesis_clock_hook_time();
+    fn nemesis_clock_hook_none();
     fn nemesis_clock_hook_end();
 }
 
@@ -163,6 +187,7 @@ pub(super) struct Hook {
     pub(super) clock_gettime: u64,
     pub(super) gettimeofday: u64,
     pub(super) time: u64,
+    pub(super) no_function: u64,
 }
 
 impl Hook {
@@ -183,6 +208,7 @@ impl Hook {
             clock_gettime: at(nemesis_clock_hook_gettime),
             gettimeofday: at(nemesis_clock_hook_timeofday),
             time: at(nemesis_clock_hook_time),
+            no_function: at(nemesis_clock_hook_none),
         }
     }
 }

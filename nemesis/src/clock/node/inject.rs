@@ -19,7 +19,7 @@ use std::os::fd::{AsRawFd, RawFd};
 use nix::sys::socket::{ControlMessage, MsgFlags, sendmsg};
 
 use super::hook::Hook;
-use super::page::PAGE_BYTES;
+use super::page::{PAGE_BYTES, Page};
 use super::tracee::Tracee;
 use super::vdso::{HEADER_BYTES, Vdso, length};
 use crate::os::Pidfd;
@@ -40,17 +40,18 @@ const PAGES_BEHIND_COPY: u64 = 4;
 /// damaged.
 const WORDS_MAX: u64 = 1 << 20;
 
-/// Hooks a process that is stopped at its first instruction. `descriptor` is the file descriptor of the control page in
-/// the hooked process. If `once` is set, the descriptor is closed, because programs that the process executes later are
+/// Hooks a process that is stopped at its first instruction. It has inherited the descriptor of the control
+/// page. If `once` is set, the descriptor is closed, because programs that the process executes later are
 /// not hooked.
-pub(super) fn hook(tracee: Tracee, descriptor: RawFd, once: bool) -> io::Result<()> {
+pub(super) fn hook(tracee: Tracee, page: &Page, once: bool) -> io::Result<()> {
+    let descriptor = page.descriptor().as_raw_fd();
     if !tracee.is_64_bit()? {
         return Err(io::Error::other("clock faults do not support 32-bit programs"));
     }
-    let (pointer_at, address) = find_vdso(tracee)?;
+    let (pointer_at, address) = find_auxiliary(tracee, libc::AT_SYSINFO_EHDR)?;
     let vdso = read_vdso(tracee, address)?;
     let layout = MemoryLayout::new(tracee, address, &vdso)?;
-    let copy = layout.build(descriptor)?;
+    let copy = layout.build(page)?;
     tracee.write(pointer_at, &copy.to_le_bytes()).in_step("replace the address of the vDSO")?;
     if once {
         layout
@@ -60,9 +61,8 @@ pub(super) fn hook(tracee: Tracee, descriptor: RawFd, once: bool) -> io::Result<
     Ok(())
 }
 
-/// Finds the address of the vDSO on the initial stack. Returns the position of this address on the stack, and the
-/// address itself.
-fn find_vdso(tracee: Tracee) -> io::Result<(u64, u64)> {
+/// Finds an entry of the auxiliary vector on the initial stack. Returns the position of its value, and the value.
+pub(super) fn find_auxiliary(tracee: Tracee, kind: u64) -> io::Result<(u64, u64)> {
     let mut at = tracee.registers()?.rsp;
     let limit = at + 8 * WORDS_MAX;
     let arguments = tracee.read_u64(at).in_step("read the stack of the process")?;
@@ -76,14 +76,14 @@ fn find_vdso(tracee: Tracee) -> io::Result<(u64, u64)> {
     while at < limit {
         match tracee.read_u64(at)? {
             0 => break,
-            libc::AT_SYSINFO_EHDR => return Ok((at + 8, tracee.read_u64(at + 8)?)),
+            found if found == kind => return Ok((at + 8, tracee.read_u64(at + 8)?)),
             _ => at += 16,
         }
     }
     Err(io::Error::other("the process has no vDSO; boot the kernel without vdso=0"))
 }
 
-fn read_vdso(tracee: Tracee, address: u64) -> io::Result<Vdso> {
+pub(super) fn read_vdso(tracee: Tracee, address: u64) -> io::Result<Vdso> {
     let damaged = |what: &str| io::Error::other(format!("failed to parse the kernel's vDSO: {what}"));
     let mut header = vec![0; HEADER_BYTES];
     tracee.read(address, &mut header).in_step("read the vDSO of the process")?;
@@ -120,7 +120,8 @@ impl<'a> MemoryLayout<'a> {
 
     /// Writes the copied vDSO, the hook and the thunks into the process, and maps the control page. Returns the address
     /// of the copied vDSO.
-    fn build(&self, descriptor: RawFd) -> io::Result<u64> {
+    fn build(&self, page: &Page) -> io::Result<u64> {
+        let descriptor = page.descriptor().as_raw_fd();
         let length = self.vdso.image.len() as u64;
         let hook_at = self.base + length;
         let thunks_at = hook_at + PAGE;
@@ -135,6 +136,7 @@ impl<'a> MemoryLayout<'a> {
                 "clock_gettime" => hook_at + hook.clock_gettime,
                 "gettimeofday" => hook_at + hook.gettimeofday,
                 "time" => hook_at + hook.time,
+                "getrandom" if page.is_stepped() => hook_at + hook.no_function,
                 _ => {
                     let thunk = thunks_at + thunks.len() as u64;
                     thunks.extend([0xff, 0x25, 0, 0, 0, 0]);
@@ -159,7 +161,7 @@ impl<'a> MemoryLayout<'a> {
     }
 
     /// Maps the control page at the writable address `at`. Erlang and Python close inherited descriptors before they
-    /// execute a program. Such a program opens the descriptor of the harness instead, which has the same number.
+    /// execute a program. Such a program gets the descriptor again, or else opens that of the harness, which has the same number.
     fn map_control_page(&self, at: u64, descriptor: RawFd) -> io::Result<()> {
         let shared = (libc::MAP_SHARED | libc::MAP_FIXED) as u64;
         let map = |file| self.call(libc::SYS_mmap, [at, PAGE, libc::PROT_READ as u64, shared, file, 0]);
@@ -167,8 +169,8 @@ impl<'a> MemoryLayout<'a> {
             let harness = std::fs::canonicalize("/proc/self")?;
             self.tracee.write(at, format!("{}/fd/{descriptor}\0", harness.display()).as_bytes())?;
             let arguments = [at, libc::O_RDONLY as u64, 0, 0, 0, 0];
-            let opened = self.tracee.system_call(self.instruction, libc::SYS_open, arguments);
-            let file = opened.or_else(|_| self.pass_descriptor(at, descriptor))?;
+            let open = || self.tracee.system_call(self.instruction, libc::SYS_open, arguments);
+            let file = self.pass_descriptor(at + PAGE / 2, descriptor).or_else(|_| open())?;
             map(file).and(self.call(libc::SYS_close, [file, 0, 0, 0, 0, 0]))
         })
     }

@@ -30,6 +30,7 @@ use crate::os::Pidfd;
 /// Starts a program whose clocks are controlled by the control page `page`.
 pub(super) fn launch(mut command: Command, level: ClockLevel, page: &Arc<Page>) -> io::Result<Child> {
     match level {
+        _ if page.is_stepped() => super::stepped::spawn(&mut command, page),
         ClockLevel::Reads => start(&mut command, level, page).map(Child::untraced),
         ClockLevel::Waits => traced(command, page),
     }
@@ -39,7 +40,7 @@ pub(super) fn launch(mut command: Command, level: ClockLevel, page: &Arc<Page>) 
 /// tracer.
 fn start(command: &mut Command, level: ClockLevel, page: &Arc<Page>) -> io::Result<std::process::Child> {
     let descriptor = page.descriptor().as_raw_fd();
-    let mut filter = (level == ClockLevel::Waits).then(filter::program);
+    let mut filter = (level == ClockLevel::Waits).then(|| filter::program(&[]));
     let prepare = move || {
         // SAFETY: the call takes only integers. This process has inherited the descriptor of the control page from the
         // harness.
@@ -54,7 +55,7 @@ fn start(command: &mut Command, level: ClockLevel, page: &Arc<Page>) -> io::Resu
     unsafe { command.pre_exec(prepare) };
     let mut child = command.spawn()?;
     let tracee = Tracee(pid_of(&child));
-    let hooked = hook(tracee, level, descriptor);
+    let hooked = hook(tracee, level, page);
     if let Err(error) = hooked {
         // Do not leave a traced process behind. `kill` and `wait` may fail, because the process may already have ended.
         let _ = child.kill();
@@ -64,7 +65,7 @@ fn start(command: &mut Command, level: ClockLevel, page: &Arc<Page>) -> io::Resu
     Ok(child)
 }
 
-fn hook(tracee: Tracee, level: ClockLevel, descriptor: i32) -> io::Result<()> {
+fn hook(tracee: Tracee, level: ClockLevel, page: &Page) -> io::Result<()> {
     match tracee.wait()? {
         WaitStatus::Stopped(_, Signal::SIGTRAP) => {}
         other => {
@@ -73,7 +74,7 @@ fn hook(tracee: Tracee, level: ClockLevel, descriptor: i32) -> io::Result<()> {
             )));
         }
     }
-    inject::hook(tracee, descriptor, level == ClockLevel::Reads)?;
+    inject::hook(tracee, page, level == ClockLevel::Reads)?;
     match level {
         ClockLevel::Reads => Ok(ptrace::detach(tracee.0, None)?),
         ClockLevel::Waits => tracer::seize(tracee.0),

@@ -14,6 +14,7 @@ mod inject;
 mod launch;
 mod mapping;
 mod page;
+pub mod stepped;
 mod timers;
 mod tracee;
 mod tracer;
@@ -70,7 +71,7 @@ impl NodeClock {
     pub fn with_time(level: ClockLevel, time: ClusterTime) -> io::Result<Self> {
         Ok(Self {
             level,
-            page: Arc::new(Page::new(time)?),
+            page: stepped::next_page().map_or_else(|| Page::new(time).map(Arc::new), Ok)?,
             active: Mutex::default(),
             nudgers: Mutex::default(),
         })
@@ -145,6 +146,11 @@ impl NodeClock {
         };
         active.insert(clock, strobe);
         self.nudge()
+    }
+
+    /// Lets this time pass on the MONOTONIC clock of a node in a stepped run. A skew stays in force.
+    pub fn advance(&self, time: Duration) {
+        stepped::advance(&self.page, time);
     }
 
     /// Restores a clock.

@@ -4,7 +4,8 @@
 //! ```text
 //!    0  seq: u64     sequence lock; odd during a write
 //!    8  mask: u32    one bit per clock id: whether the clock is skewed
-//!   64  16 entries of 32 bytes, one per clock id: base_real, base_fake, rate (32.32), unused
+//! 16  last_stamp: i64
+//!   64  16 entries of 32 bytes, one per clock id: base_real, base_fake, rate (32.32), stepped time
 //! ```
 //! The hook reads the real time *between* its two checks of the sequence number. A writer reads the real time after it
 //! has made the sequence number odd. So the hook never converts a real time after a change with the mapping from before
@@ -39,14 +40,16 @@ struct PageEntry {
     base_real_ns: AtomicI64,
     base_fake_ns: AtomicI64,
     rate: AtomicI64,
-    unused: AtomicI64,
+    /// In a stepped run, the reading that replaces that of the machine's clock; otherwise 0.
+    stepped_ns: AtomicI64,
 }
 
 #[repr(C, align(64))]
 struct Layout {
     seq: AtomicU64,
     mask: AtomicU32,
-    unused: [AtomicU32; 13],
+    last_stamp_ns: AtomicI64,
+    unused: [AtomicU32; 10],
     entries: [PageEntry; CLOCKS],
 }
 
@@ -113,6 +116,43 @@ impl Page {
         }
     }
 
+    /// The time of a stepped run on the clock with this id, before any skew.
+    pub(super) fn stepped_ns(&self, id: i32) -> Option<i64> {
+        let entry = self.layout().entries.get(usize::try_from(id).ok()?)?;
+        Some(entry.stepped_ns.load(Ordering::Relaxed)).filter(|&ns| ns != 0)
+    }
+
+    pub(super) fn is_stepped(&self) -> bool {
+        self.stepped_ns(libc::CLOCK_MONOTONIC).is_some()
+    }
+
+    pub(super) fn set_stepped(&self, clock: Clock, ns: i64) {
+        for &id in clock.ids() {
+            self.layout().entries[id as usize].stepped_ns.store(ns, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns the stepped time on MONOTONIC, plus the nanoseconds that make it later than all earlier results.
+    pub(super) fn stamp_ns(&self) -> i64 {
+        let last = &self.layout().last_stamp_ns;
+        last.fetch_max(self.stepped_ns(libc::CLOCK_MONOTONIC).unwrap_or(0), Ordering::Relaxed);
+        last.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Like [`mapping`](Self::mapping), from the time of the kernel's timers. For these, a stepped clock stands still.
+    pub(super) fn mapping_of_timers(&self, id: i32) -> Option<TimeMapping> {
+        let Some(stepped_ns) = self.stepped_ns(id) else { return self.mapping(id) };
+        let base_fake_ns = self.mapping(id).map_or(stepped_ns, |mapping| mapping.fake_ns(stepped_ns));
+        Some(TimeMapping { base_real_ns: now_ns(id).ok()? - 1_000_000_000, base_fake_ns, rate: 0 })
+    }
+
+    /// Moves MONOTONIC as if this time had passed at its current rate.
+    pub(super) fn run_ahead(&self, time_ns: i64) {
+        let Some(now) = self.stepped_ns(libc::CLOCK_MONOTONIC) else { return };
+        let mapping = self.mapping(libc::CLOCK_MONOTONIC).unwrap_or(TimeMapping::identity(now));
+        self.change(Clock::Monotonic, mapping.fake_ns(now + time_ns) - mapping.fake_ns(now), mapping.rate);
+    }
+
     /// Adds a step to the current time of a clock, and sets its rate.
     pub(super) fn change(&self, clock: Clock, step_ns: i64, rate: i64) {
         self.write(|layout| {
@@ -120,7 +160,7 @@ impl Page {
             for &id in clock.ids() {
                 // Skip the alarm clocks if the machine does not have the device that they need. Programs cannot read
                 // these clocks either.
-                let Ok(real_ns) = now_ns(id) else { continue };
+                let Ok(real_ns) = self.stepped_ns(id).map_or_else(|| now_ns(id), Ok) else { continue };
                 let entry = &layout.entries[id as usize];
                 let before =
                     if mask >> id & 1 == 1 { entry.mapping() } else { TimeMapping::identity(real_ns) };

@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, FromRawFd, IntoRawFd, RawFd};
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -55,8 +55,33 @@ impl Timers {
         self.0.remove(&id);
     }
 
+    /// The timers with their clocks and next expirations.
+    pub(super) fn due(&self) -> impl Iterator<Item = (TimerId, (i32, i64))> {
+        self.0.iter().map(|(&id, timer)| (id, (timer.clock, timer.deadline_ns)))
+    }
+
+    /// Makes a timer of a stepped run expire. The kernel's timer stays set to the far future.
+    pub(super) fn expire(&mut self, id: TimerId) -> io::Result<()> {
+        nix::ioctl_write_ptr!(set_ticks, b'T', 0, u64);
+        let Some(timer) = self.0.remove(&id) else { return Ok(()) };
+        // The process may have ended, closed the descriptor, or reused it for another file.
+        let Ok(Some(copy)) = armed(id) else { return Ok(()) };
+        // SAFETY: the call only reads the number.
+        unsafe { set_ticks(copy.as_fd().as_raw_fd(), &1) }?;
+        if timer.interval_ns > 0 {
+            self.0.insert(
+                id,
+                Timer { deadline_ns: timer.deadline_ns.saturating_add(timer.interval_ns), ..timer },
+            );
+        }
+        Ok(())
+    }
+
     /// Sets each timer again whose clock has changed. Makes no system call if no clock has changed.
     pub(super) fn adjust(&mut self, page: &Page) {
+        if page.is_stepped() {
+            return;
+        }
         self.0.retain(|&id, timer| {
             let mapping = page.mapping(timer.clock);
             if std::mem::replace(&mut timer.mapping, mapping) == mapping {
@@ -73,16 +98,18 @@ impl Timers {
     }
 }
 
+/// Returns a copy of a timer that is armed. It must not be kept, because a timer stays in its epoll sets until all its descriptors are closed.
+fn armed((process, descriptor): TimerId) -> io::Result<Option<TimerFd>> {
+    let copy = Pidfd::open(process)?.copy_descriptor(descriptor)?;
+    // SAFETY: the ownership of the descriptor moves to the result. If the file is not a timer, `get` fails.
+    let copy = unsafe { TimerFd::from_raw_fd(copy.into_raw_fd()) };
+    Ok(copy.get()?.map(|_| copy))
+}
+
 impl Timer {
     /// Returns `false` if the timer has expired or was disarmed.
-    fn set_again(&self, (process, descriptor): TimerId) -> io::Result<bool> {
-        // The copy is not kept, because a timer stays in its epoll sets until all its descriptors are closed.
-        let copy = Pidfd::open(process)?.copy_descriptor(descriptor)?;
-        // SAFETY: the ownership of the descriptor moves to the result. If the file is not a timer, `get` fails.
-        let copy = unsafe { TimerFd::from_raw_fd(copy.into_raw_fd()) };
-        if copy.get()?.is_none() {
-            return Ok(false);
-        }
+    fn set_again(&self, id: TimerId) -> io::Result<bool> {
+        let Some(copy) = armed(id)? else { return Ok(false) };
         let now = now_ns(self.clock)?;
         let mapping = self.mapping.unwrap_or(TimeMapping::identity(now));
         let real =

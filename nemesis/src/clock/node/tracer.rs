@@ -16,7 +16,6 @@
 //! ends, the kernel kills the traced processes.
 
 use std::collections::{BTreeMap, HashMap};
-use std::os::fd::AsRawFd;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::sync::Arc;
@@ -37,6 +36,11 @@ use crate::clock::child::{Nudger, SharedExitStatus};
 /// Takes a hooked process that is stopped at its first instruction, traces it with PTRACE_SEIZE, and continues it.
 pub(super) fn seize(pid: Pid) -> io::Result<()> {
     ptrace::detach(pid, Signal::SIGSTOP)?;
+    seize_stopped(pid)
+}
+
+/// Traces a child that stops itself or has been stopped, and continues it.
+pub(super) fn seize_stopped(pid: Pid) -> io::Result<()> {
     // `waitpid` also reports the stop of a process that is not traced, because this thread is the parent of the
     // process.
     match waitpid(pid, Some(WaitPidFlag::WUNTRACED))? {
@@ -55,19 +59,19 @@ pub(super) fn seize(pid: Pid) -> io::Result<()> {
 }
 
 /// The state of all traced threads of a node.
-struct Tracer {
-    page: Arc<Page>,
-    threads: HashMap<Pid, TracedThread>,
-    timers: Timers,
+pub(super) struct Tracer {
+    pub page: Arc<Page>,
+    pub threads: HashMap<Pid, TracedThread>,
+    pub timers: Timers,
 }
 
 /// The state of a traced thread.
 #[derive(Debug, Default)]
-struct TracedThread {
+pub(super) struct TracedThread {
     /// The process of the thread, if it was already determined.
     process: Option<Pid>,
     /// The current wait of the thread, or its last wait.
-    wait: Option<Wait>,
+    pub wait: Option<Wait>,
     /// Whether the thread is in an exec system call that has already loaded the new program but has not returned yet.
     in_exec: bool,
 }
@@ -84,7 +88,7 @@ pub(super) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus
     let threads = HashMap::from([(leader, TracedThread::default())]);
     let mut tracer = Tracer { page, threads, timers: Timers::default() };
     // The newest threads come first, so that a child is known when its parent ends.
-    for (pid, status) in iter::from_fn(pending_events).flat_map(|events| events.into_iter().rev()) {
+    for (pid, status) in iter::from_fn(|| pending_events(true)).flat_map(|events| events.into_iter().rev()) {
         if libc::WIFSTOPPED(status) {
             // `stopped` fails only if the thread was killed in the meantime. A killed thread does not have to be
             // continued.
@@ -104,10 +108,11 @@ pub(super) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus
 }
 
 impl Tracer {
-    fn stopped(&mut self, pid: Pid, signal: i32, event: i32) -> io::Result<()> {
+    /// Handles a stop of a thread, and lets the thread continue.
+    pub(super) fn stopped(&mut self, pid: Pid, signal: i32, event: i32) -> io::Result<()> {
         const SYSTEM_CALL_STOP: i32 = libc::SIGTRAP | 0x80;
         let tracee = Tracee(pid);
-        let descriptor = self.page.descriptor().as_raw_fd();
+
         let process = self.process_of(pid);
         let thread = self.threads.entry(pid).or_default();
         let mut deliver = 0;
@@ -126,7 +131,7 @@ impl Tracer {
             }
             (0, SYSTEM_CALL_STOP) => {
                 if std::mem::take(&mut thread.in_exec) {
-                    if let Err(error) = inject::hook(tracee, descriptor, false) {
+                    if let Err(error) = inject::hook(tracee, &self.page, false) {
                         self.page.unreached.add(tracee, process, &format!("reads the real time ({error})"));
                     }
                 } else if let Some(wait) = &mut thread.wait {
@@ -193,12 +198,13 @@ impl Tracer {
     }
 }
 
-/// Waits for an event, and returns the latest status of each thread that has one; `None` if no traced process is left.
+/// Returns the latest status of each thread that has one; `None` if there is none, or with `waits`, if no traced process is left.
 /// `waitpid` prefers the same threads each time, so the others would starve if each event were handled at once.
-fn pending_events() -> Option<BTreeMap<Pid, i32>> {
+pub(super) fn pending_events(waits: bool) -> Option<BTreeMap<Pid, i32>> {
     let (mut events, mut status) = (BTreeMap::new(), 0);
     loop {
-        let flags = libc::__WALL | libc::__WNOTHREAD | if events.is_empty() { 0 } else { libc::WNOHANG };
+        let flags =
+            libc::__WALL | libc::__WNOTHREAD | if waits && events.is_empty() { 0 } else { libc::WNOHANG };
         // SAFETY: the call writes only to `status`. The result type of nix cannot hold both a signal and a ptrace event.
         match unsafe { libc::waitpid(-1, &raw mut status, flags) } {
             pid @ 1.. => events.insert(Pid::from_raw(pid), status),

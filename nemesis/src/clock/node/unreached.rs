@@ -59,7 +59,7 @@ impl Unreached {
     }
 }
 
-fn name(process: Pid) -> String {
+pub(super) fn name(process: Pid) -> String {
     format!("`{}`", proc::text(process, "comm").ok().flatten().unwrap_or_default().trim())
 }
 

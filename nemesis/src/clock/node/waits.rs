@@ -67,6 +67,11 @@ const ERESTART_RESTARTBLOCK: i64 = -516;
 /// handler runs first.
 const ERESTARTNOHAND: i64 = -514;
 
+/// The highest of the results that make the kernel restart a system call.
+const ERESTARTSYS: i64 = -512;
+/// The length of the instruction `syscall`.
+const SYSCALL_BYTES: u64 = 2;
+
 const MILLISECOND_NS: i64 = 1_000_000;
 
 #[derive(Clone, Copy, Debug)]
@@ -75,6 +80,12 @@ pub(super) struct Wait {
     original: Registers,
     /// The deadline of a relative wait, in fake time; `None` for other waits.
     deadline_fake_ns: Option<i64>,
+    /// The clock and the fake time at which any kind of wait ends, while it is in progress.
+    pub(super) due: Option<(i32, i64)>,
+    /// Whether it is a sleep of less than a millisecond.
+    pub(super) is_nap: bool,
+    /// Whether the stepper has interrupted the wait because its time has come.
+    pub(super) is_expired: bool,
     /// Whether the wait was interrupted and the kernel will restart it.
     is_interrupted: bool,
     /// Whether the process was stopped during the wait. Some waits then fail with EINTR, also without a tracer.
@@ -94,6 +105,9 @@ impl Wait {
         let mut wait = Self {
             original,
             deadline_fake_ns: None,
+            due: None,
+            is_expired: false,
+            is_nap: false,
             is_interrupted: false,
             was_stopped: false,
             is_rewritten: false,
@@ -106,12 +120,14 @@ impl Wait {
         let mut registers = original;
         wait.is_rewritten = match timeout {
             Timeout::Relative { ns, write } => {
-                let mapping = page.mapping(libc::CLOCK_MONOTONIC);
+                let mapping = page.mapping_of_timers(libc::CLOCK_MONOTONIC);
                 let now = now_ns(libc::CLOCK_MONOTONIC)?;
                 let fake_now = mapping.map_or(now, |mapping| mapping.fake_ns(now));
                 let deadline = resumed.and_then(|last| last.deadline_fake_ns);
                 let deadline = deadline.unwrap_or_else(|| fake_now.saturating_add(ns));
                 wait.deadline_fake_ns = Some(deadline);
+                wait.is_nap = ns < MILLISECOND_NS && original.orig_rax as i64 == libc::SYS_nanosleep;
+                wait.due = Some((libc::CLOCK_MONOTONIC, deadline));
                 let left = deadline.saturating_sub(fake_now).max(0);
                 // If the clock is not skewed and the wait is new, the timeout stays unchanged.
                 if mapping.is_none() && left == ns {
@@ -122,8 +138,9 @@ impl Wait {
                     true
                 }
             }
-            Timeout::Absolute { ns, clock, pointer } => match page.mapping(clock) {
+            Timeout::Absolute { ns, clock, pointer } => match page.mapping_of_timers(clock) {
                 Some(mapping) => {
+                    wait.due = Some((clock, ns));
                     pointer.put(tracee, &mut registers, mapping.real_ns(ns))?;
                     true
                 }
@@ -133,9 +150,15 @@ impl Wait {
                 let id = (process, original.rdi as i32);
                 // A relative timer ignores steps of REALTIME, even if it was created for this clock.
                 let clock = if is_absolute { timer_clock(id) } else { libc::CLOCK_MONOTONIC };
-                let (mapping, now) = (page.mapping(clock), now_ns(clock)?);
+                let (mapping, now) = (page.mapping_of_timers(clock), now_ns(clock)?);
                 let fake_now = mapping.map_or(now, |mapping| mapping.fake_ns(now));
-                let deadline_ns = if is_absolute { value_ns } else { fake_now.saturating_add(value_ns) };
+                let deadline_ns = if value_ns == 0 {
+                    i64::MAX
+                } else if is_absolute {
+                    value_ns
+                } else {
+                    fake_now.saturating_add(value_ns)
+                };
                 if !timers::can_be_adjusted() {
                     let left_ns = if value_ns == 0 { 0 } else { deadline_ns.saturating_sub(fake_now).max(1) };
                     fixed_timers::set_timerfd(tracee, process, page, original, [interval_ns, left_ns])?;
@@ -161,6 +184,10 @@ impl Wait {
         (registers.rdi, registers.rsi, registers.rdx) = (original.rdi, original.rsi, original.rdx);
         (registers.r10, registers.r8) = (original.r10, original.r8);
         self.is_rewritten = false;
+        self.due = None;
+        if self.is_expired {
+            self.time_out(&mut registers);
+        }
         self.restart(&mut registers);
         fixed_timers::end(tracee, page, &self.original, &mut registers);
         // Like the kernel, ignore a timeout in memory that cannot be written.
@@ -194,6 +221,29 @@ impl Wait {
         Ok(())
     }
 
+    /// Gives an interrupted wait the result of a timeout.
+    fn time_out(&mut self, registers: &mut Registers) {
+        let result = registers.rax.cast_signed();
+        if result != -i64::from(libc::EINTR) && result > ERESTARTSYS {
+            return;
+        }
+        registers.rax = match self.original.orig_rax as i64 {
+            libc::SYS_futex => -libc::ETIMEDOUT as u64,
+            libc::SYS_epoll_wait
+            | libc::SYS_epoll_pwait
+            | libc::SYS_epoll_pwait2
+            | libc::SYS_poll
+            | libc::SYS_nanosleep
+            | libc::SYS_clock_nanosleep => 0,
+            // Other calls have more results, so they are repeated with no time left.
+            _ => {
+                registers.rip -= SYSCALL_BYTES;
+                self.is_interrupted = true;
+                self.original.orig_rax
+            }
+        };
+    }
+
     fn restart(&mut self, registers: &mut Registers) {
         if matches!(registers.rax.cast_signed(), ERESTART_RESTARTBLOCK | ERESTARTNOHAND) {
             registers.rax = ERESTARTNOHAND as u64;
@@ -217,7 +267,8 @@ impl Wait {
             return Ok(());
         }
         let now = now_ns(libc::CLOCK_MONOTONIC)?;
-        let fake_now = page.mapping(libc::CLOCK_MONOTONIC).map_or(now, |mapping| mapping.fake_ns(now));
+        let fake_now =
+            page.mapping_of_timers(libc::CLOCK_MONOTONIC).map_or(now, |mapping| mapping.fake_ns(now));
         let rest_ns = deadline.saturating_sub(fake_now).max(0);
         let rest = if number == libc::SYS_select { timeval(rest_ns) } else { timespec(rest_ns) };
         tracee.write(rest_at, &rest)

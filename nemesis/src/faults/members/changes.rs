@@ -130,9 +130,18 @@ pub(super) fn is_voter(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult<b
 
 /// Removes the node from the cluster, and verifies that a majority of the remaining members report a configuration without
 /// this node. With `is_abandoned`, verifies that this does not happen.
-pub(super) fn remove(cx: &mut FaultContext<'_>, node: NodeId, is_abandoned: bool) -> FaultResult {
+pub(super) fn remove(
+    cx: &mut FaultContext<'_>,
+    node: NodeId,
+    is_abandoned: bool,
+    asks_once: bool,
+) -> FaultResult {
+    let has_asked = std::cell::Cell::new(false);
     let applied: Applied = |survey, node| survey.majority(|members| !members.contains_key(&node));
     let request = |membership: &mut dyn Membership, members: &Members| {
+        if has_asked.replace(true) && asks_once {
+            return Answer::known(Ok(()));
+        }
         if members.iter().any(|(other, suffrage)| *other != node && *suffrage == Suffrage::Voter) {
             return membership.remove(node);
         }

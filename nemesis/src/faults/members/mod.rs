@@ -23,6 +23,9 @@ const STAY: Param = Param::choice("stay", &["removed", "learner"], &["removed"])
 const EXPECT: Param = Param::new("expect", Range::OptionalWord(&["abandoned"]))
     .about("the step counts as installed only if its request has no effect until the end of the step");
 
+const ASK: Param = Param::new("ask", Range::OptionalWord(&["once"]))
+    .about("only the current leader gets the request, and no successor");
+
 /// The time for which a heal tries to make a node a voter again. Other faults may prevent this while they last.
 const RESTORED_WITHIN: Duration = Duration::from_secs(60);
 
@@ -39,7 +42,7 @@ pub(crate) const REMOVE_MEMBER: Fault = Fault {
     name: "remove-member",
     about: "remove the target nodes from the cluster, then add them again",
     targets: &[Target::Leader, Target::One],
-    params: &[STAY, EXPECT],
+    params: &[STAY, EXPECT, ASK],
     nodes_min: 3,
     mechanism: Mechanism::Custom(remove_all, Some(model)),
     ..Fault::on(Needs::Membership)
@@ -86,7 +89,7 @@ fn remove_all(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: 
         cx.acts_now();
         cx.active.removed.insert(node);
         cx.active.abandoned = is_abandoned(injection);
-        remove(cx, node, is_abandoned(injection))?;
+        remove(cx, node, is_abandoned(injection), injection.params.has_word(ASK.name, "once"))?;
         if injection.params.has_word(STAY.name, "learner")
             && !is_abandoned(injection)
             && !cx.proof.is_missing()
@@ -101,7 +104,7 @@ fn wipe(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut R
     for &node in injection.targets {
         let Some((identity, _)) = running_target(cx, node)? else { continue };
         cx.active.removed.insert(node);
-        remove(cx, node, false)?;
+        remove(cx, node, false, false)?;
         if cx.proof.is_missing() {
             // The node may still be a member of the cluster. The data of a member must not be deleted, because a
             // member must not lose its votes.

@@ -126,6 +126,10 @@ impl RelayState {
 async fn read(source: &TcpStream, buffer: &mut [u8]) -> io::Result<Vec<u8>> {
     loop {
         source.readable().await?;
+        if crate::clock::stepped::is_on() {
+            // The sender may wait for an acknowledgement, whose delay would take real time.
+            SockRef::from(source).set_tcp_quickack(true)?;
+        }
         match source.try_read(buffer) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             bytes => return Ok(buffer[..bytes?].to_vec()),

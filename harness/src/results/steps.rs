@@ -1,0 +1,163 @@
+//! The record of a stepped run, `steps.jsonl`, and the comparison of two records. The number of a step is that of its line.
+
+use crate::error::{Error, Result};
+use crate::results::run_dir::{RunDir, open_stored};
+use checkers::history::NodeId;
+use checkers::history::trace::Role;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::BufReader;
+
+/// One input of a node, and what it has caused there.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct StepRecord {
+    /// The time, on the clock of the traces.
+    pub at_ns: u64,
+    /// The node.
+    pub node: NodeId,
+    /// The input.
+    #[serde(flatten)]
+    pub cause: Cause,
+    /// The line of a script that begins with this step.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub line: Option<String>,
+    /// The role of the node afterwards, if it shows one.
+    pub role: Option<Role>,
+    /// Its term afterwards.
+    pub term: u64,
+    /// The number of its syncs, which are seen only on a disk of the harness.
+    pub syncs: u64,
+    /// The first lines that it has logged.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub log: Vec<String>,
+}
+
+/// The input of a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "cause", rename_all = "kebab-case")]
+pub enum Cause {
+    /// Data arrives.
+    Delivery {
+        /// The sender; `None` for a client.
+        from: Option<NodeId>,
+        /// The length of the data.
+        bytes: usize,
+    },
+    /// Connections are reset, and their data is lost.
+    Loss {
+        /// The sender.
+        from: Option<NodeId>,
+        /// The length of the data.
+        bytes: usize,
+    },
+    /// The sender of lost data notices the reset.
+    Reset,
+    /// A timer expires.
+    Timer,
+    /// The node starts.
+    Start,
+    /// Its processes end.
+    Crash,
+}
+
+/// Reads the steps of a run; none if it was not stepped.
+///
+/// # Errors
+///
+/// The file is damaged before its end.
+pub fn read(run: &RunDir) -> Result<Vec<StepRecord>> {
+    let path = run.steps();
+    if !path.exists() {
+        return Ok(Vec::new());
+    }
+    let file = open_stored(&path).map_err(|error| Error::io("read", &path, &error))?;
+    let steps = serde_json::Deserializer::from_reader(BufReader::new(file)).into_iter();
+    steps
+        .take_while(|step| !step.as_ref().is_err_and(serde_json::Error::is_eof))
+        .collect::<Result<_, _>>()
+        .map_err(|error| Error::usage(format!("{}: {error}", path.display())))
+}
+
+impl StepRecord {
+    /// The state afterwards, such as `leader in term 3`. A log may not have shown the term yet.
+    pub(crate) fn state(&self) -> Option<String> {
+        let role = serde_json::json!(self.role?).as_str()?.replace('_', "-");
+        Some(if self.term == 0 { role } else { format!("{role} in term {}", self.term) })
+    }
+
+    /// What a replay must repeat. Lengths and logs may contain ports, pids and paths.
+    pub(crate) fn essence(&self) -> impl PartialEq {
+        let mut cause = self.cause;
+        if let Cause::Delivery { bytes, .. } | Cause::Loss { bytes, .. } = &mut cause {
+            *bytes = 0;
+        }
+        (self.node, cause, self.role, self.term)
+    }
+}
+
+impl fmt::Display for StepRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let sender = |from: Option<NodeId>| from.map_or("a client".to_owned(), |node| node.to_string());
+        let node = self.node;
+        match self.cause {
+            Cause::Delivery { from, .. } => write!(f, "{node} receives from {}", sender(from)),
+            Cause::Loss { from, .. } => write!(f, "{node} loses the data of {}", sender(from)),
+            Cause::Reset => write!(f, "{node} notices a reset"),
+            Cause::Timer => write!(f, "a timer of {node} expires"),
+            Cause::Start => write!(f, "{node} starts"),
+            Cause::Crash => write!(f, "{node} ends"),
+        }?;
+        self.state().map_or(Ok(()), |state| write!(f, " ({state})"))
+    }
+}
+
+/// How far a replay has repeated the recorded steps.
+#[derive(Debug, Serialize)]
+pub struct Agreement {
+    /// The number of equal steps at the beginning.
+    pub equal: usize,
+    /// The next step of the record and of the replay, unless one of them ends there.
+    pub difference: Option<[StepRecord; 2]>,
+    /// Whether the same nodes have led in the same order, until the shorter run ended.
+    pub has_same_leaders: bool,
+}
+
+impl Agreement {
+    /// Compares two runs. One may end earlier, at a violation.
+    pub fn of(recorded: &[StepRecord], replayed: &[StepRecord]) -> Self {
+        let equal =
+            recorded.iter().zip(replayed).take_while(|(one, other)| one.essence() == other.essence()).count();
+        let leaders = |steps: &[StepRecord]| {
+            BTreeMap::from_iter(
+                steps
+                    .iter()
+                    .filter(|step| step.role == Some(Role::Leader))
+                    .map(|step| (step.term, step.node)),
+            )
+            .into_values()
+        };
+        Self {
+            equal,
+            difference: recorded
+                .get(equal)
+                .zip(replayed.get(equal))
+                .map(|(one, other)| [one.clone(), other.clone()]),
+            has_same_leaders: leaders(recorded).zip(leaders(replayed)).all(|(one, other)| one == other),
+        }
+    }
+}
+
+impl fmt::Display for Agreement {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some([recorded, replayed]) = &self.difference else {
+            return write!(f, "all {} steps matched", self.equal);
+        };
+        let leaders = if self.has_same_leaders { "the same" } else { "other" };
+        write!(
+            f,
+            "step {} differed: {replayed}, but in the record {recorded}; {leaders} nodes led",
+            self.equal + 1
+        )
+    }
+}

@@ -1,0 +1,79 @@
+//! Gives the nemesis the control over the steps of a stepped run.
+
+use crate::run::RunningCluster;
+use crate::run::conductor::Conductor;
+use checkers::history::NodeId;
+use checkers::timeline::NodeState;
+use nemesis::clock::Clock;
+use nemesis::cluster::Steps;
+use nemesis::net::Link;
+use std::time::Duration;
+use systems::Action;
+
+impl RunningCluster {
+    fn conducting(&self) -> &Conductor {
+        self.conductor().expect("only a stepped run has steps")
+    }
+}
+
+impl Steps for RunningCluster {
+    fn announce(&self, line: String) {
+        self.conducting().announce(line);
+    }
+
+    fn hold(&self, link: Link, is_held: bool) -> usize {
+        self.conducting().hold(link, is_held);
+        self.waiting(link)
+    }
+
+    fn waiting(&self, link: Link) -> usize {
+        let waiting = self.network().waiting(link);
+        waiting.due.map_or(0, |_| waiting.segments)
+    }
+
+    fn deliver(&self, link: Link, all: bool) {
+        self.conducting().deliver(link, all);
+    }
+
+    fn lose(&self, link: Link) {
+        self.conducting().lose(link);
+    }
+
+    fn advance(&self, node: NodeId, time: Duration) -> bool {
+        let clock = self.clock(node);
+        // The receipt of a clock fault compares the clock with what the fault alone would do.
+        let is_for_all = self.shared.plan.expectations.relies_on_clocks || clock.is_skewed(Clock::Monotonic);
+        if is_for_all {
+            std::thread::sleep(time);
+        } else {
+            self.conducting().advance(node, clock, time);
+        }
+        is_for_all
+    }
+
+    fn write(&self, node: NodeId) {
+        self.conducting().write(node);
+    }
+
+    fn state(&self, node: NodeId) -> NodeState {
+        self.observer().refresh(node).0
+    }
+
+    fn timeouts(&self, node: NodeId) -> u64 {
+        self.observer().counts().get("timeouts", Some(node))
+    }
+
+    fn committed(&self, node: NodeId) -> Option<u64> {
+        let counts = self.observer().counts();
+        match self.system().action(Action::Status) {
+            _ if self.shared.plan.expectations.trace_coverage.is_everything() => {
+                Some(counts.get("commits", Some(node)))
+            }
+            Some(file) => self
+                .observer()
+                .ask(node, &|| file.status(self.spec(node)).ok())
+                .and_then(|status| status.commit.or(status.applied)),
+            None => Some(counts.last_write_request),
+        }
+    }
+}

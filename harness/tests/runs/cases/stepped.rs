@@ -1,0 +1,180 @@
+//! Stepped runs of programs behind a description: their time, their moves, their replays, and their way back to real time.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::process::Stdio;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::Value as Json;
+use test_runner::{Needs, require};
+
+use super::Checkout;
+use super::clocks::with_script;
+
+const BLACK_BOX: &str = "test --system black-box --seed 2";
+const ALONE: &str = "test --system mine.toml --mode stepped --seed 1 --nodes 1 --faults none --time-limit 3";
+
+/// Returns a checkout whose `mine.toml` is a scenario for three nodes.
+fn with_steps(name: &str, steps: &str) -> Checkout {
+    require(Needs::Steps);
+    let checkout = Checkout::without_python(name);
+    checkout.write("mine.toml", &format!("[mine]\nnodes = [3]\nsteps = {:?}", steps.replace("; ", "\n")));
+    checkout
+}
+
+fn steps(checkout: &Checkout) -> Vec<Json> {
+    checkout
+        .read("results/latest/steps.jsonl")
+        .lines()
+        .map(|line| serde_json::from_str(line).expect("JSON"))
+        .collect()
+}
+
+#[apply(case)]
+fn the_chosen_nodes_win_by_a_delivery_from_their_voters() {
+    let checkout = with_steps(
+        "elect",
+        "hold all; deliver all; elect n3 by n1; deliver all; elect n2 by n3; deliver all; elect n1 by n2; heal; wait 2",
+    );
+    checkout.run(0, &format!("{BLACK_BOX} --scenario mine.toml"));
+    let wins = steps(&checkout).into_iter().filter(|step| step["log"].to_string().contains("became leader"));
+    let wins: Vec<_> = wins.skip(1).map(|step| [step["node"].clone(), step["from"].clone()]).collect();
+    assert_eq!(wins, [["n3", "n1"], ["n2", "n3"], ["n1", "n2"]]);
+    let page = checkout.read("results/latest/report.html");
+    assert!(page.contains("<code>elect n1 by n2</code>") && page.contains("n1 is leader in term"));
+}
+
+#[apply(case)]
+fn conducted_scenarios_find_their_bugs_and_nothing_else() {
+    require(Needs::Steps);
+    let checkout = Checkout::without_python("conducted");
+    for (scenario, bug) in [
+        ("figure-8", "commit-old-term"),
+        ("answer-outlives-its-term", "accept-old-ack"),
+        ("rival-changes", "change-before-commit"),
+    ] {
+        let batch = if scenario == "figure-8" { 2 } else { 128 };
+        let test = format!("{BLACK_BOX} --param append_entries_max={batch} --scenario {scenario}");
+        checkout.run(0, &test);
+        checkout.run(1, &format!("{test} --bug {bug}"));
+    }
+}
+
+#[apply(case)]
+fn a_node_crashes_at_its_next_sync() {
+    require(Needs::Disks);
+    let checkout = with_steps(
+        "crash-at-sync",
+        "hold all; elect n1; deliver all; disk-crash:operation=fsync:nth=1:unsynced=lost n2; write 1 at n1; deliver n1+n2; until injected; heal; wait 3",
+    );
+    checkout.run(0, &format!("{BLACK_BOX} --scenario mine.toml"));
+    assert!(checkout.events("fault").iter().any(|event| event["effect"]["lost_unsynced"][0] == "n2"));
+    assert!(steps(&checkout).iter().any(|step| step["cause"] == "crash" && step["node"] == "n2"));
+    assert!(steps(&checkout).iter().any(|step| step["line"] == "write 1 at n1" && step["syncs"] == 1));
+}
+
+#[apply(case)]
+fn the_clocks_of_a_system_with_leases_advance_together() {
+    let checkout = with_steps("leases", "hold all; advance 2 at n1; heal; wait 3");
+    for (reads, has_passed) in [("read-index", false), ("lease", true)] {
+        checkout.run(0, &format!("{BLACK_BOX} --scenario mine.toml --reads {reads}"));
+        let times: Vec<_> =
+            checkout.events("fault").iter().filter_map(|event| event["time"].as_u64()).collect();
+        assert_eq!(times[1] - times[0] > 2_000_000_000, has_passed, "{times:?}");
+    }
+    let text = checkout
+        .run(1, &format!("{BLACK_BOX} --mode stepped --reads lease --scenario slow-leader-is-cut-off"));
+    assert!(text.contains("may need that drift"), "{text}");
+}
+
+#[apply(case)]
+fn one_late_timer_is_a_violation_in_stepped_time() {
+    let checkout = with_steps("late-timer", "wait 2; partition leader; wait 6; heal; wait 1");
+    let test = format!("{BLACK_BOX} --scenario mine.toml --mode stepped --rate 10");
+    checkout.run(0, &test);
+    assert!(checkout.finding("stable-leader")["checked"]["campaigns"].as_u64() > Some(0));
+    checkout.run(1, &format!("{test} --bug no-check-quorum"));
+    assert_eq!(checkout.finding("check-quorum")["anomalies"][0]["kind"], "leader-without-a-quorum");
+}
+
+#[apply(case)]
+fn a_replay_names_the_first_other_step_and_can_stand_still() {
+    let checkout = with_steps("replay", "hold all; elect n2; heal; wait 2");
+    checkout.run(0, &format!("{BLACK_BOX} --scenario mine.toml"));
+    let step = steps(&checkout).len() / 2;
+    let mut replay = checkout
+        .command(&format!("replay results/latest --until {step}"))
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("the harness starts");
+    let mut lines = BufReader::new(replay.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
+    assert!(lines.any(|line| line.contains(&format!("after step {step};"))));
+    let address = lines.find_map(|line| Some(line.split_once("http://")?.1.to_owned())).expect("an address");
+    let mut node = std::net::TcpStream::connect(address).expect("the node listens");
+    node.write_all(b"POST /v3/maintenance/status HTTP/1.0\r\nContent-Length: 2\r\n\r\n{}").expect("it reads");
+    let mut status = String::new();
+    node.read_to_string(&mut status).expect("it answers");
+    assert!(status.contains("raftIndex"), "{status}");
+    kill(Pid::from_raw(replay.id().cast_signed()), Signal::SIGINT).expect("it is our child");
+    assert!(replay.wait().expect("it is our child").success());
+
+    let record = checkout.read("results/latest/steps.jsonl");
+    checkout.write("results/latest/steps.jsonl", &record.replacen("\"start\"", "\"crash\"", 1));
+    let text = checkout.run(0, "replay results/latest");
+    assert!(text.contains("step 1 differed: n1 starts"), "{text}");
+}
+
+#[apply(case)]
+fn computing_takes_no_time_and_random_bytes_come_from_the_seed() {
+    require(Needs::Steps);
+    let script = "
+import socket
+began = time.monotonic()
+sum(range(1000000))
+listener = socket.create_server(('127.0.0.1', 0))
+ends = [socket.create_connection(listener.getsockname()), listener.accept()[0]]
+for turn in range(50):
+    for _ in 1, 2: ends[turn % 2].send(b'x')
+    ends[1 - turn % 2].recv(2, socket.MSG_WAITALL)
+select.select([], [], [], 0.25)
+print(round(time.monotonic() - began, 2), os.urandom(8), open('/dev/urandom', 'rb').read(8))";
+    let checkout = with_script("stepped-time", script);
+    let outputs = [1, 2].map(|_| {
+        let _ = std::fs::remove_file(checkout.path("done"));
+        checkout.run(0, ALONE);
+        checkout.read("results/latest/nodes/n1/stdout.log")
+    });
+    assert!(outputs[0].starts_with("0.25 "), "{outputs:?}");
+    assert_eq!(outputs[0], outputs[1]);
+}
+
+#[apply(case)]
+fn a_system_that_cannot_be_stepped_gets_real_time_and_the_reason() {
+    require(Needs::Clocks);
+    for (script, reason) in
+        [("signal.alarm(1000)", "uses alarm"), ("open('done', 'w')\nwhile True: pass", "never becomes idle")]
+    {
+        let checkout = with_script("not-stepped", script);
+        let text = checkout.run(0, ALONE);
+        assert!(text.contains(&format!("{reason}; the run uses real time")), "{text}");
+        assert!(!checkout.path("results/latest/steps.jsonl").exists());
+    }
+}
+
+#[apply(case)]
+fn moves_end_at_a_paused_leader_and_leave_the_proof_of_a_clock_fault_alone() {
+    let checkout = with_steps(
+        "odd-moves",
+        "clock-step:clock=monotonic:offset_ms=100 n2; hold all; elect n2; pause leader; deliver all until commit; heal; wait 4",
+    );
+    let text = checkout.run(0, &format!("{BLACK_BOX} --scenario mine.toml"));
+    assert!(text.contains("expired-wait"), "{text}");
+}
+
+#[apply(case)]
+fn a_move_needs_a_hold_and_a_stepped_run() {
+    let checkout = with_steps("no-hold", "hold all; heal; elect n1");
+    assert!(checkout.run(254, "test --scenario mine.toml").contains("`elect n1`: no `hold` is in force"));
+    assert!(checkout.run(254, "test --scenario figure-8 --mode real-time").contains("needs a stepped run"));
+    assert!(checkout.run(254, "test --faults loss --mode stepped").contains("timers of TCP"));
+}

@@ -1,0 +1,173 @@
+//! Stepped time: all clocks of a run stand still while any of its threads can run, and then jump to the next timeout.
+//!
+//! ```text
+//! stepper ──traces──▶ the run: clients, nemesis, switch, disks ──starts──▶ nodes, client programs, commands
+//!    └── waits until all of them sleep, and then ends the one wait that is due first
+//! ```
+//!
+//! The harness itself lives in this time, like its nodes. So every fault, client and receipt works as in real time, computing takes
+//! no time, and waiting costs nothing. A thread that wants to see all effects of what it has just done calls [`settle`].
+//!
+//! Each node has its own control page, on which faults skew its clocks against the stepped time. Everything else shares
+//! page 0. The threads within a process are still scheduled by the kernel, so two runs can differ.
+
+mod idle;
+mod stepper;
+
+use std::fs::File;
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileExt;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use nix::fcntl::{FcntlArg, FdFlag, fcntl};
+use nix::sys::signal::{Signal, raise};
+use nix::unistd::{ForkResult, Pid, fork};
+
+use super::arguments::SECOND_NS;
+use super::filter::{self, Timed};
+use super::inject::read_vdso;
+use super::page::Page;
+use super::tracee::Tracee;
+use crate::clock::{Child, Clock, ClusterTime};
+use stepper::Stepper;
+
+/// The run calls the stepper through `getppid`, which every container allows, with this first argument.
+const CALL: i32 = 0x5354_4550;
+const SETTLE: u64 = 1;
+const JOIN: u64 = 2;
+const STAND: u64 = 3;
+const GIVE_UP: u64 = 4;
+const ADVANCE: u64 = 5;
+const PACE: u64 = 6;
+
+/// What the stepper sees in addition to waits. A signal can wake a thread of another process.
+const FURTHER_CALLS: &[(i64, Timed)] = &[
+    (libc::SYS_getppid, Timed::IfEqual(0, CALL)),
+    (libc::SYS_clock_gettime, Timed::IfEqual(0, libc::CLOCK_MONOTONIC)),
+    (libc::SYS_getrandom, Timed::Always),
+    (libc::SYS_kill, Timed::Always),
+    (libc::SYS_pidfd_send_signal, Timed::Always),
+];
+
+/// The control pages, in a process that is stepped.
+static PAGES: OnceLock<Vec<Arc<Page>>> = OnceLock::new();
+
+/// Continues in a child process whose time is stepped. This process becomes the stepper, and ends with the status of the child.
+/// Call it before any thread is started. The seed determines the random bytes that programs get from the kernel.
+///
+/// # Errors
+///
+/// Returns in the original process, with the reason, if the run cannot be stepped, at any time. All its processes have then ended.
+pub fn enter(nodes: usize, seed: u64) -> io::Result<()> {
+    let pages =
+        (0..=nodes).map(|_| Page::new(ClusterTime::new(1)).map(Arc::new)).collect::<io::Result<Vec<_>>>()?;
+    let stepper = Stepper::new(&pages, seed);
+    // SAFETY: the process has one thread.
+    if let ForkResult::Parent { child } = unsafe { fork() }? {
+        std::process::exit(stepper.run(child)?);
+    }
+    let prepared = raise(Signal::SIGSTOP).map_err(io::Error::from).and_then(|()| prepare(pages));
+    if let Err(error) = prepared {
+        give_up(&error.to_string());
+        // Without the filter, the stepper does not get the call.
+        eprintln!("error: failed to step the run: {error}");
+        std::process::exit(255);
+    }
+    Ok(())
+}
+
+fn prepare(pages: Vec<Arc<Page>>) -> io::Result<()> {
+    // Some programs order things by their addresses. A container may refuse this.
+    // SAFETY: the call takes only an integer.
+    unsafe { libc::personality(libc::ADDR_NO_RANDOMIZE as libc::c_ulong) };
+    filter::install(&mut filter::program(FURTHER_CALLS))?;
+    for page in PAGES.get_or_init(|| pages) {
+        fcntl(page.descriptor(), FcntlArg::F_SETFD(FdFlag::empty()))?;
+    }
+    // The C library of this process has long found the vDSO, so its function is overwritten: `mov rax, ADDRESS; jmp rax`.
+    // SAFETY: the call takes only an integer.
+    let vdso = unsafe { libc::getauxval(libc::AT_SYSINFO_EHDR) };
+    let offset =
+        read_vdso(Tracee(Pid::this()), vdso)?.find("clock_gettime").ok_or(io::ErrorKind::NotFound)?;
+    let jump = [&[0x48, 0xb8][..], &(own_clock as *const () as u64).to_le_bytes(), &[0xff, 0xe0]].concat();
+    File::options().write(true).open("/proc/self/mem")?.write_all_at(&jump, vdso + offset)
+}
+
+/// `clock_gettime` of the harness. Its time of day stays real, because it names files and dates logs.
+extern "C" fn own_clock(id: i32, time: &mut libc::timespec) -> i32 {
+    if let Some(ns) = now_ns(id).filter(|_| Clock::Monotonic.ids().contains(&id)) {
+        *time = libc::timespec { tv_sec: ns / SECOND_NS, tv_nsec: ns % SECOND_NS };
+        return 0;
+    }
+    // SAFETY: the kernel writes only to `time`.
+    if unsafe { libc::syscall(libc::SYS_clock_gettime, id, time) } == 0 { 0 } else { -libc::EINVAL }
+}
+
+/// Whether the time of this process is stepped.
+pub fn is_on() -> bool {
+    PAGES.get().is_some()
+}
+
+pub(crate) fn now_ns(id: i32) -> Option<i64> {
+    PAGES.get()?[0].stepped_ns(id)
+}
+
+/// The time for histories and traces: whole milliseconds, plus nanoseconds that order the events within them. A node gets the
+/// same from a direct system call for MONOTONIC.
+pub fn stamp_ns() -> Option<u64> {
+    Some(PAGES.get()?[0].stamp_ns().cast_unsigned())
+}
+
+/// Returns when no other thread can run and no timeout of a node is due. No time passes.
+pub fn settle() {
+    call(SETTLE, 0, 0);
+}
+
+/// Lets this time pass on the MONOTONIC clock of one node, from timeout to timeout, and then settles.
+pub(super) fn advance(page: &Page, time: Duration) {
+    call(ADVANCE, page.descriptor().as_raw_fd() as u64, time.as_millis() as u64);
+}
+
+/// Sets whether time passes at most as fast as real time.
+pub fn pace(is_paced: bool) {
+    call(PACE, is_paced.into(), 0);
+}
+
+/// Keeps the time still until the user interrupts the run.
+pub fn stand() {
+    call(STAND, 0, 0);
+}
+
+/// Ends a stepped run, and makes [`enter`] return this reason. Does nothing in any other run.
+pub fn give_up(reason: &str) {
+    call(GIVE_UP, reason.as_ptr() as u64, reason.len() as u64);
+}
+
+fn call(request: u64, first: u64, second: u64) {
+    // SAFETY: the system call ignores its arguments.
+    unsafe { libc::syscall(libc::SYS_getppid, CALL, request, first, second) };
+}
+
+/// The page for the next node.
+pub(super) fn next_page() -> Option<Arc<Page>> {
+    static USED: AtomicUsize = AtomicUsize::new(1);
+    Some(Arc::clone(&PAGES.get()?[USED.fetch_add(1, Ordering::Relaxed)]))
+}
+
+/// Starts a program whose clocks are those of a node.
+pub(super) fn spawn(command: &mut Command, page: &Page) -> io::Result<Child> {
+    // Nodes that seed their election timeouts with the time of their start would otherwise split every vote.
+    std::thread::sleep(Duration::from_millis(1));
+    let descriptor = page.descriptor().as_raw_fd() as u64;
+    let join = move || {
+        call(JOIN, descriptor, 0);
+        Ok(())
+    };
+    // SAFETY: the closure makes one system call.
+    Child::plain(unsafe { command.pre_exec(join) })
+}

@@ -1,0 +1,168 @@
+//! The TCP segments that wait in the switch of a stepped run.
+//!
+//! The timers of TCP run in real time, so a stepped run must never need one. Therefore no segment is dropped: a cut link keeps
+//! all until its heal, as if they had been retransmitted then. On an open link, handshakes and acknowledgements pass, and only
+//! data waits. Bytes stay in order, and can be lost only together with their connection.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
+
+use super::packet::{self, Segment};
+use super::{Link, Network};
+
+/// The least time of a message. Nodes that answer each other endlessly could otherwise keep the time still.
+pub const LATENCY: Duration = Duration::from_millis(1);
+
+/// The queues of all links.
+pub(super) struct HeldSegments {
+    links: Mutex<Vec<Queue>>,
+    /// Whether a queue or a rule has changed since the last wait.
+    has_changed: Mutex<bool>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct Queue {
+    segments: VecDeque<(Instant, Segment, Vec<u8>)>,
+    /// The number of segments with data so far.
+    sent: u64,
+    /// Whether new segments do not end [`Network::await_segments`].
+    is_unwatched: bool,
+}
+
+/// What waits on a link.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Waiting {
+    /// The number of segments.
+    pub segments: usize,
+    /// When the first of them arrives; `None` if there is none, or if the link is cut.
+    pub due: Option<Instant>,
+    /// The number of segments with data that have ever waited.
+    pub sent: u64,
+}
+
+impl HeldSegments {
+    pub(super) fn new(links: usize) -> Self {
+        Self {
+            links: Mutex::new((0..links).map(|_| Queue::default()).collect()),
+            has_changed: Mutex::new(false),
+            changed: Condvar::new(),
+        }
+    }
+
+    /// Keeps a segment if it `must_wait`, or if it would overtake data of its connection. Returns whether it does.
+    pub(super) fn keep(
+        &self,
+        link: usize,
+        segment: Segment,
+        packet: &[u8],
+        due: Instant,
+        must_wait: bool,
+    ) -> bool {
+        let queue = &mut self.links.lock()[link];
+        let is_ordered = segment.is_retransmitted || segment.is_reset;
+        let is_behind = is_ordered && queue.segments.iter().any(|(_, other, _)| other.ports == segment.ports);
+        if !must_wait && !is_behind {
+            return false;
+        }
+        // A run that takes long in real time gets retransmissions.
+        if !is_ordered || queue.segments.iter().all(|(_, other, _)| *other != segment) {
+            queue.sent += u64::from(segment.bytes > 0);
+            queue.segments.push_back((due, segment, packet.to_vec()));
+            if !queue.is_unwatched {
+                self.notify();
+            }
+        }
+        true
+    }
+
+    pub(super) fn notify(&self) {
+        *self.has_changed.lock() = true;
+        self.changed.notify_one();
+    }
+}
+
+impl Network {
+    /// Returns what waits on a link.
+    pub fn waiting(&self, link: Link) -> Waiting {
+        let table = self.table();
+        let ends = [link.from, link.to].map(|end| self.number(end));
+        let number = table.link(ends[0], ends[1]);
+        let rule = table.rule(number);
+        let is_cut = rule.block || ends.iter().any(|&end| table.is_off[end].load(Ordering::SeqCst));
+        let Queue { segments, sent, .. } = &table.held.links.lock()[number];
+        Waiting {
+            segments: segments.len(),
+            due: segments.front().filter(|_| !is_cut).map(|(due, ..)| *due),
+            sent: *sent,
+        }
+    }
+
+    /// Sets whether new segments on this link end [`await_segments`](Self::await_segments).
+    pub fn set_watched(&self, link: Link, is_watched: bool) {
+        let table = self.table();
+        table.held.links.lock()[table.link(self.number(link.from), self.number(link.to))].is_unwatched =
+            !is_watched;
+        table.held.notify();
+    }
+
+    /// Waits until a segment or a heal may have changed what [`waiting`](Self::waiting) returns, at most until this time. Returns `false` at that time.
+    pub fn await_segments(&self, until: Instant) -> bool {
+        let held = &self.table().held;
+        let mut has_changed = held.has_changed.lock();
+        held.changed.wait_while_until(&mut has_changed, |has_changed| !*has_changed, until);
+        std::mem::take(&mut has_changed)
+    }
+
+    /// Delivers the first segment of a link, and the further ones that are due by this time. Returns the bytes of their data.
+    ///
+    /// # Errors
+    ///
+    /// The sandbox has no switch.
+    pub fn deliver(&self, link: Link, due_by: Option<Instant>) -> io::Result<usize> {
+        let table = self.table();
+        let number = table.link(self.number(link.from), self.number(link.to));
+        let tun = &self.switched()?.networks[self.number(link.to)].tun;
+        // The switch takes these locks in the same order.
+        let counted = &mut *table.counted(number);
+        let segments = &mut table.held.links.lock()[number].segments;
+        let mut bytes = 0;
+        while let Some((_, segment, packet)) = segments.pop_front() {
+            super::switch::deliver(tun, counted, &packet);
+            bytes += segment.bytes;
+            if segments.front().is_some_and(|(due, ..)| Some(*due) > due_by) {
+                break;
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// Resets each connection that has segments on the link. Returns the bytes of the lost data.
+    ///
+    /// # Errors
+    ///
+    /// The sandbox has no switch.
+    pub fn lose(&self, link: Link) -> io::Result<usize> {
+        let table = self.table();
+        let [from, to] = [link.from, link.to].map(|end| self.number(end));
+        let networks = &self.switched()?.networks;
+        let mut links = table.held.links.lock();
+        let lost = std::mem::take(&mut links[table.link(from, to)].segments);
+        let mut reset = Vec::new();
+        for (_, Segment { ports, .. }, packet) in &lost {
+            let Some((source, destination)) = packet::ends(packet).filter(|_| !reset.contains(ports)) else {
+                continue;
+            };
+            reset.push(*ports);
+            links[table.link(to, from)].segments.retain(|(_, other, _)| other.ports != (ports.1, ports.0));
+            // The receiver gets a reset in place of the data. The sender learns of it when it answers the challenge.
+            nix::unistd::write(&networks[to].tun, &packet::reset_instead(packet).unwrap_or_default())?;
+            nix::unistd::write(&networks[from].tun, &packet::challenge(destination, source))?;
+        }
+        Ok(lost.iter().map(|(_, segment, _)| segment.bytes).sum())
+    }
+}
