@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use nemesis::clock::stepped;
+use nemesis::faults::Needs;
 use nemesis::net::{self, Request, Sandbox};
 
 use crate::error::{Error, Result};
@@ -33,7 +34,8 @@ impl Locations {
         // The stepper must know the directory. Otherwise, a sandbox that fails should leave none.
         let early = plan.stepped.then(|| RunDir::create(&self.results, plan, purpose)).transpose()?;
         if let Some(run) = early.clone()
-            && let Err(reason) = stepped::enter(plan.nodes.into(), plan.seed)
+            && let Err(reason) =
+                stepped::enter(plan.nodes.into(), plan.seed, plan.schedule.needs(Needs::Disks))
         {
             run.remove()?;
             *plan = plan.admit(plan.without_steps(&reason.to_string())?)?;

@@ -28,7 +28,7 @@ pub struct StepRecord {
     pub term: u64,
     /// The number of its syncs, which are seen only on a disk of the harness.
     pub syncs: u64,
-    /// The first lines that it has logged.
+    /// The first lines that it has logged, without repetitions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub log: Vec<String>,
 }

@@ -267,6 +267,10 @@ impl Podium {
         // The observer reports a log that cannot be read.
         let text: Vec<_> =
             lane.logs.iter_mut().flat_map(|log| log.read_with(false, |_| true).unwrap_or_default()).collect();
+        let mut log: Vec<_> =
+            String::from_utf8_lossy(&text).lines().map(|line| printable(line, LINE_CHARS)).collect();
+        log.dedup();
+        log.truncate(LINES_MAX);
         let mut step = StepRecord {
             at_ns: monotonic_ns(),
             node,
@@ -275,11 +279,7 @@ impl Podium {
             role: state.role,
             term: state.term,
             syncs: syncs.saturating_sub(std::mem::replace(&mut lane.syncs, syncs)),
-            log: String::from_utf8_lossy(&text)
-                .lines()
-                .take(LINES_MAX)
-                .map(|line| printable(line, LINE_CHARS))
-                .collect(),
+            log,
         };
         let has_sent = std::mem::replace(&mut lane.sent, sent) != sent;
         let has_changed = std::mem::replace(&mut lane.state, state) != state;

@@ -170,30 +170,32 @@ impl Baton<'_> {
         self.lose(&links);
         let old = self.steps.state(candidate);
         for _ in 0..CAMPAIGNS_MAX {
-            self.campaign(candidate, voters, &links);
-            if self.leads(candidate) && self.steps.state(candidate) != old {
+            self.time_out(candidate);
+            // Not every log shows candidates.
+            let has_sought = self.seeks_election(candidate);
+            let has_won = || self.leads(candidate) && self.steps.state(candidate) != old;
+            let is_decided = || has_won() || (has_sought && !self.seeks_election(candidate));
+            self.campaign(voters, &links, (candidate, &is_decided));
+            if has_won() {
                 return true;
             }
             // It may have voted for a rival, which must not win.
-            if !self.seeks_election(candidate) {
+            if is_decided() {
                 self.lose(&Vec::from_iter(voters.iter().map(|&voter| Link::new(candidate, voter))));
             }
         }
         false
     }
 
-    /// Lets the candidate time out, and delivers until it wins or follows.
-    fn campaign(&self, candidate: NodeId, voters: &[NodeId], links: &[Link]) {
-        self.time_out(candidate);
-        let began = self.steps.state(candidate);
-        let is_decided = || self.steps.state(candidate) != began && !self.seeks_election(candidate);
-        if self.exchange(links, (candidate, &is_decided)) {
+    /// Delivers until the candidate wins or follows.
+    fn campaign(&self, voters: &[NodeId], links: &[Link], aim: Aim<'_>) {
+        if self.exchange(links, aim) {
             return;
         }
         // A voter may need time to connect again, or send only at its ticks.
         for &voter in &voters.repeat(2) {
             self.beat(voter);
-            if self.exchange(links, (candidate, &is_decided)) {
+            if self.exchange(links, aim) {
                 return;
             }
         }

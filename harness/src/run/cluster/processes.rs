@@ -79,6 +79,10 @@ impl Processes for RunningCluster {
                 "its data was destroyed and not restored; the history contains the reason".to_owned();
             return Err(ClusterError::Refused { action: "start", node, reason });
         }
+        if self.shared.plan.stepped {
+            // Nodes that seed their election timeouts with the time of their start would otherwise split every vote.
+            std::thread::sleep(std::time::Duration::from_millis(1));
+        }
         let mut machines = self.shared.machines.lock();
         let os = |source| ClusterError::Os { action: "start", node, source };
         // If the node has died since the last check, it is down and can be started.

@@ -59,11 +59,12 @@ static PAGES: OnceLock<Vec<Arc<Page>>> = OnceLock::new();
 
 /// Continues in a child process whose time is stepped. This process becomes the stepper, and ends with the status of the child.
 /// Call it before any thread is started. The seed determines the random bytes that programs get from the kernel.
+/// Unless the run `has_disks` that can lose data, the syncs of programs are skipped, because they would only make it wait.
 ///
 /// # Errors
 ///
 /// Returns in the original process, with the reason, if the run cannot be stepped, at any time. All its processes have then ended.
-pub fn enter(nodes: usize, seed: u64) -> io::Result<()> {
+pub fn enter(nodes: usize, seed: u64, has_disks: bool) -> io::Result<()> {
     let pages =
         (0..=nodes).map(|_| Page::new(ClusterTime::new(1)).map(Arc::new)).collect::<io::Result<Vec<_>>>()?;
     let stepper = Stepper::new(&pages, seed);
@@ -71,7 +72,7 @@ pub fn enter(nodes: usize, seed: u64) -> io::Result<()> {
     if let ForkResult::Parent { child } = unsafe { fork() }? {
         std::process::exit(stepper.run(child)?);
     }
-    let prepared = raise(Signal::SIGSTOP).map_err(io::Error::from).and_then(|()| prepare(pages));
+    let prepared = raise(Signal::SIGSTOP).map_err(io::Error::from).and_then(|()| prepare(pages, has_disks));
     if let Err(error) = prepared {
         give_up(&error.to_string());
         // Without the filter, the stepper does not get the call.
@@ -81,11 +82,16 @@ pub fn enter(nodes: usize, seed: u64) -> io::Result<()> {
     Ok(())
 }
 
-fn prepare(pages: Vec<Arc<Page>>) -> io::Result<()> {
+fn prepare(pages: Vec<Arc<Page>>, has_disks: bool) -> io::Result<()> {
+    let mut calls = FURTHER_CALLS.to_vec();
+    if !has_disks {
+        calls.extend([(libc::SYS_fsync, Timed::Always), (libc::SYS_fdatasync, Timed::Always)]);
+    }
+
     // Some programs order things by their addresses. A container may refuse this.
     // SAFETY: the call takes only an integer.
     unsafe { libc::personality(libc::ADDR_NO_RANDOMIZE as libc::c_ulong) };
-    filter::install(&mut filter::program(FURTHER_CALLS))?;
+    filter::install(&mut filter::program(&calls))?;
     for page in PAGES.get_or_init(|| pages) {
         fcntl(page.descriptor(), FcntlArg::F_SETFD(FdFlag::empty()))?;
     }
@@ -161,8 +167,6 @@ pub(super) fn next_page() -> Option<Arc<Page>> {
 
 /// Starts a program whose clocks are those of a node.
 pub(super) fn spawn(command: &mut Command, page: &Page) -> io::Result<Child> {
-    // Nodes that seed their election timeouts with the time of their start would otherwise split every vote.
-    std::thread::sleep(Duration::from_millis(1));
     let descriptor = page.descriptor().as_raw_fd() as u64;
     let join = move || {
         call(JOIN, descriptor, 0);

@@ -30,6 +30,8 @@ use crate::clock::Clock;
 
 /// The clocks show whole milliseconds. A program that rounds the rest of a timeout down would otherwise poll forever.
 const TICK_NS: i64 = 1_000_000;
+/// A clock that runs alone moves at least this far at once. No limit applies then, and the timers of a JVM wake every tick.
+const SOLO_TICKS_MIN: i64 = 10;
 /// The readings at the start of every run: twelve days after a boot, and 2027-01-01. Some programs seed their random numbers with them.
 const ORIGINS_S: [(Clock, i64); 2] = [(Clock::Monotonic, 1_000_000), (Clock::Realtime, 1_798_761_600)];
 /// After this processor time without a pause, a program may be waiting for its clock, so a tick passes.
@@ -272,14 +274,17 @@ impl Stepper {
                     libc::SYS_clock_gettime => {
                         let written =
                             tracee.write(registers.rsi, &timespec(self.machines[0].0.page.stamp_ns()));
-                        return answer(tracee, registers, written.map(|()| 0));
+                        return answer(tracee, registers, written.ok().and(Some(0)));
                     }
                     libc::SYS_getrandom if is_program => {
                         return answer(
                             tracee,
                             registers,
-                            self.write_random(machine, tracee, registers.rdi, registers.rsi),
+                            self.write_random(machine, tracee, registers.rdi, registers.rsi).ok(),
                         );
+                    }
+                    libc::SYS_fsync | libc::SYS_fdatasync if is_program => {
+                        return answer(tracee, registers, Some(0));
                     }
                     libc::SYS_kill | libc::SYS_pidfd_send_signal => self.census.is_signalled = true,
                     _ => {}
@@ -333,7 +338,8 @@ impl Stepper {
     fn wake_next(&mut self) -> io::Result<()> {
         if let Some((machine, left)) = self.solo.take() {
             let next = self.next_alarm(Some(machine)).filter(|(ticks, ..)| *ticks <= left);
-            let ticks = next.map_or(left, |(ticks, ..)| ticks);
+            let ticks = next
+                .map_or(left, |(ticks, ..)| if ticks == 0 { 0 } else { ticks.max(SOLO_TICKS_MIN).min(left) });
             self.machines[machine].0.page.run_ahead(ticks * TICK_NS);
             if let Some((.., alarm)) = next {
                 self.solo = Some((machine, left - ticks));
@@ -454,9 +460,9 @@ fn has_event() -> bool {
     waitid(Id::All, flags) != Ok(WaitStatus::StillAlive)
 }
 
-/// Skips the system call of a thread, and gives it this result. After an error, the kernel performs the call, and reports the bad address.
-fn answer(tracee: Tracee, registers: Registers, result: io::Result<u64>) -> io::Result<()> {
-    if let Ok(rax) = result {
+/// Skips the system call of a thread, and gives it this result. Without one, the kernel performs the call, and reports the bad address.
+fn answer(tracee: Tracee, registers: Registers, result: Option<u64>) -> io::Result<()> {
+    if let Some(rax) = result {
         tracee.set_registers(Registers { orig_rax: u64::MAX, rax, ..registers })?;
     }
     Ok(ptrace::cont(tracee.0, None)?)
