@@ -14,9 +14,9 @@
 //! This example simulates a cluster with a planted bug, in which all nodes are killed and restarted:
 //!
 //! ```
-//! use harness::simulation::{SimPlanner, simulate};
+//! use harness::{plan::Planner, simulation::simulate};
 //!
-//! let planner = SimPlanner::from_words("--bug forget-vote --faults kill:all --nodes 3 --time-limit 5 --rate 30")?;
+//! let planner = Planner::from_words("--mode simulated --bug forget-vote --faults kill:all --nodes 3 --time-limit 5 --rate 30")?;
 //! let findings = simulate(&planner.plan(1)?)?.judge();
 //! assert_eq!(checkers::verdict(&findings), checkers::Verdict::Invalid);
 //! # Ok::<(), harness::error::Error>(())

@@ -1,25 +1,15 @@
 //! Injects faults into clusters, and provides the sandbox in which the clusters run.
 //!
-//! This example draws a schedule of faults from a seed. [`actor::run`] executes a schedule on a [`cluster::Cluster`].
+//! This example draws a step from a line of a scenario. [`actor::run`] executes such steps on a [`cluster::Cluster`].
 //!
 //! ```
-//! use nemesis::draw::{ScheduleSpec, draw};
-//!
-//! let spec = ScheduleSpec {
-//!     faults: &nemesis::faults::selection::parse("kill:leader,partition")?,
-//!     mix: false,
-//!     time_limit_ms: 30_000,
-//!     nodes: 5,
-//!     election_ms: 1_000,
-//!     max_concurrent_faults: 1,
-//!     allow_quorum_loss: false,
-//!     is_leader_seen: true,
-//! };
-//! assert!(draw(&spec, 7)?.steps.iter().any(|step| step.fault == "kill"));
+//! let lines = nemesis::script::alternatives("{kill|delay:delay_ms=0.5t} leader")?;
+//! let step = lines[1].draw(1000, &mut nemesis::Rng::new(7, 0)).expect("a fault is a step");
+//! assert_eq!(step.to_string(), "delay:delay_ms=500 leader");
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! The data flows from [`draw`] to [`schedule`], [`actor`], [`faults`] and [`cluster`]. The modules [`os`], [`net`],
+//! The data flows from [`script`] to [`actor`], [`faults`] and [`cluster`]. The modules [`os`], [`net`],
 //! [`disk`] and [`clock`] contain the mechanisms with which a cluster of real processes implements the faults.
 
 pub mod actor;

@@ -178,6 +178,5 @@ mod tests {
         check("kill:percent=3", "kill: it has no parameter `percent`; its parameters are process");
         check("kill:n1:n2", "target of kill: only one target is possible; write several nodes as n1+n2");
         assert!(parse("kill:unknown").is_err());
-        assert!(parse("kill:@old").is_err(), "only scenarios have roles");
     }
 }

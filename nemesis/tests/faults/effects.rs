@@ -50,10 +50,11 @@ fn shown(cluster: &TestCluster) -> FaultEffect {
 #[test]
 fn every_fault_records_the_effect_that_the_cluster_shows() {
     // Skip the clock faults, because they need processes with a clock hook. `tests/sandbox/clock` tests the clock
-    // faults. `slow-tcp` and `reset-connections` need network namespaces, so `tests/sandbox/net` tests them.
+    // faults. `slow-tcp` and `reset-connections` need network namespaces, so `tests/sandbox/net` tests them. `hold` needs
+    // a stepped run.
     in_parallel(
         FAULTS.iter().filter(|fault| {
-            fault.needs != Needs::Clocks && !["slow-tcp", "reset-connections"].contains(&fault.name)
+            fault.needs != Needs::Clocks && !["slow-tcp", "reset-connections", "hold"].contains(&fault.name)
         }),
         |fault| {
             let mut cluster = TestCluster::new(5).with_disks();

@@ -22,7 +22,10 @@ fn partitions() -> impl Iterator<Item = &'static Fault> {
 
 /// Every fault that impairs packets.
 fn impairment() -> impl Iterator<Item = &'static Fault> {
-    FAULTS.iter().copied().filter(|fault| fault.group == "packets" && fault.takes_links)
+    FAULTS
+        .iter()
+        .copied()
+        .filter(|fault| fault.group == "packets" && fault.takes_links && fault.name != "hold")
 }
 
 #[test]

@@ -265,6 +265,8 @@ mod tests {
     use std::thread;
     use std::time::Instant;
 
+    use checkers::trace::{Role, TraceLine};
+
     use super::*;
 
     #[test]
@@ -283,12 +285,15 @@ mod tests {
         };
         wait(None);
         // A line that is written in two parts is read as one line.
-        trace.write_all(br#"{"event":"role","role":"leader","#).expect("write");
-        trace.write_all(b"\"term\":3}\n").expect("write");
+        let line = |role, term| {
+            TraceLine { at_ns: 1, event: TraceEvent::Role { role, term } }.to_json(NodeId(2)).into_bytes()
+        };
+        trace.write_all(&line(Role::Leader, 3)[..10]).expect("write");
+        trace.write_all(&line(Role::Leader, 3)[10..]).expect("write");
         wait(Some((NodeId(2), 3)));
-        trace.write_all(b"{\"event\":\"role\",\"role\":\"follower\",\"term\":4}\n").expect("write");
+        trace.write_all(&line(Role::Follower, 4)).expect("write");
         wait(None);
-        trace.write_all(b"{\"event\":\"role\",\"role\":\"leader\",\"term\":5}\n").expect("write");
+        trace.write_all(&line(Role::Leader, 5)).expect("write");
         wait(Some((NodeId(2), 5)));
         assert_eq!(observer.counts().get("leader_changes", Some(NodeId(2))), 1);
         std::fs::remove_file(path).expect("the temporary file is ours");
