@@ -20,9 +20,7 @@ impl Plan {
         self.expectations.nodes = self.node_ids();
         self.expectations.recovery_limit_ms = self.recovery_limit_ms;
         self.expectations.complete = true;
-        let mut restricted = self.system().excluded_faults.keys().chain(self.system().opt_in_faults.keys());
-        self.expectations.relies_on_clocks =
-            self.settings.reads == Reads::Lease || restricted.any(|fault| fault.starts_with("clock-"));
+        self.expectations.relies_on_clocks = self.relies_on_clocks();
         match source {
             FaultSource::Named(scenarios) => {
                 self.time_limit_ms = self.time_limit_ms.max(self.schedule.length_ms(0));
@@ -48,7 +46,7 @@ impl Plan {
                     self.expectations.ok_operations_min = 1;
                 }
             }
-            FaultSource::Drawn(_) if self.schedule.0.iter().all(Script::conducts) => {
+            FaultSource::Drawn(_) if self.schedule.0.first().is_some_and(Script::conducts) => {
                 self.expect_drawn_scripts();
                 self.expect_elections();
             }
@@ -66,6 +64,12 @@ impl Plan {
             }
         }
         self.expect_service(source);
+    }
+
+    /// Whether the promises of the system hold only while its clocks run at similar rates.
+    pub(super) fn relies_on_clocks(&self) -> bool {
+        let mut restricted = self.system().excluded_faults.keys().chain(self.system().opt_in_faults.keys());
+        self.settings.reads == Reads::Lease || restricted.any(|fault| fault.starts_with("clock-"))
     }
 
     /// Drawn scripts must install half of their kills, pauses and partitions. Any other fault may find no occasion.

@@ -8,8 +8,11 @@
 //!
 //! A plan from a file passes the same checks as the command line.
 
+mod agenda;
 pub mod consent;
+mod crash_points;
 mod dense;
+mod endings;
 mod expectations;
 mod machine;
 mod maintenance;
@@ -243,8 +246,8 @@ impl Plan {
             plan.schedule.0.retain(|script| !script.conducts());
             plan.expectations.bounds.clear();
             if plan.schedule.0.is_empty() {
-                plan.schedule = stage::Stage::new(std::slice::from_ref(&plan))
-                    .by_weight(&scenario::select("all")?, &|_| 1.0)?;
+                plan.schedule =
+                    stage::Stage::new(std::slice::from_ref(&plan)).by_weight(&scenario::select("all")?)?;
             }
             plan.expect_drawn_scripts();
         }

@@ -94,7 +94,6 @@ impl RunSpec {
         }
         self.faults.is_none()
             && self.other_version.is_none()
-            && self.cluster.nodes() >= 3
             && self.workload_on(system).is_ok_and(Workload::is_plain)
     }
 

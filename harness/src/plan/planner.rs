@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use checkers::sort::OrderBy;
+use checkers::TraceCoverage;
 use checkers::text::joined;
 use nemesis::faults::Needs;
 use nemesis::script::Schedule;
-use rand::seq::{IndexedRandom, SliceRandom};
+
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
+use super::agenda::{Agenda, Batch, Setup, Turn};
 use super::consent::Admitted;
 use super::options::{FaultSource, resolve};
 use super::search::{self, Covered};
@@ -17,14 +18,14 @@ use super::stage::{ChosenBy, Stage};
 use super::validate::{check_script, check_simulated};
 use super::{Environment, Plan, maintenance};
 use crate::error::{Error, Result};
-use crate::spec::left_out::Omitted;
+use crate::spec::left_out::{LeftOut, Omitted};
 use crate::spec::scenario::{self, Scenario};
-use crate::spec::{RunSpec, Span, refuse_unused};
+use crate::spec::{Mode, RunSpec, Span, refuse_unused};
 
 /// The length of a run in a search, in election timeouts. Short runs have more combinations of settings, and shrink sooner.
-const SEARCH_TIMEOUTS: u64 = 45;
-/// The same for a run that conducts, in which each election counts as one.
-const CONDUCTED_TIMEOUTS: u64 = 16;
+const SEARCH_TIMEOUTS: u64 = 60;
+
+const STEPPING: &str = "mode=stepped,speed=1";
 
 /// The length of a simulated run with dense faults, in election timeouts.
 const DENSE_TIMEOUTS: u64 = 20;
@@ -39,10 +40,7 @@ pub struct Planner {
     pub(crate) source: FaultSource,
     given: RunSpec,
     is_search: bool,
-    /// The scenarios of a search in the order in which they lead, each with its options if the system allows them.
-    leading: Vec<(Arc<Scenario>, String)>,
-    /// The same for those that conduct. It is empty if the search has no stepped runs.
-    conducting: Vec<(Arc<Scenario>, String)>,
+    agenda: Agenda,
 }
 
 impl Planner {
@@ -82,14 +80,7 @@ impl Planner {
         source: FaultSource,
     ) -> Result<Self> {
         let base = programs.admit(resolve(programs, given, &RunSpec::default(), &source)?)?;
-        Ok(Self {
-            base,
-            source,
-            given: given.clone(),
-            is_search: false,
-            leading: Vec::new(),
-            conducting: Vec::new(),
-        })
+        Ok(Self { base, source, given: given.clone(), is_search: false, agenda: Agenda::default() })
     }
 
     fn prepare_search(&mut self) -> Result<()> {
@@ -99,27 +90,62 @@ impl Planner {
             RunSpec::from_settings(option)
                 .map_err(|error| error.within(format!("defaults.vary: {option}")))?;
         }
-        let rng = &mut Pcg64Mcg::seed_from_u64(0);
-        let mut leading = Vec::new();
+        let mut singles = Vec::new();
+        let mut left_out = LeftOut::default();
         for scenario in scenarios {
-            let mut wanted = scenario.prefers.to_settings().join(",");
-            let mut options =
-                self.search_options(scenario, &wanted, scenario.conducts(), &Covered::default(), rng);
-            let plan = self.resolve(&mut options, Some(scenario));
-            if !options.contains(&wanted) {
-                wanted.clear();
+            let mut sizes = Vec::from_iter(scenario.nodes.iter().copied().map(Some));
+            if sizes.is_empty() || self.given.cluster.nodes.is_some() {
+                sizes = vec![self.given.cluster.nodes];
             }
-            if let Ok(drawn) = Stage::new(&[plan]).scripts(scenario, ChosenBy::Seed) {
-                let is_short = 2 * drawn.length_ms(0) < SEARCH_TIMEOUTS * self.base.settings.election_ms;
-                leading.push((is_short, (Arc::clone(scenario), wanted)));
+            let (possible, refused): (Vec<_>, Vec<_>) =
+                sizes.into_iter().map(|nodes| self.single(scenario, nodes)).partition(Result::is_ok);
+            if let (true, Some(Err(error))) = (possible.is_empty(), refused.last()) {
+                left_out.add(Omitted::Scenario, &scenario.name, &error.message);
             }
+            singles.extend(possible.into_iter().flatten());
         }
-        // A long scenario seldom fits into the run of another one, so these lead first.
-        leading.shuffle(rng);
-        leading.order_by(|(is_short, _)| *is_short);
-        (self.conducting, self.leading) =
-            leading.into_iter().map(|(_, scenario)| scenario).partition(|(scenario, _)| scenario.conducts());
+        let length_ms = self
+            .given
+            .time_limit
+            .map_or(SEARCH_TIMEOUTS * self.base.settings.election_ms, |_| self.base.time_limit_ms);
+        self.agenda = Agenda::new(singles, length_ms, left_out);
         Ok(())
+    }
+
+    /// Returns the batch of one scenario, or the reason why it is not possible with this number of nodes.
+    fn single(&self, scenario: &Arc<Scenario>, nodes: Option<u16>) -> Result<Batch> {
+        let is_raft = self.base.expectations.trace_coverage.covers(TraceCoverage::Leadership);
+        if nodes.is_some_and(|nodes| nodes < 3) && self.given.cluster.nodes.is_none() && !is_raft {
+            return Err(Error::usage("only Raft is known to work with fewer than three nodes"));
+        }
+        let scenarios = vec![Arc::clone(scenario)];
+        let mode = scenario.prefers.mode.map(|mode| mode == Mode::Stepped);
+        let attempt = |wanted: &str, is_stepped: bool| {
+            let mut options = vec![format!("nodes={}", nodes.unwrap_or(3)), wanted.to_owned()];
+            options.extend(is_stepped.then(|| STEPPING.to_owned()));
+            self.attempt(&options, &scenarios)
+        };
+        let mut wanted = RunSpec { mode: None, ..scenario.prefers.clone() }.to_settings().join(",");
+        if !search::is_promised(self.base.system(), &wanted) || attempt(&wanted, mode == Some(true)).is_err()
+        {
+            wanted.clear();
+        }
+        let plan = attempt(&wanted, mode == Some(true))?;
+        let can_step = attempt(&wanted, true).is_ok_and(|plan| plan.stepped);
+        let is_stepped = mode.or((!can_step).then_some(false));
+        let drawn = Stage::new(&[plan]).scripts(scenario, ChosenBy::Seed)?;
+        let length_ms = drawn.length_ms(self.base.settings.election_ms);
+        Ok(Batch {
+            setup: Setup { nodes, wanted, is_stepped, is_fallback: scenario.fallback },
+            scenarios,
+            length_ms,
+            rank: 0,
+        })
+    }
+
+    /// The names of the scenarios that a search is to run. A name may be repeated.
+    pub(crate) fn scenarios(&self) -> impl Iterator<Item = &str> {
+        self.agenda.batches().iter().flat_map(|batch| &batch.scenarios).map(|scenario| &*scenario.name)
     }
 
     /// The options with all their defaults, as TOML.
@@ -157,20 +183,24 @@ impl Planner {
 
     /// Draws a plan with the schedule that all `sides` get for this seed, from the faults that each of them allows.
     pub(crate) fn plan_among(&self, sides: &[&Self], seed: u64, covered: &Covered) -> Result<Plan> {
-        let (mut plan, options) = self.draw_options(seed, covered);
+        let mut plan = self.draw_options(seed, covered);
         let mut plans = vec![plan.clone()];
         if sides.len() > 1 {
-            plans = sides.iter().map(|side| side.draw_options(seed, covered).0).collect();
+            plans = sides.iter().map(|side| side.draw_options(seed, covered)).collect();
         }
         let mut stage = Stage::new(&plans);
         let schedule = match &self.source {
             FaultSource::Named(scenarios) => stage.in_order(scenarios)?,
-            FaultSource::Drawn(scenarios) => {
-                stage.by_weight(scenarios, &|scenario| self.preference(scenario, &plan, &options, covered))?
-            }
+            FaultSource::Drawn(scenarios) => match self.agenda.turn(seed, covered) {
+                Some(turn) => {
+                    stage.left_out.extend(&self.agenda.left_out);
+                    stage.take_turn(turn, self.given.time_limit.map_or(0, |_| plan.time_limit_ms))?
+                }
+                None => stage.by_weight(scenarios)?,
+            },
             FaultSource::Random(choices) => stage.random(choices)?,
             FaultSource::Dense if seed.is_multiple_of(SEEDS_PER_SCENARIO) && plan.nodes >= 3 => {
-                stage.by_weight(&scenario::select("all")?, &|_| 1.0)?
+                stage.by_weight(&scenario::select("all")?)?
             }
             FaultSource::Dense => stage.dense(),
         };
@@ -226,27 +256,27 @@ impl Planner {
         maintenance::check(plan, schedule, plan.system())
     }
 
-    /// Returns the plan of a seed without its faults, and the options that the seed has drawn.
-    fn draw_options(&self, seed: u64, covered: &Covered) -> (Plan, Vec<String>) {
+    /// Returns the plan of a seed without its faults.
+    fn draw_options(&self, seed: u64, covered: &Covered) -> Plan {
         let rng = &mut Pcg64Mcg::seed_from_u64(seed);
         let environment = self.given.is_simulated().then(|| self.environment(rng));
-        let (leader, is_stepped) = self.turn(seed, covered);
+        let turn = self.agenda.turn(seed, covered);
         let mut options = Vec::new();
-        if let Some((scenario, wanted)) = leader {
-            options = self.search_options(scenario, wanted, is_stepped, covered, rng);
+        if let Some(turn) = turn {
+            options = self.search_options(turn, covered, rng);
         } else if let FaultSource::Dense = self.source {
             options = search::draw_options(search::FOR_SIMULATION, rng);
             options.push(format!("time-limit={}ms", DENSE_TIMEOUTS * self.base.settings.election_ms));
         } else if self.is_search {
             options = search::draw_options(search::FOR_FAULTS, rng);
         }
-        let mut plan = self.resolve(&mut options, leader.map(|(scenario, _)| &**scenario));
+        let mut plan = self.resolve(options, turn.map_or(&[], |turn| &turn.batch.scenarios));
         plan.seed = seed;
         if let FaultSource::Named(scenarios) = &self.source {
             plan.scenario =
                 Some(joined(&Vec::from_iter(scenarios.iter().map(|scenario| &scenario.name)), ","));
         }
-        (plan.in_environment(environment), options)
+        plan.in_environment(environment)
     }
 
     /// Slow links and disks keep a cluster for longer in the states between two messages.
@@ -269,108 +299,63 @@ impl Planner {
         }
     }
 
-    /// Returns the scenario that leads the run of a seed, and whether the run is stepped. Every second run conducts, and is
-    /// short. An ordinary scenario leads a real-time run and a stepped one in turn, once a short run has shown that stepping pays.
-    fn turn(&self, seed: u64, covered: &Covered) -> (Option<&(Arc<Scenario>, String)>, bool) {
-        let number = seed.wrapping_sub(1) as usize;
-        let is_futile = covered.is_stepping_futile().filter(|_| self.given.mode.is_none());
-        let ordinary = self.leading.len().max(1);
-        if self.conducting.is_empty() || (is_futile == Some(true) && !self.leading.is_empty()) {
-            return (self.leading.get(number % ordinary), false);
-        }
-        if self.leading.is_empty() {
-            return (self.conducting.get(number % self.conducting.len()), true);
-        }
-        if number % 2 == 1 {
-            return (self.conducting.get(number / 2 % self.conducting.len()), true);
-        }
-        let turn = number / 2;
-        (
-            self.leading.get(turn % ordinary),
-            is_futile.is_some() && (turn % ordinary + turn / ordinary) % 2 == 1,
-        )
-    }
-
-    /// Draws the options of a run that this scenario leads.
-    fn search_options(
-        &self,
-        leader: &Scenario,
-        wanted: &str,
-        is_stepped: bool,
-        covered: &Covered,
-        rng: &mut Pcg64Mcg,
-    ) -> Vec<String> {
+    /// Draws the options of a turn. The first item is all that its scenarios need.
+    fn search_options(&self, turn: Turn<'_>, covered: &Covered, rng: &mut Pcg64Mcg) -> Vec<String> {
         let system = self.base.system();
-        let speed = covered.sustained(self.base.speed());
-        let limit_ms = SEARCH_TIMEOUTS * self.base.settings.election_ms
-            / if self.given.speed.is_some() { 1 } else { u64::from(speed) };
-        let nodes = leader.nodes.choose(rng).unwrap_or(&3);
-        let mut options = vec![format!("nodes={nodes},speed={speed},time-limit={limit_ms}ms")];
-        if is_stepped {
-            let timeouts = if leader.conducts() { CONDUCTED_TIMEOUTS } else { SEARCH_TIMEOUTS };
-            options.push(format!(
-                "nodes={nodes},mode=stepped,speed=1,time-limit={}ms",
-                timeouts * self.base.settings.election_ms
-            ));
+        let Setup { nodes, wanted, is_stepped, .. } = &turn.batch.setup;
+        let mut needed =
+            format!("nodes={},{wanted}", nodes.filter(|&nodes| covered.boots(nodes)).unwrap_or(3));
+        if turn.is_stepped {
+            needed = format!("{needed},{STEPPING}");
+        }
+        let mut options = vec![needed];
+        if !turn.is_stepped {
+            options.push(format!("speed={}", covered.sustained(self.base.speed())));
         }
         options.extend(search::draw_options(search::FOR_SCENARIOS, rng));
+        if nodes.is_none() {
+            options.extend(search::draw_options(search::SIZES, rng));
+        }
         for option in &system.defaults.vary {
             // Most scenarios need the default of any setting that another one names, such as reads without a lease.
-            let is_reserved =
-                !option.starts_with("workload") && self.leading.iter().any(|(_, wanted)| wanted == option);
-            if rng.random_bool(if leader.conducts() { 0.5 } else { search::DESCRIBED }) && !is_reserved {
+            let is_reserved = !option.starts_with("workload")
+                && self.agenda.batches().iter().any(|batch| batch.setup.wanted == *option);
+            if rng.random_bool(if *is_stepped == Some(true) { 0.5 } else { search::DESCRIBED })
+                && !is_reserved
+            {
                 options.push(option.clone());
             }
         }
-        options.push(wanted.to_owned());
         options.retain(|option| search::is_promised(system, option));
+        options.push(wanted.clone());
         options
     }
 
-    /// Resolves the user's options over drawn ones. Removes those that the system or the leading scenario does not allow.
-    fn resolve(&self, options: &mut Vec<String>, leader: Option<&Scenario>) -> Plan {
-        let attempt = |options: &[String]| -> Result<Plan> {
-            let plan =
-                resolve(&self.base, &self.given, &RunSpec::from_settings(&options.join(","))?, &self.source)?;
-            if let Some(leader) = leader {
-                Stage::new(std::slice::from_ref(&plan)).scripts(leader, ChosenBy::Seed)?;
-            }
-            Ok(plan)
-        };
+    /// Resolves the user's options over drawn ones, without those that the system or the scenarios do not allow.
+    fn resolve(&self, options: Vec<String>, scenarios: &[Arc<Scenario>]) -> Plan {
         if !options.is_empty()
-            && let Ok(plan) = attempt(options)
+            && let Ok(plan) = self.attempt(&options, scenarios)
         {
             return plan;
         }
         let mut plan = Plan::clone(&self.base);
-        for option in std::mem::take(options) {
-            options.push(option);
-            match attempt(options) {
+        let mut allowed = Vec::new();
+        for option in options {
+            allowed.push(option);
+            match self.attempt(&allowed, scenarios) {
                 Ok(possible) => plan = possible,
-                Err(_) => drop(options.pop()),
+                Err(_) => drop(allowed.pop()),
             }
         }
         plan
     }
 
-    /// Returns the factor for the weight of a scenario in this plan.
-    fn preference(&self, scenario: &Scenario, plan: &Plan, options: &[String], covered: &Covered) -> f64 {
-        let Some((leader, _)) = self.turn(plan.seed, covered).0 else { return 1.0 };
-        if leader.name == scenario.name {
-            return f64::INFINITY;
+    fn attempt(&self, options: &[String], scenarios: &[Arc<Scenario>]) -> Result<Plan> {
+        let plan =
+            resolve(&self.base, &self.given, &RunSpec::from_settings(&options.join(","))?, &self.source)?;
+        for scenario in scenarios {
+            Stage::new(std::slice::from_ref(&plan)).scripts(scenario, ChosenBy::Seed)?;
         }
-        if leader.conducts() != scenario.conducts() {
-            return 0.0;
-        }
-        // With a long retransmission timeout, a lost packet stalls a connection for longer than other scenarios allow.
-        if plan.tcp.rto_min_ms > self.base.tcp.rto_min_ms {
-            return 0.0;
-        }
-        let wanted = self
-            .leading
-            .iter()
-            .find(|(other, _)| other.name == scenario.name)
-            .map_or("", |(_, wanted)| wanted);
-        covered.preference(scenario, wanted, plan, options)
+        Ok(plan)
     }
 }

@@ -4,9 +4,9 @@
 //! a few short terms that leave different logs behind. Single random deliveries almost never get there (Bano and others,
 //! "Twins", 2021). Each script first draws a style, so that its rare events meet.
 
-use super::stage::{ChosenBy, Stage};
+use super::stage::Stage;
 use checkers::history::NodeId;
-use nemesis::faults::{self, Params};
+
 use nemesis::script::{Move, Script, Step};
 use nemesis::target::Target;
 use rand::RngExt;
@@ -14,24 +14,30 @@ use rand::seq::SliceRandom;
 
 /// The time in which a fault acts or a node restarts, in milliseconds. It is far below any election timeout.
 const FAULT_MS: u64 = 30;
-/// The faults that end a node, each with its settings. Those with a sync strike during the next deliveries.
-const CRASHES: [(&str, &[(&str, &str)]); 4] = [
-    ("kill", &[]),
-    ("power-loss", &[]),
-    ("disk-crash", &[("operation", "fsync"), ("nth", "1")]),
-    ("disk-crash", &[("operation", "fsync"), ("nth", "2")]),
+/// The faults that hit a node in a round, each with whether it begins before the deliveries. A paused node gets all of them at
+/// once. While a sync hangs, the other threads of its node go on with them.
+const FAULTS: [(&str, bool); 7] = [
+    ("kill", false),
+    ("power-loss", false),
+    ("disk-crash:operation=fsync:nth=1", true),
+    ("disk-crash:operation=fsync:nth=2", true),
+    ("disk-crash:operation=fsync:nth=3", true),
+    ("pause", true),
+    ("disk-hang", true),
 ];
+/// The proof that a disk hangs takes longer.
+const HANG_MS: u64 = 80;
 
 struct Rounds<'s, 'a> {
     stage: &'s mut Stage<'a>,
     script: &'s mut Script,
-    /// The number of the last fault.
-    faults: usize,
+
     /// The nodes that win elections.
     rivals: Vec<NodeId>,
-    /// The probabilities that messages outlive their round, and that a node crashes in it.
+    /// The probabilities that messages outlive their round, that a fault hits a node in it, and that a connection is overtaken.
     late: f64,
-    crash: f64,
+    fault: f64,
+    overtaken: f64,
     /// The nodes that leaders may still be asked to remove.
     removable: Vec<NodeId>,
     /// The nodes that have sent entries to only some others since all were last level.
@@ -39,17 +45,17 @@ struct Rounds<'s, 'a> {
 }
 
 impl Stage<'_> {
-    /// Adds rounds to a script, in which `skipped` faults have a number but no step.
-    pub(super) fn rounds(&mut self, script: &mut Script, number: u64, skipped: usize) {
+    /// Adds rounds to a script.
+    pub(super) fn rounds(&mut self, script: &mut Script, number: u64) {
         let all = self.plan.node_ids();
         let rivals = self.pick(&[2, all.len()]);
         let removable = if self.rng.random_ratio(1, 4) { all.len().saturating_sub(2).min(2) } else { 0 };
         let mut rounds = Rounds {
-            faults: script.injections().count() + skipped,
             rivals: self.sample(&all, rivals),
             removable: self.sample(&all, removable),
             late: self.pick(&[0.0, 0.5, 1.0]),
-            crash: self.pick(&[0.0, 0.1, 0.4]),
+            fault: self.pick(&[0.0, 0.2, 0.6]),
+            overtaken: self.pick(&[0.0, 0.0, 0.7]),
             ahead: Vec::new(),
             stage: self,
             script,
@@ -57,10 +63,9 @@ impl Stage<'_> {
         let mut last = Vec::new();
         for _ in 0..number {
             let candidates = without(&rounds.rivals, &last);
-            last = rounds.stage.sample(&candidates, 1);
-            for &winner in &last {
-                rounds.round(winner);
-            }
+            let winner = rounds.stage.pick(&candidates);
+            rounds.round(winner, last.pop());
+            last.push(winner);
         }
     }
 
@@ -73,7 +78,7 @@ impl Stage<'_> {
 }
 
 impl Rounds<'_, '_> {
-    fn round(&mut self, winner: NodeId) {
+    fn round(&mut self, winner: NodeId, predecessor: Option<NodeId>) {
         let all = self.stage.plan.node_ids();
         let others = without(&all, &[winner]);
         let needed = all.len() / 2;
@@ -86,28 +91,44 @@ impl Rounds<'_, '_> {
         if self.stage.rng.random()
             && let Some(member) = self.removable.pop()
         {
-            self.inject("remove-member", &[("ask", "once")], member);
+            self.inject(&format!("remove-member:ask=once {member}"));
+        }
+        if self.stage.rng.random_bool(self.overtaken) {
+            let receiver = predecessor.unwrap_or_else(|| self.stage.pick(&others));
+            self.overtake(winner, receiver);
         }
 
-        let crash = self.stage.rng.random_bool(self.crash).then(|| self.stage.pick(&CRASHES));
-        let victim = self.stage.pick(&[&all[..], &voters].concat());
-        let mut has_crashed =
-            crash.is_some_and(|(name, settings)| !settings.is_empty() && self.inject(name, settings, victim));
+        let is_hit = self.stage.rng.random_bool(self.fault);
+        let (fault, is_early) = self.stage.pick(&FAULTS);
+        let line = format!("{fault} {}", self.stage.pick(&[&all[..], &voters].concat()));
+        let mut is_injected = is_hit && is_early && self.inject(&line);
         self.write(winner);
         self.replicate(winner, &others, &voters[..needed]);
         self.write(winner);
-        has_crashed |=
-            crash.is_some_and(|(name, settings)| settings.is_empty() && self.inject(name, settings, victim));
+        is_injected |= is_hit && !is_early && self.inject(&line);
         if !self.stage.rng.random_bool(self.late) {
             self.add(Move::Lose(Target::All));
         }
-        if has_crashed {
-            self.script.steps.extend([
-                Step::Wait(FAULT_MS),
-                Step::Heal([self.faults].into()),
-                Step::Wait(FAULT_MS),
-            ]);
+        if is_injected {
+            self.script.steps.push(Step::Wait(HANG_MS));
+            self.heal_last();
+            self.script.steps.push(Step::Wait(FAULT_MS));
         }
+    }
+
+    /// What the leader sends next on other connections arrives before what it has sent so far, and so do requests of clients.
+    fn overtake(&mut self, leader: NodeId, receiver: NodeId) {
+        let Some(stall) = self.stage.step(&format!("hold:connections=busy {leader}->{receiver}")) else {
+            return;
+        };
+        self.script.steps.push(stall);
+        self.add(Move::Deliver { links: target(&[leader, receiver]), trips: None, until_commit: false });
+        self.write(receiver);
+        self.heal_last();
+    }
+
+    fn heal_last(&mut self) {
+        self.script.steps.push(Step::Heal([self.script.injections().count()].into()));
     }
 
     /// The term ends at once, after a few round trips, at its first commit, or when all nodes are level.
@@ -153,17 +174,9 @@ impl Rounds<'_, '_> {
     }
 
     /// Returns whether the system allows the fault.
-    fn inject(&mut self, name: &str, settings: &[(&str, &str)], node: NodeId) -> bool {
-        let fault = faults::find(name).expect("this file names only existing faults");
-        let mut params = Params::default();
-        for (name, value) in settings {
-            params.set(fault.params, name, value).expect("this file has only valid values");
-        }
-        if self.stage.allows(fault, &params, ChosenBy::Seed).is_err() {
-            return false;
-        }
-        self.script.steps.extend([self.stage.inject(fault, &params, target(&[node])), Step::Wait(FAULT_MS)]);
-        self.faults += 1;
+    fn inject(&mut self, line: &str) -> bool {
+        let Some(step) = self.stage.step(line) else { return false };
+        self.script.steps.extend([step, Step::Wait(FAULT_MS)]);
         true
     }
 }

@@ -10,6 +10,7 @@ use nemesis::target::Target;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
+use super::crash_points;
 use super::options::TOUR;
 use super::stage::{ChosenBy, Stage};
 use super::validate::check_script;
@@ -24,6 +25,9 @@ const BLIND_WAIT: u64 = 3;
 const PROGRAM_WRITES_MAX: u64 = 8;
 /// A day of scripts that take a second each.
 const SCRIPTS_MAX: usize = 100_000;
+
+/// The turns begin anew after this number, so that no product overflows.
+const TURNS: u64 = 1 << 40;
 
 impl Stage<'_> {
     /// Runs the scenarios in order, and again as often as they fit into the time limit. An assertion is written for one round.
@@ -46,20 +50,16 @@ impl Stage<'_> {
                 return Ok(schedule);
             }
             schedule.0.extend(round.0);
+            self.turn = self.turn.wrapping_add(1);
         }
     }
 
     /// Draws scenarios by their weights, each once per round, until the time limit is used. The first one need not fit.
-    /// `preference` multiplies a weight.
-    pub(super) fn by_weight(
-        &mut self,
-        scenarios: &[Arc<Scenario>],
-        preference: &dyn Fn(&Scenario) -> f64,
-    ) -> Result<Schedule> {
+    pub(super) fn by_weight(&mut self, scenarios: &[Arc<Scenario>]) -> Result<Schedule> {
         // Sorting by these keys draws without replacement (Efraimidis and Spirakis, 2006).
         let mut order = Vec::new();
-        for scenario in scenarios.iter().filter(|scenario| preference(scenario) > 0.0) {
-            let weight = scenario.weight.filter(|weight| *weight > 0.0).unwrap_or(1.0) * preference(scenario);
+        for scenario in scenarios.iter().filter(|scenario| !scenario.fallback) {
+            let weight = scenario.weight.filter(|weight| *weight > 0.0).unwrap_or(1.0);
             order.push((-self.rng.random::<f64>().ln() / weight, scenario));
         }
         order.sort_by(|one, other| one.0.total_cmp(&other.0));
@@ -94,6 +94,7 @@ impl Stage<'_> {
                 }
             }
             is_first_round = false;
+            self.turn = self.turn.wrapping_add(1);
         }
         // Changes of members come last, in reverse order, so that none repairs what the first scenario has exposed.
         schedule.0.extend(changes.into_iter().rev());
@@ -112,33 +113,57 @@ impl Stage<'_> {
         if !fits && chosen == ChosenBy::Seed {
             return Err(Error::usage("it is written for another number of nodes"));
         }
-        (0..scenario.repeat.unwrap_or(1))
-            .map(|_| self.script(scenario, chosen))
+        let repeat = scenario.repeat.unwrap_or(1) as u64;
+        let first = self.turn % TURNS * repeat;
+        (first..first + repeat)
+            .map(|repetition| self.script(scenario, chosen, repetition))
             .collect::<Result<_>>()
             .map(Schedule)
     }
 
-    fn script(&mut self, scenario: &Scenario, chosen: ChosenBy) -> Result<Script> {
+    fn script(&mut self, scenario: &Scenario, chosen: ChosenBy, repetition: u64) -> Result<Script> {
         let mut script = Script { name: scenario.name.clone(), ..Script::default() };
         for (name, choice) in &scenario.roles {
             script.roles.insert(name.clone(), self.pick(&choice.0));
         }
         // The numbers of the faults that are not injected.
         let mut missing = Vec::new();
-        for lines in &scenario.lines {
-            if let Line::Rounds(amount) = &lines[0] {
-                let rounds = amount.draw(1, &mut self.rng);
-                self.rounds(&mut script, rounds, missing.len());
-                continue;
+        for (position, lines) in scenario.lines.iter().enumerate() {
+            if matches!(lines[0], Line::Rounds(_) | Line::BareMajority) {
+                while let Some(number) = missing.pop() {
+                    script.forget_fault(number);
+                }
             }
-            match (self.choose(lines, chosen), &lines[0]) {
+            let mut lines = match &lines[0] {
+                Line::Rounds(amount) => {
+                    let rounds = amount.draw(1, &mut self.rng);
+                    self.rounds(&mut script, rounds);
+                    continue;
+                }
+                Line::BareMajority => {
+                    self.leave_bare_majority(&mut script);
+                    continue;
+                }
+                _ => lines.clone(),
+            };
+            take_turn(&mut lines, repetition, position);
+            if let Line::Any(target) = &lines[0] {
+                lines = self.any_faults(target.as_ref());
+                take_turn(&mut lines, repetition, position);
+            }
+            for line in &mut lines {
+                if let Line::CrashPoint(target) = line {
+                    *line = crash_points::line(repetition, target);
+                }
+            }
+            match (self.choose(&lines, chosen), lines.first()) {
                 (Ok(Some(step)), _) => {
                     script.steps.push(step);
                     continue;
                 }
                 (Ok(None), _) => {}
                 // The first command must work everywhere.
-                (Err(error), Line::Inject(Injection { fault, .. }, _))
+                (Err(error), Some(Line::Inject(Injection { fault, .. }, _)))
                     if scenario.name == TOUR && fault.needs == Needs::Clocks =>
                 {
                     self.left_out.add(Omitted::Fault, fault.name, error.message);
@@ -157,13 +182,8 @@ impl Stage<'_> {
         Ok(script)
     }
 
-    /// Draws one of the alternatives of a line that the run allows. Returns `None` for `-`.
+    /// Draws the first of the alternatives of a line that the run allows. Returns `None` for `-`.
     fn choose(&mut self, lines: &[Line], mut chosen: ChosenBy) -> Result<Option<Step>> {
-        let mut lines = lines.to_vec();
-        lines.shuffle(&mut self.rng);
-        if let Line::Any(target) = &lines[0] {
-            lines = self.any_faults(target.as_ref());
-        }
         let fault_of =
             |line: &Line| if let Line::Inject(injection, _) = line { Some(injection.fault) } else { None };
         if lines.iter().any(|line| fault_of(line) != fault_of(&lines[0])) {
@@ -186,7 +206,7 @@ impl Stage<'_> {
         Err(refusal)
     }
 
-    /// Returns the alternatives for which `any` stands, in random order.
+    /// Returns the alternatives for which `any` stands.
     fn any_faults(&mut self, target: Option<&Target>) -> Vec<Line> {
         let mut lines = Vec::new();
         for &fault in FAULTS {
@@ -205,7 +225,6 @@ impl Stage<'_> {
                 lines.push(Line::Inject(Injection { fault, params: Params::default(), target }, Vec::new()));
             }
         }
-        lines.shuffle(&mut self.rng);
         lines
     }
 
@@ -234,4 +253,11 @@ impl Stage<'_> {
         }
         Ok(())
     }
+}
+
+/// Orders the alternatives of the line at this position, so that successive repetitions begin with each one before any comes again.
+fn take_turn(lines: &mut [Line], repetition: u64, position: usize) {
+    let length = lines.len().max(1) as u64;
+    lines.shuffle(&mut nemesis::Rng::new(repetition / length, position as u64));
+    lines.rotate_left((repetition % length) as usize);
 }

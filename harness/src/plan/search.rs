@@ -1,30 +1,28 @@
 //! What a search varies from run to run, and how the coverage so far guides it.
 //!
-//! The scenarios take turns to lead a run. The leading one chooses the size of the cluster and some settings, and the others
-//! fill the run: first those that have run least, and those that expect what the search has not yet covered. A plan depends
-//! only on its seed and on this coverage. The search uses only what a correct system must tolerate.
+//! The [agenda](super::agenda) gives each seed its scenarios, and the seed draws the options that these leave open. A plan depends
+//! only on its seed and on the coverage. The search uses only what a correct system must tolerate.
 
 use std::collections::BTreeMap;
 
-use crate::spec::scenario::Scenario;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_pcg::Pcg64Mcg;
 use serde::{Deserialize, Serialize};
 use systems::System;
 
-use super::Plan;
-
 /// Options that a seed draws: the name, the probability that it is set, and the values. Later rows replace earlier ones.
 type Variations = &'static [(&'static str, f64, &'static str)];
 
 /// For scenarios. Queues are missing: with as many unknown outcomes as these cause, their check takes longer than ten runs.
 pub(super) const FOR_SCENARIOS: Variations = &[
-    ("nodes", 0.15, "5"),
-    ("snapshot-entries", 0.5, "50"),
+    ("snapshot-entries", 0.6, "10 50"),
     ("workload", 0.17, "set set txn append counter"),
     ("workload", 0.19, "unguarded-counter unguarded-append"),
 ];
+
+/// For scenarios that name no sizes. The other runs have three nodes.
+pub(super) const SIZES: Variations = &[("nodes", 0.3, "4 5")];
 
 /// For random faults. With shorter timeouts, the load of the run itself would change the leader. A request with two of the
 /// largest values stays below the limits of etcd and ZooKeeper.
@@ -63,9 +61,6 @@ pub(super) const FOR_SIMULATION: Variations = &[
 /// The probability of each option that the description lists in `defaults.vary`.
 pub(super) const DESCRIBED: f64 = 0.35;
 
-/// The factor by which a scenario is preferred if what it expects is missing, and avoided if the run lacks its settings.
-const PREFERENCE: f64 = 4.0;
-
 /// What stands for the speed of a stepped run.
 pub(crate) const STEPPED: &str = "stepped";
 
@@ -96,8 +91,16 @@ pub enum Dimension {
     Faults,
     /// The sums of the counters of events, also if they are 0.
     Counters,
-    /// The runs in which each scenario has begun.
+    /// The runs in which each scenario has begun. One that a search has not reached has the number 0.
     Scenarios,
+    /// The crashes before a disk operation, by their scenario and their settings.
+    CrashPoints,
+    /// The runs with each violation, by the known find that it resembles, or else by its signature.
+    Violations,
+    /// The runs with each number of nodes.
+    Sizes,
+    /// The numbers below three that a search has drawn, and with which the system did not boot.
+    Unbootable,
     /// The runs of each workload.
     Workloads,
     /// The runs at each speed, and the stepped ones.
@@ -128,7 +131,7 @@ impl Covered {
         *self.0.entry(kind).or_default().entry(name.to_owned()).or_default() += times;
     }
 
-    fn times(&self, kind: Dimension, name: &str) -> u64 {
+    pub(crate) fn times(&self, kind: Dimension, name: &str) -> u64 {
         self.0.get(&kind).and_then(|items| items.get(name)).copied().unwrap_or(0)
     }
 
@@ -150,25 +153,8 @@ impl Covered {
         speed
     }
 
-    /// Returns the factor for the weight of a scenario that may fill a run. `wanted` are its options, if the system allows them.
-    pub(super) fn preference(
-        &self,
-        scenario: &Scenario,
-        wanted: &str,
-        plan: &Plan,
-        options: &[String],
-    ) -> f64 {
-        let has_its_settings = !wanted.is_empty() && options.iter().any(|option| option == wanted);
-        let missing = self.never(Dimension::Counters);
-        let factor = if has_its_settings || (plan.nodes > 3 && scenario.nodes.contains(&plan.nodes)) {
-            PREFERENCE * PREFERENCE
-        } else if scenario.expectations.iter().any(|expected| missing.contains(&&*expected.bound.counter)) {
-            PREFERENCE
-        } else if wanted.is_empty() {
-            1.0
-        } else {
-            1.0 / PREFERENCE
-        };
-        factor / (1 + self.times(Dimension::Scenarios, &scenario.name)) as f64
+    /// Whether no cluster of this size has failed to boot.
+    pub(super) fn boots(&self, nodes: u16) -> bool {
+        self.times(Dimension::Unbootable, &nodes.to_string()) == 0
     }
 }

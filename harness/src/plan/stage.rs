@@ -20,6 +20,8 @@ pub(super) struct Stage<'a> {
     sides: Vec<(&'a Plan, &'static System)>,
     pub shows_leader: bool,
     pub rng: nemesis::Rng,
+    /// How often the next scenario counts as drawn before. Its choices and crash points take turns.
+    pub turn: u64,
     /// What the user has asked for, but the schedule does not contain.
     pub left_out: LeftOut,
 }
@@ -41,6 +43,7 @@ impl<'a> Stage<'a> {
             sides,
             rng: nemesis::Rng::new(plans[0].seed_of(RandomStream::Faults), 0),
             left_out: LeftOut::default(),
+            turn: plans[0].seed.wrapping_sub(1),
         }
     }
 
@@ -77,6 +80,18 @@ impl<'a> Stage<'a> {
     /// Returns the step that injects a fault, and draws the settings that are missing.
     pub(super) fn inject(&mut self, fault: &'static Fault, params: &Params, target: Target) -> Step {
         Step::Inject(Injection { fault, params: params.complete(fault.params, &mut self.rng), target })
+    }
+
+    /// Returns the step of a line in the notation of plans; `None` for a fault that the seed may not choose.
+    pub(super) fn step(&mut self, line: &str) -> Option<Step> {
+        match line.parse().expect("the planner writes only valid lines") {
+            Step::Inject(Injection { fault, params, target }) => {
+                self.allows(fault, &params, ChosenBy::Seed).ok()?;
+                target.check(self.plan.nodes.into()).ok()?;
+                Some(self.inject(fault, &params, target))
+            }
+            step => Some(step),
+        }
     }
 
     pub(super) fn pick<T: Clone>(&mut self, values: &[T]) -> T {

@@ -14,6 +14,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use std::time::Duration;
+
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::signal::{Signal, kill};
@@ -80,6 +82,26 @@ impl Runner {
     /// the run wrote to standard error.
     pub fn run(&self, plan: &Admitted<Plan>) -> Result<RunResult> {
         self.run_child(&ChildProcesses::new(), plan)
+    }
+
+    /// Like [`run`](Self::run), but ends the run as soon as `is_over` holds. Returns `None` if it had shown no violation by then.
+    pub(crate) fn run_until(
+        &self,
+        plan: &Admitted<Plan>,
+        is_over: &dyn Fn() -> bool,
+    ) -> Result<Option<RunResult>> {
+        let children = ChildProcesses::new();
+        let ran = std::thread::scope(|scope| {
+            let run = scope.spawn(|| self.run_child(&children, plan));
+            while !run.is_finished() && !children.is_cancelled() {
+                if is_over() {
+                    children.cancel();
+                }
+                std::thread::sleep(Duration::from_millis(20));
+            }
+            run.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        });
+        if children.is_cancelled() { Ok(ran.ok()) } else { ran.map(Some) }
     }
 
     /// Runs the plan up to `runs` times. `judge` receives the number of each run that has ended,
@@ -158,9 +180,10 @@ impl Runner {
             Error::harness(format!("the run of seed {} printed no verdict: {error}", plan.seed))
         })?;
         let run = RunDir::open(Path::new(printed["run"].as_str().unwrap_or_default()))?;
-        if children.is_cancelled() || is_interrupted() {
+        let is_invalid = output.status.code() == Some(1);
+        if (children.is_cancelled() && !is_invalid) || is_interrupted() {
             // A scheduler signals the nodes too, so only a violation says something about the system. The series collects it.
-            if children.is_cancelled() || output.status.code() != Some(1) {
+            if !is_invalid {
                 run.remove()?;
             }
             return Err(Error::harness("interrupted"));

@@ -21,8 +21,8 @@ pub(super) enum ReportBlock {
     Table(Vec<(Option<SeriesVerdict>, Vec<String>)>),
     /// A name with lines about it, and the directory of its example, relative to the report.
     Item(String, Vec<String>, Option<String>),
-    /// A file beside the report.
-    Picture(&'static str),
+    /// A file beside the report, and what it shows.
+    Picture(&'static str, &'static str),
 }
 
 impl ReportBlock {
@@ -49,7 +49,7 @@ pub(super) fn text(blocks: &[ReportBlock], directory: &str) -> String {
                 .chain(lines.iter().cloned().chain(example).map(|line| format!("    {line}")))
                 .collect()
         }
-        ReportBlock::Picture(file) => vec![format!("  picture: {directory}/{file}")],
+        ReportBlock::Picture(file, _) => vec![format!("  picture: {directory}/{file}")],
     };
     blocks
         .iter()
@@ -102,7 +102,7 @@ pub(super) fn markdown(blocks: &[ReportBlock]) -> String {
                 .chain(example.iter().map(|path| format!("example: `{path}`")));
             format!("**{}**\n\n{}", plain(name), lines.map(|line| format!("- {line}\n")).collect::<String>())
         }
-        ReportBlock::Picture(file) => format!("![Leaders over time]({file})\n"),
+        ReportBlock::Picture(file, about) => format!("![{about}]({file})\n"),
     };
     blocks.iter().map(block).collect::<Vec<_>>().join("\n")
 }
@@ -125,7 +125,7 @@ pub(super) fn page(title: &str, blocks: &[ReportBlock]) -> String {
                 @if let Some(path) = example { li { a href={ (path) "/report.html" } { "report of an example" } } }
             }
         },
-        ReportBlock::Picture(file) => p { img src=(file) alt="Leaders over time"; },
+        ReportBlock::Picture(file, about) => p { img src=(file) alt=(about); },
     } } };
     frame::page(title, PAGE_STYLE, "", &body)
 }

@@ -32,6 +32,9 @@ pub(crate) struct Expect {
     pub log: Option<String>,
     /// Further kinds of violations that are no failure of the case.
     pub allowed: Vec<String>,
+    /// The known finds that the system has. The report says when each was shown, and a miss is no failure. With this field, no
+    /// failure counts that resembles a find which the version may have.
+    pub finds: Option<Vec<String>>,
 
     /// A compared counter must be significantly higher than in the control. This can stand in for a violation.
     pub higher: bool,

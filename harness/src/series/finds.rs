@@ -1,15 +1,10 @@
 //! The known finds that a failure resembles. The same symptoms do not prove the same cause.
 
 use super::expect::Expect;
-use super::suite::{Suite, SuiteEntry};
+use super::suite::{FINDS, SuiteEntry};
 use crate::plan::Plan;
 use crate::results::{run_dir::RunDir, signature::Problem};
 use checkers::Evidence;
-use std::sync::LazyLock;
-
-/// The entries of the suite `finds`.
-pub(super) static FINDS: LazyLock<Vec<SuiteEntry>> =
-    LazyLock::new(|| Suite::find("finds", false).expect("a test parses the built-in suites").entries);
 
 /// The first find whose symptoms a problem has, unless the plan has a fixed version or lacks the parameters of the find.
 pub(super) fn known_find(

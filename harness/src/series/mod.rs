@@ -15,6 +15,7 @@ mod encode;
 mod examples;
 mod expect;
 mod finds;
+mod growth;
 mod history;
 mod investigate;
 mod journal;
@@ -35,6 +36,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use case::Prepared;
+use checkers::text::count;
 pub(crate) use compare::DECISIVE;
 pub(crate) use journal::{FILE as JOURNAL, Shard};
 use journal::{JournalLine, SeriesHeader, SeriesJournal};
@@ -61,7 +63,7 @@ const RESTARTS_MAX: u32 = 3;
 ///
 /// Fails if an entry is invalid or a file cannot be written. An error of a single run is part of the result.
 pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
-    let is_open = suite.entries.iter().any(|entry| entry.runs.is_none());
+    let is_open = suite.entries.iter().any(|entry| entry.runs.is_none() && entry.budget.is_none());
     let budget = options.budget.or(is_open.then_some(BUDGET));
     let began = Instant::now();
     let night = suite.is_night().then(|| options.night.clone());
@@ -94,7 +96,18 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
         let worker = Worker::new(&cases, &journal, options);
         let runner = SeriesRunner::new(&worker, done, earlier.last(), budget);
         worker.collect_interrupted()?;
-        let Some(mut end) = runner.run()? else {
+        print_progress(&format!(
+            "{}; the journal is in {}",
+            count(cases.len(), "case"),
+            journal.directory.display()
+        ));
+        let mut end = runner.run(examples::SHARE)?;
+        if end.is_some() {
+            investigate::investigate(&runner, &earlier)?;
+            // The examples may have left some of their share.
+            end = runner.run(0.0)?;
+        }
+        let Some(mut end) = end else {
             print_progress("a program under test has changed");
             continue;
         };
@@ -104,7 +117,6 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
         if let Some(saved) = &suite.saved {
             end.problems.extend(investigate::check_saved(saved).unwrap_or_else(|error| vec![error.message]));
         }
-        investigate::investigate(&runner, &earlier)?;
         journal.append(&JournalLine::End(end))?;
         let shards = std::slice::from_ref(&directory);
         return write_report(shards, Some(&directory), &options.results, &options.judging);

@@ -21,7 +21,6 @@ use crate::report::statistics::{Estimate, median, rate};
 use crate::series::Judging;
 use crate::spec::left_out::LeftOut;
 
-const PICTURE: &str = "leaders.svg";
 /// The terminal shows what each case has tested for up to this many cases, and otherwise their sum.
 const DETAILED_CASES_MAX: usize = 4;
 /// With more cases, only the table names the tolerated violations, and only `summary.json` describes them.
@@ -55,9 +54,14 @@ pub(crate) fn write(
             }
         }
     }
-    let drawn = draw(&summary);
+    let searches = summary.cases.iter().filter(|case| case.is_search());
+    let searches = Vec::from_iter(searches.map(|case| (&*case.name, &case.growth)));
+    let mut pictures = Vec::from_iter(draw(&summary).map(|svg| ("leaders.svg", "Leaders over time", svg)));
+    if !searches.is_empty() {
+        pictures.push(("coverage.svg", "Coverage over time", super::growth::draw(&searches)));
+    }
     let mut blocks = blocks(&summary, directory);
-    blocks.extend(drawn.as_ref().map(|_| ReportBlock::Picture(PICTURE)));
+    blocks.extend(pictures.iter().map(|(file, about, _)| ReportBlock::Picture(file, about)));
     let is_brief = summary.cases.len() > DETAILED_CASES_MAX;
     let shown = directory.display().to_string();
     let mut text =
@@ -77,7 +81,9 @@ pub(crate) fn write(
     {
         night.write(&judging.history(results, &header.suite))?;
     }
-    for (name, text) in REPORTS.into_iter().zip(&texts).chain(drawn.iter().map(|svg| (PICTURE, svg))) {
+    for (name, text) in
+        REPORTS.into_iter().zip(&texts).chain(pictures.iter().map(|(file, _, svg)| (*file, svg)))
+    {
         crate::os::write(&directory.join(name), text)?;
     }
     let [markdown, _, _, json] = texts;
@@ -148,6 +154,18 @@ impl SeriesSummary {
         if found + missed > 0 {
             parts.push(format!("{found} of {} found", count((found + missed) as usize, "expected flaw")));
         }
+        for (is_guided, method) in [(true, "the search"), (false, "chosen faults")] {
+            let finds = Vec::from_iter(
+                self.cases
+                    .iter()
+                    .filter(|result| result.case.is_guided == is_guided)
+                    .flat_map(CaseResult::finds),
+            );
+            if !finds.is_empty() {
+                let shown = finds.iter().filter(|(_, after_s)| after_s.is_some()).count();
+                parts.push(format!("{shown} of {} by {method}", count(finds.len(), "known find")));
+            }
+        }
         if self.cases.iter().any(|case| case.tally.client_hits.is_some()) {
             let seen = self.cases.iter().filter(|case| case.tally.client_hits > Some(0)).count();
             parts.push(format!("{seen} by the clients alone"));
@@ -216,6 +234,7 @@ fn blocks(summary: &SeriesSummary, directory: &Path) -> Vec<ReportBlock> {
         vec![format!("in {}", count(group.cases.values().sum::<u64>() as usize, "run"))]
     };
     section("Expected or tolerated", tolerated.map(|group| item(group, runs(group))).collect());
+    section("Known finds", Vec::from_iter(find_table(summary)));
     section("Cases", vec![case_table(summary)]);
     for (position, entry) in summary.header.entries.iter().enumerate() {
         if let Some(answer) = summary.answer(position) {
@@ -265,6 +284,19 @@ fn comparison_table([a, b]: [&str; 2], rows: &[compare::CounterRow]) -> ReportBl
     ReportBlock::table(&head, rows.iter().map(row).collect())
 }
 
+/// One row for each find that a case is known to have.
+fn find_table(summary: &SeriesSummary) -> Option<ReportBlock> {
+    let mut rows = Vec::new();
+    for case in &summary.cases {
+        for (find, after_s) in case.finds() {
+            let missed = if case.tally.runs == 0 { "not run" } else { "missed" };
+            let result = after_s.map_or(missed.to_owned(), |after_s| format!("after {after_s:.0} s"));
+            rows.push((None, vec![find.clone(), result, case.name.clone()]));
+        }
+    }
+    (!rows.is_empty()).then(|| ReportBlock::table(&["find", "shown", "case"], rows))
+}
+
 /// One row per case, with the medians of the counters that no comparison shows.
 fn case_table(summary: &SeriesSummary) -> ReportBlock {
     let mut counters = Vec::<&str>::new();
@@ -287,7 +319,10 @@ fn case_table(summary: &SeriesSummary) -> ReportBlock {
         if is_black_box {
             let by_clients = case.tally.client_hits.map_or("–", |hits| if hits > 0 { "found" } else { "no" });
             cells.extend([
-                format!("{:.0}", case.tally.seconds),
+                format!(
+                    "{:.0}",
+                    if case.case.spec.is_simulated() { case.tally.seconds } else { case.growth.length_s() }
+                ),
                 format!("{:.0}", case.tally.cpu_s),
                 by_clients.to_owned(),
             ]);
@@ -323,8 +358,11 @@ fn tested(summary: &SeriesSummary, is_brief: bool) -> Vec<ReportBlock> {
         let lines = details(&Tally { left_out: Some(left_out), ..sum });
         blocks.push(ReportBlock::Item("all cases together; the report has each one".to_owned(), lines, None));
     } else {
-        let lines =
-            |case: &CaseResult| [vec![format!("Options: {}", case.options)], details(&case.tally)].concat();
+        let lines = |case: &CaseResult| {
+            let mut lines = vec![format!("Options: {}", case.options)];
+            lines.extend(case.is_search().then(|| case.growth.to_text()));
+            [lines, details(&case.tally)].concat()
+        };
         blocks.extend(cases.map(|case| ReportBlock::Item(case.name.clone(), lines(case), None)));
     }
     blocks

@@ -13,23 +13,26 @@ use checkers::text::count;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::case::Prepared;
+use super::compare;
 use super::history::Night;
 use super::journal::{JournalLine, Record, SeriesEnd};
 use super::tally::{FailureGroup, Tally};
 use super::work::{Unit, Worker};
-use super::{compare, examples};
 use crate::error::{Error, Result};
 use crate::os::pool::{cores, work_on};
+use crate::plan::{Dimension, STEPPED};
 use crate::report::ProgressView;
 use crate::run::child::is_interrupted;
 
-/// The part of the processor time that runs may use. They have peaks.
+/// The part of the processor time that runs in real time may use. They have peaks.
 const CPU_SHARE: f64 = 0.75;
 /// The processors that a run is assumed to use until one of its system has ended.
 const CORES_ASSUMED: f64 = 0.4;
 /// The maximum number of runs per processor, which limits their memory.
 const JOBS_PER_CORE: usize = 5;
 
+/// A search starts no run in less time than this, in seconds.
+const RUN_MIN_S: f64 = 3.0;
 /// The maximum number of simulated runs in a unit.
 const BATCH_MAX: u64 = 50;
 /// A case ends after this many successive units without a verdict.
@@ -58,6 +61,8 @@ pub(super) struct RunnerState {
     decided: BTreeSet<usize>,
     /// The time before which no further unit starts, in seconds.
     next_start_s: f64,
+    /// The part of the budget that is left unused if there are violations.
+    reserved: f64,
     has_changed: bool,
     error: Option<Error>,
 }
@@ -67,6 +72,8 @@ struct CaseProgress {
     /// The units that have been started, and the lowest one of this shard that has not.
     started: BTreeSet<u64>,
     next: u64,
+    /// When its first unit began, in seconds.
+    began_s: Option<f64>,
     longest_s: f64,
     successive_errors: u32,
 }
@@ -130,8 +137,10 @@ impl<'a> SeriesRunner<'a> {
         self.used_s + self.began.elapsed().as_secs_f64()
     }
 
-    /// Performs units until none is left or fits. Returns `None` if a program under test has changed.
-    pub(super) fn run(&self) -> Result<Option<SeriesEnd>> {
+    /// Performs units until none is left or fits. Returns `None` if a program under test has changed. After a violation, this
+    /// part of the budget is `reserved`.
+    pub(super) fn run(&self, reserved: f64) -> Result<Option<SeriesEnd>> {
+        self.state().reserved = reserved;
         // A run whose time is not real never waits, and load cannot harm it.
         let never_waits = self.cases.iter().all(|known| known.config().is_none_or(|plan| plan.stepped));
         let is_paced = self.worker.options.jobs.is_none() && !never_waits;
@@ -141,14 +150,18 @@ impl<'a> SeriesRunner<'a> {
             / self.worker.options.shard.of;
         let parts = self.budget.map_or(all_runs, |budget| budget.as_secs());
         let progress = ProgressView::new(&self.worker.journal.header.suite, parts);
-        progress.line(&format!(
-            "{}; the journal is in {}",
-            count(self.cases.len(), "case"),
-            self.worker.journal.directory.display()
-        ));
+
         work_on(std::iter::from_fn(|| self.next(is_paced)), jobs, |unit| {
             let covered = self.state().tallies[unit.case].covered.clone();
-            let mut record = self.worker.perform(&unit, covered);
+            let mut record = self.worker.perform(&unit, covered, &|| self.is_over(unit.case));
+            if self.is_over(unit.case)
+                && record.tally.runs == 0
+                && record.tally.failures.is_empty()
+                && record.tally.errors.is_empty()
+            {
+                // A higher budget repeats the abandoned unit.
+                return self.state().running.retain(|other| *other != unit);
+            }
             record.ended_s = self.elapsed_s();
             if let Err(error) = self.finish(&unit, record, &progress) {
                 self.state().error.get_or_insert(error);
@@ -226,12 +239,17 @@ impl<'a> SeriesRunner<'a> {
             }
             if !is_paced || state.running.is_empty() || self.elapsed_s() >= state.next_start_s {
                 if let Some(unit) = self.select(&mut state) {
-                    state.next_start_s = self.elapsed_s() + unit.cpu_s / (CPU_SHARE * cores() as f64);
+                    let tally = &state.tallies[unit.case];
+                    let stepped =
+                        tally.covered.times(Dimension::Speeds, STEPPED) as f64 / tally.runs.max(1) as f64;
+                    let share = CPU_SHARE + (1.0 - CPU_SHARE) * stepped;
+                    state.next_start_s = self.elapsed_s() + unit.cpu_s / (share * cores() as f64);
                     state.running.push(unit.clone());
                     return Some(unit);
                 }
-                // A pair that is still running may have to be replaced.
-                if state.running.iter().all(|unit| !self.worker.entry(unit.case).replaces_pairs()) {
+                // A pair that is still running may have to be replaced, and a case that runs alone keeps others waiting.
+                let mut entries = state.running.iter().map(|unit| self.worker.entry(unit.case));
+                if entries.all(|entry| !entry.replaces_pairs() && entry.budget.is_none()) {
                     return None;
                 }
             }
@@ -240,14 +258,35 @@ impl<'a> SeriesRunner<'a> {
         }
     }
 
-    fn select(&self, state: &mut RunnerState) -> Option<Unit> {
+    /// The time that the series and the case itself have left, in seconds.
+    fn left_s(&self, state: &RunnerState, case: usize, reserved: f64) -> f64 {
         let has_failures =
             state.tallies.iter().any(|tally| tally.failures.iter().any(FailureGroup::is_violation));
-        let share = if has_failures { 1.0 - examples::SHARE } else { 1.0 };
-        let left_s =
-            self.budget.map_or(f64::INFINITY, |budget| budget.as_secs_f64() * share) - self.elapsed_s();
+        let share = if has_failures { 1.0 - reserved } else { 1.0 };
+        let end_s = self.budget.map_or(f64::INFINITY, |budget| budget.as_secs_f64() * share);
+        let own = self.worker.entry(case).budget.zip(state.cases[case].began_s);
+        let own_end_s =
+            own.map_or(f64::INFINITY, |(budget, began_s)| began_s + Duration::from(budget).as_secs_f64());
+        end_s.min(own_end_s) - self.elapsed_s()
+    }
+
+    /// Whether a case uses all its time, and abandons the runs that have not ended by then.
+    fn is_open_ended(&self, case: usize) -> bool {
+        let entry = self.worker.entry(case);
+        self.cases[case].case.is_guided || (entry.budget.is_some() && !entry.is_measured())
+    }
+
+    fn is_over(&self, case: usize) -> bool {
+        let state = self.state();
+        let is_found = self.has_shown_flaw(&state, case) && !self.worker.options.is_exhaustive;
+        self.is_open_ended(case) && (is_found || self.left_s(&state, case, 0.0) <= 0.0)
+    }
+
+    fn select(&self, state: &mut RunnerState) -> Option<Unit> {
         let fits = |state: &RunnerState, case: usize| {
-            state.cases[case].longest_s.max(self.cases[case].run_s) <= left_s
+            let longest_s = state.cases[case].longest_s.max(self.cases[case].run_s);
+            let needed_s = if self.is_open_ended(case) { longest_s.min(RUN_MIN_S) } else { longest_s };
+            needed_s <= self.left_s(state, case, state.reserved)
         };
         let unit = |state: &RunnerState, case, number, seeds: Range<u64>| Unit {
             case,
@@ -260,6 +299,7 @@ impl<'a> SeriesRunner<'a> {
                 return Some(unit(state, case, None, seed..seed.saturating_add(1)));
             }
         }
+        let is_alone = |case: usize| self.worker.entry(case).budget.is_some();
         let order = |&case: &usize| {
             let cases = self.worker.cases_of(self.cases[case].case.entry);
             let next = state.cases[case].next;
@@ -271,11 +311,16 @@ impl<'a> SeriesRunner<'a> {
             let turn =
                 if state.cases[case].started.len().is_multiple_of(2) { case } else { usize::MAX - case };
             let share_ms = (spent_s * 1000.0) as u64 / u64::from(self.worker.entry(case).weight.unwrap_or(1));
-            (share_ms, cases.start, next, turn)
+            let place = if is_alone(case) { case } else { usize::MAX };
+            (place, share_ms, cases.start, next, turn)
         };
         let case = (0..self.cases.len())
             .filter(|&case| fits(state, case) && self.open_seeds(state, case).is_some())
             .min_by_key(order)?;
+        if state.running.iter().any(|unit| unit.case != case && is_alone(unit.case)) {
+            return None;
+        }
+        state.cases[case].began_s.get_or_insert(self.elapsed_s());
         let number = state.cases[case].next;
         let seeds = self.open_seeds(state, case)?;
         state.cases[case].started.insert(number);
@@ -309,7 +354,11 @@ impl<'a> SeriesRunner<'a> {
     }
 
     fn has_shown_flaw(&self, state: &RunnerState, case: usize) -> bool {
-        state.tallies[case].hits > 0 && self.worker.entry(case).counters.is_empty()
+        let tally = &state.tallies[case];
+        let finds = self.cases[case].case.expect.finds.as_deref().unwrap_or_default();
+        let has_all_finds = !finds.is_empty()
+            && finds.iter().all(|find| tally.covered.times(Dimension::Violations, find) > 0);
+        (tally.hits > 0 || has_all_finds) && self.worker.entry(case).counters.is_empty()
     }
 
     fn advance(&self, state: &mut RunnerState, case: usize) {
@@ -321,8 +370,9 @@ impl<'a> SeriesRunner<'a> {
         }
     }
 
-    fn add(&self, state: &mut RunnerState, Record { case, tally, .. }: Record) {
+    fn add(&self, state: &mut RunnerState, Record { case, tally, ended_s, .. }: Record) {
         let progress = &mut state.cases[case];
+        progress.began_s.get_or_insert(ended_s - tally.seconds);
         progress.longest_s = progress.longest_s.max(tally.seconds);
         progress.successive_errors = if tally.errors.is_empty() { 0 } else { progress.successive_errors + 1 };
         state.tallies[case].add(tally);

@@ -1,6 +1,7 @@
 //! A suite: the data that says what a series runs and expects. `docs/suites.md` describes the file.
 
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use raft_kv::bugs::{BUGS, Bug};
 use raft_kv::hash::Hasher;
@@ -11,21 +12,27 @@ use systems::{file, names};
 use super::expect::Expect;
 use crate::error::{Error, Result};
 use crate::plan::BLACK_BOX;
-use crate::spec::RunSpec;
 use crate::spec::syntax::merge;
+use crate::spec::{RunSpec, Span};
 
 /// The built-in suites that are files, each with its text. The first is the default.
-pub(crate) const FILES: [(&str, &str); 5] = [
+pub(crate) const FILES: [(&str, &str); 6] = [
     ("nightly", include_str!("suites/nightly.toml")),
     ("conformance", include_str!("suites/conformance.toml")),
     ("finds", include_str!("suites/finds.toml")),
+    ("history", include_str!("suites/history.toml")),
     ("replication", include_str!("suites/replication.toml")),
     ("elections", include_str!("suites/elections.toml")),
 ];
-/// The number of runs of a search in the black box: three minutes on two cores.
-const BLACK_BOX_RUNS: u64 = 60;
+/// The time of a search in the black box, and about as many simulated runs as it has on two cores.
+const BLACK_BOX_BUDGET: Span = Span(180_000);
+const BLACK_BOX_RUNS: u64 = 100;
 /// The counter that is not computed from the history: packets per second between nodes, or simulated messages.
 pub(crate) const PACKETS: &str = "packets_per_s";
+
+/// The entries of the suite `finds`.
+pub(super) static FINDS: LazyLock<Vec<SuiteEntry>> =
+    LazyLock::new(|| Suite::find("finds", false).expect("a test parses the built-in suites").entries);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Suite {
@@ -56,6 +63,8 @@ pub(crate) struct SuiteEntry {
     pub expect: Option<Expect>,
     /// The number of runs of each case. `None`: as many as fit into the budget.
     pub runs: Option<u64>,
+    /// The time of each case, which then has the machine to itself.
+    pub budget: Option<Span>,
     /// The first seed. `None`: each night has its own.
     pub seed: Option<u64>,
     /// The share of the processor time, relative to other entries.
@@ -127,7 +136,8 @@ impl Suite {
             name: "correct".to_owned(),
             about: "the same search without a bug".to_owned(),
             run: RunSpec::from_settings(&format!("system={BLACK_BOX}"))?,
-            runs: Some(BLACK_BOX_RUNS * if is_simulated { 25 } else { 1 }),
+            runs: is_simulated.then_some(15 * BLACK_BOX_RUNS),
+            budget: (!is_simulated).then_some(BLACK_BOX_BUDGET),
             seed: Some(1),
             ..SuiteEntry::default()
         };
@@ -136,7 +146,7 @@ impl Suite {
             let mut entry = SuiteEntry {
                 name: bug.name.to_owned(),
                 about: bug.about.to_owned(),
-                runs: Some(BLACK_BOX_RUNS),
+                runs: is_simulated.then_some(BLACK_BOX_RUNS),
                 expect: Some(Expect { violations: vec!["any".to_owned()], ..Expect::default() }),
                 ..correct.clone()
             };
@@ -276,6 +286,17 @@ impl SuiteEntry {
             names::find("counter", name, checkers::COUNTERS.iter(), |counter| counter.name)?;
         }
         self.expect.iter().try_for_each(Expect::check)?;
+        for name in self.expect.iter().flat_map(|expect| expect.finds.iter().flatten()) {
+            if FINDS.iter().all(|find| find.name != *name) {
+                return Err(names::unknown(
+                    "find",
+                    name,
+                    FINDS.iter().map(|find| &*find.name),
+                    "harness suite finds --list",
+                )
+                .into());
+            }
+        }
         let is_higher = self.expect.as_ref().is_some_and(|expect| expect.higher);
         let require = |holds: bool, rule: &str| if holds { Ok(()) } else { Err(Error::usage(rule)) };
         require(self.weight != Some(0) && self.runs != Some(0), "weight and runs must be at least 1")?;
@@ -316,8 +337,11 @@ impl SuiteEntry {
         };
         let name =
             if variation.is_empty() { self.name.clone() } else { format!("{}, {variation}", self.name) };
-        let may_miss_aim =
-            is_guided || expect.is_flaw() || !self.compare.is_empty() || self.run.cluster.bug.is_some();
+        let may_miss_aim = is_guided
+            || expect.finds.is_some()
+            || expect.is_flaw()
+            || !self.compare.is_empty()
+            || self.run.cluster.bug.is_some();
         Ok(SuiteCase {
             entry: position,
             may_miss_aim,

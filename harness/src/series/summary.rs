@@ -7,6 +7,7 @@ use checkers::sort::OrderBy;
 use serde::Serialize;
 
 use super::compare::{self, PairCounts};
+use super::growth::Growth;
 use super::history::{self, Night, Recurrence, TrackedFailure};
 use super::journal::{self, JournalLine, SeriesHeader, Shard};
 use super::options::FailOn;
@@ -73,6 +74,7 @@ pub(super) struct CaseResult {
     pub not_checked: Vec<String>,
     /// The pairs of its entry, if that is a comparison.
     pub pairs: Option<PairCounts>,
+    pub growth: Growth,
     #[serde(flatten)]
     pub tally: Tally,
 }
@@ -109,6 +111,7 @@ struct Journals {
     /// By the position of the case.
     unfinished: BTreeMap<usize, String>,
     tallies: BTreeMap<usize, Tally>,
+    growths: BTreeMap<usize, Growth>,
 }
 
 impl Journals {
@@ -140,6 +143,7 @@ impl Journals {
                     for run in record.tally.samples.values_mut().flat_map(|sample| &mut sample.run) {
                         *run = directory.join(&run);
                     }
+                    self.growths.entry(record.case).or_default().add(&record);
                     self.tallies.entry(record.case).or_default().add(record.tally);
                 }
                 JournalLine::Carried(group) => self.carried.push(*group),
@@ -164,7 +168,8 @@ impl SeriesSummary {
         for directory in directories {
             journals.add(directory)?;
         }
-        let Journals { headers, mut problems, remarks, carried, unfinished, mut tallies } = journals;
+        let Journals { headers, mut problems, remarks, carried, unfinished, mut tallies, mut growths } =
+            journals;
         let Some(mut header) = headers.first().cloned() else {
             return Err(Error::usage(problems.join("\n")).help("name the directories of the shards"));
         };
@@ -199,6 +204,9 @@ impl SeriesSummary {
             nights,
         };
         summary.add_cases(cases, &tallies, unfinished);
+        for (position, case) in summary.cases.iter_mut().enumerate() {
+            case.growth = growths.remove(&position).unwrap_or_default();
+        }
         summary.decide(judging);
         Ok(summary)
     }
@@ -248,6 +256,7 @@ impl SeriesSummary {
                 unfinished,
                 not_checked: tally.not_checked(),
                 pairs,
+                growth: Growth::default(),
                 tally: tally.clone(),
             });
         }

@@ -42,7 +42,7 @@ pub(super) struct Tally {
     pub tolerated: Vec<FailureGroup>,
     /// The counters of each run, by seed, if the entry is measured.
     pub samples: BTreeMap<u64, Sample>,
-    /// The boots that were too slow for fast clocks, and were attempted again at a lower speed.
+    /// The boots that a search has attempted again, at a lower speed or with more nodes.
     pub slow_boots: BTreeSet<String>,
     /// The errors of runs without a verdict.
     pub errors: BTreeSet<String>,
@@ -124,7 +124,15 @@ impl Tally {
                 seeds: [(case.name.clone(), seed)].into(),
                 summary,
             };
-            add_group(if is_tolerated { &mut tally.tolerated } else { &mut tally.failures }, group);
+            if group.is_violation() {
+                let name = group.signature.like.clone().unwrap_or_else(|| group.signature.to_string());
+                tally.covered.add(Dimension::Violations, &name, 1);
+            }
+            let is_known = case.expect.finds.is_some() && group.signature.like.is_some();
+            add_group(
+                if is_tolerated || is_known { &mut tally.tolerated } else { &mut tally.failures },
+                group,
+            );
         }
         for finding in &found.findings {
             let own = tally.checkers.entry(finding.checker.clone()).or_default();

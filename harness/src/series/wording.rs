@@ -12,6 +12,19 @@ impl CaseResult {
         if self.case.variation.is_empty() { &self.name } else { &self.case.variation }
     }
 
+    /// Whether it has searched for unknown bugs on real processes.
+    pub(super) fn is_search(&self) -> bool {
+        self.case.is_guided
+            && !self.case.expect.is_flaw()
+            && !self.case.spec.is_simulated()
+            && self.tally.runs > 0
+    }
+
+    /// The finds that the system is known to have, each with the seconds until it was shown.
+    pub(super) fn finds(&self) -> impl Iterator<Item = (&String, Option<f64>)> {
+        self.case.expect.finds.iter().flatten().map(|find| (find, self.growth.found_after_s(find)))
+    }
+
     pub(super) fn result(&self) -> String {
         let Tally { hits, runs, .. } = self.tally;
         let words = match self.outcome {
@@ -60,6 +73,10 @@ pub(super) fn details(tally: &Tally) -> Vec<String> {
     add("Speed", &Vec::from_iter(speeds).join(", "));
 
     add("Runs by scenario", &counts(Dimension::Scenarios));
+    add("Scenarios not reached", &tally.covered.never(Dimension::Scenarios).join(", "));
+    let sizes =
+        items(Dimension::Sizes).map(|(nodes, runs)| format!("{nodes} in {}", count(*runs as usize, "run")));
+    add("Nodes", &Vec::from_iter(sizes).join(", "));
     add("Runs by workload", &counts(Dimension::Workloads));
 
     let judged = tally

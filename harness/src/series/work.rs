@@ -5,7 +5,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use checkers::history::{Event, Outcome, Phase};
+use checkers::history::{Event, FaultPhase, Outcome, Phase};
+use checkers::text::count;
 use checkers::{Evidence, Expectations, Summary, TraceCoverage, UnknownReason, Verdict};
 use journal::SeriesJournal;
 use nix::time::{ClockId, clock_gettime};
@@ -29,7 +30,7 @@ use crate::series::SeriesOptions;
 use crate::series::suite::SuiteEntry;
 use crate::simulation::{self, simulate};
 
-/// A stepped run with more processor seconds is costly. A usual one takes 2 to 10.
+/// A stepped run with more processor seconds is costly, unless its own time is longer still. A usual one takes 2 to 10.
 const COSTLY_S: f64 = 30.0;
 
 /// A run on real processes, or a batch of simulated runs.
@@ -78,8 +79,8 @@ impl<'a> Worker<'a> {
             ..self.cases.partition_point(|known| known.case.entry <= entry)
     }
 
-    /// Performs a unit. `covered` is what its case has covered so far.
-    pub(super) fn perform(&self, unit: &Unit, mut covered: Covered) -> Record {
+    /// Performs a unit. `covered` is what its case has covered so far. A run on real processes is abandoned when `is_over` holds.
+    pub(super) fn perform(&self, unit: &Unit, mut covered: Covered, is_over: &dyn Fn() -> bool) -> Record {
         let own_cpu =
             || clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default();
         let began = Instant::now();
@@ -96,7 +97,7 @@ impl<'a> Worker<'a> {
             if is_interrupted() {
                 break;
             }
-            if let Err(error) = self.attempt(seed, &mut covered, &mut record) {
+            if let Err(error) = self.attempt(seed, &mut covered, &mut record, is_over) {
                 record.tally.errors.insert(format!("seed {seed}: {error}"));
             }
         }
@@ -114,35 +115,58 @@ impl<'a> Worker<'a> {
     }
 
     /// Performs one run, and adds it to the record.
-    fn attempt(&self, seed: u64, covered: &mut Covered, record: &mut Record) -> Result<()> {
+    fn attempt(
+        &self,
+        seed: u64,
+        covered: &mut Covered,
+        record: &mut Record,
+        is_over: &dyn Fn() -> bool,
+    ) -> Result<()> {
         let prepared = &self.cases[record.case];
         let entry = self.entry(record.case);
         let plan = prepared.plan(entry, &self.cases[self.cases_of(prepared.case.entry)], seed, covered)?;
+        for name in
+            prepared.planner()?.scenarios().filter(|name| covered.times(Dimension::Scenarios, name) == 0)
+        {
+            record.tally.covered.add(Dimension::Scenarios, name, 0);
+        }
         let Some(config) = prepared.config() else { return self.simulate(&plan, record) };
         let mut runner = child::Runner::new(self.journal.directory.join("runs"), None);
         // A known or allowed violation must not hide what the rest of the run would show.
         runner.keep_going = entry.is_measured() || !prepared.case.expect.allows_all();
         runner.keep_files = self.options.keeps_runs;
-        let error = match runner.run(&config.admit(plan.clone())?) {
-            Ok(result) => return self.add_real(&plan, result, record),
+        let error = match runner.run_until(&config.admit(plan.clone())?, is_over) {
+            Ok(None) => return Ok(()),
+            Ok(Some(result)) => return self.add_real(&plan, result, record),
             Err(error) => error,
         };
-        // No other error is attempted again, because the second attempt could hide a rare crash.
-        if error.origin != ErrorOrigin::SlowBoot || !prepared.case.is_guided || plan.speed() == 1 {
-            return Err(error);
-        }
+        let is_small = plan.nodes < 3 && prepared.case.spec.cluster.nodes.is_none();
+        let (dimension, value, remedy) = match error.origin {
+            _ if !prepared.case.is_guided => return Err(error),
+            // A description need not support a size that the user has not asked for.
+            _ if is_small => (Dimension::Unbootable, u32::from(plan.nodes), "with three nodes"),
+            ErrorOrigin::SlowBoot if plan.speed() > 1 => {
+                (Dimension::Strained, plan.speed(), "at a lower speed")
+            }
+            // A second attempt could hide a rare crash.
+            _ => return Err(error),
+        };
         // This counts double, so that a cluster that does not even boot gets a lower speed at once.
         for covered in [&mut *covered, &mut record.tally.covered] {
-            covered.add(Dimension::Strained, &plan.speed().to_string(), 2);
+            covered.add(dimension, &value.to_string(), 2);
         }
         if !record.tally.slow_boots.is_empty() {
             return Err(error);
         }
         let cause = error.help.iter().flat_map(|help| help.lines()).next().unwrap_or_default();
-        let remark = format!("seed {seed}: {}", cause.trim_start_matches("error: "));
-        print_progress(&format!("{remark}; attempting it again at a lower speed"));
+        let remark = format!(
+            "seed {seed}, with {}: {}",
+            count(plan.nodes.into(), "node"),
+            cause.trim_start_matches("error: ")
+        );
+        print_progress(&format!("{remark}; attempting it again {remedy}"));
         record.tally.slow_boots.insert(remark);
-        self.attempt(seed, covered, record)
+        self.attempt(seed, covered, record, is_over)
     }
 
     fn simulate(&self, plan: &Plan, record: &mut Record) -> Result<()> {
@@ -186,7 +210,7 @@ impl<'a> Worker<'a> {
             FinishedRun { plan, evidence, found, run: Some(&run), packets: run.read_traffic() },
         );
         tally.cpu_s = cpu_s;
-        if should_step && (!plan.stepped || cpu_s > COSTLY_S) {
+        if should_step && (!plan.stepped || cpu_s > COSTLY_S.max(evidence.history.last_time() as f64 / 1e9)) {
             tally.covered.add(Dimension::Strained, STEPPED, 1);
         }
         if plan.speed() > 1 && (is_overloaded(evidence) || tally.unjudged > 0) {
@@ -350,6 +374,7 @@ fn covered(plan: &Plan, evidence: &Evidence, summary: &Summary, values: &BTreeMa
             covered.add(Dimension::Counters, counter.name, times as u64);
         }
     }
+    covered.add(Dimension::Sizes, &plan.nodes.to_string(), 1);
     covered.add(Dimension::Workloads, &plan.workload, 1);
     if plan.stepped {
         covered.add(Dimension::Speeds, STEPPED, 1);
@@ -360,11 +385,23 @@ fn covered(plan: &Plan, evidence: &Evidence, summary: &Summary, values: &BTreeMa
     if plan.deadline_ms.is_none() {
         let mut begun = BTreeSet::new();
         for (_, event) in evidence.history.incidents() {
-            if let Event::Fault { injection: Some(number), receipt, .. } = event
+            if let Event::Fault { injection: Some(number), phase: FaultPhase::Inject, receipt, .. } = event
                 && receipt.outcome != Outcome::Skipped
             {
-                begun
-                    .extend(plan.schedule.script_of(*number).map(|position| &plan.schedule.0[position].name));
+                let Some(script) =
+                    plan.schedule.script_of(*number).map(|position| &plan.schedule.0[position])
+                else {
+                    continue;
+                };
+                begun.insert(&script.name);
+                let crash = plan
+                    .schedule
+                    .injections()
+                    .nth(*number)
+                    .filter(|injection| injection.fault.name == "disk-crash");
+                if let Some(crash) = crash {
+                    covered.add(Dimension::CrashPoints, &format!("{} {}", script.name, crash.params), 1);
+                }
             }
         }
         for name in begun {

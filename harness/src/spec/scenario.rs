@@ -54,6 +54,9 @@ pub struct Scenario {
     pub nodes: Vec<u16>,
     /// How often it is drawn, relative to others; by default 1. With 0, it runs only by name.
     pub weight: Option<f64>,
+    /// Whether a search runs it only while no other scenario has met its expectations, because it is costly.
+    #[serde(default)]
+    pub fallback: bool,
     /// How many times in a row it runs; by default once.
     pub repeat: Option<usize>,
     /// The machines and links of a simulated run; by default, the seed draws them.
@@ -217,10 +220,10 @@ impl Scenario {
                 continue;
             }
             for line in &lines {
-                let follows_rounds = self.lines.iter().any(|earlier| matches!(earlier[0], Line::Rounds(_)));
-                if (matches!(line, Line::Rounds(_)) && lines.len() > 1) || (follows_rounds && line.is_fault())
-                {
-                    return Err(source.error(start, &"`rounds` has its own faults, so it can be no alternative, and no fault can follow it"));
+                let has_own_faults = |line: &Line| matches!(line, Line::Rounds(_) | Line::BareMajority);
+                let is_late = line.is_fault() && self.lines.iter().any(|earlier| has_own_faults(&earlier[0]));
+                if is_late || (has_own_faults(line) && lines.len() > 1) {
+                    return Err(source.error(start, &"`rounds` and `bare-majority` have their own faults, so they can be no alternative, and no fault can follow them"));
                 }
                 if line.is_fault() != lines[0].is_fault() || matches!(line, Line::Expect(_)) {
                     return Err(source

@@ -55,6 +55,12 @@ impl<I: Injector> Nemesis<'_, I> {
         }
     }
 
+    /// Waits for a new write while the faults in force spare a majority, whether or not the leader is part of it.
+    pub(super) fn await_write(&mut self) -> Result<(), Halt> {
+        self.watch.loss = Some((self.pace.now(), self.faults.injector.counts().now));
+        self.await_failover(true)
+    }
+
     /// Waits for a write, if the faults in force have taken the leader away and spare a majority. `is_requested` says that the
     /// script itself has waited for a successor.
     pub(super) fn await_failover(&mut self, is_requested: bool) -> Result<(), Halt> {
@@ -79,7 +85,7 @@ impl<I: Injector> Nemesis<'_, I> {
                 break;
             }
             if now >= records.changed_at + failover.limit {
-                records.waits.push(Source::Expired.saw("a write succeeds without the old leader"));
+                records.waits.push(Source::Expired.saw("the remaining majority acknowledges a write"));
                 self.watch.expired += 1;
                 break;
             }

@@ -44,6 +44,8 @@ pub(super) struct Injections<'a, I: Injector> {
     open: BTreeMap<usize, (OpenFault<'a, I>, Stage<I>)>,
     /// The nodes that any fault has removed from the cluster.
     removed: BTreeSet<NodeId>,
+    /// The nodes that faults have singled out, the last one first.
+    hurt: Vec<NodeId>,
 }
 
 struct OpenFault<'a, I: Injector> {
@@ -108,6 +110,7 @@ impl<'a, I: Injector> Injections<'a, I> {
             assigned: Assigned::new(),
             open: BTreeMap::new(),
             removed: BTreeSet::new(),
+            hurt: Vec::new(),
         }
     }
 
@@ -167,6 +170,7 @@ impl<'a, I: Injector> Injections<'a, I> {
             all: self.injector.nodes(),
             leader: self.injector.leader(),
             affected,
+            hurt: &self.hurt,
             roles: &self.roles,
             assigned: &mut self.assigned,
         }
@@ -273,6 +277,13 @@ impl<'a, I: Injector> Injections<'a, I> {
         let Injection { fault, target, .. } = open.injection;
         let effect = open.changes.effect();
         self.removed.extend(&effect.removed);
+        if open.nodes.len() < self.injector.nodes().len()
+            && !open.changes.is_empty()
+            && fault.needs != Needs::Steps
+        {
+            self.hurt.retain(|node| !open.nodes.contains(node));
+            self.hurt.splice(..0, open.nodes.iter().copied());
+        }
         self.recent.push((effect.clone(), open.leader));
         let record = FaultRecord { effect, ..open.record(FaultPhase::Inject) };
         let error =

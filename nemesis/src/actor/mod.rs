@@ -159,7 +159,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         Ok(())
     }
 
-    /// Waits until all heals are complete, and each node that has a client has answered since then.
+    /// Waits until all heals are complete, and each node that has a client has answered and caught up since then.
     fn await_service(&mut self, limit_ms: u64) -> Result<bool, Halt> {
         // A heal may take long, for example if it adds a member. It has its own limit.
         while self.faults.is_healing() {
@@ -171,8 +171,10 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         let before = self.faults.injector.counts();
         self.wait_for(limit_ms, &|faults| {
             let now = faults.injector.counts();
-            let has_answered =
-                |&node: &NodeId| now.get("answers", Some(node)) > before.get("answers", Some(node));
+            let has_answered = |&node: &NodeId| {
+                now.get("answers", Some(node)) > before.get("answers", Some(node))
+                    && now.has_caught_up(node, &before)
+            };
             nodes.iter().all(has_answered) && (!shows_leader || faults.injector.leader().is_some())
         })
     }
@@ -216,16 +218,28 @@ impl<'a, I: Injector> Nemesis<'a, I> {
 
     /// Waits for a condition. The next receipt says how the wait has ended.
     fn until(&mut self, condition: &Condition, limit_ms: u64, before: &CounterValues) -> Result<(), Halt> {
+        if *condition == Condition::Served && self.execution.failover.is_some() {
+            return self.await_write();
+        }
         let began = self.pace.now();
         let holds = self.wait_for(limit_ms, &|faults| {
-            let Condition::Counted { counter, times, by } = condition else { return !faults.is_injecting() };
             let now = faults.injector.counts();
-            let has_risen = |node| now.get(counter, node) >= before.get(counter, node) + times;
-            match by {
-                Some(target) => {
-                    faults.nodes_of(target).is_ok_and(|nodes| nodes.into_iter().map(Some).all(has_risen))
+            match condition {
+                Condition::Injected => !faults.is_injecting(),
+                Condition::Healed => !faults.is_healing(),
+                Condition::Served => now.last_write_request > before.now,
+                Condition::CaughtUp => {
+                    faults.injector.nodes().into_iter().all(|node| now.has_caught_up(node, before))
                 }
-                None => has_risen(None),
+                Condition::Counted { counter, times, by } => {
+                    let has_risen = |node| now.get(counter, node) >= before.get(counter, node) + times;
+                    match by {
+                        Some(target) => faults
+                            .nodes_of(target)
+                            .is_ok_and(|nodes| nodes.into_iter().map(Some).all(has_risen)),
+                        None => has_risen(None),
+                    }
+                }
             }
         })?;
         let waited_ms = (self.pace.now() - began).as_millis();

@@ -51,6 +51,8 @@ pub struct ActiveFault {
     pub(crate) refused: BTreeSet<Link>,
     /// The links whose messages wait for the script, and the nodes whose clocks and messages it may control meanwhile.
     pub(crate) held: BTreeSet<Link>,
+    /// The links on which only the busy connections are held.
+    pub(crate) stalled: BTreeSet<Link>,
     pub(crate) conducted: BTreeSet<NodeId>,
     /// Links whose connections are reset repeatedly.
     pub(crate) reset: BTreeSet<Link>,
@@ -156,6 +158,7 @@ impl ActiveFault {
             && self.clients.is_empty()
             && self.cut.is_empty()
             && self.held.is_empty()
+            && self.stalled.is_empty()
             && self.reset.is_empty()
             && self.impairment.is_empty()
             && self.tcp.is_empty()
@@ -229,6 +232,7 @@ impl ActiveFault {
             union.clients.extend(&active.clients);
             union.cut.extend(&active.cut);
             union.held.extend(&active.held);
+            union.stalled.extend(&active.stalled);
             union.refused.extend(&active.refused);
             union.tcp.extend(active.tcp.clone());
             union.disk_rules.extend(active.disk_rules.clone());

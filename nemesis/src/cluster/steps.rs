@@ -15,6 +15,9 @@ pub trait Steps {
     /// Stops or resumes the automatic delivery on a link. Returns the number of segments that wait.
     fn hold(&self, link: Link, is_held: bool) -> usize;
 
+    /// Like [`hold`](Self::hold) for only the busy connections of a link, which no move delivers either.
+    fn stall(&self, link: Link, is_stalled: bool) -> usize;
+
     /// The number of segments that could be delivered.
     fn waiting(&self, link: Link) -> usize;
 

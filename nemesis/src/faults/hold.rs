@@ -5,7 +5,7 @@ use evidence::history::Source;
 use super::context::FaultContext;
 use super::error::FaultResult;
 use super::partitions::all_links;
-use super::{Fault, InjectionParams, Mechanism, Needs};
+use super::{Fault, InjectionParams, Mechanism, Needs, Param, Range};
 use crate::Rng;
 use crate::cluster::ActiveFault;
 use crate::net::Link;
@@ -16,11 +16,16 @@ pub(super) const HOLD: Fault = Fault {
     about: "keep the messages of the target nodes or links in the switch, so that a scenario can deliver them and advance single clocks",
     targets: &[Target::All, Target::Leader],
     takes_links: true,
+    params: &[CONNECTIONS],
     nodes_min: 2,
     affected_nodes: |size, _| size,
     mechanism: Mechanism::Custom(inject, None),
     ..Fault::on(Needs::Steps)
 };
+
+const CONNECTIONS: Param = Param::new("connections", Range::OptionalWord(&["busy"])).about(
+    "only the connections whose messages wait, or else the next one that sends; the others overtake them",
+);
 
 fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &mut Rng) -> FaultResult {
     let touches =
@@ -28,18 +33,27 @@ fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &mut Rn
     let links =
         injection.links.cloned().unwrap_or_else(|| all_links(&cx.cluster.nodes()).filter(touches).collect());
     let steps = cx.cluster.steps().ok_or(Needs::Steps)?;
+    let is_partial = injection.params.has_word(CONNECTIONS.name, "busy");
     for &link in &links {
-        cx.proof.note(
-            Source::SwitchCounters.saw(format!("segments that wait: {}", steps.hold(link, true))).of(link),
-        );
+        let waiting = if is_partial { steps.stall(link, true) } else { steps.hold(link, true) };
+        cx.proof.note(Source::SwitchCounters.saw(format!("segments that wait: {waiting}")).of(link));
     }
-    cx.active.held = links;
+    if is_partial {
+        cx.active.stalled = links;
+    } else {
+        cx.active.held = links;
+    }
     cx.active.conducted = cx.cluster.nodes().into_iter().collect();
     Ok(())
 }
 
 pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultResult {
     cx.active.conducted.clear();
+    for &link in std::mem::take(&mut cx.active.stalled).difference(&others.stalled) {
+        let waiting = cx.cluster.steps().ok_or(Needs::Steps)?.stall(link, false);
+        cx.proof
+            .note(Source::SwitchCounters.saw(format!("segments that were overtaken: {waiting}")).of(link));
+    }
     for &link in std::mem::take(&mut cx.active.held).difference(&others.held) {
         let waiting = cx.cluster.steps().ok_or(Needs::Steps)?.hold(link, false);
         cx.proof.note(Source::SwitchCounters.saw(format!("segments that are released: {waiting}")).of(link));

@@ -32,6 +32,15 @@ struct Queue {
     sent: u64,
     /// Whether new segments do not end [`Network::await_segments`].
     is_unwatched: bool,
+    stall: Option<Stall>,
+}
+
+/// The connections of a link that the others overtake, by their ports, and their segments. While there is none, the next one
+/// that sends data stalls.
+#[derive(Default)]
+struct Stall {
+    ports: Vec<(u16, u16)>,
+    segments: VecDeque<(Instant, Segment, Vec<u8>)>,
 }
 
 /// What waits on a link.
@@ -65,6 +74,15 @@ impl HeldSegments {
     ) -> bool {
         let queue = &mut self.links.lock()[link];
         let is_ordered = segment.is_retransmitted || segment.is_reset;
+        if let Some(stall) = &mut queue.stall {
+            if stall.ports.is_empty() && segment.bytes > 0 {
+                stall.ports.push(segment.ports);
+            }
+            if is_ordered && stall.ports.contains(&segment.ports) {
+                stall.segments.push_back((due, segment, packet.to_vec()));
+                return true;
+            }
+        }
         let is_behind = is_ordered && queue.segments.iter().any(|(_, other, _)| other.ports == segment.ports);
         if !must_wait && !is_behind {
             return false;
@@ -108,6 +126,23 @@ impl Network {
         table.held.links.lock()[table.link(self.number(link.from), self.number(link.to))].is_unwatched =
             !is_watched;
         table.held.notify();
+    }
+
+    /// Begins or ends a stall of the connections whose segments wait on this link, as after a lost packet. Other connections
+    /// overtake them. Returns the number of their segments.
+    pub fn set_stalled(&self, link: Link, is_stalled: bool) -> usize {
+        let table = self.table();
+        let queue = &mut table.held.links.lock()[table.link(self.number(link.from), self.number(link.to))];
+        let mut stall = queue.stall.take().unwrap_or_default();
+        let released = stall.segments.len();
+        stall.ports.extend(queue.segments.iter().map(|(_, segment, _)| segment.ports));
+        stall.segments.append(&mut queue.segments);
+        if is_stalled {
+            return queue.stall.insert(stall).segments.len();
+        }
+        queue.segments = stall.segments;
+        table.held.notify();
+        released
     }
 
     /// Waits until a segment or a heal may have changed what [`waiting`](Self::waiting) returns, at most until this time. Returns `false` at that time.

@@ -98,6 +98,12 @@ pub struct Injection {
 pub enum Condition {
     /// No injection is in progress.
     Injected,
+    /// No heal is in progress.
+    Healed,
+    /// A new write has succeeded, or the faults spare no majority. It waits beyond the limit of the checker `availability`.
+    Served,
+    /// The status of each node shows the highest index that any node had at the last step other than `wait`.
+    CaughtUp,
     /// A counter has risen since the last step other than `wait`.
     Counted {
         /// The name of the counter.
@@ -107,6 +113,16 @@ pub enum Condition {
         /// The nodes that must each have this rise. `None`: all nodes together.
         by: Option<Target>,
     },
+}
+
+impl Condition {
+    /// The conditions without arguments.
+    pub(super) const NAMED: [(&str, Self); 4] = [
+        ("injected", Self::Injected),
+        ("healed", Self::Healed),
+        ("served", Self::Served),
+        ("caught-up", Self::CaughtUp),
+    ];
 }
 
 /// One line of a scenario, without choices.
@@ -122,8 +138,12 @@ pub enum Line {
     Heal(BTreeSet<usize>),
     /// `wait 1..2`.
     Wait(Amount),
-    /// `until injected`, with its limit.
-    Injected(Amount),
+    /// `until injected`, or another condition without arguments, with its limit.
+    Await(Condition, Amount),
+    /// `crash-point TARGET`: a crash before a disk operation. Each repetition takes the next one.
+    CrashPoint(Target),
+    /// `bare-majority`: the healthiest nodes are cut off, all other faults are healed, and the rest must serve.
+    BareMajority,
     /// `until 4 answers by TARGET within 2`: the rise, the counter, the nodes and the limit.
     Until(Amount, &'static Counter, Option<Target>, Amount),
     /// `elect`, `deliver`, `lose`, `write` or `advance`, with the range of its number if it has one.
@@ -172,7 +192,7 @@ impl Amount {
 impl Line {
     /// Whether the line has a number among the faults of its scenario.
     pub fn is_fault(&self) -> bool {
-        matches!(self, Self::Inject(..) | Self::Any(_) | Self::Nothing)
+        matches!(self, Self::Inject(..) | Self::Any(_) | Self::CrashPoint(_) | Self::Nothing)
     }
 
     /// Draws the ranges, and converts the times. Returns `None` for a line that is no definite step.
@@ -188,7 +208,7 @@ impl Line {
             }
             Self::Heal(numbers) => Step::Heal(numbers.clone()),
             Self::Wait(time) => Step::Wait(draw(time)),
-            Self::Injected(limit) => Step::Until(Condition::Injected, draw(limit)),
+            Self::Await(condition, limit) => Step::Until(condition.clone(), draw(limit)),
             Self::Until(times, counter, by, limit) => Step::Until(
                 Condition::Counted { counter: counter.name, times: draw(times), by: by.clone() },
                 draw(limit),
@@ -202,7 +222,12 @@ impl Line {
                 }
                 Step::Move(step)
             }
-            Self::Rounds(_) | Self::Any(_) | Self::Nothing | Self::Expect(_) => return None,
+            Self::Rounds(_)
+            | Self::CrashPoint(_)
+            | Self::BareMajority
+            | Self::Any(_)
+            | Self::Nothing
+            | Self::Expect(_) => return None,
         })
     }
 }
@@ -229,7 +254,10 @@ impl fmt::Display for Step {
 
 impl fmt::Display for Condition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self::Counted { counter, times, by } = self else { return f.write_str("injected") };
+        let Self::Counted { counter, times, by } = self else {
+            let named = Self::NAMED.into_iter().find(|(_, condition)| condition == self);
+            return f.write_str(named.expect("every other condition has a name").0);
+        };
         match times {
             1 => f.write_str(counter.strip_suffix('s').unwrap_or(counter))?,
             _ => write!(f, "{times} {counter}")?,

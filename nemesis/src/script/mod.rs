@@ -217,9 +217,16 @@ impl Serialize for Step {
 
 impl<'de> Deserialize<'de> for Step {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        let refuse = |reason: &dyn fmt::Display| serde::de::Error::custom(format!("`{text}`: {reason}"));
-        let line = parse::line(&text).map_err(|error| refuse(&error))?;
+        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+    }
+}
+
+impl std::str::FromStr for Step {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let refuse = |reason: &dyn fmt::Display| format!("`{text}`: {reason}");
+        let line = parse::line(text).map_err(|error| refuse(&error))?;
         let draw = |election_ms| line.draw(election_ms, &mut Rng::new(0, 0));
         match draw(1) {
             Some(step) if draw(1000).as_ref() == Some(&step) => Ok(step),

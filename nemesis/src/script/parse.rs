@@ -2,10 +2,10 @@
 //!
 //! ```text
 //! line   = FAULT {":" NAME "=" VALUE} TARGET | "any" [TARGET] | "-" | "heal" {NUMBER} | "wait" amount
-//!        | "until" ("injected" | [amount] COUNTER ["by" TARGET]) ["within" amount]
+//!        | "until" ("injected" | "healed" | "served" | "caught-up" | [amount] COUNTER ["by" TARGET]) ["within" amount]
 //!        | ("expect" | "assert") COUNTER [(">=" | "<=") NUMBER] ["if" switch {"," switch}] ["because" TEXT]
 //!        | "elect" TARGET ["by" TARGET] | "deliver" [amount] TARGET ["until commit"] | "lose" TARGET
-//!        | ("write" | "advance") amount "at" TARGET | "rounds" amount
+//!        | ("write" | "advance") amount "at" TARGET | "rounds" amount | "crash-point" TARGET | "bare-majority"
 //! amount = NUMBER [".." NUMBER] ["t" | "ms" | "s"]
 //! ```
 //!
@@ -20,7 +20,7 @@ use winnow::error::StrContext::Label;
 use winnow::token::{rest, take_till, take_until};
 use winnow::{Parser, Result};
 
-use super::line::{Amount, Expectation, Injection, Line, Move, Switch};
+use super::line::{Amount, Condition, Expectation, Injection, Line, Move, Switch};
 use crate::faults::{self, Params};
 use crate::target::Target;
 
@@ -99,6 +99,10 @@ fn statement(input: &mut &str) -> Result<Line> {
         Ok(Line::Nothing)
     } else if keyword(input, "any") {
         Ok(Line::Any(if input.is_empty() { None } else { Some(word.try_map(str::parse).parse_next(input)?) }))
+    } else if keyword(input, "crash-point") {
+        nodes(input).map(Line::CrashPoint)
+    } else if keyword(input, "bare-majority") {
+        Ok(Line::BareMajority)
     } else if keyword(input, "heal") {
         repeat(0.., word.parse_to::<usize>()).map(Line::Heal).parse_next(input)
     } else if keyword(input, "wait") {
@@ -214,8 +218,8 @@ fn counter(input: &mut &str) -> Result<&'static Counter> {
 }
 
 fn until(input: &mut &str) -> Result<Line> {
-    if keyword(input, "injected") {
-        return limit(input, LIMIT).map(Line::Injected);
+    if let Some((_, condition)) = Condition::NAMED.into_iter().find(|(name, _)| keyword(input, name)) {
+        return Ok(Line::Await(condition, limit(input, LIMIT)?));
     }
     let mut times = Amount { min: 1.0, max: 1.0, unit: Some(1) };
     if input.starts_with(char::is_numeric) {

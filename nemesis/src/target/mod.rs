@@ -34,6 +34,9 @@ pub enum Target {
     Followers,
     /// A random minority of the nodes, as large as possible. The minority may include the leader.
     Minority,
+    /// A minority, as large as possible, of the leader and the nodes whose last fault is longest ago. The node that was hurt last is
+    /// not among them, so the others need it.
+    Healthiest,
     /// A random majority of the nodes, as small as possible.
     Majority,
     /// All nodes.
@@ -86,12 +89,13 @@ const LEADER_AND: &str = "leader+";
 const SOME_FOLLOWERS: &str = "followers-";
 
 /// The symbolic targets and their names.
-static NAMES: [(&str, Target); 8] = [
+static NAMES: [(&str, Target); 9] = [
     ("one", Target::One),
     ("leader", Target::Leader),
     ("follower", Target::Follower),
     ("followers", Target::Followers),
     ("minority", Target::Minority),
+    ("healthiest", Target::Healthiest),
     ("majority", Target::Majority),
     ("all", Target::All),
     ("rest", Target::Rest),
@@ -104,6 +108,10 @@ pub const ABOUT: &[(&str, &str)] = &[
     ("follower", "any one node except the leader"),
     ("followers", "all nodes except the leader"),
     ("minority", "the largest random minority, which may include the leader"),
+    (
+        "healthiest",
+        "the largest minority of the leader and the nodes that were hurt longest ago; never the one that was hurt last",
+    ),
     ("majority", "the smallest random majority"),
     ("all", "all nodes"),
     ("rest", "all nodes without another fault; in the definition of a role, all nodes without a role"),
@@ -172,7 +180,7 @@ impl Target {
             Self::Rest => Some(Vec::from_iter(all.iter().copied().filter(|node| !affected.contains(node))))
                 .filter(|rest| !rest.is_empty())
                 .ok_or(TargetError::NoRest),
-            Self::Role(_) | Self::Links(_) => unreachable!("`Resolver` resolves roles and links"),
+            Self::Role(_) | Self::Links(_) | Self::Healthiest => unreachable!("`Resolver` resolves these"),
             Self::Nodes(nodes) => Ok(nodes.iter().copied().collect()),
         }
     }
@@ -191,7 +199,7 @@ impl Target {
             }
             Self::Follower | Self::Followers | Self::Rest => 2,
             Self::LeaderAnd(others) | Self::SomeFollowers(others) => others.saturating_add(1),
-            Self::Minority => 3,
+            Self::Minority | Self::Healthiest => 3,
             Self::Nodes(nodes) => nodes.last().map_or(0, |node| usize::from(node.0)),
         };
         if size >= size_min {
@@ -205,7 +213,7 @@ impl Target {
         match self {
             Self::One | Self::Leader | Self::Follower => 1,
             Self::Followers | Self::Rest => size.saturating_sub(1),
-            Self::Minority => size.saturating_sub(1) / 2,
+            Self::Minority | Self::Healthiest => size.saturating_sub(1) / 2,
             Self::Majority => size / 2 + 1,
             Self::All => size,
             Self::LeaderAnd(more) => more.saturating_add(1),
@@ -313,6 +321,7 @@ mod tests {
         let target = text.parse::<Target>()?;
         let affected = affected.iter().copied().map(NodeId).collect();
         let resolver = Resolver {
+            hurt: &[],
             all: five(),
             leader: leader.map(NodeId),
             affected,

@@ -24,6 +24,8 @@ pub(crate) struct Resolver<'a> {
 
     /// The nodes that random choices avoid.
     pub(crate) affected: BTreeSet<NodeId>,
+    /// The targets of earlier faults, the last one first.
+    pub(crate) hurt: &'a [NodeId],
     pub(crate) roles: &'a Roles,
     pub(crate) assigned: &'a mut Assigned,
 }
@@ -57,9 +59,22 @@ impl Resolver<'_> {
         Ok((ends.into_iter().collect(), Some(links)))
     }
 
+    fn healthiest(&self) -> Vec<NodeId> {
+        let mut nodes = self.all.clone();
+        nodes.sort_by_key(|node| {
+            let age = self.hurt.iter().position(|hurt| hurt == node).unwrap_or(usize::MAX);
+            (age == 0, Some(*node) != self.leader, std::cmp::Reverse(age))
+        });
+        nodes.truncate(Target::Healthiest.count(self.all.len()));
+        nodes.sort_unstable();
+        nodes
+    }
+
     fn nodes(&mut self, target: &Target, rng: &mut Rng) -> Result<Vec<NodeId>, TargetError> {
-        let mut resolve = |target: &Target, avoided: &BTreeSet<NodeId>| {
-            target.resolve(&self.all, self.leader, avoided, rng)
+        let healthiest = self.healthiest();
+        let mut resolve = |target: &Target, avoided: &BTreeSet<NodeId>| match target {
+            Target::Healthiest => Ok(healthiest.clone()),
+            _ => target.resolve(&self.all, self.leader, avoided, rng),
         };
         let nodes = match target {
             Target::Role(name) => {

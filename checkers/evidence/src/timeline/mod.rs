@@ -47,6 +47,8 @@ pub struct CounterValues {
     pub now: Time,
     /// The latest time at which a write was requested that has been acknowledged.
     pub last_write_request: Time,
+    /// The index in the last status of each node that has reported one since its start.
+    pub reached: BTreeMap<NodeId, u64>,
 }
 
 impl CounterValues {
@@ -59,6 +61,11 @@ impl CounterValues {
         let position = counters::position(counter);
         let rows = self.values.iter().filter(|(owner, _)| node.is_none() || **owner == node);
         rows.map(|(_, row)| row[position]).sum()
+    }
+
+    /// Whether the node has reached the highest index that any node had reported at an earlier moment.
+    pub fn has_caught_up(&self, node: NodeId, earlier: &Self) -> bool {
+        self.reached.get(&node) >= earlier.reached.values().max()
     }
 
     /// Adds to a counter that no moment shows, such as `packets`.
@@ -99,7 +106,14 @@ impl Timeline {
     pub fn follow(&mut self, time: Time, moment: Moment<'_>) {
         self.state.now = self.state.now.max(time);
         match moment {
-            Moment::Traced(node, event) => self.count_event(node, event),
+            Moment::Traced(node, event) => {
+                self.count_event(node, event);
+                if let TraceEvent::Progress(status) = event {
+                    self.counts.reached.extend(status.reached().map(|index| (node, index)));
+                } else if event.ends_process() {
+                    self.counts.reached.remove(&node);
+                }
+            }
             Moment::Answer { node, .. } => self.counts.add("answers", node, 1),
             Moment::Request(..) | Moment::Incident(_) => {}
         }

@@ -26,6 +26,10 @@ impl Steps for RunningCluster {
         self.waiting(link)
     }
 
+    fn stall(&self, link: Link, is_stalled: bool) -> usize {
+        self.network().set_stalled(link, is_stalled)
+    }
+
     fn waiting(&self, link: Link) -> usize {
         let waiting = self.network().waiting(link);
         waiting.due.map_or(0, |_| waiting.segments)

@@ -78,7 +78,7 @@ pub(crate) const TORN_WRITE: Fault = Fault {
             "page" => Unsynced::TornPages { survive_percent },
             _ => Unsynced::TornSectors { survive_percent },
         };
-        before(DiskOperation::Fsync, params, Some(unsynced))
+        before(vec![DiskOperation::Fsync], params, Some(unsynced))
     }),
     ..BEFORE_OPERATION
 };
@@ -88,7 +88,15 @@ pub(crate) const DISK_CRASH: Fault = Fault {
     about: "kill the target nodes just before a chosen disk operation, with or without losing unsynced data",
     params: &[MODE, PATH, OPERATION, NTH, UNSYNCED],
     mechanism: Mechanism::CutPower(|params| {
-        before(operation(params), params, params.has_word(UNSYNCED.name, "lost").then_some(Unsynced::Lost))
+        let operations = match params.word(OPERATION.name) {
+            "any" => DiskOperation::NAMES
+                .into_iter()
+                .map(|(_, operation)| operation)
+                .filter(|operation| *operation != DiskOperation::Read)
+                .collect(),
+            _ => vec![operation(params)],
+        };
+        before(operations, params, params.has_word(UNSYNCED.name, "lost").then_some(Unsynced::Lost))
     }),
     ..BEFORE_OPERATION
 };
@@ -103,7 +111,7 @@ const UNIT: Param = Param::word("unit", &["page", "sector"]).about(
 // Only frequent operations are drawn. If the chosen operation does not occur in time, the fault is skipped.
 const OPERATION: Param = Param::choice(
     "operation",
-    &["write", "fsync", "fsync-dir", "truncate", "create", "rename", "unlink"],
+    &["write", "fsync", "fsync-dir", "truncate", "create", "rename", "unlink", "any"],
     &["write", "fsync"],
 )
 .about("the operation before which the node is killed");
@@ -111,8 +119,9 @@ const OPERATION: Param = Param::choice(
 const UNSYNCED: Param = Param::word("unsynced", &["lost", "kept"])
     .about("lost: unsynced data is lost, as in a power loss; kept: it is kept, as with a kill");
 
-fn before(operation: DiskOperation, params: &Params, unsynced: Option<Unsynced>) -> PowerCut {
-    let freeze = Some(from_nth(params, operation, DiskAction::Freeze, Some(1)));
+fn before(operations: Vec<DiskOperation>, params: &Params, unsynced: Option<Unsynced>) -> PowerCut {
+    let rule = from_nth(params, operations[0], DiskAction::Freeze, Some(1));
+    let freeze = Some(DiskRule { operations, ..rule });
     PowerCut { freeze, mode: mode(params), unsynced }
 }
 
@@ -183,7 +192,8 @@ fn stop_before(cx: &mut FaultContext<'_>, targets: &[NodeId], freeze: &DiskRule)
     }
     // A disk may have been frozen between the last check and the removal of the rule.
     look(cx.cluster)?;
-    let (operation, nth, path) = (freeze.operations[0], freeze.skip + 1, &freeze.path);
+    let operation = evidence::text::joined(&freeze.operations, " or ");
+    let (nth, path) = (freeze.skip + 1, &freeze.path);
     let missed = format!("{operation} number {nth} of `{path}` did not occur within {OPERATION_WITHIN:?}");
     for &node in targets {
         cx.proof.note(DiskJournal.saw(reached.get(&node).unwrap_or(&missed)).on(node));
