@@ -145,7 +145,12 @@ func (s *snapshotSink) Close() error {
 	}
 	s.closed = true
 	check(syncDir(s.dir))
-	return fatal(s.SnapshotSink.Close())
+	err := s.SnapshotSink.Close()
+	// A snapshot that arrives twice within a millisecond gets the same name. The leader sends it again.
+	if errors.Is(err, os.ErrExist) {
+		return err
+	}
+	return fatal(err)
 }
 
 // fatal is check for methods that must return an error.

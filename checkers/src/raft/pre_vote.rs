@@ -178,6 +178,9 @@ impl<'a> PreVoteRules<'_, 'a> {
             _ => None,
         }));
         if !granted.is_empty() && !step.has_majority(|voter| voter == node.id || granted.contains(&voter)) {
+            if run.faults(Window::ending(step.at, run.election)).any(|fault| fault.fault == "hold") {
+                return anomalies.excuse(Exception::SampledLog, 1);
+            }
             let granted = names(&Vec::from_iter(granted));
             let what = format!(
                 "campaigned in term {term}, although only {granted} had granted a PreVote in its last round"

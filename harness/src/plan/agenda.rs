@@ -17,7 +17,7 @@ use crate::spec::left_out::LeftOut;
 use crate::spec::scenario::Scenario;
 
 /// One in this number of the runs that could be stepped uses real time.
-const REAL_TIME_PERIOD: u64 = 3;
+const REAL_TIME_PERIOD: u64 = 4;
 
 /// The batches of a pass. It is empty for anything but a search among scenarios.
 #[derive(Default)]
@@ -61,6 +61,8 @@ impl Agenda {
     /// Packs batches of single scenarios into runs of at most this length. A longer scenario runs alone.
     pub(super) fn new(mut singles: Vec<Batch>, length_ms: u64, left_out: LeftOut) -> Self {
         singles.shuffle(&mut nemesis::Rng::new(0, 0));
+        // A slow system may get only the first batches.
+        singles.sort_by(|one, other| weight(&other.scenarios[0]).total_cmp(&weight(&one.scenarios[0])));
         let mut batches = Vec::<Batch>::new();
         for single in singles {
             for rank in 0..times_per_pass(&single.scenarios[0]) {
@@ -121,7 +123,11 @@ impl Agenda {
 }
 
 fn times_per_pass(scenario: &Scenario) -> u64 {
-    (scenario.weight.unwrap_or(1.0).round() as u64).max(1)
+    (weight(scenario) as u64).max(1)
+}
+
+fn weight(scenario: &Scenario) -> f64 {
+    scenario.weight.unwrap_or(1.0)
 }
 
 impl Stage<'_> {

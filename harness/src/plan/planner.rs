@@ -143,6 +143,11 @@ impl Planner {
         })
     }
 
+    /// Whether the run of a seed is stepped.
+    pub(crate) fn steps(&self, seed: u64, covered: &Covered) -> bool {
+        self.base.stepped || self.agenda.turn(seed, covered).is_some_and(|turn| turn.is_stepped)
+    }
+
     /// The names of the scenarios that a search is to run. A name may be repeated.
     pub(crate) fn scenarios(&self) -> impl Iterator<Item = &str> {
         self.agenda.batches().iter().flat_map(|batch| &batch.scenarios).map(|scenario| &*scenario.name)

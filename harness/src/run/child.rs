@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::resource::{UsageWho, getrusage};
@@ -33,6 +33,9 @@ use crate::results::run_dir::RunDir;
 
 /// What `harness test --json` prints for an error of the origin [`ErrorOrigin::SlowBoot`].
 pub(crate) const SLOW_BOOT: &str = "{\"error\":\"slow-boot\"}\n";
+
+/// The time that an abandoned run gets to judge what it has recorded.
+const GRACE: Duration = Duration::from_secs(8);
 
 /// The runs that this process has in progress.
 static ALL: ChildProcesses = ChildProcesses::new();
@@ -93,8 +96,11 @@ impl Runner {
         let children = ChildProcesses::new();
         let ran = std::thread::scope(|scope| {
             let run = scope.spawn(|| self.run_child(&children, plan));
-            while !run.is_finished() && !children.is_cancelled() {
-                if is_over() {
+            let mut signalled_at = None::<Instant>;
+            while !run.is_finished() {
+                // A second signal ends a run at once.
+                if signalled_at.map_or_else(is_over, |at| at.elapsed() > GRACE) {
+                    signalled_at = Some(Instant::now());
                     children.cancel();
                 }
                 std::thread::sleep(Duration::from_millis(20));

@@ -29,8 +29,10 @@ const LINE_CHARS: usize = 240;
 /// A client may need several messages before its request, such as the settings of HTTP/2.
 const REQUEST_TRIPS_MAX: usize = 8;
 /// Nodes that have answered each other this often without a break get a slower network. Their storm would otherwise take minutes.
-const STORM_TRIPS: u32 = 2000;
-const STORM_LATENCY: Duration = Duration::from_millis(8);
+const STORM_TRIPS: u32 = 1000;
+/// Each further trip adds this latency, up to a part of the election timeout that Raft must tolerate.
+const STORM_LATENCY: Duration = Duration::from_micros(10);
+const STORM_PART: u32 = 25;
 /// The longest time until a timeout that sends nothing is recorded.
 const QUIET_MAX: Duration = Duration::from_millis(100);
 
@@ -56,6 +58,7 @@ struct Podium {
     /// How often in a row a delivery was about to be due, and the time before which none happens.
     trips: u32,
     rests_until: Instant,
+    latency_max: Duration,
     /// When all nodes were last examined.
     examined_at: Instant,
     /// The step after which the time stands still, and who waits for that.
@@ -77,6 +80,7 @@ impl Conductor {
     pub(super) fn start(
         run: &RunDir,
         nodes: &[NodeId],
+        election: Duration,
         network: &Network,
         observer: &Arc<Observer>,
         disks: &BTreeMap<NodeId, Arc<Disk>>,
@@ -99,6 +103,7 @@ impl Conductor {
             taken: 0,
             line: None,
             trips: 0,
+            latency_max: election / STORM_PART,
             rests_until: Instant::now(),
             examined_at: Instant::now(),
             until: None,
@@ -218,11 +223,13 @@ impl Podium {
                 Some((due, link)) if due <= now => self.deliver(link, Some(now)),
                 Some((due, _)) if due <= now + LATENCY => {
                     self.trips += 1;
-                    self.rests_until = if self.trips > STORM_TRIPS { now + STORM_LATENCY } else { now };
+                    self.rests_until =
+                        now + (STORM_LATENCY * self.trips.saturating_sub(STORM_TRIPS)).min(self.latency_max);
                     return Some(due.max(self.rests_until));
                 }
                 _ => {
-                    self.trips = 0;
+                    // A storm may have short breaks.
+                    self.trips = self.trips * 7 / 8;
                     return Some(first.map_or(now + QUIET_MAX, |(due, _)| due));
                 }
             }

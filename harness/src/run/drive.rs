@@ -51,7 +51,7 @@ const FINAL_READ_ATTEMPTS: u32 = 5;
 /// Maximum duration of the reads after a violation has ended the run.
 const READ_AGAIN_LIMIT: Duration = Duration::from_secs(5);
 /// An outage is long after this number of election timeouts, which suffice for a usual election.
-const OUTAGE_TIMEOUTS: usize = 3;
+const OUTAGE_TIMEOUTS: usize = 4;
 const PROGRESS_PERIOD: Duration = Duration::from_millis(250);
 
 /// What all phases and client tasks of a run share.
@@ -132,6 +132,7 @@ impl Driver {
     fn pace_outages(self: &Arc<Self>) -> Result<Periodic> {
         let driver = Arc::clone(self);
         let mut samples = VecDeque::new();
+        let mut paced_ms = 0;
         let examine = move |is_last: bool| {
             let observer = driver.cluster.observer();
             let counts = observer.counts();
@@ -152,7 +153,10 @@ impl Driver {
             }
             let earlier: Vec<_> =
                 if samples.len() < OUTAGE_TIMEOUTS { None } else { samples.pop_front() }.unwrap_or_default();
-            stepped::pace(earlier.iter().zip(&progress).any(|(then, now)| then == now));
+            let is_outage = earlier.iter().zip(&progress).any(|(then, now)| then == now);
+            paced_ms = if is_outage { paced_ms + driver.plan.settings.election_ms } else { 0 };
+            // A longer timer would be too late in real time too.
+            stepped::pace(is_outage && paced_ms <= driver.plan.recovery_limit_ms);
             samples.push_back(progress);
         };
         Periodic::start("monitor", Duration::from_millis(self.plan.settings.election_ms), Box::new(examine))

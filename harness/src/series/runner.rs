@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use checkers::text::count;
+use nemesis::clock::stepped::claimed_processors;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::case::Prepared;
@@ -20,7 +21,7 @@ use super::tally::{FailureGroup, Tally};
 use super::work::{Unit, Worker};
 use crate::error::{Error, Result};
 use crate::os::pool::{cores, work_on};
-use crate::plan::{Dimension, STEPPED};
+use crate::plan::Dimension;
 use crate::report::ProgressView;
 use crate::run::child::is_interrupted;
 
@@ -31,6 +32,8 @@ const CORES_ASSUMED: f64 = 0.4;
 /// The maximum number of runs per processor, which limits their memory.
 const JOBS_PER_CORE: usize = 5;
 
+/// The time within which a stepped run has chosen its processor, in seconds.
+const CLAIMED_WITHIN_S: f64 = 1.0;
 /// A search starts no run in less time than this, in seconds.
 const RUN_MIN_S: f64 = 3.0;
 /// The maximum number of simulated runs in a unit.
@@ -61,6 +64,8 @@ pub(super) struct RunnerState {
     decided: BTreeSet<usize>,
     /// The time before which no further unit starts, in seconds.
     next_start_s: f64,
+    /// When the last unit started.
+    started_s: f64,
     /// The part of the budget that is left unused if there are violations.
     reserved: f64,
     has_changed: bool,
@@ -237,25 +242,52 @@ impl<'a> SeriesRunner<'a> {
             if is_interrupted() || state.has_changed || state.error.is_some() {
                 return None;
             }
-            if !is_paced || state.running.is_empty() || self.elapsed_s() >= state.next_start_s {
-                if let Some(unit) = self.select(&mut state) {
-                    let tally = &state.tallies[unit.case];
-                    let stepped =
-                        tally.covered.times(Dimension::Speeds, STEPPED) as f64 / tally.runs.max(1) as f64;
-                    let share = CPU_SHARE + (1.0 - CPU_SHARE) * stepped;
-                    state.next_start_s = self.elapsed_s() + unit.cpu_s / (share * cores() as f64);
-                    state.running.push(unit.clone());
+            match self.select(&mut state) {
+                Some(unit) if self.may_start(&state, &unit, is_paced) => {
+                    self.start(&mut state, &unit);
                     return Some(unit);
                 }
-                // A pair that is still running may have to be replaced, and a case that runs alone keeps others waiting.
-                let mut entries = state.running.iter().map(|unit| self.worker.entry(unit.case));
-                if entries.all(|entry| !entry.replaces_pairs() && entry.budget.is_none()) {
+                // A pair that is still running may have to be replaced.
+                None if state.running.iter().all(|unit| !self.worker.entry(unit.case).replaces_pairs()) => {
                     return None;
                 }
+                _ => {}
             }
             drop(state);
             std::thread::sleep(Duration::from_millis(20));
         }
+    }
+
+    /// A stepped run keeps one processor busy, and runs in real time are paced.
+    fn may_start(&self, state: &RunnerState, unit: &Unit, is_paced: bool) -> bool {
+        let is_alone =
+            |other: &Unit| other.case != unit.case && self.worker.entry(other.case).budget.is_some();
+        let stepped = state.running.iter().filter(|other| other.is_stepped).count();
+        // A run that waits for the end of an outage leaves its processor to another one.
+        let is_one_waiting = || {
+            stepped < 2 * cores()
+                && self.elapsed_s() > state.started_s + CLAIMED_WITHIN_S
+                && claimed_processors() < cores()
+        };
+        let has_processor = match unit.is_stepped {
+            true => stepped < cores() || is_one_waiting(),
+            false => state.running.is_empty() || self.elapsed_s() >= state.next_start_s,
+        };
+        (has_processor || !is_paced) && !state.running.iter().any(is_alone)
+    }
+
+    fn start(&self, state: &mut RunnerState, unit: &Unit) {
+        if !unit.is_stepped {
+            state.next_start_s = self.elapsed_s() + unit.cpu_s / (CPU_SHARE * cores() as f64);
+        }
+        state.started_s = self.elapsed_s();
+        if unit.number.is_none() {
+            state.retries.pop_front();
+        }
+        state.cases[unit.case].began_s.get_or_insert(self.elapsed_s());
+        state.cases[unit.case].started.extend(unit.number);
+        self.advance(state, unit.case);
+        state.running.push(unit.clone());
     }
 
     /// The time that the series and the case itself have left, in seconds.
@@ -288,16 +320,21 @@ impl<'a> SeriesRunner<'a> {
             let needed_s = if self.is_open_ended(case) { longest_s.min(RUN_MIN_S) } else { longest_s };
             needed_s <= self.left_s(state, case, state.reserved)
         };
-        let unit = |state: &RunnerState, case, number, seeds: Range<u64>| Unit {
+        let unit = |state: &RunnerState, case: usize, number, seeds: Range<u64>| Unit {
             case,
             number,
             cpu_s: self.cpu_s(state, case) * (seeds.end - seeds.start) as f64,
+            is_stepped: self.cases[case]
+                .planner
+                .as_ref()
+                .is_ok_and(|planner| planner.steps(seeds.start, &state.tallies[case].covered)),
             seeds,
         };
-        while let Some((case, seed)) = state.retries.pop_front() {
+        while let Some(&(case, seed)) = state.retries.front() {
             if fits(state, case) {
                 return Some(unit(state, case, None, seed..seed.saturating_add(1)));
             }
+            state.retries.pop_front();
         }
         let is_alone = |case: usize| self.worker.entry(case).budget.is_some();
         let order = |&case: &usize| {
@@ -317,15 +354,7 @@ impl<'a> SeriesRunner<'a> {
         let case = (0..self.cases.len())
             .filter(|&case| fits(state, case) && self.open_seeds(state, case).is_some())
             .min_by_key(order)?;
-        if state.running.iter().any(|unit| unit.case != case && is_alone(unit.case)) {
-            return None;
-        }
-        state.cases[case].began_s.get_or_insert(self.elapsed_s());
-        let number = state.cases[case].next;
-        let seeds = self.open_seeds(state, case)?;
-        state.cases[case].started.insert(number);
-        self.advance(state, case);
-        Some(unit(state, case, Some(number), seeds))
+        Some(unit(state, case, Some(state.cases[case].next), self.open_seeds(state, case)?))
     }
 
     /// The seeds of the next unit of a case, if it needs one.

@@ -42,6 +42,7 @@ pub(super) struct Unit {
     pub seeds: Range<u64>,
     /// The expected processor time, in seconds.
     pub cpu_s: f64,
+    pub is_stepped: bool,
 }
 
 /// What the threads that perform units share.

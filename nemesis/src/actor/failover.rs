@@ -10,7 +10,7 @@ use evidence::connectivity::StablePeriod;
 use evidence::history::{FaultEffect, Source, Time};
 
 use super::injector::Injector;
-use super::{Halt, Nemesis, POLL_MS};
+use super::{Halt, Nemesis};
 
 /// A heal within this number of election timeouts is meant to come before or during the election, so it does not wait.
 const ELECTION_TIMEOUTS: u32 = 2;
@@ -89,7 +89,7 @@ impl<I: Injector> Nemesis<'_, I> {
                 self.watch.expired += 1;
                 break;
             }
-            self.sleep(POLL_MS)?;
+            self.sleep(self.execution.election_ms.div_ceil(10))?;
         }
         self.watch.waited += self.pace.now() - began;
         Ok(())

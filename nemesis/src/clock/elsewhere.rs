@@ -79,6 +79,10 @@ pub mod stepped {
         None
     }
 
+    pub fn claimed_processors() -> usize {
+        0
+    }
+
     pub fn settle() {}
 
     pub fn stand() {}

@@ -80,14 +80,15 @@ impl<'a> FaultContext<'a> {
         poll: Duration,
         mut look: impl FnMut(&mut dyn Cluster) -> FaultResult<Option<T>>,
     ) -> FaultResult<Option<T>> {
-        let deadline = self.cluster.now() + limit;
+        let began = self.cluster.now();
         let mut is_last = false;
         loop {
             let seen = look(self.cluster)?;
             if seen.is_some() || is_last {
                 return Ok(seen);
             }
-            is_last = !self.wait(poll) || self.cluster.now() >= deadline;
+            is_last = !self.wait(poll_period(poll, self.cluster.now() - began))
+                || self.cluster.now() >= began + limit;
         }
     }
 
@@ -97,9 +98,10 @@ impl<'a> FaultContext<'a> {
         answer: &mut Answer<T>,
     ) -> Option<Result<T, ClusterError>> {
         const POLL: Duration = Duration::from_millis(5);
+        let began = self.cluster.now();
         loop {
             let result = answer.take();
-            if result.is_some() || !self.wait(POLL) {
+            if result.is_some() || !self.wait(poll_period(POLL, self.cluster.now() - began)) {
                 return result;
             }
         }
@@ -123,4 +125,10 @@ impl<'a> FaultContext<'a> {
         let mut answer = switch.begin_burst(links, burst);
         Ok(self.answer(&mut answer).unwrap_or_else(|| answer.wait())?)
     }
+}
+
+/// Returns the time until the next look. In a stepped run, each look costs as much as a message, so they become rarer.
+fn poll_period(usual: Duration, waited: Duration) -> Duration {
+    const STEPPED_MAX: Duration = Duration::from_millis(100);
+    if crate::clock::stepped::is_on() { (waited / 3).min(STEPPED_MAX).max(usual) } else { usual }
 }

@@ -41,6 +41,7 @@ pub enum Exception {
     TermAfterResignation,
     UnrepeatedViolation,
     DelayedPreVote,
+    SampledLog,
     UnsteadyLeader,
     LateStepDown,
     VoteBeforeExit,
@@ -110,6 +111,9 @@ impl Exception {
             }
             Self::DelayedPreVote => {
                 "a campaign counts an old PreVote that a fault on this link may have held back"
+            }
+            Self::SampledLog => {
+                "the log of a candidate lacks a received PreVote during a `hold`, in which the time of day hardly moves, so that a logger with a limit per second drops lines"
             }
             Self::UnsteadyLeader => {
                 "a leader without a majority stays too long, but the machine stood still, or another fault may have delayed it or its messages"

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use checkers::history::NodeId;
 use checkers::timeline::CounterValues;
@@ -163,8 +163,19 @@ impl RunningCluster {
                 observer.poll(spec.id, period, Box::new(move || ask(file, &spec)))?;
             }
         }
-        let conductor =
-            plan.stepped.then(|| Conductor::start(run, &nodes, &network, &observer, &disks)).transpose()?;
+        let conductor = plan
+            .stepped
+            .then(|| {
+                Conductor::start(
+                    run,
+                    &nodes,
+                    Duration::from_millis(plan.settings.election_ms),
+                    &network,
+                    &observer,
+                    &disks,
+                )
+            })
+            .transpose()?;
         let clocks = environment::clocks(plan, &nodes)?;
         let errors = specs.values().map(|spec| (spec.id, Mutex::new(Errors::new(spec, system)))).collect();
         Ok(Self {

@@ -17,6 +17,7 @@ use checkers::Trace;
 use checkers::history::{NodeId, Time};
 use checkers::timeline::{CounterValues, Moment, NodeState, Timeline};
 use checkers::trace::{Progress, TraceEvent};
+use nemesis::clock::stepped;
 use parking_lot::Mutex;
 use source::TraceSource;
 use systems::Observe;
@@ -138,10 +139,9 @@ impl Observer {
                 logs.iter_mut().for_each(BoundedLog::trim);
             }
         };
-        Ok(Self {
-            traces,
-            threads: Mutex::new(vec![Periodic::start("observer", READ_PERIOD, Box::new(read))?]),
-        })
+        // Each step reads the log of its node.
+        let period = if stepped::is_on() { STATUS_REPEAT } else { READ_PERIOD };
+        Ok(Self { traces, threads: Mutex::new(vec![Periodic::start("observer", period, Box::new(read))?]) })
     }
 
     /// Starts a thread that asks a node for its status after each period.
@@ -152,6 +152,8 @@ impl Observer {
         ask: Box<dyn Fn() -> Option<Progress> + Send>,
     ) -> Result<()> {
         let traces = Arc::clone(&self.traces);
+        // Each request costs a stepped run as much as several messages.
+        let period = if stepped::is_on() { 2 * period } else { period };
         let poll = move |is_last: bool| {
             if !is_last {
                 traces.poll(node, &ask);

@@ -96,7 +96,8 @@ impl GrowingFile {
             self.file = File::open(&self.path).ok();
         }
         let Some(file) = &mut self.file else { return Ok(Vec::new()) };
-        let added = file.read_to_end(&mut self.partial_line)?;
+        // Most reads find nothing, and `File::read_to_end` would first ask for the size and the position.
+        let added = Read::take(&*file, u64::MAX).read_to_end(&mut self.partial_line)?;
         if added == 0 {
             return Ok(Vec::new());
         }

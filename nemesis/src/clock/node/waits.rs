@@ -73,6 +73,8 @@ const ERESTARTSYS: i64 = -512;
 const SYSCALL_BYTES: u64 = 2;
 
 const MILLISECOND_NS: i64 = 1_000_000;
+/// The sleep with which `sysmon` of Go begins after each wakeup of its program.
+const NAP_NS: i64 = 20_000;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wait {
@@ -82,7 +84,7 @@ pub(super) struct Wait {
     deadline_fake_ns: Option<i64>,
     /// The clock and the fake time at which any kind of wait ends, while it is in progress.
     pub(super) due: Option<(i32, i64)>,
-    /// Whether it is a sleep of less than a millisecond.
+    /// Whether it is a sleep of the thread that monitors the runtime of Go.
     pub(super) is_nap: bool,
     /// Whether the stepper has interrupted the wait because its time has come.
     pub(super) is_expired: bool,
@@ -126,7 +128,7 @@ impl Wait {
                 let deadline = resumed.and_then(|last| last.deadline_fake_ns);
                 let deadline = deadline.unwrap_or_else(|| fake_now.saturating_add(ns));
                 wait.deadline_fake_ns = Some(deadline);
-                wait.is_nap = ns < MILLISECOND_NS && original.orig_rax as i64 == libc::SYS_nanosleep;
+                wait.is_nap = ns == NAP_NS && original.orig_rax as i64 == libc::SYS_nanosleep;
                 wait.due = Some((libc::CLOCK_MONOTONIC, deadline));
                 let left = deadline.saturating_sub(fake_now).max(0);
                 // If the clock is not skewed and the wait is new, the timeout stays unchanged.
@@ -219,6 +221,11 @@ impl Wait {
             self.is_interrupted = false;
         }
         Ok(())
+    }
+
+    /// Whether it is in progress, and waits for the network as an idle program in Go does.
+    pub(super) fn polls(&self) -> bool {
+        self.due.is_some() && self.original.orig_rax as i64 == libc::SYS_epoll_pwait
     }
 
     /// Gives an interrupted wait the result of a timeout.

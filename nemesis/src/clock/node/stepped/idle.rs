@@ -15,6 +15,9 @@ use nix::unistd::Pid;
 /// A thread that cannot be interrupted usually waits for a real disk. After this real time, it probably waits for the run.
 const UNINTERRUPTIBLE_MAX: Duration = Duration::from_secs(60);
 
+/// How the names of the threads of a faulty disk begin.
+const DISK_THREADS: [&str; 4] = ["fuser-", "disk-requests", "disk-replies", "disk-delay"];
+
 /// The threads and processes of a run.
 #[derive(Default)]
 pub(super) struct Census {
@@ -22,6 +25,8 @@ pub(super) struct Census {
     pub processes: BTreeMap<Pid, Process>,
     /// Whether a signal may have woken any thread since the run was last idle.
     pub is_signalled: bool,
+    /// Whether a faulty disk held a thread when the run was last idle.
+    pub waits_for_faulty_disk: bool,
     /// The processor time of the run so far.
     pub used: Duration,
     /// The thread that kept the last scan from being idle. On a busy machine, it may wait long for its turn.
@@ -37,6 +42,8 @@ pub(super) struct Thread {
     /// Its files in `/proc`: the function in which it sleeps, and its state.
     files: [Option<File>; 2],
     waits_for_own_machine: bool,
+    /// Whether it only answers the requests to a faulty disk; `None` until it has slept, and so has its name.
+    serves_disk: Option<bool>,
     uninterruptible_since: Option<Instant>,
 }
 
@@ -91,6 +98,7 @@ impl Census {
                 serial: self.serial,
                 files,
                 waits_for_own_machine: false,
+                serves_disk: None,
                 uninterruptible_since: None,
             },
         );
@@ -141,7 +149,13 @@ impl Census {
             .collect();
         let mut waits_for_faulty_disk = false;
         let mut waits_for_kernel = false;
-        for (&id, thread) in self.threads.iter_mut().rev() {
+        let (servers, others): (Vec<_>, Vec<_>) =
+            self.threads.iter_mut().rev().partition(|(_, thread)| thread.serves_disk == Some(true));
+        for (&id, thread) in others.into_iter().chain(servers) {
+            // These are a third of all threads, and their work matters only to one that waits for it.
+            if thread.serves_disk == Some(true) && !waits_for_faulty_disk && !waits_for_kernel {
+                break;
+            }
             let has_run = || {
                 self.processes.get(&thread.process).is_some_and(|process| active.contains(&process.machine))
             };
@@ -163,12 +177,19 @@ impl Census {
                 State::Asleep => {}
             }
             thread.uninterruptible_since = None;
+            thread.serves_disk.get_or_insert_with(|| {
+                let is_harness =
+                    self.processes.get(&thread.process).is_some_and(|process| !process.is_program);
+                let name = std::fs::read_to_string(format!("/proc/{id}/comm")).unwrap_or_default();
+                is_harness && DISK_THREADS.iter().any(|start| name.starts_with(start))
+            });
         }
         // A thread in a slow sync holds locks for which others wait, and that sync needs time to pass.
         if (waits_for_kernel && !waits_for_faulty_disk) || !self.measure().is_zero() {
             return false;
         }
         self.is_signalled = false;
+        self.waits_for_faulty_disk = waits_for_faulty_disk;
         for process in self.processes.values_mut() {
             process.used_when_idle = process.used;
         }

@@ -35,6 +35,7 @@ use super::page::Page;
 use super::tracee::Tracee;
 use crate::clock::{Child, Clock, ClusterTime};
 use stepper::Stepper;
+pub use stepper::claimed_processors;
 
 /// The run calls the stepper through `getppid`, which every container allows, with this first argument.
 const CALL: i32 = 0x5354_4550;

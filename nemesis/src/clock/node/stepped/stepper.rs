@@ -23,6 +23,7 @@ use super::super::timers::TimerId;
 use super::super::tracee::Tracee;
 use super::super::tracer::{Tracer, pending_events, seize_stopped};
 use super::super::unreached::name;
+use super::super::waits::Wait;
 use super::idle::Census;
 use super::{ADVANCE, GIVE_UP, JOIN, PACE, SETTLE, STAND};
 use crate::Rng;
@@ -47,6 +48,8 @@ const BOOT_COST_MAX: Duration = Duration::from_secs(90);
 const COST_MAX: u32 = 10;
 /// The stepped time between two searches for timers that are out of reach.
 const AUDIT_NS: i64 = 2 * SECOND_NS;
+/// How long the monitor of an idle program in Go may oversleep.
+const OVERSLEEP_NS: i64 = SECOND_NS;
 /// Later deadlines stand for "never": a month.
 const HORIZON_NS: i64 = 30 * 86_400 * SECOND_NS;
 
@@ -70,6 +73,8 @@ pub(super) struct Stepper {
     paced: Option<Instant>,
     /// For how many further pauses the processor counts as shared with other work.
     contended: u32,
+    /// The claim to the processor of the run. It ends when the run leaves the processor idle.
+    claim: Option<UnixDatagram>,
     root: Pid,
     /// The exit status of the run, or why it cannot be stepped.
     end: Option<io::Result<i32>>,
@@ -103,6 +108,7 @@ impl Stepper {
             busy_starts: 0,
             paced: None,
             contended: 0,
+            claim: None,
             root: Pid::this(),
             end: None,
         };
@@ -116,7 +122,7 @@ impl Stepper {
         let processors = sched_getaffinity(Pid::this())?;
         let forwarded = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]);
         let mask = (forwarded | Signal::SIGCHLD).thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
-        let _claim = share_one_processor(child, &processors);
+        self.claim = share_one_processor(child, &processors);
         let ended = self.step(&forwarded);
         let mut left: Vec<_> =
             self.census.processes.keys().copied().chain(ended.is_err().then_some(child)).collect();
@@ -310,7 +316,10 @@ impl Stepper {
             .position(|(tracer, _)| tracer.page.descriptor().as_raw_fd() as u64 == registers.rdx)
             .unwrap_or(0);
         match registers.rsi {
-            PACE => self.paced = (registers.rdx != 0).then(Instant::now),
+            PACE => {
+                self.claim.take_if(|_| self.paced.is_some() && registers.rdx != 0);
+                self.paced = (registers.rdx != 0).then(Instant::now);
+            }
             STAND => self.is_standing = true,
             SETTLE => {
                 self.settling.push_back(tracee.0);
@@ -372,14 +381,24 @@ impl Stepper {
     fn next_alarm(&self, solo: Option<usize>) -> Option<(i64, bool, usize, Alarm)> {
         let mut alarms = Vec::new();
         for (machine, (Tracer { page, threads, timers }, _)) in self.machines.iter().enumerate() {
+            let process_of = |thread| self.census.threads.get(&thread).map(|known| known.process);
             let waits = threads.iter().filter_map(|(&thread, traced)| {
-                // The monitor of Go naps after each timer. It may oversleep while no limit applies.
-                let due = traced
-                    .wait
-                    .as_ref()
-                    .filter(|wait| !(wait.is_expired || (wait.is_nap && solo.is_some())))?
-                    .due?;
-                Some((Alarm::Wait { serial: self.census.threads.get(&thread)?.serial, thread }, due))
+                let wait = traced.wait.as_ref().filter(|wait| !wait.is_expired)?;
+                let (clock, mut due_ns) = wait.due?;
+                // The naps of Go are a third of all wakeups. They matter only while a system call keeps the program from its work.
+                let is_polling = || {
+                    threads.iter().any(|(&other, traced)| {
+                        traced.wait.as_ref().is_some_and(Wait::polls)
+                            && process_of(other) == process_of(thread)
+                    })
+                };
+                if wait.is_nap && !self.census.waits_for_faulty_disk && is_polling() {
+                    due_ns += OVERSLEEP_NS;
+                }
+                Some((
+                    Alarm::Wait { serial: self.census.threads.get(&thread)?.serial, thread },
+                    (clock, due_ns),
+                ))
             });
             for (alarm, (clock, fake_ns)) in
                 waits.chain(timers.due().map(|(id, due)| (Alarm::Timer(id), due)))
@@ -474,12 +493,7 @@ fn share_one_processor(child: Pid, allowed: &CpuSet) -> Option<UnixDatagram> {
     let processors: Vec<_> =
         (0..CpuSet::count()).filter(|&processor| allowed.is_set(processor) == Ok(true)).collect();
     for (turn, &processor) in processors.iter().cycle().take(4096).enumerate() {
-        let name = SocketAddr::from_abstract_name(format!(
-            "harness-processor-{processor}-{}",
-            turn / processors.len()
-        ))
-        .ok()?;
-        let Ok(claim) = UnixDatagram::bind_addr(&name) else { continue };
+        let Ok(claim) = claim(processor, turn / processors.len()) else { continue };
         let mut one = CpuSet::new();
         one.set(processor).ok()?;
         for process in [Pid::this(), child] {
@@ -489,6 +503,18 @@ fn share_one_processor(child: Pid, allowed: &CpuSet) -> Option<UnixDatagram> {
         return Some(claim);
     }
     None
+}
+
+fn claim(processor: usize, turn: usize) -> io::Result<UnixDatagram> {
+    UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!("harness-processor-{processor}-{turn}"))?)
+}
+
+/// The number of processors of this process that stepped runs keep busy.
+pub fn claimed_processors() -> usize {
+    let allowed = sched_getaffinity(Pid::this()).unwrap_or_default();
+    (0..CpuSet::count())
+        .filter(|&processor| allowed.is_set(processor) == Ok(true) && claim(processor, 0).is_err())
+        .count()
 }
 
 fn set_policy(process: Pid, policy: i32) {
