@@ -150,7 +150,12 @@ impl Planner {
 
     /// The names of the scenarios that a search is to run. A name may be repeated.
     pub(crate) fn scenarios(&self) -> impl Iterator<Item = &str> {
-        self.agenda.batches().iter().flat_map(|batch| &batch.scenarios).map(|scenario| &*scenario.name)
+        self.agenda
+            .batches()
+            .iter()
+            .filter(|batch| !batch.setup.is_fallback)
+            .flat_map(|batch| &batch.scenarios)
+            .map(|scenario| &*scenario.name)
     }
 
     /// The options with all their defaults, as TOML.

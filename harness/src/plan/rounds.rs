@@ -88,6 +88,8 @@ impl Rounds<'_, '_> {
             voters = self.stage.sample(&others, size);
         }
         self.add(Move::Elect { candidate: target(&[winner]), voters: Some(target(&voters)) });
+        // Neither a new leader nor a deposed one can be sure of the last commit.
+        self.add(Move::Read(target(&[winner])));
         if self.stage.rng.random()
             && let Some(member) = self.removable.pop()
         {
@@ -104,6 +106,9 @@ impl Rounds<'_, '_> {
         let mut is_injected = is_hit && is_early && self.inject(&line);
         self.write(winner);
         self.replicate(winner, &others, &voters[..needed]);
+        if let Some(deposed) = predecessor {
+            self.add(Move::Read(target(&[deposed])));
+        }
         self.write(winner);
         is_injected |= is_hit && !is_early && self.inject(&line);
         if !self.stage.rng.random_bool(self.late) {
@@ -131,7 +136,7 @@ impl Rounds<'_, '_> {
         self.script.steps.push(Step::Heal([self.script.injections().count()].into()));
     }
 
-    /// The term ends at once, after a few round trips, at its first commit, or when all nodes are level.
+    /// The term ends at once, after a few round trips, at a commit that only the leader knows of, or when all nodes are level.
     fn replicate(&mut self, leader: NodeId, others: &[NodeId], quorum: &[NodeId]) {
         // Rivals that stay behind could not win any later round.
         let end = if self.ahead.contains(&leader) { 3 } else { self.stage.rng.random_range(0..4) };
@@ -154,11 +159,14 @@ impl Rounds<'_, '_> {
                     }
                 }
             }
-            2 => self.add(Move::Deliver {
-                links: target(&[quorum, &[leader]].concat()),
-                trips: None,
-                until_commit: true,
-            }),
+            2 => {
+                let links = target(&[quorum, &[leader]].concat());
+                if self.stage.rng.random() {
+                    self.add(Move::Deliver { links: links.clone(), trips: None, until_commit: false });
+                    self.add(Move::Write(1, target(&[leader])));
+                }
+                self.add(Move::Deliver { links, trips: None, until_commit: true });
+            }
             _ => self.add(Move::Deliver { links: Target::All, trips: None, until_commit: false }),
         }
     }

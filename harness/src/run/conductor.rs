@@ -12,6 +12,7 @@ use checkers::history::NodeId;
 use checkers::log_lines::printable;
 use checkers::timeline::NodeState;
 use nemesis::clock::{NodeClock, stepped};
+use nemesis::cluster::Request;
 use nemesis::disk::{Disk, FaultyDisk};
 use nemesis::net::{Endpoint, LATENCY, Link, Network};
 use parking_lot::Mutex;
@@ -39,9 +40,9 @@ const QUIET_MAX: Duration = Duration::from_millis(100);
 pub(super) struct Conductor {
     shared: Arc<Mutex<Podium>>,
     thread: Option<JoinHandle<()>>,
-    /// The node for which a script wants a write.
-    write_at: Mutex<NodeId>,
-    wants_write: Notify,
+    /// What a script wants a client to send, and to which node.
+    wanted: Mutex<(NodeId, Request)>,
+    is_wanted: Notify,
 }
 
 /// The thread that has locked this takes the next step.
@@ -121,7 +122,12 @@ impl Conductor {
                 }
             }
         });
-        Ok(Self { shared, thread: Some(thread), write_at: Mutex::new(nodes[0]), wants_write: Notify::new() })
+        Ok(Self {
+            shared,
+            thread: Some(thread),
+            wanted: Mutex::new((nodes[0], Request::Write)),
+            is_wanted: Notify::new(),
+        })
     }
 
     pub(super) fn announce(&self, line: String) {
@@ -160,11 +166,11 @@ impl Conductor {
         });
     }
 
-    /// Returns when the node has got a write of a new client.
-    pub(super) fn write(&self, node: NodeId) {
+    /// Returns when the node has got a request of a new client.
+    pub(super) fn request(&self, node: NodeId, request: Request) {
         let mut podium = self.shared.lock();
-        *self.write_at.lock() = node;
-        self.wants_write.notify_one();
+        *self.wanted.lock() = (node, request);
+        self.is_wanted.notify_one();
         stepped::settle();
         let link = Link::new(Endpoint::Harness, node);
         for _ in 0..REQUEST_TRIPS_MAX {
@@ -174,10 +180,10 @@ impl Conductor {
         }
     }
 
-    /// Waits for a call of [`write`](Self::write).
-    pub(super) async fn requested_write(&self) -> NodeId {
-        self.wants_write.notified().await;
-        *self.write_at.lock()
+    /// Waits for a call of [`request`](Self::request).
+    pub(super) async fn next_request(&self) -> (NodeId, Request) {
+        self.is_wanted.notified().await;
+        *self.wanted.lock()
     }
 
     /// Stops the time after this number of steps, and waits for that.

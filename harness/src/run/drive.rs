@@ -23,6 +23,7 @@ use checkers::sort::OrderBy;
 use checkers::timeline::Moment;
 use checkers::{Consistency, overload};
 use nemesis::clock::stepped;
+use nemesis::cluster::Request;
 use nemesis::script::Schedule;
 use nemesis::{actor, mutant};
 use parking_lot::Mutex;
@@ -80,10 +81,11 @@ impl Driver {
             if plan.stepped { self.pace_outages() } else { super::overload::monitor(Arc::clone(recorder)) }?;
         let sent_before = self.packets_sent();
         tokio::select! {
-                    biased; healed = self.nemesis() => healed?,
-        () = self.write_on_request(&mut clients) => unreachable!("`write_on_request` never returns"),
-                    () = self.show_progress(progress) => unreachable!("`show_progress` never returns"),
-                }
+            biased;
+            healed = self.nemesis() => healed?,
+            () = self.send_on_request(&mut clients) => unreachable!("`send_on_request` never returns"),
+            () = self.show_progress(progress) => unreachable!("`show_progress` never returns"),
+        }
         let packets = self.packets_sent() - sent_before;
         let has_written = self.cluster.observer().counts().last_write_request > 0;
         if !stop.requested() {
@@ -240,23 +242,35 @@ impl Driver {
         tasks
     }
 
-    /// Starts a process for each write that a script requests, until the caller drops this future.
-    async fn write_on_request(self: &Arc<Self>, clients: &mut JoinSet<()>) {
+    /// Starts a process for each operation that a script requests, until the caller drops this future.
+    async fn send_on_request(self: &Arc<Self>, clients: &mut JoinSet<()>) {
         let Some(conductor) = self.cluster.conductor() else { return std::future::pending().await };
         let mut rng = Pcg64Mcg::seed_from_u64(!self.plan.seed_of(RandomStream::Operations));
         // The start of a client can be that of a program.
         let idle = Arc::new(Mutex::new(BTreeMap::new()));
+        let mut written = None;
         loop {
-            let node = conductor.requested_write().await;
+            let (node, request) = conductor.next_request().await;
             let slot = ClientSlot::probe(self.plan.concurrency, node);
             let mut process = idle
                 .lock()
                 .remove(&node)
                 .unwrap_or_else(|| self.process(node, slot, self.plan.operation_timeout_ms));
-            let mut op = process.next(&mut rng);
-            while !has_written(&op, &Completion::Ok(Reply::Write)) {
-                op = process.next(&mut rng);
-            }
+            let op = match request {
+                Request::Write => {
+                    let is_write = |op: &Op| has_written(op, &Completion::Ok(Reply::Write));
+                    let write = std::iter::repeat_with(|| process.next(&mut rng)).find(is_write);
+                    written = write.as_ref().and_then(Op::key).map(str::to_owned);
+                    write
+                }
+                Request::Read => self
+                    .generator
+                    .lock()
+                    .final_reads()
+                    .into_iter()
+                    .rfind(|read| written.is_none() || read.key() == written.as_deref()),
+            };
+            let Some(op) = op else { continue };
             let idle = Arc::clone(&idle);
             clients.spawn(async move {
                 process.perform(&op).await;

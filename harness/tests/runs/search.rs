@@ -6,7 +6,7 @@ use std::path::Path;
 use checkers::timeline::COUNTERS;
 use harness::results::evidence::read_evidence;
 use harness::results::run_dir::RunDir;
-use harness::spec::scenario;
+
 use serde_json::Value as Json;
 use test_runner::{Needs, require};
 
@@ -74,8 +74,8 @@ fn sweep_of_all_scenarios_causes_no_alarm() {
     let summary =
         run(scratch.path(), "test --system black-box --mode simulated --seed 1 --runs 60 --jobs 1", 0);
     let covered = &summary["cases"][0]["covered"];
-    for scenario in scenario::select("all").expect("the built-in ones") {
-        assert!(covered["scenarios"][&scenario.name].as_u64() > Some(0), "{}: {covered}", scenario.name);
+    for (name, runs) in covered["scenarios"].as_object().expect("scenarios") {
+        assert!(runs.as_u64() > Some(0), "{name}: {covered}");
     }
     for counter in COUNTERS.iter().filter(|counter| counter.is_aim) {
         assert!(covered["counters"][counter.name].as_u64() > Some(0), "{}: {covered}", counter.name);
@@ -119,4 +119,34 @@ fn a_wait_that_expires_is_named_in_the_result() {
     let run =
         run(scratch.path(), &format!("test --mode simulated --seed 1 --scenario {}", file.display()), 0);
     assert!(run["findings"].to_string().contains("expired, such as until"), "{run}");
+}
+
+#[apply(case)]
+fn a_search_runs_everything_once_before_anything_twice_and_names_the_rest() {
+    let scratch = Scratch::new("search-breadth");
+    let summary =
+        run(scratch.path(), "test --system black-box --mode simulated --nodes 3 --runs 4 --jobs 1", 0);
+    let mut runs = summary["cases"][0]["covered"]["scenarios"].as_object().expect("scenarios").clone();
+    for ending in ["each-node-leads", "final-crash"] {
+        assert_eq!(runs.remove(ending), Some(4.into()), "{runs:?}");
+    }
+    assert!(runs.values().all(|times| times.as_u64() <= Some(1)), "{runs:?}");
+    assert_eq!(runs["follower-loses-leader"], 0);
+}
+
+#[apply(case)]
+fn a_sweep_crashes_at_successive_operations_and_then_needs_the_crashed_node() {
+    let scratch = Scratch::new("search-sweep");
+    run(scratch.path(), "test --mode simulated --seed 1 --scenario crash-while-appending", 0);
+    let history = fs::read_to_string(scratch.path().join("latest/history.jsonl")).expect("it has a history");
+    let events = history.lines().map(|line| serde_json::from_str::<Json>(line).expect(line));
+    let injected = Vec::from_iter(
+        events.filter(|event| event["phase"] == "inject" && event["receipt"]["outcome"] == "installed"),
+    );
+    assert_eq!(injected.len(), 8, "{injected:?}");
+    for (pair, nth) in injected.chunks(2).zip(1..) {
+        assert!(pair[0].to_string().contains(&format!("nth={nth}")), "{}", pair[0]);
+        assert!(pair[1]["fault"] == "partition" && pair[1]["nodes"] != pair[0]["nodes"], "{pair:?}");
+    }
+    assert_eq!(history.matches("a write succeeded").count(), 4);
 }

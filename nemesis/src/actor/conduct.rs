@@ -9,7 +9,7 @@ use evidence::history::trace::Role;
 use evidence::history::{NodeId, Source};
 
 use super::{Halt, Injector, Nemesis};
-use crate::cluster::Steps;
+use crate::cluster::{Request, Steps};
 use crate::faults::Needs;
 use crate::net::{Endpoint, Link};
 use crate::script::Move;
@@ -59,9 +59,10 @@ impl<I: Injector> Nemesis<'_, I> {
             Move::Lose(_) => baton.lose(&links),
             Move::Write(times, _) => {
                 for &node in &nodes[0].repeat(times as usize) {
-                    steps.write(node);
+                    steps.request(node, Request::Write);
                 }
             }
+            Move::Read(_) => nodes[0].iter().for_each(|&node| steps.request(node, Request::Read)),
             Move::Advance(time_ms, _) => {
                 for _ in 0..time_ms.div_ceil(heartbeat_ms) {
                     let _has_passed_for_all = nodes[0].iter().any(|&node| baton.beat(node));

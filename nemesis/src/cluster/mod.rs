@@ -26,7 +26,7 @@ mod steps;
 pub use active::{ActiveFault, Flip, Paused, Slowed};
 pub(crate) use active::{SkewedClock, Storm};
 pub use maintenance::{Compacted, Maintenance, VersionChange};
-pub use steps::Steps;
+pub use steps::{Request, Steps};
 
 /// Starts, stops and lists the OS processes of the nodes.
 pub trait Processes {

@@ -7,6 +7,15 @@ use evidence::timeline::NodeState;
 
 use crate::net::Link;
 
+/// What a script lets a client send.
+#[derive(Clone, Copy, Debug)]
+pub enum Request {
+    /// A write of the workload.
+    Write,
+    /// A read of the key of the last such write.
+    Read,
+}
+
 /// Each method that acts returns when the cluster is idle again, and its logs have been read.
 pub trait Steps {
     /// Names the move to which the next step belongs.
@@ -31,8 +40,8 @@ pub trait Steps {
     /// if a fault skews this one. Returns whether it has passed for all.
     fn advance(&self, node: NodeId, time: Duration) -> bool;
 
-    /// Lets a new client send a write to the node, and does not wait for the answer.
-    fn write(&self, node: NodeId);
+    /// Lets a new client send a request to the node, and does not wait for the answer.
+    fn request(&self, node: NodeId, request: Request);
 
     /// The role and the term that the node has last shown.
     fn state(&self, node: NodeId) -> NodeState;

@@ -49,6 +49,8 @@ pub enum Move {
     Lose(Target),
     /// Sends this number of writes to each of these nodes.
     Write(u64, Target),
+    /// Asks each of these nodes for the key of the last such write.
+    Read(Target),
     /// Advances only the clocks of these nodes, by this time.
     Advance(u64, Target),
 }
@@ -60,6 +62,7 @@ impl Move {
             Self::Elect { candidate, voters } => [candidate].into_iter().chain(voters).collect(),
             Self::Deliver { links: target, .. }
             | Self::Lose(target)
+            | Self::Read(target)
             | Self::Write(_, target)
             | Self::Advance(_, target) => vec![target],
         }
@@ -76,6 +79,7 @@ impl fmt::Display for Move {
                 write!(f, "deliver {trips}{links}{}", if *until_commit { " until commit" } else { "" })
             }
             Self::Lose(links) => write!(f, "lose {links}"),
+            Self::Read(nodes) => write!(f, "read at {nodes}"),
             Self::Write(times, nodes) => write!(f, "write {times} at {nodes}"),
             Self::Advance(time_ms, nodes) => write!(f, "advance {time_ms}ms at {nodes}"),
         }
@@ -146,7 +150,7 @@ pub enum Line {
     BareMajority,
     /// `until 4 answers by TARGET within 2`: the rise, the counter, the nodes and the limit.
     Until(Amount, &'static Counter, Option<Target>, Amount),
-    /// `elect`, `deliver`, `lose`, `write` or `advance`, with the range of its number if it has one.
+    /// `elect`, `deliver`, `lose`, `write`, `read` or `advance`, with the range of its number if it has one.
     Move(Move, Option<Amount>),
     /// `rounds 4..8`: this number of drawn elections, each with its writes, deliveries and crashes.
     Rounds(Amount),

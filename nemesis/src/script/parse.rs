@@ -5,7 +5,8 @@
 //!        | "until" ("injected" | "healed" | "served" | "caught-up" | [amount] COUNTER ["by" TARGET]) ["within" amount]
 //!        | ("expect" | "assert") COUNTER [(">=" | "<=") NUMBER] ["if" switch {"," switch}] ["because" TEXT]
 //!        | "elect" TARGET ["by" TARGET] | "deliver" [amount] TARGET ["until commit"] | "lose" TARGET
-//!        | ("write" | "advance") amount "at" TARGET | "rounds" amount | "crash-point" TARGET | "bare-majority"
+//!        | ("write" | "advance") amount "at" TARGET | "read" "at" TARGET
+//!        | "rounds" amount | "crash-point" TARGET | "bare-majority"
 //! amount = NUMBER [".." NUMBER] ["t" | "ms" | "s"]
 //! ```
 //!
@@ -116,7 +117,7 @@ fn statement(input: &mut &str) -> Result<Line> {
     } else if keyword(input, "assert") {
         expectation(input, true)
     } else if let Some(name) =
-        ["elect", "deliver", "lose", "write", "advance"].into_iter().find(|name| keyword(input, name))
+        ["elect", "deliver", "lose", "write", "read", "advance"].into_iter().find(|name| keyword(input, name))
     {
         conduct(input, name)
     } else {
@@ -145,7 +146,11 @@ fn conduct(input: &mut &str, name: &str) -> Result<Line> {
         "lose" => Move::Lose(links(input)?),
         _ => {
             (space0, "at ", space0).context(Label("`at` and a target")).parse_next(input)?;
-            if name == "write" { Move::Write(0, nodes(input)?) } else { Move::Advance(0, nodes(input)?) }
+            match name {
+                "write" => Move::Write(0, nodes(input)?),
+                "read" => Move::Read(nodes(input)?),
+                _ => Move::Advance(0, nodes(input)?),
+            }
         }
     };
     Ok(Line::Move(step, number))

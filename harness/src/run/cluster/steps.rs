@@ -5,7 +5,7 @@ use crate::run::conductor::Conductor;
 use checkers::history::NodeId;
 use checkers::timeline::NodeState;
 use nemesis::clock::Clock;
-use nemesis::cluster::Steps;
+use nemesis::cluster::{Request, Steps};
 use nemesis::net::Link;
 use std::time::Duration;
 use systems::Action;
@@ -55,8 +55,8 @@ impl Steps for RunningCluster {
         is_for_all
     }
 
-    fn write(&self, node: NodeId) {
-        self.conducting().write(node);
+    fn request(&self, node: NodeId, request: Request) {
+        self.conducting().request(node, request);
     }
 
     fn state(&self, node: NodeId) -> NodeState {
