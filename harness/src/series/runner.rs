@@ -305,7 +305,9 @@ impl<'a> SeriesRunner<'a> {
     /// Whether a case uses all its time, and abandons the runs that have not ended by then.
     fn is_open_ended(&self, case: usize) -> bool {
         let entry = self.worker.entry(case);
-        self.cases[case].case.is_guided || (entry.budget.is_some() && !entry.is_measured())
+        let known = &self.cases[case].case;
+        (known.is_guided && known.spec.time_limit.is_none())
+            || (entry.budget.is_some() && !entry.is_measured())
     }
 
     fn is_over(&self, case: usize) -> bool {

@@ -329,7 +329,7 @@ fn a_night_with_other_entries_starts_anew() {
 #[apply(case)]
 fn an_entry_without_a_run_is_not_green() {
     let place = Place::new("no-run");
-    place.write("nightly.toml", &format!("[[entries]]\nname = 'long'\nrun = {{ time-limit = '10m' }}\n[[entries]]\nname = 'b'\nruns = 1\nrun = {{ {KILLS} }}"));
+    place.write("nightly.toml", &format!("[[entries]]\nname = 'long'\nrun = {{ faults = 'kill', time-limit = '10m' }}\n[[entries]]\nname = 'b'\nruns = 1\nrun = {{ {KILLS} }}"));
     let summary = object(&place.ends("nightly --budget 5m --json", 2, ""));
     assert_eq!(column(&summary, "outcome"), json!(["untested", "as-expected"]));
     place.entry("faults = 'kill'");
