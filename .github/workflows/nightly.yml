@@ -140,7 +140,9 @@ jobs:
       - run: |
           chmod +x target/release/harness
           target/release/harness report results/saved/*/
-          python3 harness/tests/browser/report.py results/saved/*/report.html
+          # The planted bugs leave an example of each kind of violation that raft-kv can have.
+          target/release/harness suite bugs exposing --mode simulated
+          python3 harness/tests/browser/report.py results/saved/*/report.html results/bugs/*/examples/*/report.html
 
   checkers:
     runs-on: ubuntu-24.04

@@ -64,7 +64,7 @@ impl Error {
     pub fn exit_status(&self) -> u8 {
         match self.origin {
             ErrorOrigin::Usage => 254,
-            ErrorOrigin::Machine | ErrorOrigin::SlowBoot => 255,
+            ErrorOrigin::Machine | ErrorOrigin::SlowBoot | ErrorOrigin::ExitAtBoot => 255,
         }
     }
 }

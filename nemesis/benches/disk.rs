@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use nemesis::disk::{CAPACITY_BYTES, DEVICE, Disk};
+use nemesis::disk::{DEVICE, Disk};
 use nemesis::net::{Request, enter};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::statfs::statfs;
@@ -38,7 +38,7 @@ fn main() -> io::Result<()> {
         std::fs::create_dir_all(directory)?;
     }
     mount(Some("tmpfs"), &memory, Some("tmpfs"), MsFlags::empty(), None::<&str>)?;
-    let disk = Disk::mount(Path::new(DEVICE), &faulty, CAPACITY_BYTES).map_err(io::Error::other)?;
+    let disk = Disk::mount(Path::new(DEVICE), &faulty, 1 << 30).map_err(io::Error::other)?;
     let names = [
         format!("{} ({:?})", native.display(), statfs(&native)?.filesystem_type()),
         "tmpfs".to_owned(),

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use evidence::Evidence;
-use evidence::disturbance::disturbances;
+use evidence::disturbance::until_healed;
 use evidence::history::trace::{Role, Trace, TraceEvent};
 use evidence::history::{Completion, Event, FaultPhase, NodeId, Operation, Outcome, Phase, Receipt, Time};
 use evidence::sort::OrderBy;
@@ -19,7 +19,7 @@ use serde::Serialize;
 use crate::explain::AnomalyCase;
 use crate::explain::counterexample::{Counterexample, describe};
 use crate::explain::diagnosis::Diagnosis;
-use crate::finding::{Finding, Verdict};
+use crate::finding::{Finding, Symptom, Verdict};
 
 /// The maximum number of characters of a text. Values from a history can be megabytes long.
 const TEXT_MAX: usize = 300;
@@ -38,10 +38,14 @@ pub struct Chart {
     format: u32,
     /// The nodes of the cluster.
     pub nodes: Vec<String>,
-    span: (f64, f64),
+    /// The start and the end of the run.
+    pub span: (f64, f64),
     phases: Vec<(&'static str, f64)>,
     /// The period that is visible when the timeline is opened: the anomaly with its cause, or the whole run.
     pub focus: (f64, f64),
+    /// The nodes that take part in the first violation.
+    #[serde(skip)]
+    pub involved: Vec<NodeId>,
     /// The marks for the cause and for the anomaly.
     pub marks: Vec<ChartMark>,
     /// The findings, in causal order.
@@ -67,8 +71,7 @@ pub struct ChartMark {
     pub at: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     node: Option<NodeId>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    term: Option<u64>,
+
     /// A description of the event.
     pub text: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -98,7 +101,7 @@ pub struct ShownFinding {
 #[derive(Debug, Serialize)]
 struct Leader {
     node: NodeId,
-    term: u64,
+    title: String,
     from: f64,
     until: f64,
 }
@@ -160,6 +163,11 @@ struct Seconds {
 }
 
 impl Chart {
+    /// The time at which the failure began; without one, the end of the run.
+    pub fn onset(&self) -> f64 {
+        self.marks.iter().find(|mark| mark.kind == Some("anomaly")).map_or(self.span.1, |mark| mark.at)
+    }
+
     /// Creates the timeline of a run. The timeline lists at most `operations_max` operations.
     pub fn new(
         evidence: &Evidence,
@@ -169,12 +177,17 @@ impl Chart {
         operations_max: usize,
     ) -> Self {
         let history = &evidence.history;
-        let last = history.last_time();
-        let case = diagnosis.and_then(|_| {
-            let invalid = findings.iter().find(|finding| finding.verdict() == Verdict::Invalid)?;
-            Some(AnomalyCase::new(evidence, invalid.anomalies.first()?))
-        });
-        let period = case.as_ref().and_then(AnomalyCase::period);
+
+        let invalid = findings.iter().find(|finding| finding.verdict() == Verdict::Invalid);
+        let case = diagnosis.and_then(|_| Some(AnomalyCase::new(evidence, invalid?.anomalies.first()?)));
+        // Nodes report their states after the last event of the history.
+        let last = history.last_time().max(case.as_ref().map_or(0, |case| case.until));
+        // The states are compared only at the end, so they may have diverged at any time.
+        let is_timeless = invalid.is_some_and(|finding| finding.symptom == Symptom::DifferenceAtTheEnd);
+        let period = case
+            .as_ref()
+            .filter(|_| !is_timeless)
+            .and_then(|case| case.period_from_onset().or_else(|| case.period()));
         let (from, until) = period.unwrap_or((0, last));
         let margin = (until - from) / 8 + 20_000_000;
         let focus = match period {
@@ -196,11 +209,11 @@ impl Chart {
         let phases =
             [(Phase::Drive, "drive"), (Phase::Recovery, "recovery"), (Phase::FinalReads, "final reads")];
         let phases = phases.iter().filter_map(|&(phase, name)| Some((name, ms(history.phase_start(phase)?))));
-        let leader = |LeadershipInterval { node, term, from, until }| Leader {
-            node,
-            term,
-            from: ms(from),
-            until: ms(until.min(last)),
+        let leader = |led: LeadershipInterval| Leader {
+            node: led.node,
+            title: format!("leader{}", led.term_after(" of term ")),
+            from: ms(led.from),
+            until: ms(led.until.min(last)),
         };
         let covered = Timeline::of(evidence).marks.into_iter().map(|(time, counter)| ShownAim {
             name: counter.name,
@@ -212,6 +225,7 @@ impl Chart {
             span: (0.0, ms(last)),
             phases: phases.collect(),
             focus: (ms(focus.0), ms(focus.1)),
+            involved: case.as_ref().map(AnomalyCase::involved).unwrap_or_default(),
             marks: case.as_ref().map(|case| marks(case, diagnosis)).unwrap_or_default(),
             findings: findings.iter().map(|finding| shown_finding(evidence, finding)).collect(),
             leaders: leadership_intervals(evidence).into_iter().map(leader).collect(),
@@ -254,21 +268,30 @@ fn node_names(evidence: &Evidence) -> Vec<String> {
 }
 
 fn marks(case: &AnomalyCase<'_>, diagnosis: Option<&Diagnosis>) -> Vec<ChartMark> {
-    let mark =
-        |at, node, text: &str, kind| ChartMark { at: ms(at), node, term: None, text: short(text), kind };
-    let election = case.last_election().map(|&LeadershipInterval { node, term, from, .. }| {
-        mark(from, Some(node), &format!("{node} became leader of term {term}"), Some("cause"))
+    let mark = |at, node, text: &str, kind| ChartMark { at: ms(at), node, text: short(text), kind };
+    let election = case.last_election().map(|led| {
+        mark(
+            led.from,
+            Some(led.node),
+            &format!("{} became leader{}", led.node, led.term_after(" of term ")),
+            Some("cause"),
+        )
     });
     let last = case.last_event().zip(diagnosis);
     let anomaly = last.map(|(last, diagnosis)| mark(last.at, last.node, &diagnosis.title, Some("anomaly")));
-    election.into_iter().chain(anomaly).collect()
+    let onset = case
+        .onset()
+        .map(|(at, text)| mark(at, case.stall.and_then(|stall| stall.node), &text, Some("anomaly")));
+    election.into_iter().chain(onset).chain(anomaly).collect()
 }
 
 fn shown_finding(evidence: &Evidence, finding: &Finding) -> ShownFinding {
     let anomaly = finding.anomalies.first().filter(|_| finding.verdict() == Verdict::Invalid);
     let core = anomaly.map(|anomaly| Counterexample::of(evidence, anomaly));
     let operations = core.iter().flat_map(|core| &core.operations);
-    let times = core.as_ref().map(Counterexample::times).unwrap_or_default();
+    let mut times = core.as_ref().map(Counterexample::times).unwrap_or_default();
+    times
+        .extend(anomaly.and_then(|anomaly| anomaly.stall).iter().flat_map(|stall| [stall.from, stall.until]));
     ShownFinding {
         checker: finding.checker.clone(),
         verdict: finding.verdict(),
@@ -287,8 +310,11 @@ fn elections(evidence: &Evidence) -> Vec<ChartMark> {
     for (place, event) in evidence.events() {
         if let TraceEvent::Role { role: Role::Candidate, term } = *event {
             let (node, at) = (place.node(), ms(evidence.time(place)));
-            let text = format!("{node} started an election for term {term}");
-            elections.push(ChartMark { at, node: Some(node), term: Some(term), text, kind: None });
+            let mut text = format!("{node} started an election");
+            if evidence.expectations.trace_coverage.has_terms() {
+                text += &format!(" for term {term}");
+            }
+            elections.push(ChartMark { at, node: Some(node), text, kind: None });
         }
     }
     elections.sort_by(|a, b| a.at.total_cmp(&b.at));
@@ -304,7 +330,12 @@ fn commits(evidence: &Evidence, trace: &Trace) -> Vec<(f64, u64)> {
     let step = evidence.history.last_time() / EVENTS_MAX as u64;
     let mut steps: Vec<(Time, u64)> = Vec::new();
     for (at, event) in evidence.timed(trace) {
-        let TraceEvent::Commit { index, .. } = *event else { continue };
+        let index = match *event {
+            TraceEvent::Commit { index, .. } => Some(index),
+            TraceEvent::Progress(progress) => progress.commit,
+            _ => None,
+        };
+        let Some(index) = index else { continue };
         match steps.last_mut() {
             Some(last) if at < last.0 + step => last.1 = index,
             _ => steps.push((at, index)),
@@ -327,7 +358,7 @@ fn trace_events(evidence: &Evidence, trace: &Trace, (from, until): (Time, Time))
         if is_near || is_important {
             // If there are too many events, only the events nearest to the anomaly are kept.
             let distance = if at < from { from - at } else { at.saturating_sub(until) };
-            events.push((distance, !is_important, at, short(&describe(event))));
+            events.push((distance, !is_important, at, short(&describe(evidence, event))));
         }
     }
     events.order_by(|(distance, is_minor, at, _)| (*distance, *is_minor, *at));
@@ -337,7 +368,7 @@ fn trace_events(evidence: &Evidence, trace: &Trace, (from, until): (Time, Time))
 }
 
 fn faults(evidence: &Evidence, last: Time, focus: (Time, Time)) -> Vec<ShownFault> {
-    let active = disturbances(evidence);
+    let active = until_healed(evidence);
     let mut faults = Vec::new();
     for &(index, ref event) in evidence.history.incidents() {
         let (name, nodes, began, at, receipt) = match event {

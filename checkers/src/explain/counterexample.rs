@@ -88,7 +88,13 @@ impl Counterexample {
         let mut trace = Vec::new();
         for (place, event) in evidence.traces.iter().flat_map(|trace| trace.named(&named)) {
             let (EventRef { file, line }, time_ns) = (place.locate(), evidence.time(place));
-            trace.push(CoreEvent { node: place.node(), time_ns, event: describe(event), file, line });
+            trace.push(CoreEvent {
+                node: place.node(),
+                time_ns,
+                event: describe(evidence, event),
+                file,
+                line,
+            });
         }
         trace.order_by(|event| (event.time_ns, event.node));
         Counterexample { operations, trace }
@@ -103,8 +109,11 @@ impl Counterexample {
 }
 
 /// Describes a trace event in a few words.
-pub(crate) fn describe(event: &TraceEvent) -> String {
+pub(crate) fn describe(evidence: &Evidence, event: &TraceEvent) -> String {
+    let has_terms = evidence.expectations.trace_coverage.has_terms();
     match event {
+        TraceEvent::Role { role, .. } if !has_terms => describe_role(*role, 0),
+        TraceEvent::Term { .. } | TraceEvent::Vote { .. } if !has_terms => "takes over".to_owned(),
         // Traces that are derived from a log contain 0 for an unknown term.
         TraceEvent::Boot { term: 0, last_index: 0, .. } => "starts".to_owned(),
         TraceEvent::Boot { term, last_index, last_term, .. } => {
@@ -184,6 +193,7 @@ pub(crate) fn describe(event: &TraceEvent) -> String {
         TraceEvent::RealTime { what } => format!("ran in real time: {what}"),
         TraceEvent::OlderTerm { term } => format!("logs the older term {term}"),
         TraceEvent::LeaderWithoutTerm => "leads an unknown term".to_owned(),
+        TraceEvent::StillLeads => "still leads".to_owned(),
         TraceEvent::SharedTerms => "allows several leaders in a term".to_owned(),
         TraceEvent::VoteReceived { term, voter, .. } => {
             format!("receives the vote of {voter} in term {term}")
@@ -208,6 +218,7 @@ fn describe_role(role: Role, term: Term) -> String {
         Role::Follower if term == 0 => "follower".to_owned(),
         Role::PreCandidate if term == 0 => "pre-candidate".to_owned(),
         Role::Candidate if term == 0 => "candidate".to_owned(),
+        Role::Leader if term == 0 => "leads".to_owned(),
         Role::Leader => format!("leads term {term}"),
         Role::Candidate => format!("candidate in term {term}"),
         Role::PreCandidate => format!("pre-candidate in term {term}"),

@@ -14,13 +14,13 @@ use evidence::disturbance::Disturbance;
 use evidence::history::event_ref::lines_of;
 use evidence::history::{Event, EventRef, FaultEffect, NodeId, Phase, Source, Time};
 use evidence::sort::OrderBy;
-use evidence::text::log_lines::{is_error, printable};
+use evidence::text::log_lines::{is_logged_error, printable};
 use evidence::text::plain::message;
 use evidence::text::{count, names, seconds};
 use serde::Serialize;
 
 use crate::explain::{AnomalyCase, PERIOD_MAX_NS};
-use crate::finding::{Anomaly, AnomalyKind, Finding, Suspect, Symptom, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Finding, Stall, Suspect, Symptom, Verdict};
 
 /// Maximum number of nodes whose lost data the sentence about a power loss describes.
 const LOSSES_MAX: usize = 2;
@@ -81,10 +81,21 @@ impl Diagnosis {
             // This checker reports only events that no fault explains.
             _ if symptom == Symptom::NeedlessElection => None,
             [] => None,
-            faults => Some(faults_sentence(evidence, faults, at)),
+            faults => Some(faults_sentence(&case, faults)),
         };
         let from = faults.iter().map(|fault| fault.began).fold(case.first_event(), Time::min);
-        let mut errors = Vec::from_iter(node_error(evidence, &nodes, from, at, symptom == Symptom::Crash));
+        let mut errors = Vec::from_iter(node_error(
+            evidence,
+            &nodes,
+            from,
+            at.max(case.stall.map_or(0, |stall| stall.until)),
+            symptom,
+        ));
+        if let Some(Stall { node: Some(node), from, .. }) =
+            case.stall.filter(|_| symptom == Symptom::NoRecovery)
+        {
+            errors.insert(0, format!("The last progress of {node} was at {}.", seconds(from)));
+        }
         if let Some(event) = &event {
             for trace in &evidence.traces {
                 for (place, _) in trace.named(&[&event.event]) {
@@ -106,7 +117,11 @@ impl Diagnosis {
             if anomaly.kind == AnomalyKind::StaleRead { case.replaced_leader() } else { None };
         let title = anomaly.title.clone();
         let cause = replaced_leader.unwrap_or_else(|| match &event {
-            Some(event) if anomaly.at == Some(event.at) || !evidence.history.has_times() => {
+            Some(event)
+                if anomaly.at == Some(event.at)
+                    || anomaly.stall.is_some()
+                    || !evidence.history.has_times() =>
+            {
                 sentence(&format!("{what} ({})", event.event))
             }
             Some(event) => sentence(&format!("{what} ({}, {})", seconds(event.at), event.event)),
@@ -128,20 +143,24 @@ fn node_error(
     nodes: &[NodeId],
     from: Time,
     until: Time,
-    is_about_panic: bool,
+    symptom: Symptom,
 ) -> Option<String> {
     let errors = evidence.history.incidents().iter().filter_map(|(_, event)| match event {
-        Event::NodeError { time, node, panic, text } => Some((*panic, *time, *node, text)),
+        Event::NodeError { time, node, panic, text } if *panic || is_logged_error(text) => {
+            Some((*panic, *time, *node, text))
+        }
         Event::Death { time, node, log, .. } => {
-            Some((false, *time, *node, log.iter().rfind(|line| is_error(line))?))
+            Some((false, *time, *node, log.iter().rfind(|line| is_logged_error(line))?))
         }
         _ => None,
     });
-    let period = from..=until.saturating_add(ERROR_DELAY_NS);
+    // A later error may describe a failure, but it cannot have caused a wrong answer.
+    let period = from..=until.saturating_add(if symptom.is_failure() { ERROR_DELAY_NS } else { 0 });
     let (panic, time, node, text) =
         errors.filter(|(_, time, node, _)| period.contains(time) && nodes.contains(node)).max()?;
     let (what, quote) = (if panic { "Panic" } else { "Last error" }, printable(text, QUOTE_CHARS));
-    (!(panic && is_about_panic)).then(|| format!("{what} of {node}, at {}: {quote}", seconds(time)))
+    (!(panic && symptom == Symptom::Crash))
+        .then(|| format!("{what} of {node}, at {}: {quote}", seconds(time)))
 }
 
 /// Quotes the most frequent error that the clients of the nodes received since the failure began.
@@ -213,9 +232,11 @@ fn likely_faults<'a>(
 ) -> Vec<&'a Disturbance> {
     let size = evidence.expectations.nodes.len();
     let depends_on_disk = suspect == Some(Suspect::LostData);
-    let from = match symptom {
-        Symptom::DifferenceAtTheEnd => 0,
-        _ => case.first_event().max(at.saturating_sub(PERIOD_MAX_NS)),
+    let (from, at) = match (case.period_from_onset(), symptom) {
+        (Some(period), _) if case.stall.is_some() => period,
+        (Some((from, _)), _) => (from, at),
+        (None, Symptom::DifferenceAtTheEnd) => (0, at),
+        (None, _) => (case.first_event().max(at.saturating_sub(PERIOD_MAX_NS)), at),
     };
     let replaced = case.last_replaced(from, at);
     let relevance = |fault: &&Disturbance| {
@@ -254,7 +275,7 @@ fn likely_faults<'a>(
     ranked.order_by(|(relevance, _)| Reverse(*relevance));
     let mut faults = ranked.into_iter().map(|(_, fault)| fault).collect::<Vec<_>>();
     // A node can fail long after its last fault was healed.
-    if faults.is_empty() && symptom.is_failure() {
+    if faults.is_empty() && (symptom.is_failure() || case.stall.is_some()) {
         faults.extend(last);
     }
     faults
@@ -270,26 +291,30 @@ fn all_faults(faults: &[Disturbance]) -> Option<String> {
     (!counts.is_empty()).then(|| format!("Faults of the run: {}.", counts.join(", ")))
 }
 
-fn faults_sentence(evidence: &Evidence, faults: &[&Disturbance], at: Time) -> String {
-    let named = faults.iter().take(FAULTS_MAX).map(|fault| fault_phrase(evidence, fault, at));
+fn faults_sentence(case: &AnomalyCase<'_>, faults: &[&Disturbance]) -> String {
+    let named = faults.iter().take(FAULTS_MAX).map(|fault| fault_phrase(case, fault));
     let more = (faults.len() > FAULTS_MAX).then(|| format!("and {} more", faults.len() - FAULTS_MAX));
     let label = if faults.len() == 1 { "Fault" } else { "Faults" };
     format!("{label}: {}.", named.chain(more).collect::<Vec<_>>().join("; "))
 }
 
-fn fault_phrase(evidence: &Evidence, fault: &Disturbance, at: Time) -> String {
-    let (name, nodes, began) = (&fault.fault, names(&fault.nodes), seconds(fault.began));
+fn fault_phrase(case: &AnomalyCase<'_>, fault: &Disturbance) -> String {
+    let has_led =
+        case.leaders_between(fault.began, fault.began).iter().any(|leader| fault.nodes == [leader.node]);
+    let nodes = format!("{}{}", if has_led { "the leader " } else { "" }, names(&fault.nodes));
+    let name = &fault.fault;
+    let began = seconds(fault.began);
     if fault.is_death() {
         return format!("{nodes} exited on its own at {began}");
     }
     if !fault.effect.lost_unsynced.is_empty() {
-        let lost = lost_data(evidence, fault);
+        let lost = lost_data(case.evidence, fault);
         let lost = if lost.is_empty() { String::new() } else { format!(" ({})", lost.join("; ")) };
         return format!("{name} of {nodes} at {began}, which removed unsynced data{lost}");
     }
     match fault.ended {
-        Some(ended) if ended < at => format!("{name} of {nodes}, active from {began} to {}", seconds(ended)),
-        Some(_) | None => format!("{name} of {nodes}, active since {began}"),
+        Some(ended) => format!("{name} of {nodes}, active from {began} to {}", seconds(ended)),
+        None => format!("{name} of {nodes}, active since {began}"),
     }
 }
 
@@ -311,7 +336,7 @@ fn lost_data(evidence: &Evidence, fault: &Disturbance) -> Vec<String> {
 }
 
 /// Returns the time of the last event of an anomaly.
-pub(crate) fn completed_at(evidence: &Evidence, anomaly: &Anomaly) -> Option<Time> {
+pub fn completed_at(evidence: &Evidence, anomaly: &Anomaly) -> Option<Time> {
     let (history, named) = (&evidence.history, Vec::from_iter(&anomaly.events));
     let lines = lines_of(history.name(), &named);
     let of_history = history.recorded().filter(|(index, _)| lines.contains(&history.line(*index)));

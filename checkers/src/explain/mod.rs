@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use evidence::disturbance::{Disturbance, disturbances};
+use evidence::disturbance::{Disturbance, until_healed};
 use evidence::history::trace::{Trace, TraceEvent};
 use evidence::history::{Completion, Event, EventRef, FaultPhase, NodeId, OpKind, Outcome, Time};
 use evidence::sort::OrderBy;
@@ -17,7 +17,7 @@ use evidence::{Evidence, TraceCoverage};
 
 use crate::explain::counterexample::{CoreEvent, CoreOperation, Counterexample};
 use crate::explain::diagnosis::Diagnosis;
-use crate::finding::{Anomaly, AnomalyKind, Checker, Finding, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Checker, Finding, Stall, Verdict};
 
 pub(crate) mod cause;
 pub mod chart;
@@ -61,7 +61,7 @@ pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding])
     section(&format!("Cause: {}", diagnosis.title), diagnosis.sentences().cloned().collect());
     if !diagnosis.others.is_empty() {
         let others = diagnosis.others.iter().map(|(checker, title)| format!("{checker}: {title}"));
-        section("Other violations, which may follow from it", others.collect());
+        section("Other violations", others.collect());
     }
     if let Some(anomaly) = finding.anomalies.first() {
         let (case, name, listed) =
@@ -88,6 +88,8 @@ pub(crate) struct AnomalyCase<'a> {
     incidents: Vec<CaseEvent>,
     /// Whether the anomaly is an answer that is only old. Other answers do not show that the node read its own state.
     is_stale_read: bool,
+    /// The time without progress, for a violation of liveness.
+    stall: Option<Stall>,
     faults: Vec<Disturbance>,
     leaders: Vec<LeadershipInterval>,
     from: Time,
@@ -126,17 +128,19 @@ impl<'a> AnomalyCase<'a> {
         });
         let incidents = incidents.collect::<Vec<_>>();
         times.extend(incidents.iter().map(|incident| incident.at));
+        let stall = anomaly.stall;
+        times.extend(stall.iter().flat_map(|stall| [stall.from, stall.until]));
         let last = evidence.history.last_time();
         let first = times.iter().copied().min().unwrap_or(0);
         let until = times.iter().copied().max().unwrap_or(last);
-        let faults = disturbances(evidence);
+        let faults = until_healed(evidence);
         let leaders = match evidence.expectations.trace_coverage {
             // Even if the traces contain leader events, these events are too unreliable to be reported.
             TraceCoverage::Nothing => Vec::new(),
             _ => leadership_intervals(evidence),
         };
         let (is_stale_read, from) = (anomaly.kind == AnomalyKind::StaleRead, first.saturating_sub(LEAD_NS));
-        Self { evidence, core, incidents, is_stale_read, faults, leaders, from, until }
+        Self { evidence, core, incidents, is_stale_read, stall, faults, leaders, from, until }
     }
 
     /// Returns the time of the first event of the anomaly.
@@ -179,10 +183,35 @@ impl<'a> AnomalyCase<'a> {
         before.max_by_key(|interval| interval.from).map(|before| (before.node, last.from))
     }
 
+    /// Returns when the failure began, and a text for this moment, if it was detected only much later.
+    pub(crate) fn onset(&self) -> Option<(Time, String)> {
+        if let Some(Stall { node, from, .. }) = self.stall {
+            return Some((
+                from,
+                node.map_or("the outage begins".to_owned(), |node| format!("last progress of {node}")),
+            ));
+        }
+        // A lost write is often noticed only by the final reads.
+        let acknowledged = self
+            .core
+            .operations
+            .iter()
+            .filter(|operation| matches!(operation.completion, Some(Completion::Ok(_))));
+        let early = acknowledged.filter(|operation| self.until - operation.invoked_ns > PERIOD_MAX_NS);
+        let last = early.max_by_key(|operation| operation.completed_ns)?;
+        Some((last.completed_ns?, format!("acknowledged: {}{}", last.text, last.op.on_key())))
+    }
+
     /// Returns the last leader that was elected before the anomaly was complete.
     pub(crate) fn last_election(&self) -> Option<&LeadershipInterval> {
-        let at = self.last_event()?.at;
+        let (_, at) = self.period_from_onset().or(self.last_event().map(|last| (0, last.at)))?;
         self.leaders.iter().filter(|interval| interval.from <= at).max_by_key(|interval| interval.from)
+    }
+
+    /// Returns the beginning of a failure that was detected only much later.
+    pub(crate) fn period_from_onset(&self) -> Option<(Time, Time)> {
+        let (onset, _) = self.onset()?;
+        Some((onset.saturating_sub(LEAD_NS), self.until.min(onset.saturating_add(PERIOD_MAX_NS / 2))))
     }
 
     /// Returns the period that contains the anomaly and the last election before the anomaly. Returns `None` if the
@@ -213,6 +242,9 @@ impl<'a> AnomalyCase<'a> {
     pub(crate) fn involved(&self) -> Vec<NodeId> {
         if self.is_stale_read {
             return self.nodes();
+        }
+        if let Some(stall) = self.stall {
+            return stall.node.map_or_else(|| self.evidence.expectations.nodes.clone(), |node| vec![node]);
         }
         self.events().filter_map(|event| event.node).collect::<BTreeSet<_>>().into_iter().collect()
     }
@@ -248,11 +280,12 @@ impl<'a> AnomalyCase<'a> {
             });
         }
         let leaders = self.leaders_between(at, at);
-        for interval @ LeadershipInterval { node, term, from, .. } in &leaders {
+        for interval @ LeadershipInterval { node, from, .. } in &leaders {
             let replaced = leaders.last().is_some_and(|newest| self.has_replaced(newest, interval));
             let note = if replaced { ", although it had been replaced" } else { "" };
             lines.push(format!(
-                "{node} considered itself leader of term {term} since {}{note}",
+                "{node} considered itself leader{} since {}{note}",
+                interval.term_after(" of term "),
                 seconds(*from)
             ));
         }
@@ -276,7 +309,7 @@ impl<'a> AnomalyCase<'a> {
     /// Describes the leaders and the faults in force at the start of the timeline.
     fn initial_state(&self) -> BTreeSet<(Time, String)> {
         let led = self.leaders_between(self.from, self.from).into_iter();
-        let led = led.map(|led| (led.from, format!("{} leads term {}", led.node, led.term)));
+        let led = led.map(|led| (led.from, format!("{} leads{}", led.node, led.term_after(" term "))));
         let in_force = self.faults.iter().filter(|fault| fault.touches(self.from, self.from));
         let in_force = in_force.map(|fault| match fault.is_death() {
             true => (fault.began, format!("{} exits on its own", fault.nodes[0])),
@@ -309,11 +342,12 @@ impl<'a> AnomalyCase<'a> {
 
     fn elections(&self) -> Vec<TimelineLine> {
         let mut lines = Vec::new();
-        for interval @ &LeadershipInterval { node, term, from, until } in &self.leaders {
+        for interval @ &LeadershipInterval { node, from, until, .. } in &self.leaders {
+            let term = interval.term_after(" term ");
             let votes = joined(&self.voters(interval), "+");
             let by = if votes.is_empty() { votes } else { format!(", elected by {votes}") };
-            lines.push((Rank::FaultOrLeader, from, format!("{node} leads term {term}{by}")));
-            lines.push((Rank::FaultOrLeader, until, format!("{node} no longer leads term {term}")));
+            lines.push((Rank::FaultOrLeader, from, format!("{node} leads{term}{by}")));
+            lines.push((Rank::FaultOrLeader, until, format!("{node} no longer leads{term}")));
         }
         for node in self.evidence.traces.iter().map(Trace::node) {
             let campaigns = self.evidence.campaigns(node).into_iter();
@@ -322,14 +356,16 @@ impl<'a> AnomalyCase<'a> {
         lines
     }
 
-    /// Returns the nodes that voted for a leader before it was elected.
+    /// Returns the nodes that voted for a leader before it was elected, or none unless the evidence shows a majority.
     fn voters(&self, leader: &LeadershipInterval) -> Vec<NodeId> {
         let vote = TraceEvent::Vote { term: leader.term, candidate: leader.node };
         let votes = self
             .evidence
             .events()
             .filter(|&(place, event)| *event == vote && self.evidence.time(place) <= leader.from);
-        Vec::from_iter(votes.map(|(place, _)| place.node()).collect::<BTreeSet<_>>())
+        let voters = BTreeSet::from_iter(votes.map(|(place, _)| place.node()));
+        let nodes = self.evidence.expectations.nodes.len();
+        if nodes > 0 && 2 * voters.len() > nodes { voters.into_iter().collect() } else { Vec::new() }
     }
 
     fn node_lines(&self) -> Vec<TimelineLine> {
@@ -381,16 +417,19 @@ impl<'a> AnomalyCase<'a> {
                 if self.evidence.shows_leaders() { "none" } else { "not recorded: there are no traces" };
             return vec![reason.to_owned()];
         }
-        let line = |&&LeadershipInterval { node, term, from, until }: &&LeadershipInterval| {
+        let line = |interval: &&LeadershipInterval| {
+            let LeadershipInterval { node, term, has_term, from, until } = **interval;
+            let label = if has_term { format!("term {term}: ") } else { String::new() };
             let end = if until == Time::MAX { "the end".to_owned() } else { seconds(until) };
             let overlap = seen.iter().find(|next| next.term > term && next.from < until).map(|next| {
                 let length = seconds(until.min(self.evidence.history.last_time()).saturating_sub(next.from));
                 format!(
-                    "; still considered itself leader for {length} after {} had won term {}",
-                    next.node, next.term
+                    "; still considered itself leader for {length} after {} had won{}",
+                    next.node,
+                    next.term_after(" term ")
                 )
             });
-            format!("term {term}: {node}, {} to {end}{}", seconds(from), overlap.unwrap_or_default())
+            format!("{label}{node}, {} to {end}{}", seconds(from), overlap.unwrap_or_default())
         };
         seen.iter().map(line).collect()
     }

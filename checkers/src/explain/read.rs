@@ -36,8 +36,10 @@ impl AnomalyCase<'_> {
             format!("the others elected {} in place of {node}, but {node} had not noticed", new.node)
         } else {
             format!(
-                "{} became leader of term {}, while {node} still led term {}",
-                new.node, new.term, old.term
+                "{} became leader{}, while {node} still led{}",
+                new.node,
+                new.term_after(" of term "),
+                old.term_after(" term ")
             )
         };
         Some(format!(
@@ -73,8 +75,7 @@ impl AnomalyCase<'_> {
     /// Returns whether a majority elected the new leader, so that the old leader no longer leads. Returns false if the
     /// traces contain no votes, because some systems elect a leader without a majority.
     pub(super) fn has_replaced(&self, new: &LeadershipInterval, old: &LeadershipInterval) -> bool {
-        let (votes, nodes) = (self.voters(new).len(), self.evidence.expectations.nodes.len());
-        new.term > old.term && new.from >= old.from && nodes > 0 && 2 * votes > nodes
+        new.term > old.term && new.from >= old.from && !self.voters(new).is_empty()
     }
 
     /// Returns whether the anomaly breaks the rules for reads of a system that uses Raft.
@@ -92,10 +93,10 @@ impl AnomalyCase<'_> {
         let (node, invoked, answered) = (read.node?, read.invoked_ns, read.completed_ns?);
         if let Some((old, new)) = self.deposed(node, invoked) {
             let mut lines = vec![format!(
-                "When {node} received the read, it still considered itself leader of term {}, but {} had won term {} {} earlier.",
-                old.term,
+                "When {node} received the read, it still considered itself leader{}, but {} had won{} {} earlier.",
+                old.term_after(" of term "),
                 new.node,
-                new.term,
+                new.term_after(" term "),
                 seconds(invoked - new.from)
             )];
             if self.breaks_rules_for_reads() {
@@ -111,15 +112,21 @@ impl AnomalyCase<'_> {
             _ => None,
         });
         let (role, term) = roles.last().filter(|_| self.evidence.shows_leaders())?;
+        let has_term = term > 0 && self.evidence.expectations.trace_coverage.has_terms();
         let role = match role {
+            Role::Leader if !has_term => {
+                return Some(vec![format!("When {node} answered, it was the leader.")]);
+            }
             Role::Leader => {
                 return Some(vec![format!("When {node} answered, it was the leader of term {term}.")]);
             }
             Role::Follower => "a follower",
             Role::PreCandidate | Role::Candidate => "a candidate",
         };
-        let leader = self.newest(invoked).map(|newest| format!("; {} led term {}", newest.node, newest.term));
-        let term = if term == 0 { String::new() } else { format!(" in term {term}") };
+        let leader = self
+            .newest(invoked)
+            .map(|newest| format!("; {} led{}", newest.node, newest.term_after(" term ")));
+        let term = if has_term { format!(" in term {term}") } else { String::new() };
         let mut lines =
             vec![format!("When {node} answered, it was {role}{term}{}.", leader.unwrap_or_default())];
         if self.breaks_rules_for_reads() {

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use evidence::Exception;
-use evidence::history::{EventRef, Time};
+use evidence::history::{EventRef, NodeId, Time};
 use evidence::text::plain::message;
 use serde::{Deserialize, Serialize};
 
@@ -90,12 +90,26 @@ pub struct Anomaly {
     /// The time that the first line of the text mentions, if it mentions the time of the violation.
     #[serde(skip)]
     pub(crate) at: Option<Time>,
+    /// The time without progress, for a violation of liveness. It begins long before the events that prove it.
+    #[serde(skip)]
+    pub stall: Option<Stall>,
+}
+
+/// A period without progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stall {
+    /// The node; `None` for the whole cluster.
+    pub node: Option<NodeId>,
+    /// The time of the last progress.
+    pub from: Time,
+    /// The last time at which there certainly was none.
+    pub until: Time,
 }
 
 impl Anomaly {
     /// Creates an anomaly with the title of its kind. The first line of `text` must be understandable on its own.
     pub fn new(kind: AnomalyKind, text: Vec<String>, events: Vec<EventRef>) -> Anomaly {
-        Anomaly { kind, identity: String::new(), title: kind.title(), text, events, at: None }
+        Anomaly { kind, identity: String::new(), title: kind.title(), text, events, at: None, stall: None }
     }
 
     /// Returns the title and the first line of the text.

@@ -16,7 +16,7 @@ use evidence::timeline::leadership_intervals;
 use evidence::{Evidence, Exception};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, Symptom, UnknownReason,
+    Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, Stall, Suspect, Symptom, UnknownReason,
 };
 
 pub(crate) const CHECKER: Checker = Checker {
@@ -40,8 +40,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         );
     }
     let limit = expected.recovery_limit_ms.saturating_mul(1_000_000);
-    // The final reads begin when the harness has waited for the whole limit.
-    let cut_short = history.phase_start(Phase::FinalReads).is_none()
+    // A run that a violation has stopped has final reads too, but no end.
+    let cut_short = history.phase_start(Phase::End).is_none()
         && counted_between(history, healed_at, history.last_time()) < limit;
     let deadline = Deadline { history, healed_at, limit, cut_short };
 
@@ -122,7 +122,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     served.retain(|node, _| !dead.contains(node));
 
     let boot = history.phase_start(Phase::Drive).unwrap_or(0);
-    let is_overloaded = was_severe(history, healed_at, expected.speed.unwrap_or(1));
+    let is_overloaded = was_severe(history, healed_at, history.last_time(), expected.speed.unwrap_or(1));
     let finding = if !late.is_empty() && boot > SLOW_BOOT && boot > limit / BOOTS_PER_RECOVERY {
         let summary = format!(
             "the cluster did not recover within {}, but its boot alone took {}; increase --recovery-limit",
@@ -209,7 +209,7 @@ fn only_writer(evidence: &Evidence, healed_at: Time) -> Option<NodeId> {
 
 /// A boot that takes longer than these 30 s indicates a slow system or an overloaded machine.
 const SLOW_BOOT: Time = 30_000_000_000;
-/// After a slow boot, a late recovery is a violation only if the limit is at least so many times as long as the boot. A
+/// After a slow boot, a late recovery is a violation only if the limit is at least this multiple of the boot. A
 /// restart takes longer than the boot, because the node competes with the clients and the other nodes for processors.
 const BOOTS_PER_RECOVERY: u64 = 3;
 
@@ -253,20 +253,37 @@ impl Deadline<'_> {
     ) -> Option<Anomaly> {
         let (reads, others): (Vec<_>, Vec<_>) =
             requests.partition(|request| matches!(request.op, Op::Read { .. }));
-        let serves = |requests: &[&Operation]| requests.iter().any(|request| request.reply().is_some());
+        // A response that no pattern matches may be correct. It makes `coverage` unknown.
+        let is_answered = |request: &&Operation| {
+            request.reply().is_some() || request.reason().is_some_and(|reason| reason.invalid_response)
+        };
+        let serves = |requests: &[&Operation]| requests.iter().any(is_answered);
         let last = reads.last().filter(|_| !serves(&reads) && serves(&others))?;
         (counted_between(self.history, self.healed_at, last.completed_at?) >= self.limit).then(|| {
             let (reads, healed) = (count(reads.len(), "read"), seconds(self.healed_at));
             let line = format!("{node} served 0 of {reads} after the heal at {healed}");
             let mut anomaly = self.anomaly(AnomalyKind::NodeDidNotRecover, line, Some(node));
             anomaly.events.push(self.history.locate(last.invoke_event));
+            anomaly.stall = Some(self.stall(Some(node), |read| matches!(read.op, Op::Read { .. })));
             anomaly
         })
+    }
+
+    /// Returns the period from the last success of this kind until the end of the limit.
+    fn stall(&self, node: Option<NodeId>, counts: fn(&Operation) -> bool) -> Stall {
+        let own =
+            self.history.operations().iter().filter(|operation| node.is_none() || operation.node == node);
+        let served = own.filter(|operation| operation.reply().is_some() && counts(operation));
+        let last =
+            served.filter_map(|operation| operation.completed_at).filter(|at| *at < self.healed_at).max();
+        let from = last.or(self.history.phase_start(Phase::Drive)).unwrap_or(0);
+        Stall { node, from, until: self.healed_at.saturating_add(self.limit).min(self.history.last_time()) }
     }
 
     /// Creates an anomaly, and lists the deaths of nodes that may explain the missing recovery.
     fn anomaly(&self, kind: AnomalyKind, line: String, node: Option<NodeId>) -> Anomaly {
         let mut anomaly = Anomaly::new(kind, vec![line], Vec::new());
+        anomaly.stall = Some(self.stall(node, is_write));
         for &(index, ref event) in self.history.incidents() {
             match event {
                 Event::Phase { phase: Phase::Recovery, .. } => {

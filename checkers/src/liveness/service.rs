@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use evidence::connectivity::{StablePeriod, stable_periods};
-use evidence::disturbance::disturbances;
+use evidence::disturbance::{disturbances, until_healed};
 use evidence::history::{Completion, NodeId, OpKind, Operation, Phase, Time, is_update, is_write};
-use evidence::overload::{counted, counted_between};
+use evidence::overload::{counted, counted_between, was_severe};
 use evidence::text::{joined, seconds};
 use evidence::{Evidence, MajorityService, TimeLimit};
 
-use crate::finding::{Anomaly, AnomalyKind};
+use crate::finding::{Anomaly, AnomalyKind, Stall};
 use crate::liveness::exemption::{Exemption, Outage};
 use crate::liveness::outage::{ClientTimes, ServiceGap};
 
@@ -136,19 +136,22 @@ impl<'a> Service<'a> {
         let (history, length) = (&self.evidence.history, gap.length());
         let headline = format!("{what} for {}, the limit is {}", seconds(length), seconds(limit));
         // A fault cannot be extended like the recovery. So a short overload must not hide an outage that is barely too long.
-        if counted_between(history, gap.from, gap.until) <= limit.min(counted(length, length / 2)) {
+        if counted_between(history, gap.from, gap.until) <= limit.min(counted(length, length / 2))
+            || was_severe(history, gap.from, gap.until, self.evidence.expectations.speed.unwrap_or(1))
+        {
             self.overloaded = Some(headline);
             return;
         }
         let requests = format!("clients sent requests from {} to {}", seconds(gap.from), seconds(gap.until));
         let mut text = [vec![headline, requests], causes].concat();
         for fault in
-            disturbances(self.evidence).iter().filter(|fault| fault.touches(gap.from, gap.until)).take(5)
+            until_healed(self.evidence).iter().filter(|fault| fault.touches(gap.from, gap.until)).take(5)
         {
             let until = fault.ended.map_or_else(|| "the end".to_owned(), seconds);
             text.push(format!("{} from {} to {until}", fault.label(), seconds(fault.began)));
         }
-        self.anomalies.push(Anomaly::new(kind, text, vec![history.locate(gap.event)]));
+        let stall = Some(Stall { node: None, from: gap.from, until: gap.until });
+        self.anomalies.push(Anomaly { stall, ..Anomaly::new(kind, text, vec![history.locate(gap.event)]) });
     }
 
     /// Returns the delay that a busy machine caused: the longest time from the timeout of a request until its client gave up.

@@ -11,7 +11,7 @@ use evidence::text::seconds;
 use evidence::{Evidence, receipts};
 
 use super::Anomalies;
-use crate::finding::AnomalyKind;
+use crate::finding::Stall;
 
 /// The lowest limit, in election timeouts. After many failed requests, hashicorp/raft waits for ten until the next one.
 const TIMEOUTS_MIN: u64 = 30;
@@ -85,9 +85,10 @@ pub(super) fn judge<'a>(evidence: &'a Evidence, anomalies: &mut Anomalies<'a>) -
                         seconds(ahead.at)
                     ),
                 ];
-                anomalies.add_text(
-                    AnomalyKind::FollowerDoesNotCatchUp,
-                    Some(until),
+                let reached =
+                    own.iter().find(|report| report.index == last.index).map_or(from, |first| first.at);
+                anomalies.add_stall(
+                    Stall { node: Some(trace.node()), from: reached, until },
                     &[last.place, ahead.place],
                     text,
                 );

@@ -33,6 +33,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return Finding::skipped("a leader without a term may refuse writes and keep its role");
     }
 
+    if evidence.expectations.trace_coverage == TraceCoverage::Polled {
+        return Finding::skipped(super::POLLED);
+    }
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
     let mut anomalies = Anomalies::new(evidence);
     for tenure in &run.steps().tenures {

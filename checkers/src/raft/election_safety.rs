@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 
 use evidence::disturbance::disturbances;
-use evidence::history::NodeId;
 use evidence::history::trace::{Place, Role, Term, TraceEvent};
+use evidence::history::{NodeId, is_write};
 use evidence::restorations::clusters;
 use evidence::sort::OrderBy;
 use evidence::text::count;
@@ -34,6 +34,16 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     let has_terms = evidence.expectations.trace_coverage != TraceCoverage::LeadersWithoutTerms;
     let Elections { mut leaders, resumptions, has_candidates } = elections(evidence, has_terms);
+    if evidence.expectations.trace_coverage == TraceCoverage::Polled && !leaders.is_empty() {
+        for places in leaders.values_mut() {
+            places.retain(|place| has_served(evidence, place));
+            places.dedup_by_key(|place| place.node());
+        }
+        leaders.retain(|_, places| !places.is_empty());
+        if leaders.is_empty() {
+            return Finding::skipped("no status showed the same leader before and after one of its writes");
+        }
+    }
     let mut anomalies = Anomalies::new(evidence);
     anomalies.excuse(Exception::ResumedLeader, resumptions);
     for places in leaders.values_mut().filter(|places| places.len() > 1) {
@@ -113,6 +123,24 @@ fn elections(evidence: &Evidence, has_terms: bool) -> Elections<'_> {
         }
     }
     Elections { leaders, resumptions, has_candidates }
+}
+
+/// Whether a node has acknowledged a write between two status responses in which it leads the same term. A single response
+/// proves nothing: a new leader of etcd reports the old term until it has applied an entry.
+fn has_served(evidence: &Evidence, elected: &Place<'_>) -> bool {
+    let from = evidence.time(*elected);
+    let later = evidence.of_node(elected.node()).skip_while(|(at, _)| *at <= from);
+    let tenure =
+        later.take_while(|(_, event)| matches!(event, TraceEvent::StillLeads | TraceEvent::Progress(_)));
+    let responses = Vec::from_iter(tenure.filter(|(_, event)| **event == TraceEvent::StillLeads));
+    // The last request was sent after the response before it.
+    let [.., (until, _), _] = responses[..] else { return false };
+    evidence.history.operations().iter().any(|write| {
+        write.node == Some(elected.node())
+            && is_write(write)
+            && write.invoked_at > from
+            && write.completed_at < Some(until)
+    })
 }
 
 /// Whether the later leader has lost its state since the earlier election, and the earlier leader has ended.

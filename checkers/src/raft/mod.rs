@@ -38,7 +38,9 @@ pub(crate) mod state_machine_safety;
 mod steps;
 mod voters;
 
-use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Finding, Opportunities, UnknownReason, listed};
+use crate::finding::{
+    ANOMALIES_MAX, Anomaly, AnomalyKind, Finding, Opportunities, Stall, UnknownReason, listed,
+};
 use evidence::history::trace::Place;
 use evidence::history::{Event, NodeId, Outcome, Time};
 use evidence::text::joined;
@@ -59,6 +61,7 @@ fn silent_nodes(evidence: &Evidence) -> Vec<NodeId> {
     evidence.expectations.nodes.iter().filter(|node| !has_events(node)).copied().collect()
 }
 
+const POLLED: &str = "a status may lag behind the state of its node";
 const NO_ENTRIES: &str = "a log does not show the entries of a node";
 const NO_TRUNCATION: &str = "no log shows a truncation";
 const NO_VOTES: &str = "no log shows a vote of another node; is the log level too low?";
@@ -128,6 +131,15 @@ impl<'a> Anomalies<'a> {
         let at = self.evidence.time(wrong);
         if let Some(anomaly) = self.add_text(kind, None, &places, text) {
             anomaly.at = Some(at);
+        }
+    }
+
+    /// Adds the anomaly of a member that stays behind.
+    fn add_stall(&mut self, stall: Stall, places: &[Place<'_>], text: Vec<String>) {
+        if let Some(anomaly) =
+            self.add_text(AnomalyKind::FollowerDoesNotCatchUp, Some(stall.until), places, text)
+        {
+            anomaly.stall = Some(stall);
         }
     }
 

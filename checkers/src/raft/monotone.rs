@@ -36,6 +36,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if evidence.expectations.trace_coverage == TraceCoverage::LeadersWithoutTerms {
         return Finding::skipped("the leaders of the system have no terms");
     }
+    if evidence.expectations.trace_coverage == TraceCoverage::Polled {
+        return Finding::skipped(super::POLLED);
+    }
     let mut anomalies = Anomalies::new(evidence);
     let mut restarts = 0;
     let mut steps = 0;

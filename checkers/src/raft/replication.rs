@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 
 use super::conditions::{Conditions, Window};
 use super::steps::{NodeSteps, Tenure};
-use super::{Anomalies, catch_up};
+use super::{Anomalies, catch_up, when};
 use crate::UnknownReason;
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
+use crate::finding::{Budget, Checker, Finding, Opportunities, Stall};
 
 /// The number of election timeouts within which a follower must make progress.
 const STALL_TIMEOUTS: u64 = 2;
@@ -56,9 +56,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 ),
                 format!("{leader} led term {} and had committed index {index}", tenure.elected.term),
             ];
-            anomalies.add_text(
-                AnomalyKind::FollowerDoesNotCatchUp,
-                Some(period.until),
+            anomalies.add_stall(
+                Stall { node: Some(follower.id), from: period.from, until: period.until },
                 &[tenure.elected.place],
                 text,
             );
@@ -165,15 +164,18 @@ fn last_reports(evidence: &Evidence, mut anomalies: Anomalies<'_>) -> Finding {
             undecided.push(node);
             continue;
         }
-        let what = format!(
-            "was still at index {index}, which it had reached at {}, although no fault was in force",
-            seconds(since)
-        );
-        anomalies.add(
-            AnomalyKind::FollowerDoesNotCatchUp,
-            last,
-            &what,
-            &[(ahead, format!("had reached index {target}"))],
+        let text = vec![
+            format!(
+                "{} was still at index {index}, which it had reached at {}, although no fault was in force",
+                when(evidence, last),
+                seconds(since)
+            ),
+            format!("{} had reached index {target}", when(evidence, ahead)),
+        ];
+        anomalies.add_stall(
+            Stall { node: Some(node), from: since, until: evidence.time(last) },
+            &[last, ahead],
+            text,
         );
     }
     if anomalies.found == 0 && !undecided.is_empty() {

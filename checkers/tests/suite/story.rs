@@ -39,7 +39,7 @@
 //! n1: members 5 n1 n2 | answer leader-alive n3 2 | read 5@1 lease 40 | transfer sent n2 1 | exit | reset | group-leader g2 1
 //! n1: pre-vote 2 | vote-stored 2 | lost 2 | messages n2 100 | snapshot-sent 5 n2 | chunk 5 64 | matched 2 n2
 //! n1: voters 3 | shown 2 n1 | received n2 2 | compared 5@1 3@1 | status 9 8 | shared-terms   (own log first; last and commit index)
-//! n1: logged 5 add x 1 | responses write x 1 fail conflict ok write x
+//! n1: still-leads | pre-vote-received n2 | logged 5 add x 1 | responses write x 1 fail conflict ok write x
 //! n1: configuration version=3.5 n1 n2 learners n3
 //! ----
 //! invalid: …
@@ -572,6 +572,8 @@ impl<'a> StoryLine<'a> {
             }
             "failpoint" => TraceEvent::Failpoint { name: self.rest() },
             "reset" => TraceEvent::Reset,
+            "still-leads" => TraceEvent::StillLeads,
+            "pre-vote-received" => TraceEvent::PreVoteReceived { from: self.node() },
             "shared-terms" => TraceEvent::SharedTerms,
             "shown" => TraceEvent::VoteShown { term: self.number(), vote: Some(self.node()) },
             "voters" => TraceEvent::Voters { count: self.number() },
@@ -606,7 +608,7 @@ fn effect_of(fault: &str, nodes: &[NodeId]) -> FaultEffect {
         "demote" => FaultEffect { removed: nodes.clone(), learners: nodes, ..none },
         "remove" if fault.ends_with("stale") => FaultEffect { removed: nodes, stale_request: true, ..none },
         "remove" => FaultEffect { removed: nodes, ..none },
-        "delay" | "partition" => FaultEffect { impaired: nodes, ..none },
+        "delay" | "partition" | "hold" => FaultEffect { impaired: nodes, ..none },
         "clock" => FaultEffect { skewed: nodes, ..none },
         _ if fault.contains("disk") || fault.contains("fsync") => FaultEffect { faulty_disk: nodes, ..none },
         _ => none,

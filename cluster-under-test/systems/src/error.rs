@@ -5,7 +5,8 @@ use std::io;
 use std::path::Path;
 
 /// What has caused an error.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum ErrorOrigin {
     /// An invalid option, or an invalid file that the user has named.
     Usage,
@@ -13,6 +14,8 @@ pub enum ErrorOrigin {
     Machine,
     /// The cluster did not serve within its limit, although no node ended or panicked.
     SlowBoot,
+    /// A node exited during the boot, but did not crash.
+    ExitAtBoot,
 }
 
 /// An error with advice for the user.

@@ -22,6 +22,7 @@ use crate::results::history_file::{judge_history, unfinished};
 use crate::results::judgement::Judgement;
 use crate::results::recorded::{HistorySource, STDIN};
 use crate::results::run_dir::RunDir;
+use crate::run::reread::reread;
 use crate::spec::Span;
 
 #[derive(clap::Args)]
@@ -30,6 +31,10 @@ pub(super) struct Args {
     /// any known format, also as gzip or Zstandard; - is standard input
     #[arg(required = true, value_name = "RUN|STORE|FILE")]
     runs: Vec<PathBuf>,
+    /// Read the logs of a run again with the patterns of this description, and check a copy of the run with the new events
+    #[arg(long, value_name = "FILE|NAME", conflicts_with = "watch")]
+    system: Option<String>,
+
     /// Judge histories of other tools by this model, instead of the one that their operations show; `harness list models`
     /// describes the models
     #[arg(long, value_name = "MODEL")]
@@ -107,9 +112,16 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     if args.watch && args.runs.iter().any(|path| path == Path::new(STDIN)) {
         return Err(Error::usage("--watch needs a file or a directory, not standard input"));
     }
+    let mut runs = args.runs.clone();
+    if let Some(name) = &args.system {
+        let (system, _) = systems::find_version(name)?;
+        for path in &mut runs {
+            *path = reread(&RunDir::open(path)?, system)?.path().to_owned();
+        }
+    }
     let mut worst = Verdict::Valid;
     let mut result = Ok(());
-    for path in &args.runs {
+    for path in &runs {
         // An error in one run must not prevent the verdicts of the others.
         let outcome = if args.limits().is_limited() && args.runs.len() > 1 {
             judge_in_child(path, args).map(|verdict| worst = worst.max(verdict))

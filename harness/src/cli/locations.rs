@@ -31,6 +31,9 @@ impl Locations {
         purpose: Purpose,
         host_listeners: Vec<SocketAddr>,
     ) -> Result<(Sandbox, RunDir)> {
+        let request = Request { tun: crate::spec::faults::tun(), host_listeners: host_listeners.clone() };
+        let refused = |error: net::SandboxError| Error::harness(&error).help(error.help());
+        let enter_sandbox = net::prepare(&request).map_err(refused)?;
         // The stepper must know the directory. Otherwise, a sandbox that fails should leave none.
         let early = plan.stepped.then(|| RunDir::create(&self.results, plan, purpose)).transpose()?;
         if let Some(run) = early.clone()
@@ -42,8 +45,7 @@ impl Locations {
             print_progress(&format!("cannot step, because {reason}; starting again in real time"));
             return self.enter(plan, purpose, host_listeners);
         }
-        let sandbox = net::enter(&Request { tun: crate::spec::faults::tun(), host_listeners })
-            .map_err(|error| Error::harness(&error).help(error.help()))?;
+        let sandbox = enter_sandbox().map_err(refused)?;
         let run = early.map_or_else(|| RunDir::create(&self.results, plan, purpose), Ok)?;
         let file = File::create(run.log()).map_err(|error| Error::io("create", &run.log(), &error))?;
         let level = std::env::var("RUST_LOG").ok().and_then(|level| level.parse().ok());

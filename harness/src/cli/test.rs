@@ -7,7 +7,7 @@ use checkers::Consistency;
 use checkers::text::count;
 use systems::Reads;
 
-use crate::error::{ErrorOrigin, Result};
+use crate::error::Result;
 use crate::os::stop::StopRequest;
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, Planner};
@@ -180,8 +180,8 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
     };
     let judgement = runtime.block_on(run::run(&plan, &directory, &sandbox, options, &progress, &stop));
     directory.free_space(&plan);
-    if series.json && judgement.as_ref().is_err_and(|error| error.origin == ErrorOrigin::SlowBoot) {
-        super::print(run::child::SLOW_BOOT)?;
+    if let (true, Err(error)) = (series.json, &judgement) {
+        super::print(&format!("{}\n", serde_json::json!({ "error": error.origin })))?;
     }
     args.conclude(&judgement?, &directory, &plan)
 }

@@ -100,7 +100,8 @@ pub(super) fn run(args: &UpArgs) -> Result<ExitCode> {
             if let Some((node, term)) = leader
                 && leader != last_leader
             {
-                super::print(&format!("  leader   {node} in term {term}\n"))?;
+                let term = if plan.system().has_terms() { format!(" in term {term}") } else { String::new() };
+                super::print(&format!("  leader   {node}{term}\n"))?;
                 last_leader = leader;
             }
         }

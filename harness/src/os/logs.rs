@@ -27,9 +27,6 @@ const DELETE_BYTES_MIN: u64 = 1 << 20;
 /// Number of bytes that are read from the end of a log to find its last lines.
 const LAST_LINES_BYTES: u64 = 16 << 10;
 
-/// Maximum size of the copy of a log in the example of a failure, in bytes.
-const COPY_BYTES: u64 = 256 << 10;
-
 /// A log whose size is limited by deleting its middle.
 pub(crate) struct BoundedLog {
     path: PathBuf,
@@ -46,9 +43,6 @@ pub(crate) struct BoundedLog {
 /// The time at which the harness read the length of a log (`CLOCK_MONOTONIC`, in nanoseconds), and this length in
 /// bytes.
 type Growth = (u64, u64);
-
-/// The maximum number of recorded lengths. If a log has more recorded lengths, every second length is dropped.
-const GROWTH_MAX: usize = 20_000;
 
 impl BoundedLog {
     /// The log at this path. The file need not exist yet.
@@ -82,9 +76,7 @@ impl BoundedLog {
         if length > self.length {
             self.growth.push((monotonic_ns(), length));
         }
-        if self.growth.len() > GROWTH_MAX {
-            self.growth = self.growth.iter().copied().step_by(2).collect();
-        }
+
         self.length = length;
         Ok(())
     }
@@ -127,14 +119,15 @@ impl BoundedLog {
 }
 
 /// Reads the bytes of a log between two offsets, as far as they exist.
-fn read_range(path: &Path, from: u64, until: u64) -> io::Result<Vec<u8>> {
+pub(crate) fn read_range(path: &Path, from: u64, until: u64) -> io::Result<Vec<u8>> {
     let (mut log, mut bytes) = (File::open(path)?, Vec::new());
     log.seek(SeekFrom::Start(from))?;
     log.take(until.saturating_sub(from)).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 
-fn times_path(log: &Path) -> PathBuf {
+/// The file with the lengths of a log over time.
+pub(crate) fn times_path(log: &Path) -> PathBuf {
     log.with_added_extension("times")
 }
 
@@ -148,40 +141,26 @@ fn read_growth(log: &Path) -> Vec<Growth> {
     growth.collect()
 }
 
-/// Copies the part of a log around a moment (`CLOCK_MONOTONIC`, in nanoseconds), with the times of its lines. A short log is
-/// copied completely. Without recorded times, the end of the log is copied.
-///
-/// # Errors
-///
-/// Fails if the log cannot be read, or the copy cannot be written.
-pub(crate) fn copy_around(log: &Path, to: &Path, at_ns: u64) -> io::Result<()> {
-    let (growth, length) = (read_growth(log), log.metadata()?.len());
-    let at = growth.iter().find(|(noticed, _)| *noticed >= at_ns).map_or(length, |(_, length)| *length);
-    // The cause of a failure is written before it, so most of the copy comes from there.
-    let end = at.saturating_add(COPY_BYTES / 4).max(COPY_BYTES).min(length);
-    let start = end.saturating_sub(COPY_BYTES);
-    systems::file::replace(to, &read_range(log, start, end)?)?;
-    let kept = growth.iter().filter(|(_, length)| *length > start);
-    let times = kept.map(|&(at, length)| format!("{at} {}\n", length.min(end) - start)).collect::<String>();
-    if times.is_empty() { Ok(()) } else { systems::file::replace(&times_path(to), times.as_bytes()) }
-}
-
-/// Returns the lines that were written to a log in a period (`CLOCK_MONOTONIC`, in nanoseconds). Each line has the time
-/// at which the harness noticed the line. Returns no lines if these times were not recorded.
-pub(crate) fn timed_lines(log: &Path, (from, until): (u64, u64)) -> Vec<(u64, String)> {
+/// Returns the lines of a log, each with the time at which the harness noticed its beginning (`CLOCK_MONOTONIC`, in nanoseconds). Returns
+/// no lines if these times were not recorded.
+pub(crate) fn timed_lines(log: &Path) -> Vec<(u64, String)> {
     let growth = read_growth(log);
-    let first = growth.partition_point(|(at, _)| *at < from);
-    let end = growth.partition_point(|(at, _)| *at <= until);
-    let Some(&(_, length)) = growth[..end].last().filter(|_| first < end) else { return Vec::new() };
-    let mut start = if first == 0 { 0 } else { growth[first - 1].1 };
-    let text = read_range(log, start, length).unwrap_or_default();
+    let Some(&(_, length)) = growth.last().filter(|_| log.is_file()) else { return Vec::new() };
+    let mut start = 0;
     let mut lines = Vec::new();
-    for line in String::from_utf8_lossy(&text).lines() {
-        start += line.len() as u64 + 1;
-        let noticed = growth.partition_point(|(_, length)| *length < start).min(end - 1);
-        lines.push((growth[noticed].0, without_colours(line)));
+    for line in read_range(log, 0, length).unwrap_or_default().split_inclusive(|&byte| byte == b'\n') {
+        let (noticed, _) =
+            growth[growth.partition_point(|(_, length)| *length <= start).min(growth.len() - 1)];
+        start += line.len() as u64;
+        lines.push((noticed, without_colours(String::from_utf8_lossy(line).trim_end_matches(['\r', '\n']))));
     }
     lines
+}
+
+/// Whether a log and its times still have all that the node wrote.
+pub(crate) fn is_complete(log: &Path) -> bool {
+    let is_short = |length| length < HEAD_BYTES + TAIL_BYTES - DELETE_BYTES_MIN;
+    times_path(log).is_file() && log.metadata().is_ok_and(|log| is_short(log.len()))
 }
 
 /// Returns the last lines of a log, at most `count`. Ignores text after the first `length` bytes.
@@ -279,20 +258,5 @@ mod tests {
         let last = length / 64 - 1;
         assert_eq!(lines, [format!("{:063}", last - 1), format!("{last:063}")]);
         assert_eq!(last_lines(&test_log.path, 64, 12).expect("it is there"), [format!("{:063}", 0)]);
-    }
-
-    #[test]
-    fn the_copy_of_a_long_log_contains_the_lines_around_the_moment_with_their_times() {
-        let (mut log, copy) = (TestLog::new("around"), TestLog::new("around-copy"));
-        log.append(8 * COPY_BYTES);
-        // Line n is noticed at the time n.
-        let times = (0..log.lines).map(|line| format!("{line} {}\n", (line + 1) * 64)).collect::<String>();
-        fs::write(times_path(&log.path), times).expect("a temporary file");
-        copy_around(&log.path, &copy.path, 10_000).expect("temporary files");
-        assert_eq!(fs::metadata(&copy.path).expect("it was written").len(), COPY_BYTES);
-        assert_eq!(timed_lines(&copy.path, (9_000, 10_500)), timed_lines(&log.path, (9_000, 10_500)));
-        for path in [&log.path, &copy.path] {
-            fs::remove_file(times_path(path)).expect("it is ours");
-        }
     }
 }

@@ -42,3 +42,8 @@ pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
     let written = created.and_then(|()| systems::file::replace(path, text.as_bytes()));
     written.map_err(|error| Error::io("write", path, &error))
 }
+
+/// Opens a file for appending, and creates it if necessary.
+pub(crate) fn append_to(path: &Path) -> std::io::Result<std::fs::File> {
+    std::fs::File::options().append(true).create(true).open(path)
+}

@@ -76,7 +76,7 @@ impl Plan {
     pub(crate) fn expect_drawn_scripts(&mut self) {
         self.time_limit_ms = self.schedule.length_ms(0).max(1);
         self.deadline_ms = None;
-        self.expect_scripts(|name, times| if BASIC_FAULTS.contains(&name) { times.div_ceil(2) } else { 0 });
+        self.expect_scripts(|name, times| if BASIC_FAULTS.contains(&name) { times / 2 } else { 0 });
     }
 
     /// The faults between drawn moves often find no occasion. Such a run aims at elections instead.

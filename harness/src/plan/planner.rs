@@ -6,6 +6,7 @@ use checkers::TraceCoverage;
 use checkers::text::joined;
 use nemesis::faults::Needs;
 use nemesis::script::Schedule;
+use systems::Action;
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
@@ -216,6 +217,25 @@ impl Planner {
         };
         self.check(&plan, &schedule)?;
         plan.left_out = stage.left_out;
+        if self.given.scenario.is_none() && self.given.faults.is_none() {
+            // The user has asked for no scenario in particular. Only a search says how many it lacks.
+            for name in plan.left_out.take(Omitted::Scenario).iter().filter(|_| self.is_search) {
+                plan.left_out.add(
+                    Omitted::Scenario,
+                    name,
+                    "not possible with this description, machine or options; --scenario all says why",
+                );
+            }
+        }
+        if plan.system().client.store().is_some_and(|store| store.not_leader.is_some())
+            && !plan.system().file.has(Action::Status)
+        {
+            plan.left_out.add(
+                Omitted::Bound,
+                "recovery of followers",
+                "`not_leader` counts as an answer; add `actions.status`",
+            );
+        }
         for kind in crate::workload::find(&plan.workload)?.operation_kinds {
             if !plan.expectations.operation_kinds.contains(kind) {
                 plan.left_out.add(

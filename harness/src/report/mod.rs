@@ -10,6 +10,7 @@ mod terminal;
 
 pub use json::{JudgedRun, object};
 pub use progress::{DriveState, ProgressView, print_progress};
+pub(crate) use progress::{leads, print_if_silent};
 pub use terminal::{NextSteps, outcome};
 
 /// Indented lines, of which the first begins with a label. The label is padded to `width` columns.

@@ -2,12 +2,13 @@
 
 use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use checkers::history::NodeId;
 use checkers::plain::one_line;
 use checkers::text::count;
-use indicatif::{FormattedDuration, ProgressBar, ProgressStyle};
+use indicatif::{FormattedDuration, ProgressBar, ProgressStyle, WeakProgressBar};
+use parking_lot::Mutex;
 
 /// Time between two progress lines if standard error is not a terminal.
 const LINE_PERIOD: Duration = Duration::from_secs(5);
@@ -17,12 +18,22 @@ const LABEL_COLUMNS: usize = 9;
 /// Maximum number of nodes in the live view.
 const NODES_MAX: usize = 15;
 
+/// The longest time without any output.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// When this process last showed progress. A stepped run has no other real clock.
+static SHOWN_AT: Mutex<Option<SystemTime>> = Mutex::new(None);
+/// The latest progress bar, above which all lines are printed.
+static BAR: Mutex<Option<WeakProgressBar>> = Mutex::new(None);
+
 /// Shows the progress of a run, or of many runs.
 pub struct ProgressView {
     /// The progress bar. `None` if standard error is not a terminal.
     bar: Option<ProgressBar>,
     /// The number of periods of the drive phase for which a line was printed.
     printed_periods: AtomicU64,
+    /// What the run is waiting for, with its label.
+    waiting: Mutex<String>,
 }
 
 /// The state of the run during the drive phase.
@@ -35,6 +46,8 @@ pub struct DriveState {
     pub ok: u64,
     /// The current leader and its term. `None` if no leader is known.
     pub leader: Option<(NodeId, u64)>,
+    /// Whether the system has terms.
+    pub has_terms: bool,
     /// Number of leader changes so far.
     pub leader_changes: u64,
     /// The faults in force, each with its nodes.
@@ -49,7 +62,8 @@ impl DriveState {
         let faults = self.in_force.iter().filter(|(_, nodes)| nodes.contains(&node));
         let faults = faults.map(|(fault, _)| fault.as_str()).collect::<Vec<_>>().join(", ");
         let (role, term) = match role {
-            Some((role, term)) => (role.as_str(), format!("term {term}")),
+            Some((role, term)) if self.has_terms => (role.as_str(), format!("term {term}")),
+            Some((role, _)) => (role.as_str(), String::new()),
             None => ("-", String::new()),
         };
         let line = format!("{:LABEL_COLUMNS$}  {node:<4} {role:<13} {term:<9} {faults}", "");
@@ -66,28 +80,35 @@ impl ProgressView {
                 .progress_chars("█▉ ");
             ProgressBar::new(parts).with_style(style).with_prefix(label.to_owned())
         });
-        Self { bar, printed_periods: AtomicU64::new(0) }
+        *BAR.lock() = bar.as_ref().map(ProgressBar::downgrade);
+        Self { bar, printed_periods: AtomicU64::new(0), waiting: Mutex::default() }
     }
 
-    /// Prints a line that stays on the screen above the progress bar.
-    pub fn line(&self, text: &str) {
-        match &self.bar {
-            // `suspend` would draw an empty bar below the line if the bar has not been drawn yet.
-            Some(bar) if !bar.message().is_empty() && !bar.is_finished() => {
-                bar.suspend(|| print_progress(text));
-            }
-            Some(_) | None => print_progress(text),
+    /// Sets what [`remind`](Self::remind) says.
+    pub fn waiting(&self, label: &str, text: &str) {
+        *self.waiting.lock() = format!("{label:<LABEL_COLUMNS$}{text}");
+    }
+
+    /// Repeats the last phase whenever nothing has been shown for a while. Never returns.
+    pub async fn remind<T>(&self) -> T {
+        let began = SystemTime::now();
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            print_if_silent(|| {
+                format!("{} ({} s)", self.waiting.lock(), began.elapsed().unwrap_or_default().as_secs())
+            });
         }
     }
 
     /// Prints a line with a label.
     pub fn phase(&self, label: &str, text: &str) {
-        self.line(&format!("{label:<LABEL_COLUMNS$}{text}"));
+        self.waiting(label, text);
+        print_progress(&self.waiting.lock());
     }
 
     /// Prints a warning.
     pub fn warn(&self, text: &str) {
-        self.phase("warning", text);
+        print_progress(&format!("{:<LABEL_COLUMNS$}{text}", "warning"));
     }
 
     /// Updates the position and the text of the progress bar.
@@ -108,14 +129,12 @@ impl ProgressView {
         if let Some(bar) = &self.bar {
             let nodes =
                 state.roles.iter().take(NODES_MAX).map(|(node, role)| state.node(*node, role.as_ref()));
+            *SHOWN_AT.lock() = Some(SystemTime::now());
             bar.set_length(state.time_limit.as_millis() as u64);
             bar.set_position(state.elapsed.as_millis() as u64);
             bar.set_message(format!("{text} · {changes}{}", nodes.collect::<String>()));
         } else if self.printed_periods.swap(periods, Ordering::Relaxed) < periods {
-            let leader = match state.leader {
-                Some((node, term)) => format!("{node} leads term {term}"),
-                None => "no leader".to_owned(),
-            };
+            let leader = leads(state.leader, state.has_terms);
             let names = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
             let faults = state.in_force.iter().map(|(fault, nodes)| format!(" · {fault} {}", names(nodes)));
             let text = format!("{text} · {leader} · {changes}{}", faults.collect::<String>());
@@ -134,5 +153,32 @@ impl ProgressView {
 /// Prints a line to standard error. Errors such as a closed pipe are ignored, because they must not end a run.
 pub fn print_progress(text: &str) {
     let text = crate::os::wrap::for_stream(&format!("  {}", one_line(text)), std::io::stderr());
-    let _ = writeln!(std::io::stderr(), "{text}");
+    let print = || drop(writeln!(std::io::stderr(), "{text}"));
+    *SHOWN_AT.lock() = Some(SystemTime::now());
+    match BAR.lock().as_ref().and_then(WeakProgressBar::upgrade) {
+        // `suspend` would draw an empty bar below the line if the bar has not been drawn yet.
+        Some(bar) if !bar.message().is_empty() && !bar.is_finished() => bar.suspend(print),
+        Some(_) | None => print(),
+    }
+}
+
+/// Prints a line if this process has shown nothing for a while.
+pub(crate) fn print_if_silent(text: impl FnOnce() -> String) {
+    let mut shown_at = SHOWN_AT.lock();
+    let silence = shown_at.get_or_insert_with(SystemTime::now).elapsed().unwrap_or_default();
+    if silence >= SILENCE_MAX {
+        // Other threads wait for their runs too.
+        *shown_at = None;
+        drop(shown_at);
+        print_progress(&text());
+    }
+}
+
+/// Names a leader, with its term if the system has terms.
+pub(crate) fn leads(leader: Option<(NodeId, u64)>, has_terms: bool) -> String {
+    match leader {
+        Some((node, term)) if has_terms => format!("{node} leads term {term}"),
+        Some((node, _)) => format!("{node} leads"),
+        None => "no leader is known".to_owned(),
+    }
 }

@@ -236,6 +236,9 @@ fn run_summary(judgement: &Judgement) -> String {
         )
         .expect("writing to a string does not fail");
     }
+    if summary.terms == 0 && summary.leader_changes > 0 {
+        text += &format!(" · {}", count(summary.leader_changes as usize, "leader change"));
+    }
     text.extend(summary.speed.map(|speed| format!(" · speed {speed}")));
     // A violation ends the run, so the faults that were planned for later do not matter.
     let is_invalid = judgement.verdict == Verdict::Invalid;

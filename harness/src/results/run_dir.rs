@@ -26,6 +26,7 @@ use checkers::history::NodeId;
 use serde_json::json;
 
 use crate::error::{Error, Result};
+use crate::os::logs::times_path;
 use crate::plan::Plan;
 
 /// The purpose of a run directory.
@@ -137,6 +138,38 @@ impl RunDir {
         }
     }
 
+    /// The paths of the logs and of what belongs to them. No checker reads these files, and some may be missing.
+    pub(crate) fn diagnostics(&self, plan: &Plan) -> Vec<PathBuf> {
+        let mut paths = vec![self.log()];
+        for node in plan.node_ids() {
+            for log in self.logs(node).into_iter().chain([self.status_log(node)]) {
+                paths.extend([times_path(&log), log]);
+            }
+            paths.extend([
+                self.stacks(node),
+                self.lives(node),
+                self.disk_journal(node),
+                self.node(node).join("steps.log"),
+            ]);
+        }
+        paths
+    }
+
+    /// Puts those of these files that exist into another directory too, as hard links if possible.
+    pub(crate) fn share(&self, files: impl IntoIterator<Item = PathBuf>, place: &Path) -> Result<()> {
+        // A run from an untrusted source could contain links to any file of the user.
+        let is_own = |file: &PathBuf| file.is_file() && file.canonicalize().is_ok_and(|real| real == *file);
+        for from in files.into_iter().filter(is_own) {
+            let to = place.join(from.strip_prefix(&self.path).expect("these files are in the run directory"));
+            // A copy onto an earlier link would empty the original.
+            let _is_new = fs::remove_file(&to);
+            fs::create_dir_all(to.parent().unwrap_or(place))
+                .and_then(|()| fs::hard_link(&from, &to).or_else(|_| fs::copy(&from, &to).map(drop)))
+                .map_err(|error| Error::io("copy", &from, &error))?;
+        }
+        Ok(())
+    }
+
     /// Saves the number of packets that the nodes sent to each other.
     pub(crate) fn write_traffic(&self, packets: u64) -> Result<()> {
         let traffic = json!({ "format": 1, "packets": packets });
@@ -207,6 +240,21 @@ impl RunDir {
     /// The paths of a node's logs: its standard output, its standard error, and the standard error of its client program.
     pub fn logs(&self, node: NodeId) -> [PathBuf; 3] {
         ["stdout.log", "stderr.log", "client.log"].map(|name| self.node(node).join(name))
+    }
+
+    /// The path of a node's `status.log`, which has the responses to `leader.status`.
+    pub fn status_log(&self, node: NodeId) -> PathBuf {
+        self.node(node).join("status.log")
+    }
+
+    /// The path of a node's `stacks.txt`, which only a stuck cluster has.
+    pub fn stacks(&self, node: NodeId) -> PathBuf {
+        self.node(node).join("stacks.txt")
+    }
+
+    /// The path of a node's `lives.jsonl`, which says when it started and ended.
+    pub fn lives(&self, node: NodeId) -> PathBuf {
+        self.node(node).join("lives.jsonl")
     }
 
     /// The path of a node's `trace.jsonl`.

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use checkers::history::{Completion, ExitIntent, NodeId};
-use checkers::log_lines::{is_error, printable};
+use checkers::log_lines::{is_logged_error, printable};
 use nemesis::net::{Endpoint, Network, foreign};
 use systems::{Action, Client, NodeSpec};
 use tokio::time::{Instant, sleep};
@@ -19,7 +19,7 @@ use crate::os::logs;
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
-use crate::report::ProgressView;
+use crate::report::{ProgressView, leads};
 use crate::results::run_dir::RunDir;
 use crate::run::cluster::{Death, RunningCluster};
 use crate::workload::{self, Workload};
@@ -30,6 +30,9 @@ const OBSERVER_LIMIT: Duration = Duration::from_secs(2);
 const CRASH_LOOP: usize = 10;
 /// Time between two attempts to complete an operation through a starting node.
 const RETRY_PERIOD: Duration = Duration::from_millis(25);
+
+const REFUSING_FOLLOWERS: &str = "another node serves. If followers neither forward nor redirect, write a pattern for this response as \
+    `not_leader` in the table of the client; clients then search for the leader\n";
 
 /// Starts the nodes and waits until every node serves requests.
 ///
@@ -56,7 +59,10 @@ pub async fn boot(
         if in_order {
             cluster.start_first(node)?;
         }
-        wait_until_serving(plan, &cluster, workload, node, began, stop).await?;
+        tokio::select! {
+            served = wait_until_serving(plan, &cluster, workload, node, began, progress, stop) => served?,
+            never = progress.remind() => never,
+        }
     }
     let first = cluster.node_ids()[0];
     let mut client = cluster.system().client(cluster.spec(first), plan.client_options());
@@ -69,10 +75,7 @@ pub async fn boot(
     while cluster.observer().leader().is_none() && waiting_since.elapsed() < OBSERVER_LIMIT {
         sleep(RETRY_PERIOD).await;
     }
-    let leader = match cluster.observer().leader() {
-        Some((node, term)) => format!("{node} leads term {term}"),
-        None => "no leader is known".to_owned(),
-    };
+    let leader = leads(cluster.observer().leader(), cluster.system().has_terms());
     progress.phase(
         "boot",
         &format!("{0}/{0} nodes serve after {1:.1} s, {leader}", plan.nodes, began.elapsed().as_secs_f64()),
@@ -97,11 +100,13 @@ async fn wait_until_serving(
     workload: &Workload,
     node: NodeId,
     began: Instant,
+    progress: &ProgressView,
     stop: &StopRequest,
 ) -> Result<()> {
     let system = cluster.system();
     let mut client = cluster.system().client(cluster.spec(node), plan.client_options());
     let (mut last_death, mut deaths) = (None::<Death>, BTreeMap::<NodeId, usize>::new());
+    progress.waiting("boot", &format!("waiting for {node}"));
     for attempt in 1.. {
         let obstacle = match cluster.pending_step(node) {
             Some(step) => Err(format!("{step} (see {})", cluster.spec(node).steps_log().display())),
@@ -110,6 +115,7 @@ async fn wait_until_serving(
                 .map_err(|error| format!("its client's last error: {error}")),
         };
         let Err(obstacle) = obstacle.and_then(|()| all_vote(cluster, node)) else { break };
+        progress.waiting("boot", &format!("waiting for {node}; {obstacle}"));
         for death in cluster.deaths_while_booting() {
             *deaths.entry(death.node).or_default() += 1;
             last_death = Some(death);
@@ -128,7 +134,8 @@ async fn wait_until_serving(
             let times =
                 if system.node.restart { format!(" {} times", deaths[&death.node]) } else { String::new() };
             let message = format!("{} ended{times} while booting: {}", death.node, death.status);
-            return Err(Error::harness(message)
+            let origin = if death.crash { ErrorOrigin::Machine } else { ErrorOrigin::ExitAtBoot };
+            return Err(Error { origin, ..Error::harness(message) }
                 .help(cluster.unsupported().to_text() + &log_excerpts(cluster.specs(), death.node)));
         }
         if stop.requested() {
@@ -138,10 +145,13 @@ async fn wait_until_serving(
             let message = format!("{node} did not serve within {} s; {obstacle}", system.node.boot_limit_s);
             let ended =
                 last_death.map(|death| format!("{} ended and was restarted: {}\n", death.node, death.status));
+            let refusal =
+                if serves_elsewhere(plan, cluster, workload, node).await { REFUSING_FOLLOWERS } else { "" };
             let origin =
                 if cluster.has_failed_while_booting() { ErrorOrigin::Machine } else { ErrorOrigin::SlowBoot };
             return Err(Error { origin, ..Error::harness(message) }.help(
                 cluster.unsupported().to_text()
+                    + refusal
                     + &ended.unwrap_or_default()
                     + &log_excerpts(cluster.specs(), node),
             ));
@@ -149,6 +159,20 @@ async fn wait_until_serving(
         sleep(RETRY_PERIOD).await;
     }
     Ok(())
+}
+
+/// Whether another node serves, although the description does not say how a follower refuses.
+async fn serves_elsewhere(plan: &Plan, cluster: &RunningCluster, workload: &Workload, node: NodeId) -> bool {
+    let system = cluster.system();
+    if system.client.store().is_none_or(|store| store.not_leader.is_some()) {
+        return false;
+    }
+    for other in cluster.specs().filter(|other| other.id != node) {
+        if probe(&mut *system.client(other, plan.client_options()), workload, "boot").await.is_ok() {
+            return true;
+        }
+    }
+    false
 }
 
 /// Fails until the last node reports all nodes as voters, if the description lists members. A system may serve while it
@@ -199,7 +223,9 @@ fn log_excerpts<'a>(specs: impl Iterator<Item = &'a NodeSpec>, suspect: NodeId) 
     let (first, others) = specs.partition::<Vec<_>, _>(|spec| spec.id == suspect);
     for spec in first.into_iter().chain(others) {
         let streams = streams(spec);
-        if spec.id != suspect && !streams.iter().any(|(_, lines)| lines.iter().any(|line| is_error(line))) {
+        if spec.id != suspect
+            && !streams.iter().any(|(_, lines)| lines.iter().any(|line| is_logged_error(line)))
+        {
             continue;
         }
         shown += 1;
@@ -231,7 +257,7 @@ fn streams(spec: &NodeSpec) -> Vec<(PathBuf, Vec<String>)> {
 /// Returns the first lines that contain an error, followed by the last lines of the log.
 fn excerpt(lines: &[String]) -> Vec<String> {
     let last = lines.len().saturating_sub(LAST_LINES_SHOWN);
-    let errors = lines[..last].iter().filter(|line| is_error(line)).take(ERROR_LINES_SHOWN);
+    let errors = lines[..last].iter().filter(|line| is_logged_error(line)).take(ERROR_LINES_SHOWN);
     let mut shown = errors.cloned().collect::<Vec<_>>();
     if shown.len() < last {
         shown.push("…".to_owned());

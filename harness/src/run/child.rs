@@ -8,11 +8,12 @@
 //! can proceed in parallel.
 
 use std::collections::BTreeSet;
-use std::io::Write;
+use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
 
 use std::time::{Duration, Instant};
 
@@ -28,11 +29,9 @@ use crate::os::pool;
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
+use crate::report::print_if_silent;
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
-
-/// What `harness test --json` prints for an error of the origin [`ErrorOrigin::SlowBoot`].
-pub(crate) const SLOW_BOOT: &str = "{\"error\":\"slow-boot\"}\n";
 
 /// The time that an abandoned run gets to judge what it has recorded.
 const GRACE: Duration = Duration::from_secs(8);
@@ -156,7 +155,7 @@ impl Runner {
         [children, &ALL].iter().for_each(|group| group.add(pid));
         // If the child ends before it has read its plan, its exit status reports the error.
         let _ = child.stdin.take().map(|mut stdin| stdin.write_all(plan.to_json().as_bytes()));
-        let output = child.wait_with_output();
+        let output = wait(child, plan.seed);
         [children, &ALL].iter().for_each(|group| group.remove(pid));
         let cpu_s = reaped_cpu_s();
         let output = output.map_err(|error| Error::harness(format!("failed to wait for a run: {error}")))?;
@@ -168,18 +167,13 @@ impl Runner {
                 .iter()
                 .position(|line| line.starts_with("error"))
                 .unwrap_or(lines.len().saturating_sub(12));
-            let last = lines[first..]
-                .iter()
-                .take(16)
-                .map(|line| line.trim_start_matches("  help: "))
-                .collect::<Vec<_>>()
-                .join("\n");
-            let message = format!("the run of seed {} ended without a verdict: {}", plan.seed, output.status);
-            let origin = if output.stdout == SLOW_BOOT.as_bytes() {
-                ErrorOrigin::SlowBoot
-            } else {
-                ErrorOrigin::Machine
-            };
+            let cause = lines.get(first).and_then(|line| line.strip_prefix("error: "));
+            let rest = lines[first + usize::from(cause.is_some())..].iter().take(16);
+            let last = Vec::from_iter(rest.map(|line| line.trim_start_matches("  help: "))).join("\n");
+            let message = cause
+                .map_or_else(|| format!("the run ended without a verdict: {}", output.status), str::to_owned);
+            let printed: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+            let origin = serde_json::from_value(printed["error"].clone()).unwrap_or(ErrorOrigin::Machine);
             return Err(Error { origin, message, help: Some(last) });
         }
         let printed: serde_json::Value = serde_json::from_slice(&output.stdout).map_err(|error| {
@@ -196,6 +190,32 @@ impl Runner {
         }
         Ok(RunResult { found: read_findings(run.path())?, run, cpu_s })
     }
+}
+
+/// Waits for a run. While this process prints nothing else, it repeats the last line of the run.
+fn wait(mut child: Child, seed: u64) -> io::Result<Output> {
+    let stderr = BufReader::new(child.stderr.take().expect("the stream is a pipe"));
+    let began = Instant::now();
+    let (sender, receiver) = mpsc::channel();
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            stderr.split(b'\n').map_while(io::Result::ok).try_for_each(|line| sender.send(line))
+        });
+        let output = scope.spawn(|| child.wait_with_output());
+        let mut lines = Vec::new();
+        loop {
+            match receiver.recv_timeout(Duration::from_secs(1)) {
+                Err(RecvTimeoutError::Disconnected) => break,
+                line => lines.extend(line),
+            }
+            print_if_silent(|| {
+                let last = String::from_utf8_lossy(lines.last().map_or(b"starting", Vec::as_slice));
+                let words = Vec::from_iter(last.split_whitespace());
+                format!("waiting for seed {seed} since {} s: {}", began.elapsed().as_secs(), words.join(" "))
+            });
+        }
+        Ok(Output { stderr: lines.join(&b'\n'), ..output.join().expect("waiting does not panic")? })
+    })
 }
 
 /// A command that starts this build of the harness, even if its file has been replaced since.

@@ -67,10 +67,18 @@ pub(super) struct Driver {
     pub(super) stop: StopRequest,
 }
 
+/// How the phases of a run have ended.
+pub(super) struct Driven {
+    /// The number of packets that the nodes sent to each other until the last fault was healed.
+    pub(super) packets: u64,
+    /// Whether some node did not recover, catch up or answer its final reads.
+    pub(super) is_stuck: bool,
+}
+
 impl Driver {
-    /// Runs the clients and the nemesis through all phases of a run. Returns the number of packets that the nodes sent to
-    /// each other until the last fault was healed. When this function returns, all faults are healed, even after an error.
-    pub(super) async fn drive(self: Arc<Self>, progress: &ProgressView) -> Result<u64> {
+    /// Runs the clients and the nemesis through all phases of a run. When this function returns, all faults are healed,
+    /// even after an error.
+    pub(super) async fn drive(self: Arc<Self>, progress: &ProgressView) -> Result<Driven> {
         let Self { plan, recorder, stop, .. } = &*self;
         let end_of_clients = StopRequest::default();
         let workers = self.ready(self.workers()).await;
@@ -87,6 +95,7 @@ impl Driver {
             () = self.show_progress(progress) => unreachable!("`show_progress` never returns"),
         }
         let packets = self.packets_sent() - sent_before;
+        let mut has_recovered = true;
         let has_written = self.cluster.observer().counts().last_write_request > 0;
         if !stop.requested() {
             let healed =
@@ -94,7 +103,7 @@ impl Driver {
             progress.phase("recover", &format!("{healed}waiting until every node serves"));
             let probes = self.ready(self.probes()).await;
             recorder.phase(Phase::Recovery);
-            self.probe_all_nodes(probes).await;
+            has_recovered = self.probe_all_nodes(probes).await;
             if !has_written && plan.schedule.injections().next().is_none() {
                 stepped::give_up("no write has succeeded, although there was no fault");
             }
@@ -103,7 +112,7 @@ impl Driver {
         clients.join_all().await;
         if stop.requested() {
             self.read_again().await;
-            return Ok(packets);
+            return Ok(Driven { packets, is_stuck: false });
         }
 
         // Until the bound has passed, a read may miss the last writes, so their loss would not show.
@@ -114,7 +123,7 @@ impl Driver {
         self.wait_for_a_status().await;
         progress.phase("read", "reading every key through every node");
         recorder.phase(Phase::FinalReads);
-        let (unresponsive, ()) = tokio::join!(self.final_reads(), self.wait_for_laggards());
+        let (unresponsive, have_caught_up) = tokio::join!(self.final_reads(), self.wait_for_laggards());
         for node in &unresponsive {
             progress.warn(&format!(
                 "{node} has not answered a read for {limit_ms} ms; its remaining final reads are skipped"
@@ -126,7 +135,7 @@ impl Driver {
         if unresponsive.is_empty() && !stop.requested() {
             recorder.phase(Phase::End);
         }
-        Ok(packets)
+        Ok(Driven { packets, is_stuck: !has_recovered || !have_caught_up || !unresponsive.is_empty() })
     }
 
     /// Slows stepped time down to real time during a long outage. A node may wait for something that no trace of its system calls
@@ -338,17 +347,19 @@ impl Driver {
     }
 
     /// Sends operations to each node until the node has completed a write, or until the recovery limit has passed. The checker
-    /// `recovery` then decides.
-    async fn probe_all_nodes(&self, processes: Vec<ClientProcess>) {
+    /// `recovery` then decides. Returns whether all nodes have done so.
+    async fn probe_all_nodes(&self, processes: Vec<ClientProcess>) -> bool {
         let mut probes = processes.into_iter().map(ClientProcess::probe).collect::<JoinSet<_>>();
         let is_late = self.recovery_timer();
         tokio::select! {
             () = async { while probes.join_next().await.is_some() {} } => (),
             () = async { while !is_late() && self.stop.sleep(PROBE_PERIOD).await {} } => (),
         }
+        let have_all_written = probes.is_empty();
         // If a probe is aborted here, its last operation has no completion in the history, so the outcome of this operation
         // is unknown.
         probes.shutdown().await;
+        have_all_written
     }
 
     /// Waits until some node has reported an index that the others must reach. A cluster that has just been restored has none.
@@ -365,10 +376,10 @@ impl Driver {
     }
 
     /// Waits until every node reports the highest index that any node has reported so far, or until the recovery limit has
-    /// passed. The checker `replication` then decides.
-    async fn wait_for_laggards(&self) {
+    /// passed. The checker `replication` then decides. Returns whether all nodes have done so.
+    async fn wait_for_laggards(&self) -> bool {
         if self.cluster.system().action(Action::Status).is_none() {
-            return;
+            return true;
         }
         let (observer, nodes) = (self.cluster.observer(), self.cluster.node_ids());
         let began = Instant::now().into_std();
@@ -377,6 +388,7 @@ impl Driver {
             |&node: &NodeId| observer.reached(node).is_some_and(|(index, at)| index >= target && at > began);
         let is_late = self.recovery_timer();
         while !nodes.iter().all(has_reached) && !is_late() && self.stop.sleep(PROBE_PERIOD).await {}
+        nodes.iter().all(has_reached)
     }
 
     /// Reads every key through every node. Returns the nodes that stopped responding.
@@ -417,6 +429,7 @@ impl Driver {
                 time_limit: self.duration.max(began.elapsed()),
                 ok: self.recorder.ok_operations(),
                 leader: observer.leader(),
+                has_terms: self.cluster.system().has_terms(),
                 leader_changes: observer.counts().get("leader_changes", None),
                 in_force: self.recorder.in_force(),
                 roles: self.cluster.node_ids().into_iter().map(|node| (node, observer.role(node))).collect(),

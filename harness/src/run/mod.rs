@@ -9,6 +9,7 @@ mod ledger;
 mod observer;
 mod overload;
 mod recorder;
+pub(crate) mod reread;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -72,7 +73,8 @@ pub async fn run(
     let recorder = Arc::new(Recorder::create(&run.history(), &header, stop.clone())?);
     let phases = Phases { plan, run, sandbox, options, progress, stop, recorder };
     let cluster = phases.boot(&real).await?;
-    let driven = tokio::select! { biased; Err(error) = phases.stand(&cluster) => Err(error), driven = phases.drive(&real, &cluster) => driven };
+    let driven = tokio::select! { biased; Err(error) = phases.stand(&cluster) => Err(error), driven = phases.drive(&real, &cluster) => driven,
+    never = progress.remind() => never, };
     let has_switch = cluster.network().is_running();
     let stopped = phases.stop(cluster);
     if !has_switch {
@@ -126,7 +128,7 @@ impl Phases<'_> {
             self.recorder.judge_live();
         }
         // A node can also crash while it answers the last requests.
-        let _supervisor = cluster.supervise(Arc::clone(&self.recorder))?;
+        let supervisor = cluster.supervise(Arc::clone(&self.recorder))?;
         let driver = drive::Driver {
             plan: real.clone(),
             duration: self.plan.duration(),
@@ -135,13 +137,18 @@ impl Phases<'_> {
             generator: (workload.generator)().into(),
             stop: self.stop.clone(),
         };
-        let packets = Arc::new(driver).drive(self.progress).await?;
+        let drive::Driven { packets, is_stuck } = Arc::new(driver).drive(self.progress).await?;
         self.warn(self.run.write_traffic(packets));
         cluster.record_states()?;
         cluster.record_real_time()?;
         cluster.record_requests(self.progress)?;
         if cluster.system().file.has(systems::Action::Members) && !self.stop.requested() {
             cluster.record_configurations()?;
+        }
+        // A program of Go ends with its dump, which is no crash.
+        drop(supervisor);
+        if is_stuck {
+            self.warn(cluster.record_stacks());
         }
         Ok(())
     }
@@ -179,12 +186,7 @@ impl Phases<'_> {
             self.warn(completed.write(&self.run.plan()));
         }
         let observed = cluster.observer().finish().and(conducted);
-        for node in self.warn(cluster.copy_disks_to_run_dir()).unwrap_or_default() {
-            let capacity_mib = nemesis::disk::CAPACITY_BYTES >> 20;
-            self.progress.warn(&format!(
-                "the disk of {node} was full without a fault; its capacity is {capacity_mib} MiB"
-            ));
-        }
+        self.warn(cluster.copy_disks_to_run_dir());
         drop(cluster);
         for node in self.plan.node_ids() {
             // The mount point exists only if the plan contains disk faults.

@@ -3,8 +3,8 @@
 use std::fmt;
 
 use checkers::finding::AnomalyKind;
-use checkers::history::{Event, FaultPhase, Outcome};
-use checkers::{CHECKERS, Evidence};
+use checkers::history::{Event, FaultPhase, Outcome, Time};
+use checkers::{CHECKERS, Evidence, Finding};
 use raft_kv::bugs::Bug;
 use serde::{Deserialize, Serialize};
 use systems::names;
@@ -79,10 +79,20 @@ impl Expect {
     }
 
     /// Whether a run meets the conditions of the expected violation. Only a run with a directory has logs.
-    pub(super) fn fits(&self, evidence: &Evidence, run: Option<&RunDir>) -> bool {
+    pub(super) fn fits(&self, findings: &[Finding], evidence: &Evidence, run: Option<&RunDir>) -> bool {
+        // A fault after the violation, such as the final power loss of a search, has not caused it.
+        let mut shown_at = Time::MAX;
+        for finding in findings {
+            let expected = finding
+                .violations()
+                .filter(|anomaly| Problem::of(finding, anomaly).is_of_kind(&self.violations));
+            shown_at = expected
+                .filter_map(|anomaly| checkers::completed_at(evidence, anomaly))
+                .fold(shown_at, Time::min);
+        }
         let injections = evidence.history.incidents().iter().filter_map(|(_, event)| match event {
-            Event::Fault { fault, phase: FaultPhase::Inject, receipt, effect, .. }
-                if receipt.outcome != Outcome::Skipped =>
+            Event::Fault { began, fault, phase: FaultPhase::Inject, receipt, effect, .. }
+                if receipt.outcome != Outcome::Skipped && *began <= shown_at =>
             {
                 Some((fault, effect))
             }

@@ -4,12 +4,13 @@ use super::expect::Expect;
 use super::suite::{FINDS, SuiteEntry};
 use crate::plan::Plan;
 use crate::results::{run_dir::RunDir, signature::Problem};
-use checkers::Evidence;
+use checkers::{Evidence, Finding};
 
 /// The first find whose symptoms a problem has, unless the plan has a fixed version or lacks the parameters of the find.
 pub(super) fn known_find(
     plan: &Plan,
     problem: &Problem,
+    findings: &[Finding],
     evidence: &Evidence,
     run: &RunDir,
 ) -> Option<&'static str> {
@@ -23,7 +24,8 @@ pub(super) fn known_find(
         |find: &&SuiteEntry| find.vary.iter().any(is_affected) && !find.controls.contains(&variation);
     let explains = |expect: &Expect| {
         let related = expect.allowed.iter().filter(|kind| *kind != "any").chain(&expect.violations);
-        problem.is_of_kind(&related.cloned().collect::<Vec<_>>()) && expect.fits(evidence, Some(run))
+        problem.is_of_kind(&related.cloned().collect::<Vec<_>>())
+            && expect.fits(findings, evidence, Some(run))
     };
     let mut possible = FINDS.iter().filter(is_possible);
     possible.find(|find| find.expect.as_ref().is_some_and(explains)).map(|find| &*find.name)
@@ -45,7 +47,7 @@ mod tests {
             let findings = crate::results::findings::read_findings(run.path()).expect(name).findings;
             crate::results::signature::problems(&findings)
                 .iter()
-                .find_map(|(problem, _)| known_find(&plan, problem, &evidence, &run))
+                .find_map(|(problem, _)| known_find(&plan, problem, &findings, &evidence, &run))
         };
         let find = |name| find_in(name, &|_| ());
         for (parameters, expected) in [("unseal=repeat", Some("vault-stays-active")), ("unseal=once", None)] {

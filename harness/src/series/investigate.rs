@@ -85,6 +85,7 @@ fn repeat(
         if time < run_time * REPETITIONS.div_ceil(runner.jobs) + normal_time {
             return Ok(vec!["not repeated: too little of the budget was left".to_owned()]);
         }
+        print_progress(&format!("replaying and shrinking: {signature}"));
         let replayed = replay(&failed, &plan, &runner, REPETITIONS, false)?;
         remarks.push(format!("recurred in {} of {REPETITIONS} replays", replayed.hits()));
         if let Some(normal) = &replayed.at_normal_speed {

@@ -61,7 +61,11 @@ pub(crate) fn write(
         pictures.push(("coverage.svg", "Coverage over time", super::growth::draw(&searches)));
     }
     let mut blocks = blocks(&summary, directory);
-    blocks.extend(pictures.iter().map(|(file, about, _)| ReportBlock::Picture(file, about)));
+    for (file, about, _) in &pictures {
+        // The picture of a comparison is its answer, and follows the title.
+        let position = if *file == "leaders.svg" { 1 } else { blocks.len() };
+        blocks.insert(position, ReportBlock::Picture(file, about));
+    }
     let is_brief = summary.cases.len() > DETAILED_CASES_MAX;
     let shown = directory.display().to_string();
     let mut text =

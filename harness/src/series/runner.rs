@@ -14,11 +14,11 @@ use nemesis::clock::stepped::claimed_processors;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::case::Prepared;
-use super::compare;
 use super::history::Night;
 use super::journal::{JournalLine, Record, SeriesEnd};
 use super::tally::{FailureGroup, Tally};
 use super::work::{Unit, Worker};
+use super::{compare, print_progress};
 use crate::error::{Error, Result};
 use crate::os::pool::{cores, work_on};
 use crate::plan::Dimension;
@@ -200,7 +200,7 @@ impl<'a> SeriesRunner<'a> {
         // Simulated runs are too many for a line each.
         if !case.spec.is_simulated() || now_s - state.printed_s > 10.0 {
             state.printed_s = now_s;
-            progress.line(&format!(
+            print_progress(&format!(
                 "after {now_s:.0} s · {} · seed {} · {}",
                 case.name,
                 record.seed,
@@ -271,6 +271,8 @@ impl<'a> SeriesRunner<'a> {
         };
         let has_processor = match unit.is_stepped {
             true => stepped < cores() || is_one_waiting(),
+            // The pace leaves no time for stepped runs, which would starve.
+            false if stepped > 0 && state.running.len() >= stepped + cores() => false,
             false => state.running.is_empty() || self.elapsed_s() >= state.next_start_s,
         };
         (has_processor || !is_paced) && !state.running.iter().any(is_alone)

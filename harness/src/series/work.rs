@@ -99,7 +99,10 @@ impl<'a> Worker<'a> {
                 break;
             }
             if let Err(error) = self.attempt(seed, &mut covered, &mut record, is_over) {
-                record.tally.errors.insert(format!("seed {seed}: {error}"));
+                record
+                    .tally
+                    .errors
+                    .insert(format!("seed {seed}: {}", error.to_string().trim_start_matches("error: ")));
             }
         }
         if unit.number.is_none() {
@@ -141,11 +144,22 @@ impl<'a> Worker<'a> {
             Ok(Some(result)) => return self.add_real(&plan, result, record),
             Err(error) => error,
         };
-        let is_small = plan.nodes < 3 && prepared.case.spec.cluster.nodes.is_none();
+        let is_small = plan.nodes < 3
+            && prepared.case.spec.cluster.nodes.is_none()
+            && covered.times(Dimension::Sizes, &plan.nodes.to_string()) == 0;
         let (dimension, value, remedy) = match error.origin {
             _ if !prepared.case.is_guided => return Err(error),
             // A description need not support a size that the user has not asked for.
-            _ if is_small => (Dimension::Unbootable, u32::from(plan.nodes), "with three nodes"),
+            ErrorOrigin::SlowBoot | ErrorOrigin::ExitAtBoot if is_small => {
+                (Dimension::Unbootable, u32::from(plan.nodes), "with three nodes")
+            }
+            _ if is_small => {
+                let hint = format!(
+                    "with {} (`[requires]` in the description can exclude this size)",
+                    count(plan.nodes.into(), "node")
+                );
+                return Err(error.within(hint));
+            }
             ErrorOrigin::SlowBoot if plan.speed() > 1 => {
                 (Dimension::Strained, plan.speed(), "at a lower speed")
             }
@@ -159,12 +173,8 @@ impl<'a> Worker<'a> {
         if !record.tally.slow_boots.is_empty() {
             return Err(error);
         }
-        let cause = error.help.iter().flat_map(|help| help.lines()).next().unwrap_or_default();
-        let remark = format!(
-            "seed {seed}, with {}: {}",
-            count(plan.nodes.into(), "node"),
-            cause.trim_start_matches("error: ")
-        );
+
+        let remark = format!("seed {seed}, with {}: {}", count(plan.nodes.into(), "node"), error.message);
         print_progress(&format!("{remark}; attempting it again {remedy}"));
         record.tally.slow_boots.insert(remark);
         self.attempt(seed, covered, record, is_over)
@@ -223,7 +233,7 @@ impl<'a> Worker<'a> {
         for group in tally.failures.iter().chain(tolerated) {
             if self.needs_example(&group.signature) {
                 warn(examples::copy(&run, directory, &group.signature));
-                // Only the complete run has the data of the nodes and the packets.
+                // Only the complete run has the data of the nodes.
                 is_kept |= tally.failures.contains(group);
             }
         }
@@ -310,11 +320,13 @@ impl<'a> Worker<'a> {
         let bug = plan.settings.bug.as_ref().map(|bug| format!(" with {bug}")).unwrap_or_default();
         let sign = |problem| Signature {
             system: format!("{}{bug}", label.split('@').next().unwrap_or_default()),
-            like: run.and_then(|run| known_find(plan, &problem, evidence, run)).map(str::to_owned),
+            like: run
+                .and_then(|run| known_find(plan, &problem, &found.findings, evidence, run))
+                .map(str::to_owned),
             problem,
         };
         let summary = Summary::of(evidence);
-        let is_hit = found.shows(&expect.violations) && expect.fits(evidence, run);
+        let is_hit = found.shows(&expect.violations) && expect.fits(&found.findings, evidence, run);
         let mut tally = Tally {
             hits: is_hit.into(),
             leader_changes: summary.leader_changes,

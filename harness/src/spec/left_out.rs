@@ -52,6 +52,11 @@ impl LeftOut {
         self.0.extend(other.0.iter().cloned());
     }
 
+    /// Removes all things of this kind, and returns their names.
+    pub(crate) fn take(&mut self, kind: Omitted) -> Vec<String> {
+        self.0.extract_if(.., |item| item.kind == kind).map(|item| item.name).collect()
+    }
+
     /// Replaces the features that an earlier run of the same plan has missed.
     pub fn set_features(&mut self, features: &Self) {
         self.0.retain(|item| item.kind != Omitted::Feature);

@@ -180,7 +180,7 @@ def check(browser, path, load_ms_max):
     yield "first paint", paint_ms <= load_ms_max, f"{paint_ms:.0f} ms, allowed {load_ms_max} ms"
 
     foreign = browser.evaluate(
-        f"""[...document.querySelectorAll('#summary *, #findings *, #faults *, #plan *, #details *')]
+        f"""[...document.querySelectorAll('#summary *, #findings *, #faults *, #plan *, #nodes *, #details *')]
         .map(e => e.localName).filter(name => !{json.dumps(SUMMARY_TAGS)}.includes(name))"""
     )
     scripts = browser.evaluate("document.scripts.length")
@@ -192,6 +192,7 @@ def check(browser, path, load_ms_max):
         yield check_console(browser)
         return  # a run without events has no timeline
 
+    yield from check_opening(browser, path)
     yield from check_links(browser)
     yield from check_keyboard(browser)
     yield from check_search(browser)
@@ -205,6 +206,20 @@ def check(browser, path, load_ms_max):
 def check_console(browser):
     errors = sorted({error[:300] for error in browser.errors})
     return "no console errors", not errors, f"{len(errors)} {errors[:3]}" if errors else "none"
+
+
+def check_opening(browser, path):
+    start, end, last = browser.evaluate("[view.from, view.until, runEnd]")
+    yield "opens within the run", 0 <= start < min(end, last), f"{start:.0f} to {end:.0f} of {last:.0f} ms"
+    if browser.evaluate("marks.some(mark => !mark.cause)"):
+        yield "opens at the failure", browser.evaluate("isVisible(selected)"), browser.evaluate("selected.title")
+    shown = browser.evaluate("[...document.querySelectorAll('#findings tr.valid')].filter(e => e.checkVisibility()).length")
+    yield "checks that passed are folded", not shown, f"{shown} are shown"
+    links = browser.evaluate("[...document.querySelectorAll('#nodes a')].map(a => a.getAttribute('href'))")
+    yield "links to files", links and all((path.parent / link).is_file() for link in links), len(links)
+    if any(link.endswith("stderr.log") for link in links):
+        excerpts = browser.evaluate("document.querySelectorAll('#nodes pre').length")
+        yield "has log lines", excerpts > 0, f"{excerpts} excerpts"
 
 
 def check_links(browser):

@@ -209,6 +209,7 @@ fn steps_and_named_processes_follow_the_life_cycle() {
     let description = format!(
         r#"name = "parts"
         about = "two processes per node"
+        node.directory = "{{files}}"
         node.command = ["sleep", "600"]
         processes.agent.command = ["sh", "-c", "echo $$ >> agents; sleep 600 & wait"]
         steps = [

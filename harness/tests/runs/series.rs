@@ -334,7 +334,7 @@ fn an_entry_without_a_run_is_not_green() {
     assert_eq!(column(&summary, "outcome"), json!(["untested", "as-expected"]));
     place.entry("faults = 'kill'");
     let words = format!("HARNESS_TUN=/nonexistent/tun {} nightly --runs 1", env!("CARGO_BIN_EXE_harness"));
-    ends(place.start_as("env".as_ref(), &words), 255, "ended without a verdict");
+    ends(place.start_as("env".as_ref(), &words), 255, "failed to open the TUN device");
 }
 
 #[apply(case)]

@@ -87,6 +87,10 @@ impl<I: Injector> Nemesis<'_, I> {
             if now >= records.changed_at + failover.limit {
                 records.waits.push(Source::Expired.saw("the remaining majority acknowledges a write"));
                 self.watch.expired += 1;
+                if self.faults.effects().all(|effect| effect.is_empty()) {
+                    // No heal can end this outage, and a further fault could destroy its evidence.
+                    return Err(Halt::NotReady);
+                }
                 break;
             }
             self.sleep(self.execution.election_ms.div_ceil(10))?;

@@ -7,13 +7,18 @@ use std::fs::{self, File};
 use std::io;
 use std::io::Write;
 use std::net::Ipv4Addr;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::mpsc::{Sender, channel};
 use std::thread::Builder;
 
 use evidence::history::NodeId;
+use nix::fcntl::{OFlag, open};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
+use nix::sys::stat::Mode;
+use nix::unistd::{User, getegid, geteuid};
 use rand::RngExt;
 
 use crate::disk::{Disk, syncfs};
@@ -75,7 +80,7 @@ impl Machine {
     ///
     /// The machine has no mount namespace, or the pipe cannot be created.
     pub fn seed(&mut self, scratch: PathBuf, mut rng: crate::Rng) -> io::Result<()> {
-        nix::unistd::mkfifo(&scratch, nix::sys::stat::Mode::from_bits_truncate(0o644))?;
+        nix::unistd::mkfifo(&scratch, Mode::from_bits_truncate(0o644))?;
         self.random = Some(File::options().read(true).write(true).open(&scratch)?);
         let mut pipe = File::options().write(true).open(&scratch)?;
         Builder::new()
@@ -114,6 +119,32 @@ fn replace(PrivateDirectory { path, kept }: &PrivateDirectory) -> io::Result<()>
 
 fn bind(source: &Path, target: &Path) -> nix::Result<()> {
     mount(Some(source), target, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)
+}
+
+/// Lets a command see itself as this user, and as the owner of all files of the harness. A user namespace needs no privileges,
+/// unlike `setuid`, and keeps the programs and the run directory accessible. Call this function after [`Network::command_in`].
+///
+/// # Errors
+///
+/// There is no such user.
+pub fn run_as(command: &mut Command, name: &str) -> io::Result<()> {
+    let user = User::from_name(name)?
+        .ok_or_else(|| io::Error::other(format!("node.user: there is no user `{name}`")))?;
+    let maps = [
+        (c"/proc/self/setgroups", "deny".to_owned()),
+        (c"/proc/self/uid_map", format!("{} {} 1", user.uid, geteuid())),
+        (c"/proc/self/gid_map", format!("{} {} 1", user.gid, getegid())),
+    ];
+    let enter = move || {
+        unshare(CloneFlags::CLONE_NEWUSER)?;
+        for (path, map) in &maps {
+            File::from(open(*path, OFlag::O_WRONLY, Mode::empty())?).write_all(map.as_bytes())?;
+        }
+        Ok(())
+    };
+    // SAFETY: the closure runs between fork and exec. It makes only system calls, and does not allocate memory.
+    unsafe { command.pre_exec(enter) };
+    Ok(())
 }
 
 /// Makes the names of the nodes resolve in the sandbox, and on machines that boot later: `file` replaces `/etc/hosts`.

@@ -6,6 +6,10 @@
 //! so the memory use of the disk is known exactly.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -84,12 +88,26 @@ impl Content {
     pub(super) fn write(&mut self, offset: u64, bytes: &[u8], account: &Account) -> Vec<u64> {
         let mut touched = Vec::new();
         for (number, within, part) in parts(offset, bytes.len()) {
+            touched.push(number);
+            // Programs fill large journals with zeros in advance.
+            if bytes[part.clone()] == [0; PAGE_BYTES] {
+                self.pages.remove(&number);
+                continue;
+            }
             let page = self.pages.entry(number).or_insert_with(|| Arc::new(CachedPage::new(account)));
             Arc::make_mut(page).bytes[within..within + part.len()].copy_from_slice(&bytes[part]);
-            touched.push(number);
         }
         self.size = self.size.max(offset + bytes.len() as u64);
         touched
+    }
+
+    /// Writes the content as a sparse file.
+    pub(super) fn save(&self, path: &Path) -> io::Result<()> {
+        let file = File::create(path)?;
+        for (number, page) in &self.pages {
+            file.write_all_at(&page.bytes, number * PAGE)?;
+        }
+        file.set_len(self.size)
     }
 
     /// Truncates or extends the file. Returns the numbers of the changed pages.

@@ -12,7 +12,7 @@
 //! and a kernel that supports them. Preloaded libraries could also simulate a power loss, but have no effect on
 //! statically linked programs.
 //!
-//! The disk keeps all data in memory, at most [`CAPACITY_BYTES`]. To prove that a disk fault is active or healed, a
+//! The disk keeps all data in memory, except pages of zeros. To prove that a disk fault is active or healed, a
 //! child process accesses the disk through the mount.
 
 mod content;
@@ -36,7 +36,7 @@ use std::time::Duration;
 use crate::Rng;
 
 pub use journal::Counts;
-pub use mount::{CAPACITY_BYTES, Disk, MountError};
+pub use mount::{Disk, MountError};
 pub use power::{FileLoss, Losses, Mode, Unsynced};
 pub use probe::{FileState, ProbeResults};
 pub use rules::{ArmedRules, DiskAction, DiskOperation, DiskRule, Pattern, RuleId};

@@ -34,9 +34,6 @@ use super::state::{DATA, EVERYTHING, PROBES, SharedDisk};
 use super::tree::{FileId, InodeContent, InodeType, ROOT, Tree};
 use crate::Rng;
 
-/// The capacity of a node's disk in bytes. The harness keeps all data of the disk in memory. When the disk is full,
-/// writes fail with ENOSPC.
-pub const CAPACITY_BYTES: u64 = 1 << 30;
 /// The maximum time to wait until the threads of the FUSE server exit, after the disk was unmounted.
 const SERVER_EXIT_LIMIT: Duration = Duration::from_secs(2);
 
@@ -76,7 +73,7 @@ impl MountError {
 }
 
 impl Disk {
-    /// Mounts an empty disk over a directory.
+    /// Mounts an empty disk over a directory. Beyond its capacity, writes fail with ENOSPC.
     ///
     /// # Errors
     ///
@@ -120,6 +117,12 @@ impl Disk {
     /// Makes each sync of the node take between 50 % and 150 % of this time.
     pub fn set_sync_time(&self, mean: Duration, rng: Rng) {
         self.shared.lock().sync_time = (mean, rng);
+    }
+
+    /// Declares the files that match as logs: no rule affects them, and all that is written to them is appended to `copy` too. The
+    /// pattern is relative to [`data`](Self::data).
+    pub fn add_logs(&self, pattern: &str, copy: File) {
+        self.shared.lock().logs.push((Pattern::new(&format!("{DATA}/{pattern}")), copy));
     }
 
     /// Makes everything durable that programs have written.
@@ -175,10 +178,7 @@ impl Disk {
                 InodeContent::Directory { .. } => fs::create_dir_all(&to)?,
                 // A link could point anywhere, and a run directory is sent to other people.
                 InodeContent::Special(..) => (),
-                InodeContent::File { volatile, .. } => {
-                    let size = usize::try_from(volatile.size()).expect("it is in memory");
-                    fs::write(&to, volatile.read(0, size))?;
-                }
+                InodeContent::File { volatile, .. } => volatile.save(&to)?,
             }
         }
         Ok(())
@@ -279,7 +279,10 @@ impl FaultyDisk for Disk {
     fn is_used(&self) -> bool {
         let has_written = self.shared.lock().journal.has_written_data();
         // The disk does not see writes to a mapped file until the kernel flushes them.
-        has_written || self.files().iter().any(|(path, bytes)| path.starts_with("data/") && *bytes > 0)
+        has_written
+            || self.files().iter().any(|(path, bytes)| {
+                path.starts_with("data/") && *bytes > 0 && self.shared.lock().copy_of(path).is_none()
+            })
     }
 
     fn files(&self) -> BTreeMap<String, u64> {

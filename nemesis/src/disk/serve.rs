@@ -10,6 +10,7 @@
 //! queue, so the server can handle further requests.
 
 use std::ffi::OsStr;
+use std::io::Write;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -510,6 +511,10 @@ impl Filesystem for FuseServer {
         };
         self.handle(answer, |state| {
             let path = Arc::clone(&state.tree.get(number.0)?.path);
+            if let Some(mut copy) = state.copy_of(&path) {
+                copy.write_all(bytes).map_err(|_| Errno::EIO)?;
+                return Ok(state.tree.write(number.0, offset, bytes)?);
+            }
             match flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
                 true => self.shared.admit_writeback(state, &path)?,
                 false => self.shared.admit(state, DiskOperation::Write, &path)?,

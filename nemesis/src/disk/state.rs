@@ -2,6 +2,7 @@
 //! operations.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::delay::{DelayEnd, Delays};
 use super::journal::{Journal, OperationResult};
-use super::rules::{ArmedRules, DiskAction, DiskOperation};
+use super::rules::{ArmedRules, DiskAction, DiskOperation, Pattern};
 use super::tree::Tree;
 use crate::Rng;
 
@@ -36,6 +37,8 @@ pub(super) struct DiskState {
     /// The operation before which a rule has frozen the disk, and the path of its file; `None` if the disk is not
     /// frozen.
     pub(super) frozen_at: Option<(DiskOperation, String)>,
+    /// The patterns of log files, each with the file that receives a copy. A lost line could invent a violation.
+    pub(super) logs: Vec<(Pattern, File)>,
     held: Vec<FailReply>,
     next_writeback: Instant,
     /// The mean time of a sync without a fault, and the random stream for each sync.
@@ -71,6 +74,7 @@ impl SharedDisk {
             rules,
             journal,
             frozen_at: None,
+            logs: Vec::new(),
             held: Vec::new(),
             next_writeback: Instant::now(),
             sync_time: (Duration::ZERO, Rng::new(0, 0)),
@@ -120,6 +124,9 @@ impl SharedDisk {
         path: &Arc<str>,
         decide: impl FnOnce(&mut ArmedRules, &str) -> Option<DiskAction>,
     ) -> Admission {
+        if state.copy_of(path).is_some() {
+            return Ok(None);
+        }
         let by_probe = path.starts_with(PROBES);
         let changes = operation != DiskOperation::Read;
         state.write_back();
@@ -147,6 +154,11 @@ impl SharedDisk {
 }
 
 impl DiskState {
+    /// Returns the file that receives the lines of a log; `None` for any other path.
+    pub(super) fn copy_of(&self, path: &str) -> Option<&File> {
+        self.logs.iter().find(|(pattern, _)| pattern.matches(path)).map(|(_, copy)| copy)
+    }
+
     /// Saves old data, as the kernel does about once per second, unless a fault affects the disk.
     pub(super) fn write_back(&mut self) {
         let now = Instant::now();

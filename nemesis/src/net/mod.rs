@@ -44,6 +44,6 @@ pub(crate) use relay::intercept;
 pub use rule::{Flap, Rule, Spread};
 pub use rules::{Endpoint, Link, LinkCounters, UnroutedPackets};
 
-pub use sandbox::{Request, Sandbox, SandboxError, SandboxKind, enter};
+pub use sandbox::{Request, Sandbox, SandboxError, SandboxKind, enter, prepare};
 pub use step::{SetupStep, StepError};
 pub use tcp::{Resets, Tcp, TcpStacks, TcpState};

@@ -159,9 +159,15 @@ impl Sandbox {
 ///
 /// Call this function at the beginning of `main`, before any thread is started.
 pub fn enter(request: &Request) -> Result<Sandbox, SandboxError> {
+    prepare(request)?()
+}
+
+/// Finds the sandbox that this machine allows, and returns the function that [`enter`]s it. The trials wait for the kernel with a time
+/// limit, so they must end before time is stepped.
+pub fn prepare(request: &Request) -> Result<impl FnOnce() -> Result<Sandbox, SandboxError>, SandboxError> {
     single_threaded()?;
     let (kind, refusals) = choose(&request.tun)?;
-    Ok(Sandbox { refusals, ..enter_as(kind, request)? })
+    Ok(move || Ok(Sandbox { refusals, ..enter_as(kind, request)? }))
 }
 
 /// Returns the first kind of sandbox that works, or else the last one. A process cannot leave its namespaces, and AppArmor

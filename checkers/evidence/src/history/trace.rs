@@ -363,6 +363,8 @@ pub enum TraceEvent {
     },
     /// The log of the node shows that it leads, but not in which term.
     LeaderWithoutTerm,
+    /// Another status response shows that the node leads the same term.
+    StillLeads,
     /// The log of the node shows that it runs a variant of Raft in which a term can have several leaders.
     SharedTerms,
     /// The log of a candidate shows that it has received a vote.
@@ -752,6 +754,7 @@ fn read_event(line: &Line<'_>) -> Result<TraceEvent, Malformed> {
         "reset" => TraceEvent::Reset,
         "older_term" => TraceEvent::OlderTerm { term: number(line, "term")? },
         "leader_without_term" => TraceEvent::LeaderWithoutTerm,
+        "still_leads" => TraceEvent::StillLeads,
         "shared_terms" => TraceEvent::SharedTerms,
         "vote_received" => TraceEvent::VoteReceived {
             term: number(line, "term")?,

@@ -143,6 +143,15 @@ pub fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
     all
 }
 
+/// Like [`disturbances`], for reports: each ends with its heal, even if the checkers must allow for a later effect.
+pub fn until_healed(evidence: &Evidence) -> Vec<Disturbance> {
+    let mut all = disturbances(evidence);
+    for fault in &mut all {
+        fault.ended = fault.healing.map(|(_, healed)| healed).or(fault.ended);
+    }
+    all
+}
+
 /// Returns the disturbances that a heal ends: the injection with its number. Without a number, it ends the oldest injection
 /// of its fault on the same nodes, or all injections of the fault if none has exactly these nodes.
 fn undone<'a>(

@@ -263,6 +263,9 @@ pub enum TraceCoverage {
     Roles,
     /// Like `Leaders`, for a system without terms. The harness numbers the leaders in the order of their appearance.
     LeadersWithoutTerms,
+    /// Like `Leaders`, from repeated status requests. They miss short terms, and a response may have the role of one moment
+    /// and the term of another.
+    Polled,
     /// No events on which checkers can rely.
     Nothing,
 }
@@ -272,12 +275,17 @@ impl TraceCoverage {
     pub fn covers(self, needed: Self) -> bool {
         match needed {
             Self::Nothing => true,
-            Self::Leaders | Self::LeadersWithoutTerms => self != Self::Nothing,
+            Self::Leaders | Self::LeadersWithoutTerms | Self::Polled => self != Self::Nothing,
             Self::Leadership | Self::Roles => {
                 matches!(self, Self::Leadership | Self::Roles | Self::Everything)
             }
             Self::Everything => self == Self::Everything,
         }
+    }
+
+    /// Returns whether the terms in the traces are those of the system. Others must not be shown.
+    pub fn has_terms(self) -> bool {
+        !matches!(self, Self::LeadersWithoutTerms | Self::Nothing)
     }
 
     /// Returns whether the traces contain all kinds of events.

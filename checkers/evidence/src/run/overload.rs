@@ -28,15 +28,15 @@ pub fn counted_between(history: &History, from: Time, until: Time) -> Time {
 /// A slowdown at which no extension of a limit helps, because the timeouts of clients and nodes are not extended.
 const SEVERE_SLOWDOWN: u32 = 3 * SLOWDOWN;
 
-/// Whether the overload was severe for at least half of the time after `from`. Fast clocks multiply the slowdown by `speed`.
-pub fn was_severe(history: &History, from: Time, speed: u32) -> bool {
+/// Whether the overload was severe for at least half of the time between `from` and `until`. Fast clocks multiply the slowdown by `speed`.
+pub fn was_severe(history: &History, from: Time, until: Time, speed: u32) -> bool {
     let mut severe: Time = 0;
     for (_, event) in history.incidents() {
         if let Event::Overload { time, began, slowdown } = *event
             && slowdown.saturating_mul(speed) >= SEVERE_SLOWDOWN
         {
-            severe = severe.saturating_add(time.saturating_sub(began.max(from)));
+            severe = severe.saturating_add(time.min(until).saturating_sub(began.max(from)));
         }
     }
-    severe > 0 && severe >= history.last_time().saturating_sub(from) / 2
+    severe > 0 && severe >= until.saturating_sub(from) / 2
 }

@@ -44,7 +44,7 @@ pub fn unused_disk(event: &Event) -> Option<String> {
     let Event::Fault { fault, receipt, .. } = event else { return None };
     let node = receipt.evidence.iter().find(|seen| seen.source == Source::UnusedDisk)?.node?;
     Some(format!(
-        "{fault} tested nothing, because {node} stores nothing in {{data}}; make it store its data there, or leave out the disk faults"
+        "{fault} tested nothing, because {node} stores nothing in {{data}}; make it store its data there, set `node.directory`, or leave out the disk faults"
     ))
 }
 

@@ -15,7 +15,7 @@ pub struct Summary {
     pub operations: OperationCounts,
     /// The number of elections that a node won, without the first election of the run.
     pub leader_changes: u64,
-    /// The highest term that any node entered.
+    /// The highest term that any node entered; 0 if the evidence shows none.
     pub terms: Term,
     /// The number of injections of each fault, sorted by the name of the fault.
     pub faults: Vec<FaultCounts>,
@@ -58,7 +58,11 @@ impl Summary {
         Summary {
             operations: count_operations(&evidence.history),
             leader_changes: timeline.counts().get("leader_changes", None),
-            terms: timeline.state.highest_term,
+            terms: if evidence.expectations.trace_coverage.has_terms() {
+                timeline.state.highest_term
+            } else {
+                0
+            },
             faults: count_faults(&evidence.history),
             speed: evidence.expectations.speed,
         }

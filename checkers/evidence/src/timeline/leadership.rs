@@ -12,6 +12,8 @@ pub struct LeadershipInterval {
     pub node: NodeId,
     /// The term in which it led.
     pub term: Term,
+    /// Whether the system has terms. Otherwise, `term` only orders the leaders.
+    pub has_term: bool,
     /// The start of the period.
     pub from: Time,
     /// The end of the period; [`Time::MAX`] if no event shows the end.
@@ -19,6 +21,11 @@ pub struct LeadershipInterval {
 }
 
 impl LeadershipInterval {
+    /// Returns the term after a prefix such as ` of term `, or nothing for a system without terms.
+    pub fn term_after(&self, prefix: &str) -> String {
+        if self.has_term { format!("{prefix}{}", self.term) } else { String::new() }
+    }
+
     /// Returns whether the node led at any time between `from` and `until`.
     pub fn touches(&self, from: Time, until: Time) -> bool {
         self.from <= until && self.until >= from
@@ -28,6 +35,7 @@ impl LeadershipInterval {
 /// Returns all leadership intervals in the traces, ordered by their start. A leadership interval ends when the node
 /// records another role or term, or when its process ends for any reason.
 pub fn leadership_intervals(evidence: &Evidence) -> Vec<LeadershipInterval> {
+    let has_term = evidence.expectations.trace_coverage.has_terms();
     let mut intervals = Vec::new();
     for trace in &evidence.traces {
         let exits = untraced_exits(evidence, trace);
@@ -39,7 +47,13 @@ pub fn leadership_intervals(evidence: &Evidence) -> Vec<LeadershipInterval> {
             if state.leads() {
                 let next = changes.peek().map_or(Time::MAX, |(at, _)| *at);
                 let until = exits.iter().copied().filter(|exit| *exit >= from).fold(next, Time::min);
-                intervals.push(LeadershipInterval { node: trace.node(), term: state.term, from, until });
+                intervals.push(LeadershipInterval {
+                    node: trace.node(),
+                    term: state.term,
+                    has_term,
+                    from,
+                    until,
+                });
             }
         }
     }

@@ -111,7 +111,7 @@ impl PanelRows<'_> {
         for interval in visible.take(MARKS_MAX) {
             let (left, right) = (self.place(interval.from), self.place(interval.until));
             let width = (right - left).max(2.0);
-            let label = format!("term {}", interval.term);
+            let label = interval.term_after("term ");
             self.svg.rect_with_tooltip("lead", (left, y), (width, BAR), &format!("{node} leads {label}"));
             if width_of(&label) + 8.0 < width {
                 self.svg.text("", (left + 5.0, y + 13.5), "start", &label);

@@ -136,7 +136,7 @@ impl<'a> Picture<'a> {
         let mut lanes = Lanes::default();
         for interval in visible {
             let (left, right) = (self.scale.place(interval.from), self.scale.place(interval.until));
-            let label = format!("{} · term {}", interval.node, interval.term);
+            let label = format!("{}{}", interval.node, interval.term_after(" · term "));
             let lane = lanes.take(left, right.max(left + width_of(&label) + 8.0));
             let y = self.y + lane as f64 * ROW;
             self.svg.rect("lead", (left, y), ((right - left).max(2.0), BAR));

@@ -146,7 +146,13 @@ mod tests {
 
     #[test]
     fn a_strip_shows_gaps_and_overlaps() {
-        let interval = |node, term, from, until| LeadershipInterval { node: NodeId(node), term, from, until };
+        let interval = |node, term, from, until| LeadershipInterval {
+            node: NodeId(node),
+            term,
+            has_term: true,
+            from,
+            until,
+        };
         let intervals = [
             interval(1, 1, 0, 40),
             interval(1, 2, 40, 50),

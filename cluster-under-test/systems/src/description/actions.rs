@@ -47,6 +47,7 @@ pub enum Action {
     Status,
     Digest,
     Settings,
+    Stacks,
 }
 
 impl fmt::Display for Action {
@@ -65,6 +66,7 @@ impl Action {
             }
             Self::Backup | Self::Restore => &["backup"],
             Self::Digest => &["index"],
+            Self::Stacks => &["pid"],
             _ => &[],
         }
     }
@@ -226,6 +228,11 @@ impl DescriptionFile {
     pub fn maintain(&self, action: Action, node: &NodeSpec, file: Option<&Path>) -> Result<(), ActionError> {
         self.perform(action, node, Vec::from_iter(file.map(|file| ("backup".to_owned(), absolute(file)))))
             .map(drop)
+    }
+
+    /// Asks the node for the stacks of its threads, and returns the output. `pid` is its main process.
+    pub fn stacks(&self, node: &NodeSpec, pid: i32) -> Result<String, ActionError> {
+        Ok(self.perform(Action::Stacks, node, vec![("pid".to_owned(), pid.to_string())])?.text)
     }
 
     /// Returns the indexes that the node reports.

@@ -1,9 +1,10 @@
-//! A client for the registers of a key-value store with an HTTP API.
+//! A client for the registers of a key-value store with an API of HTTP or gRPC.
 //!
 //! Patterns for the status and the body of a response, such as `404 no such key`, determine the completion:
 //!
 //! | operation | response | completion |
 //! |---|---|---|
+//! | any | matches `not_leader` at every node | `fail` |
 //! | read | matches `absent` | `ok`: the key does not exist |
 //! | read | matches `value` | `ok`: the first group is the value |
 //! | read | anything else, or none | `fail`: a read has no effect |
@@ -14,28 +15,36 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::LazyLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use evidence::history::{Completion, FailureReason, Op, OpKind, Reply, Value};
 use evidence::text::log_lines::is_error;
 use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
 use tokio::time::Instant;
 
 use super::pattern::{Pattern, Subject};
-use super::request::{RequestLine, Response, Session};
+use super::request::{FilledRequest, RequestLine, Response, Session};
+use super::text::Texts;
 use super::values::Placeholders;
 use super::{DescriptionFile, fill};
 use crate::node::NodeSpec;
 use crate::node::settings::Reads;
 use crate::protocol::{BoxFuture, Client, ClientOptions, OpResult, RequestError, fail, info};
 
+/// The default of `written`.
+static SUCCESS: LazyLock<Pattern> = LazyLock::new(|| Pattern::known(r"^(2\d\d|OK) "));
+
 /// The requests to a store, and the patterns for its responses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, expecting = "the table [client.http-kv]")]
+#[serde(default, deny_unknown_fields, expecting = "a table with the requests of the client")]
 pub struct HttpKvOptions {
     /// The client port of each node.
     pub port: u16,
+    /// The `.proto` files of the calls of gRPC, relative to the description.
+    pub proto: Option<Texts>,
     /// The request that reads a key.
     pub read: RequestLine,
     /// Its body.
@@ -66,6 +75,8 @@ pub struct HttpKvOptions {
     pub conflict: Pattern,
     /// A response that guarantees that the update had no effect and never will.
     pub refused: Pattern,
+    /// The response with which a follower refuses any request. The client then tries the other nodes.
+    pub not_leader: Option<Pattern>,
     /// The leader in a response that names it in its body: its address, name or number.
     pub redirect: Option<Pattern>,
     /// Whether `{value}` and `{from}` may have many leading zeros, which makes values large.
@@ -76,6 +87,7 @@ impl Default for HttpKvOptions {
     fn default() -> Self {
         Self {
             port: 0,
+            proto: None,
             read: RequestLine("GET /{key}".to_owned()),
             read_body: String::new(),
             local_read: None,
@@ -87,10 +99,11 @@ impl Default for HttpKvOptions {
             headers: BTreeMap::new(),
             value: Pattern::known(r"^200 (\d+)\s*$"),
             revision: None,
-            absent: Pattern::known("^404 "),
-            written: Pattern::known(r"^2\d\d "),
+            absent: Pattern::known("^(404|NOT_FOUND) "),
+            written: SUCCESS.clone(),
             conflict: Pattern::known("^(409|412) "),
             refused: Pattern::known("^(400|404|405|413) "),
+            not_leader: None,
             redirect: None,
             large_values: false,
         }
@@ -102,7 +115,7 @@ impl HttpKvOptions {
         matches!(kind, OpKind::Read | OpKind::Write) || (kind == OpKind::Cas && self.cas.is_some())
     }
 
-    /// Returns `curl` commands that write and read a key at the node with this address.
+    /// Returns commands that write and read a key at the node with this address.
     pub(crate) fn examples(&self, address: SocketAddr) -> Vec<String> {
         let value = |name: &str| {
             Some(["hello", "7"][["key", "value"].iter().position(|known| *known == name)?].to_owned())
@@ -114,9 +127,22 @@ impl HttpKvOptions {
         let command = |(line, body): (&RequestLine, &String)| {
             let (method, _, path) = line.parts().expect("the line was checked");
             let body = if body.is_empty() { String::new() } else { format!(" -d {}", quoted(body)) };
+            let Some(method) = method else {
+                return format!(
+                    "grpcurl -plaintext{headers}{body} {address} {}",
+                    path.trim_start_matches('/')
+                );
+            };
             format!("curl -s {} -X {method}{headers}{body}", quoted(&format!("http://{address}{path}")))
         };
         [(&self.write, &self.body), (&self.read, &self.read_body)].map(command).into()
+    }
+
+    /// A store may report an error with the status of a success, so the default of `written` also looks at the body.
+    fn is_written(&self, response: &Subject<'_>) -> bool {
+        let is_doubtful =
+            || self.refused.is_match(response) || (response.json().is_some() && reports_error(response));
+        self.written.is_match(response) && !(self.written == *SUCCESS && is_doubtful())
     }
 
     fn value(&self, Response { text, is_success, .. }: &Response) -> OpResult<Option<Value>> {
@@ -128,13 +154,24 @@ impl HttpKvOptions {
         match self.value.extract(response).and_then(|text| text.parse().ok().or_else(|| decoded(&text))) {
             Some(value) => Ok(Some(value)),
             // Some servers report errors with the status 200.
-            None if *is_success && !is_error(response.text) && !self.refused.is_match(response) => {
+            None if *is_success && !reports_error(response) && !self.refused.is_match(response) => {
                 let help = "matches none of the patterns `value`, `absent` and `refused`";
                 fail(FailureReason::invalid_response(&format!("`{}` {help}", shortened(response.text))))
             }
             None => fail(shortened(response.text)),
         }
     }
+}
+
+/// In JSON, a field such as `"error":""` reports none, and `"success":false` does.
+fn reports_error(response: &Subject<'_>) -> bool {
+    let Some(Json::Object(fields)) = response.json() else { return is_error(response.text) };
+    let is_set =
+        |value: &Json| !["null", "", "false", "0", "[]", "{}"].contains(&value.to_string().trim_matches('"'));
+    fields.iter().any(|(name, value)| match &*name.to_lowercase() {
+        "ok" | "success" => value == false,
+        name => is_set(value) && is_error(&format!("{name} {value}")),
+    })
 }
 
 /// Shortens a response to one line of at most 200 characters, because a response may be a whole page of HTML.
@@ -183,10 +220,15 @@ impl HttpKv {
     ) -> Result<Response, RequestError> {
         let values = Placeholders { file: self.file, node: &self.node, own };
         let mut texts = self.store.headers.values().map(String::as_str).chain([&*line.0, body]);
-        texts
-            .try_for_each(|text| values.require(text))
-            .map_err(|error| RequestError { may_have_effect: false, reason: error.to_string() })?;
-        self.session.follow(values, line, (body, &BTreeMap::new()), to, is_read).await
+        texts.try_for_each(|text| values.require(text)).map_err(RequestError::unsent)?;
+        let request =
+            FilledRequest::new(values, line, body, &BTreeMap::new()).map_err(RequestError::unsent)?;
+        let response = self.session.send(values, request, to, is_read).await?;
+        if response.is_not_leader {
+            Err(RequestError::unsent(shortened(&response.text)))
+        } else {
+            Ok(response)
+        }
     }
 
     async fn read(&mut self, own: &Values, reads: Reads) -> OpResult<(Option<Value>, Response)> {
@@ -212,7 +254,7 @@ impl HttpKv {
                 ((line, store.cas_body.as_deref().unwrap_or(&store.body)), *to, Some(*from))
             }
             (other, _) => {
-                return fail(format!("[client.http-kv] has no request for the operation `{}`", other.kind()));
+                return fail(format!("the description has no request for the operation `{}`", other.kind()));
             }
         };
         let text = |value| self.options.padding.text(op.key().unwrap_or_default(), value);
@@ -247,7 +289,7 @@ impl HttpKv {
                 fail(format!("conflict: {}", shortened(&text)))
             }
             Some(_) if store.conflict.is_match(&response) => Ok(Reply::Mismatch),
-            _ if store.written.is_match(&response) && !is_redirect => {
+            _ if store.is_written(&response) && !is_redirect => {
                 Ok(if from.is_some() { Reply::Swapped } else { Reply::Write })
             }
             _ if store.refused.is_match(&response) => fail(shortened(&text)),

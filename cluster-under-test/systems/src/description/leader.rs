@@ -6,8 +6,9 @@ use evidence::{Observable, TraceCoverage};
 use serde::{Deserialize, Serialize};
 
 use super::Description;
-use super::actions::Action;
+use super::actions::{Action, Steps};
 use super::pattern::Pattern;
+use super::step::Step;
 
 /// The name and the table `[leader]` of each library.
 pub const PRESETS: &[(&str, &str)] = &[
@@ -15,6 +16,8 @@ pub const PRESETS: &[(&str, &str)] = &[
     ("hashicorp-raft", include_str!("presets/hashicorp-raft.toml")),
     ("raft-rs", include_str!("presets/raft-rs.toml")),
     ("openraft", include_str!("presets/openraft.toml")),
+    ("dragonboat", include_str!("presets/dragonboat.toml")),
+    ("ratis", include_str!("presets/ratis.toml")),
 ];
 
 /// Declares the table with its patterns, and the functions that go through all of them.
@@ -26,9 +29,8 @@ macro_rules! table {
         pub struct LeaderTable {
             /// The output stream with the log. By default, standard error, or both streams with a library.
             pub log: Option<OutputStream>,
-            /// An endpoint whose responses the patterns are applied to, instead of a log. Polling misses changes, and a
-            /// response may mix two moments. So faults can then target the leader, but no checker uses the events.
-            pub status: Option<StatusEndpoint>,
+            /// The step whose output the patterns are applied to, instead of a log; see [`TraceCoverage::Polled`].
+            pub status: Option<Steps>,
             /// What the terms of the system promise.
             pub terms: Option<Terms>,
             $($(#[$doc])+
@@ -130,16 +132,6 @@ pub enum OutputStream {
     Both,
 }
 
-/// The status endpoint of a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, expecting = "a table such as { port = 8080, path = \"/status\" }")]
-pub struct StatusEndpoint {
-    /// The HTTP port.
-    pub port: u16,
-    /// The path of the GET request.
-    pub path: String,
-}
-
 impl LeaderTable {
     /// Returns the table of a library, if there is a preset for it.
     pub(super) fn preset(library: &str) -> Option<Self> {
@@ -155,9 +147,14 @@ impl LeaderTable {
         )
     }
 
+    pub(super) fn status_step(&self) -> Option<&Step> {
+        self.status.as_ref()?.0.first()
+    }
+
     pub(crate) fn trace_coverage(&self) -> TraceCoverage {
         match self.terms {
-            _ if self.status.is_some() => TraceCoverage::Nothing,
+            Some(Terms::None) if self.status.is_some() => TraceCoverage::Nothing,
+            _ if self.status.is_some() => TraceCoverage::Polled,
             Some(Terms::Durable) | None => TraceCoverage::Leadership,
             Some(Terms::Volatile) if self.candidate.is_some() => TraceCoverage::Roles,
             Some(Terms::Volatile) => TraceCoverage::Leaders,
@@ -169,11 +166,15 @@ impl LeaderTable {
 impl Description {
     /// Returns the table `[leader]`, completed by the preset of the library.
     pub(crate) fn leader_table(&self) -> Option<LeaderTable> {
+        if let Some(mut table) = self.leader.clone().filter(|table| table.status.is_some()) {
+            table.follower.get_or_insert_with(|| Pattern::known(""));
+            return Some(table);
+        }
         let Some(mut preset) = self.library.as_deref().and_then(LeaderTable::preset) else {
             return self.leader.clone();
         };
         let mut table = self.leader.clone().unwrap_or_default();
-        table.log = table.log.or(table.status.is_none().then_some(OutputStream::Both));
+        table.log.get_or_insert(OutputStream::Both);
         for (own, preset) in table.patterns_mut().zip(preset.patterns_mut()) {
             *own = own.take().or(preset.take());
         }

@@ -22,11 +22,14 @@ use leader::LeaderTable;
 use lines::LinesOptions;
 use prepare::Prepare;
 use step::Step;
+use text::Texts;
+use validate::MANUAL;
 use values::Defined;
 
 pub(crate) mod actions;
 pub(crate) mod bundled;
 mod calculation;
+mod calls;
 pub(crate) mod http_kv;
 pub(crate) mod leader;
 pub(crate) mod lines;
@@ -192,6 +195,15 @@ pub struct NodeTable {
     /// The environment variables of the node, in addition to `PATH`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
+    /// The working directory. By default `{data}`, or `{files}` if `files` has a relative path.
+    pub directory: Option<String>,
+    /// The name of the user as which the node sees itself, for programs that refuse to run as root.
+    pub user: Option<String>,
+    /// The files to which the node logs. The name of a file may contain `*`. Their lines are added to the standard error.
+    pub logs: Option<Texts>,
+    /// The capacity of the faulty disk. Pages of zeros do not count.
+    #[serde(default = "default_disk_mib")]
+    pub disk_mib: u32,
     /// Files that the harness writes before each start of the node. Each key is the path of a file, and its value is
     /// the contents of the file.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -333,6 +345,8 @@ pub enum Protocol {
     },
     /// One HTTP request for each read and each write of a key.
     HttpKv(Box<HttpKvOptions>),
+    /// The same with unary calls of gRPC.
+    Grpc(Box<HttpKvOptions>),
     /// Redis's protocol.
     Redis(RedisOptions),
     /// A client program that the user provides. For each operation, the client program reads one line of JSON and
@@ -341,10 +355,20 @@ pub enum Protocol {
 }
 
 impl Protocol {
+    /// The requests and the patterns, if the description has them.
+    pub fn store(&self) -> Option<&HttpKvOptions> {
+        if let Self::HttpKv(store) | Self::Grpc(store) = self { Some(store) } else { None }
+    }
+
+    /// The full name of a field of [`store`](Self::store).
+    fn field(&self, name: &str) -> String {
+        format!("client.{}.{name}", if matches!(self, Self::Grpc(_)) { "grpc" } else { "http-kv" })
+    }
+
     /// The description's own suggestions for `harness up`.
     pub(crate) fn examples(&self) -> &[String] {
         match self {
-            Self::EtcdV3 { .. } | Self::HttpKv(_) => &[],
+            Self::EtcdV3 { .. } | Self::HttpKv(_) | Self::Grpc(_) => &[],
             Self::ZooKeeper { examples, .. }
             | Self::Redis(RedisOptions { examples, .. })
             | Self::Lines(LinesOptions { examples, .. }) => examples,
@@ -358,10 +382,7 @@ impl Protocol {
 
     /// Whether the clients can make values large.
     pub fn takes_large_values(&self) -> bool {
-        match self {
-            Self::HttpKv(store) => store.large_values,
-            _ => !self.is_program(),
-        }
+        self.store().map_or(!self.is_program(), |store| store.large_values)
     }
 
     /// Whether clients can update a list or a counter with one request that has no condition.
@@ -385,7 +406,7 @@ impl Protocol {
             Self::EtcdV3 { port, .. }
             | Self::ZooKeeper { port, .. }
             | Self::Redis(RedisOptions { port, .. }) => Some(*port),
-            Self::HttpKv(options) => Some(options.port),
+            Self::HttpKv(options) | Self::Grpc(options) => Some(options.port),
             Self::Lines(options) => options.port,
         }
     }
@@ -393,6 +414,10 @@ impl Protocol {
 
 fn default_panic_status() -> i32 {
     101
+}
+
+fn default_disk_mib() -> u32 {
+    1024
 }
 
 fn default_member() -> String {
@@ -415,22 +440,22 @@ impl DescriptionFile {
     /// Fails if the file cannot be read or its contents are invalid. The error message names the file and the invalid
     /// field.
     pub(crate) fn read(path: &Path) -> Result<Self> {
-        let file = Self::parse(path, &crate::file::read(path)?)?;
+        let text = crate::file::read(path)?;
         // The path of the description file must be absolute, because nodes are started in other directories.
-        Ok(Self { path: path.canonicalize().map_err(|error| Error::io("find", path, &error))?, ..file })
+        let absolute = path.canonicalize().map_err(|error| Error::io("find", path, &error))?;
+        let file = Self { path: absolute, ..Self::parse(path, &text)? };
+        file.check_calls().map_err(|problem| problem.in_file(path, &text))?;
+        Ok(file)
     }
 
     /// Parses and checks the text of the description file at `path`.
     pub(crate) fn parse(path: &Path, text: &str) -> Result<Self> {
         let shown = path.display();
-        let manual = "docs/description.md describes every field, and `harness init` writes an example";
+
         let description: Description = toml::from_str(text).map_err(|error| {
-            Error::usage(format!("{shown}: {}", error.to_string().trim_end())).help(manual)
+            Error::usage(format!("{shown}: {}", error.to_string().trim_end())).help(MANUAL)
         })?;
-        description.check().map_err(|problem| {
-            let line = problem.line_in(text).map(|line| format!(", line {line}")).unwrap_or_default();
-            Error::usage(format!("{shown}{line}: {problem}")).help(manual)
-        })?;
+        description.check().map_err(|problem| problem.in_file(path, text))?;
         Ok(Self { path: path.to_owned(), description })
     }
 
@@ -513,7 +538,11 @@ impl Description {
         let actions = self.actions.iter().flat_map(|(&action, steps)| {
             steps.0.iter().map(move |step| (action.to_string(), Some(action), step))
         });
-        life.chain(actions).chain(self.log.iter().map(|step| ("log".to_owned(), None, step)))
+        let status = self
+            .leader
+            .iter()
+            .filter_map(|table| Some(("leader.status".to_owned(), None, table.status_step()?)));
+        life.chain(actions).chain(status).chain(self.log.iter().map(|step| ("log".to_owned(), None, step)))
     }
 
     /// Returns the commands other than those of the main process and the clients, with the names of their fields.

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use super::calculation::{self, Condition};
+use super::text::Texts;
 
 /// A compiled pattern.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -31,16 +32,8 @@ pub struct Pattern {
 )]
 enum WrittenPattern {
     Text(String),
-    Fields(BTreeMap<String, Expressions>),
+    Fields(BTreeMap<String, Texts>),
     Any(Vec<WrittenPattern>),
-}
-
-/// One regular expression, or several that must all match.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(untagged)]
-enum Expressions {
-    One(String),
-    All(Vec<String>),
 }
 
 #[derive(Clone, Debug, Default)]
@@ -49,7 +42,7 @@ struct Alternative {
     condition: Option<Condition>,
     /// The condition `where`, on the named groups and on `own_id`.
     filter: Option<Condition>,
-    /// A pointer whose field must have a value other than `null` and `false`, if the text contains JSON.
+    /// A pointer whose field must have a value other than `null`, `false` and `""`, if the text contains JSON.
     pointer: Option<String>,
     /// Expressions that must all match, each with the pointer to its field; `None` for the whole text.
     parts: Vec<(Option<String>, Regex)>,
@@ -158,6 +151,13 @@ impl Pattern {
         self.alternatives.iter().any(|alternative| alternative.has_group(name))
     }
 
+    /// The JSON pointers of all alternatives.
+    pub(crate) fn pointers(&self) -> impl Iterator<Item = &String> {
+        self.alternatives
+            .iter()
+            .flat_map(|one| one.parts.iter().flat_map(|(pointer, _)| pointer).chain(&one.pointer))
+    }
+
     pub(crate) fn conditions(&self) -> impl Iterator<Item = &Condition> {
         self.alternatives.iter().filter_map(|alternative| alternative.condition.as_ref())
     }
@@ -175,7 +175,7 @@ impl Alternative {
 
     fn find(&self, subject: &Subject<'_>) -> Option<Groups> {
         if let Some(pointer) = self.pointer.as_ref().filter(|_| subject.json().is_some()) {
-            let value = subject.field(pointer).filter(|value| value != "null" && value != "false")?;
+            let value = subject.field(pointer).filter(|value| !["null", "false", ""].contains(&&**value))?;
             return Some(Groups(vec![(String::new(), value)]));
         }
         let mut groups = Groups::default();
@@ -214,10 +214,8 @@ fn alternatives(written: &WrittenPattern) -> Result<Vec<Alternative>, String> {
             alternative.parts.push((None, compile(text)?));
         }
         WrittenPattern::Fields(fields) => {
-            let texts = fields.iter().flat_map(|(key, texts)| match texts {
-                Expressions::One(text) => vec![(key, text)],
-                Expressions::All(all) => all.iter().map(|text| (key, text)).collect(),
-            });
+            let texts =
+                fields.iter().flat_map(|(key, texts)| texts.all().iter().map(move |text| (key, text)));
             for (key, text) in texts {
                 match key.as_str() {
                     "if" => alternative.condition = Some(text.clone().try_into()?),

@@ -51,7 +51,7 @@ impl Placeholders<'_> {
         for Prepare { command, creates, nodes } in &self.file.description.node.prepare {
             // After an error of a faulty disk, the data may still exist, and must not be replaced.
             if nodes.contain(self.node.id)
-                && matches!(self.node.files().join(self.fill(creates)).try_exists(), Ok(false))
+                && matches!(self.working_directory().join(self.fill(creates)).try_exists(), Ok(false))
             {
                 script.push(words(&self.command("node.prepare.command", command)?));
             }

@@ -186,6 +186,21 @@ impl Placeholders<'_> {
         self.file.find(field, &[CommandArgument::One(name)], self.node.program.as_ref())
     }
 
+    /// The working directory of the node, of its steps and of its client programs.
+    pub(crate) fn working_directory(&self) -> PathBuf {
+        let table = &self.file.description.node;
+        let has_relative_files = table.files.keys().any(|path| !self.fill(path).starts_with('/'));
+        let default = if has_relative_files { "{files}" } else { "{data}" };
+        Path::new(&self.fill("{data}")).join(self.fill(table.directory.as_deref().unwrap_or(default)))
+    }
+
+    /// The working directory, or `{files}` while a fault has deleted it.
+    pub(crate) fn existing_directory(&self) -> PathBuf {
+        Some(self.working_directory())
+            .filter(|directory| directory.is_dir())
+            .unwrap_or_else(|| self.node.files())
+    }
+
     /// Creates the command that starts the node.
     pub(crate) fn node_command(&self) -> io::Result<Command> {
         let description = &self.file.description;
@@ -207,7 +222,7 @@ impl Placeholders<'_> {
         let program = self.node.program.as_ref();
         let path = self.program(field, arguments).map_err(|error| io::Error::other(error.message))?;
         let mut command = Command::new(path);
-        command.args(self.arguments(&arguments[1..])).current_dir(self.node.files());
+        command.args(self.arguments(&arguments[1..])).current_dir(self.existing_directory());
         // The nodes get only `PATH` and the environment variables in the description file. Other variables could be
         // missing when the run is replayed on another machine.
         command.env_clear().env("PATH", self.file.search_path(program));

@@ -19,10 +19,8 @@ use regex::Regex;
 
 use super::DescriptionFile;
 use super::actions::Action;
-use super::leader::{LeaderTable, OutputStream, PRESETS, StatusEndpoint, Terms};
+use super::leader::{LeaderTable, OutputStream, PRESETS, Terms};
 use super::pattern::{Groups, Pattern, Subject};
-use super::request::RequestLine;
-use super::step::Step;
 use super::values::Placeholders;
 use crate::node::NodeSpec;
 use crate::node::observe::{LogLine, Observe, Translator};
@@ -79,11 +77,14 @@ impl DescriptionFile {
     pub fn polls(&self) -> Vec<(Duration, Poll)> {
         let description = &self.description;
         let mut polls = Vec::<(_, Poll)>::new();
-        if description.leader.as_ref().is_some_and(|table| table.status.is_some()) {
-            polls.push((Duration::from_millis(100), |file, node| {
-                file.poll_leader(node);
-                None
-            }));
+        if let Some(step) = description.leader.as_ref().and_then(LeaderTable::status_step) {
+            polls.push((
+                Duration::from_millis(if step.command.is_some() { 400 } else { 100 }),
+                |file, node| {
+                    file.poll_leader(node);
+                    None
+                },
+            ));
         }
         if let Some(steps) = description.actions.get(&Action::Status) {
             // The start of a program costs more than a request.
@@ -95,18 +96,16 @@ impl DescriptionFile {
 
     /// Appends a response of `leader.status` to the file that takes the place of the log. A node that is down has none.
     fn poll_leader(&self, node: &NodeSpec) {
-        let Some(StatusEndpoint { port, path }) =
-            self.description.leader.as_ref().and_then(|table| table.status.as_ref())
+        let Some(mut step) = self.description.leader.as_ref().and_then(LeaderTable::status_step).cloned()
         else {
             return;
         };
-        let step = Step {
-            request: Some(RequestLine(format!("GET :{port}{path}"))),
-            expect: Some(Pattern::known("")),
-            ..Step::default()
-        };
+        if step.request.is_some() {
+            // A follower may report its role with the status of an error.
+            step.expect.get_or_insert_with(|| Pattern::known(""));
+        }
         let Ok(response) = step.perform("leader.status", Placeholders::new(self, node), 1) else { return };
-        let line = response.text.split_whitespace().skip(1).collect::<Vec<_>>().join(" ") + "\n";
+        let line = response.text.split_whitespace().collect::<Vec<_>>().join(" ") + "\n";
         let file = File::options().append(true).create(true).open(status_log(node));
         if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
             tracing::warn!(node = %node.id, %error, "cannot save the status of a node; faults cannot target the leader");
@@ -284,17 +283,19 @@ impl LogReader {
         }
         let mut events = state.follow(term, role);
         let term = state.term.unwrap_or(0);
+        if table.status.is_some() && role == Some(Role::Leader) && events.is_empty() {
+            events.push(TraceEvent::StillLeads);
+        }
         if role == Some(Role::PreCandidate) {
             events.push(TraceEvent::PreVote { term: term.saturating_add(1) });
         }
         if matches!(events.last(), Some(TraceEvent::Role { role: Role::Candidate, .. })) {
             events.push(TraceEvent::Vote { term, candidate: self.node.id });
         }
-        let is_elected =
-            name.is_none() && matches!(events.last(), Some(TraceEvent::Role { role: Role::Leader, .. }));
+        let has_role = name.is_none() && role.is_some();
         let further = group.filter(|group| {
             let main = &mut self.node.run.lock().main_group;
-            *main = main.take().or(is_elected.then(|| group.clone()));
+            *main = main.take().or(has_role.then(|| group.clone()));
             main.as_ref() != Some(group)
         });
         if further.is_none() {

@@ -1,4 +1,4 @@
-//! HTTP requests as a description writes them, for clients and for steps.
+//! Requests of HTTP and gRPC as a description writes them, for clients and for steps.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -6,31 +6,40 @@ use std::time::Duration;
 
 use http_body_util::Full;
 use hyper::body::Bytes;
-use hyper::{Method, Request, Uri};
+use hyper::{Method, Request, Uri, Version};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::Protocol;
 use super::pattern::Subject;
 use super::text::fill;
 use super::values::Placeholders;
 use crate::protocol::RequestError;
+use crate::protocol::grpc::{self, Call};
 use crate::protocol::http::Connection;
 
 /// The maximum number of redirects of one request. Two nodes may name each other as the leader.
 const REDIRECTS_MAX: usize = 3;
 
-/// A method, an optional port and a path: `PUT /{key}` or `GET :8080/status`.
+/// A method, an optional port and a path: `PUT /{key}` or `GET :8080/status`. A call of gRPC has no method: `KV/Put` or `:9000/KV/Put`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct RequestLine(pub(crate) String);
 
 impl RequestLine {
-    pub(super) fn parts(&self) -> Option<(Method, Option<u16>, &str)> {
-        let (method, rest) = self.0.split_once(' ')?;
-        let (port, path) = rest.trim().split_at(rest.trim().find('/')?);
-        let port = if port.is_empty() { None } else { Some(port.strip_prefix(':')?.parse().ok()?) };
-        Some((method.parse().ok()?, port, path))
+    pub(super) fn parts(&self) -> Option<(Option<Method>, Option<u16>, &str)> {
+        let (method, rest) = match self.0.split_once(' ') {
+            Some((method, rest)) => (Some(method.parse().ok()?), rest.trim()),
+            None => (None, &*self.0),
+        };
+        let Some(rest) = rest.strip_prefix(':') else { return Some((method, None, rest)) };
+        let (port, path) = rest.split_at(rest.find('/')?);
+        Some((method, Some(port.parse().ok()?), path))
+    }
+
+    /// The service and the method, if this is a call of gRPC.
+    pub(super) fn grpc_method(&self) -> Option<&str> {
+        let (None, _, path) = self.parts()? else { return None };
+        Some(path.trim_start_matches('/'))
     }
 }
 
@@ -39,10 +48,14 @@ impl TryFrom<String> for RequestLine {
 
     fn try_from(text: String) -> Result<Self, String> {
         let line = Self(text);
+        let is_path = |path: &str| {
+            path.starts_with('/') && fill(path, &|_| Some("1".to_owned())).parse::<Uri>().is_ok()
+        };
         match line.parts() {
-            Some((_, _, path)) if fill(path, &|_| Some("1".to_owned())).parse::<Uri>().is_ok() => Ok(line),
+            Some((Some(_), _, path)) if is_path(path) => Ok(line),
+            Some((None, _, name)) if !name.contains('{') => Ok(line),
             _ => Err(format!(
-                "`{}` is not an HTTP method and a path; write for example `GET /{{key}}` or `GET :8080/status`",
+                "`{}` is not an HTTP method and a path; write for example `GET /{{key}}` or `GET :8080/status`, or for gRPC `KV/Get`",
                 line.0
             )),
         }
@@ -53,12 +66,72 @@ impl TryFrom<String> for RequestLine {
 pub(super) struct Response {
     /// The status and the body, such as `404 no such key`.
     pub(super) text: String,
-    /// Whether the status is 2xx.
+    /// Whether the status is 2xx or `OK`, and the response does not match `not_leader`.
     pub(super) is_success: bool,
     /// The node that has answered.
     pub(super) from: SocketAddr,
     /// Whether the response is a redirect that was not followed.
     pub(super) is_redirect: bool,
+    /// Whether it matches `not_leader`.
+    pub(super) is_not_leader: bool,
+}
+
+/// A request whose placeholders are filled.
+pub(super) struct FilledRequest {
+    method: Method,
+    port: u16,
+    path: String,
+    headers: BTreeMap<String, String>,
+    body: Bytes,
+    call: Option<Call>,
+}
+
+impl FilledRequest {
+    pub(super) fn new(
+        values: Placeholders<'_>,
+        line: &RequestLine,
+        body: &str,
+        headers: &BTreeMap<String, String>,
+    ) -> Result<Self, String> {
+        let client = &values.file.description.client;
+        let (method, port, path) = line.parts().expect("the line was checked");
+        // A step may precede the one that saves the token of the clients.
+        let inherited = client
+            .store()
+            .into_iter()
+            .flat_map(|store| &store.headers)
+            .filter(|(_, text)| values.require(text).is_ok());
+        let mut request = Self {
+            method: method.unwrap_or(Method::POST),
+            port: port.or(client.port()).expect("a request has a port, or the clients have one"),
+            path: values.fill(path),
+            headers: inherited
+                .chain(headers)
+                .map(|(name, text)| (name.to_lowercase(), values.fill(text)))
+                .collect(),
+            body: values.fill(body).into(),
+            call: values.file.call(line)?,
+        };
+        if let Some(call) = &request.call {
+            request.path = format!("/{}", call.name());
+            request.headers.extend(grpc::HEADERS.map(|(name, text)| (name.to_owned(), text.to_owned())));
+            request.body = call.encode(&values.fill(body))?.into();
+        }
+        Ok(request)
+    }
+
+    fn to(&self, node: SocketAddr) -> hyper::http::Result<Request<Full<Bytes>>> {
+        let mut request = Request::builder().method(&self.method).uri(&self.path);
+        if self.call.is_some() {
+            request = request.version(Version::HTTP_2).uri(format!("http://{node}{}", self.path));
+        } else if !self.headers.contains_key("host") {
+            request = request.header("host", node.to_string());
+        }
+        for (name, text) in &self.headers {
+            request = request.header(name, text);
+        }
+        request.body(Full::new(self.body.clone()))
+    }
 }
 
 /// The connections of one client to the nodes.
@@ -67,78 +140,103 @@ pub(super) struct Session {
     pub(super) deadline: Instant,
     /// Whether another node may answer instead of the one that is asked.
     pub(super) follows_redirects: bool,
+    /// The position of the member at which the search for the leader begins.
+    guess: usize,
 }
 
 impl Session {
     pub(super) fn new(limit: Duration) -> Self {
-        Self { connections: HashMap::new(), deadline: Instant::now() + limit, follows_redirects: true }
+        Self {
+            connections: HashMap::new(),
+            deadline: Instant::now() + limit,
+            follows_redirects: true,
+            guess: 0,
+        }
     }
 
-    /// Sends a request to `first`, or else to the node of `values`, and follows redirects to other nodes.
-    ///
-    /// A node may redirect a request that it has already forwarded. So a request that must not take effect twice follows
-    /// only a redirect that the description calls `refused`.
-    pub(super) async fn follow(
+    /// Sends a request to `first`, or else to the node of `values`. If it is not the leader and names none, tries the other nodes.
+    /// The next request begins at the same node again, so an old leader is asked for as long as it answers.
+    pub(super) async fn send(
         &mut self,
         values: Placeholders<'_>,
-        line: &RequestLine,
-        (body, headers): (&str, &BTreeMap<String, String>),
+        mut request: FilledRequest,
         first: Option<SocketAddr>,
         may_repeat: bool,
     ) -> Result<Response, RequestError> {
-        let unsent = |reason: String| RequestError { may_have_effect: false, reason };
-        let client = &values.file.description.client;
-        let options = if let Protocol::HttpKv(options) = client { Some(options) } else { None };
-        let (method, port, path) = line.parts().expect("the line was checked");
-        let port = port.or(client.port()).expect("a request has a port, or the clients have one");
-        let mut to = first.unwrap_or((values.node.address, port).into());
-        let mut path = values.fill(path);
-        // A step may precede the one that saves the token of the clients.
-        let inherited = options
-            .iter()
-            .flat_map(|options| &options.headers)
-            .filter(|(_, text)| values.require(text).is_ok());
-        let headers = inherited.chain(headers).map(|(name, text)| (name.to_lowercase(), values.fill(text)));
-        let headers = headers.collect::<BTreeMap<_, _>>();
-        let body = Bytes::from(values.fill(body));
-        for redirects in 0.. {
-            let mut request = Request::builder().method(&method).uri(&path);
-            if !headers.contains_key("host") {
-                request = request.header("host", to.to_string());
+        let first = first.unwrap_or((values.node.address, request.port).into());
+        let own = self.follow(values, &mut request, first, may_repeat).await?;
+        if !own.is_not_leader || !self.follows_redirects {
+            return Ok(own);
+        }
+        let members = &values.node.members;
+        for _ in members {
+            let to = (members[self.guess % members.len()].1, request.port).into();
+            self.guess += 1;
+            if to == first {
+                continue;
             }
-            for (name, text) in &headers {
-                request = request.header(name, text);
+            match self.follow(values, &mut request, to, may_repeat).await {
+                Ok(response) if !response.is_not_leader => {
+                    self.guess -= usize::from(response.is_success);
+                    return Ok(response);
+                }
+                Err(error) if error.may_have_effect || Instant::now() >= self.deadline => return Err(error),
+                _ => {}
             }
-            let request = request.body(Full::new(body.clone())).map_err(|error| unsent(error.to_string()))?;
-            let connection = self.connections.entry(to).or_insert_with(|| Connection::new(to));
-            let (head, bytes) = connection.ask(request, self.deadline).await?;
-            let text = format!("{} {}", head.status.as_u16(), String::from_utf8_lossy(&bytes));
+        }
+        Ok(own)
+    }
 
+    /// Sends a request, and follows redirects to other nodes.
+    ///
+    /// A node may redirect a request that it has already forwarded. So a request that must not take effect twice follows
+    /// only a redirect that the description calls `refused` or `not_leader`.
+    async fn follow(
+        &mut self,
+        values: Placeholders<'_>,
+        request: &mut FilledRequest,
+        mut to: SocketAddr,
+        may_repeat: bool,
+    ) -> Result<Response, RequestError> {
+        let store = values.file.description.client.store();
+        for redirects in 0.. {
+            let connection = self.connections.entry(to).or_insert_with(|| Connection::new(to));
+            let (head, bytes) =
+                connection.ask(request.to(to).map_err(RequestError::unsent)?, self.deadline).await?;
+            let (is_success, text) = match &request.call {
+                Some(call) => call.decode(&head, &bytes).map_err(RequestError::sent)?,
+                None => (
+                    head.status.is_success(),
+                    format!("{} {}", head.status.as_u16(), String::from_utf8_lossy(&bytes)),
+                ),
+            };
             let subject = Subject::new(&text);
             let location = head.headers.get("location").filter(|_| head.status.is_redirection());
             let location = location.and_then(|location| location.to_str().ok()?.parse::<Uri>().ok());
-            let is_refused = options.is_some_and(|options| options.refused.is_match(&subject));
+            // The status of a follower may look like its refusal.
+            let not_leader =
+                store.filter(|_| self.follows_redirects).and_then(|store| store.not_leader.as_ref());
+            let is_not_leader = not_leader.is_some_and(|pattern| pattern.is_match(&subject));
+            let is_refused = is_not_leader || store.is_some_and(|store| store.refused.is_match(&subject));
             // A success may name the leader too.
-            let named = || {
-                options
-                    .filter(|_| is_refused || !head.status.is_success())?
-                    .redirect
-                    .as_ref()?
-                    .extract(&subject)
-            };
+            let named = || store.filter(|_| is_refused || !is_success)?.redirect.as_ref()?.extract(&subject);
             let host = location.as_ref().and_then(|uri| Some(uri.host()?.to_owned())).or_else(named);
             let node = host.and_then(|host| values.node.member_in(&host)).filter(|_| self.follows_redirects);
             let Some((_, address)) = node.filter(|_| (may_repeat || is_refused) && redirects < REDIRECTS_MAX)
             else {
+                let is_success = is_success && !is_not_leader;
                 return Ok(Response {
                     is_redirect: node.is_some(),
                     from: to,
                     text,
-                    is_success: head.status.is_success(),
+                    is_success,
+                    is_not_leader,
                 });
             };
-            to = (address, location.as_ref().and_then(Uri::port_u16).unwrap_or(port)).into();
-            path = location.and_then(|uri| Some(uri.path_and_query()?.to_string())).unwrap_or(path);
+            to = (address, location.as_ref().and_then(Uri::port_u16).unwrap_or(request.port)).into();
+            if let Some(path) = location.as_ref().and_then(Uri::path_and_query) {
+                request.path = path.to_string();
+            }
         }
         unreachable!("the number of redirects is limited")
     }

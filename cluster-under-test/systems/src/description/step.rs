@@ -1,4 +1,4 @@
-//! A step: one command or HTTP request that the harness performs for a node, from outside the node and within a time limit.
+//! A step: one command or request that the harness performs for a node, from outside the node and within a time limit.
 //! The life cycle of a node and the actions of an operator consist of steps. `steps.log` of the node has their output.
 
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::calculation::Condition;
 use super::pattern::{Pattern, Subject};
 use super::prepare::Nodes;
-use super::request::{RequestLine, Session};
+use super::request::{FilledRequest, RequestLine, Session};
 use super::values::Placeholders;
 use super::{CommandArgument, DescriptionFile, words};
 use crate::node::NodeSpec;
@@ -30,7 +30,8 @@ const LOGGED_CHARS: usize = 2000;
 pub(super) const QUOTED_CHARS: usize = 300;
 
 /// The fields that ask for the state of one node, for which no other node may answer.
-const OF_ONE_NODE: [&str; 4] = ["actions.status", "actions.digest", "actions.settings", "leader.status"];
+const OF_ONE_NODE: [&str; 5] =
+    ["actions.stacks", "actions.status", "actions.digest", "actions.settings", "leader.status"];
 
 /// A command or a request, with what it must return.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,7 +45,7 @@ pub struct Step {
     pub body: String,
     /// The headers of the request, in addition to those of the clients.
     pub headers: BTreeMap<String, String>,
-    /// The output of a success. By default, a command must exit with status 0, and a request must have a status 2xx.
+    /// The output of a success. By default, a command must exit with status 0, and a request must have a status 2xx or `OK`.
     pub expect: Option<Pattern>,
     /// The values that later steps get as placeholders. The step fails if its output lacks one.
     pub save: BTreeMap<String, Pattern>,
@@ -141,7 +142,12 @@ impl Step {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let mut session = Session::new(limit);
             session.follows_redirects = follows_redirects;
-            let sent = session.follow(values, request, (&self.body, &self.headers), None, true);
+            let sent = session.send(
+                values,
+                FilledRequest::new(values, request, &self.body, &self.headers)?,
+                None,
+                true,
+            );
             runtime.map_err(|error| error.to_string())?.block_on(sent).map_err(|error| error.reason)
         };
         // The calling thread may belong to a runtime, which cannot wait for another one.

@@ -7,6 +7,9 @@ use axum::http::StatusCode;
 use evidence::history::Object;
 use evidence::history::{Completion, NodeId, Op, Reply};
 use evidence::trace::{Role, TraceEvent};
+use http_body_util::{BodyExt, Full};
+use hyper::header::HeaderValue;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 
 use super::*;
 use crate::{ClientOptions, Guard, NodeSpec, Observe, Reads, Translator};
@@ -138,7 +141,13 @@ fn an_error_names_a_program_that_does_not_exist() {
 #[test]
 fn every_example_is_valid() {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples");
-    for name in ["consul", "vault", "mongodb", "mysql"].map(|name| format!("{name}/{name}.toml")) {
+    for name in [
+        "consul/consul.toml",
+        "vault/vault.toml",
+        "mongodb/mongodb.toml",
+        "mysql/mysql.toml",
+        "etcd/grpc.toml",
+    ] {
         DescriptionFile::read(&examples.join(name)).expect("it is valid");
     }
     for name in ["hashicorp-raft", "etcd-raft", "openraft"] {
@@ -273,6 +282,51 @@ fn each_preset_recognizes_its_library_and_reads_its_log() {
     }
 }
 
+/// These logs show fewer kinds of events. Those of dragonboat have a second shard, whose leaders do not count.
+#[test]
+fn presets_with_groups_find_the_leaders_of_the_first_group() {
+    for (library, log, leaders, shown) in [
+        (
+            "dragonboat",
+            include_str!("../../testdata/dragonboat-v3.log"),
+            "n3 Leader 2, n2 Leader 3, n2 Leader 8, n1 Leader 9, n2 Leader 10",
+            "logs_compared progress snapshot snapshot_sent vote_received vote_refused",
+        ),
+        (
+            "dragonboat",
+            include_str!("../../testdata/dragonboat-v4.log"),
+            "n2 Leader 2, n1 Leader 3, n2 Leader 4, n3 Leader 5",
+            "logs_compared pre_vote pre_vote_answer pre_vote_received progress snapshot snapshot_sent vote_received vote_refused",
+        ),
+        (
+            "ratis",
+            include_str!("../../testdata/ratis.log"),
+            "n1 Leader 1, n2 Leader 2, n1 Leader 3, n2 Leader 4",
+            "pre_vote pre_vote_answer snapshot vote_shown voters",
+        ),
+        (
+            "ratis",
+            include_str!("../../testdata/ratis-no-pre-vote.log"),
+            "n1 Leader 2, n2 Leader 3, n1 Leader 5, n2 Leader 6, n3 Leader 7",
+            "truncate vote_refused vote_shown voters",
+        ),
+    ] {
+        let of_node =
+            |name| log.lines().filter_map(|line| line.strip_prefix(name)).collect::<Vec<_>>().join("\n");
+        assert_eq!(crate::recognize_library(&["n1 ", "n2 ", "n3 "].map(of_node)), Some(library));
+        let events = events(&format!("library = '{library}'"), log);
+        for name in shown.split(' ').chain(["term", "vote", "transfer"]) {
+            assert!(events.iter().any(|(_, event)| event.name() == name), "{library} shows no {name}");
+        }
+        let found = events.iter().filter_map(|(node, event)| match event {
+            TraceEvent::Role { role: Role::Leader, term } => Some(format!("{node} Leader {term}")),
+            TraceEvent::LeaderWithoutTerm | TraceEvent::OlderTerm { .. } => panic!("{library}: {event:?}"),
+            _ => None,
+        });
+        assert_eq!(found.collect::<Vec<_>>().join(", "), leaders);
+    }
+}
+
 /// The status, the header `location` and the body with which a node answers a request such as `n1 PUT /k 7`.
 type Answers = fn(&str) -> (u16, &'static str, &'static str);
 
@@ -299,6 +353,12 @@ async fn perform(client: &str, answers: Answers, ops: &[Op]) -> (String, String)
     }
     let file =
         read(&GOOD.replace("port = 8080", &format!("port = {port}\n{client}"))).expect("the client is valid");
+    let completions = complete(&file, ops).await;
+    let requests = requests.lock().join(", ");
+    (completions, requests)
+}
+
+async fn complete(file: &DescriptionFile, ops: &[Op]) -> String {
     let options = ClientOptions {
         timeout: Duration::from_secs(60),
         reads: Reads::ReadIndex,
@@ -308,7 +368,7 @@ async fn perform(client: &str, answers: Answers, ops: &[Op]) -> (String, String)
         padding: crate::Padding::default(),
     };
     let (mut client, mut completions) =
-        (crate::of("", Some(&file)).expect("it is valid").client(&nodes[0], options), Vec::new());
+        (crate::of("", Some(file)).expect("it is valid").client(&nodes([127, 0, 0])[0], options), Vec::new());
     for op in ops {
         completions.push(match client.invoke(op).await {
             Completion::Ok(Reply::Read { value }) => format!("{value:?}"),
@@ -319,8 +379,7 @@ async fn perform(client: &str, answers: Answers, ops: &[Op]) -> (String, String)
             Completion::Info { .. } => "info".to_owned(),
         });
     }
-    let requests = requests.lock().join(", ");
-    (completions.join(", "), requests)
+    completions.join(", ")
 }
 
 fn write() -> Op {
@@ -388,4 +447,117 @@ async fn a_compare_and_set_compares_values_or_revisions() {
     let (completions, requests) = perform(client, answers, &[cas(7), cas(6)]).await;
     assert_eq!(completions, "fail, NotSwapped { seen: Some(7) }");
     assert_eq!(requests, "n1 POST /r k, n1 PUT /k?rev=41 8, n1 POST /r k");
+}
+
+const GRPC: &str = r#"name = "kv"
+about = ""
+node.command = ["sh"]
+actions.status = { request = "shop.v1.KV/Get", save.commit = "/labels/commit" }
+[client.grpc]
+port = 9000
+proto = "kv.proto"
+read = "KV/Get"
+read_body = '{"key": "{key}"}'
+value = "/pairs/0/value"
+absent = ["^NOT_FOUND", { "/pairs" = '^\[\]$' }]
+write = "KV/Put"
+body = '{"key": "{key}", "value": {value}}'
+not_leader = ["/leader_hint", "^UNAVAILABLE not the leader"]
+"#;
+
+fn grpc(from: &str, to: &str) -> DescriptionFile {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/kv.toml");
+    DescriptionFile::parse(Path::new(path), &GRPC.replace(from, to)).expect(to)
+}
+
+#[test]
+fn a_wrong_name_in_a_call_is_an_error_with_the_names_that_exist() {
+    assert!(grpc("", "").check_calls().is_ok());
+    for (from, to, expected) in [
+        (
+            "KV/Put",
+            "KV/Watch",
+            "write: there is no unary method `KV/Watch`; choose one of shop.v1.KV/Get, shop.v1.KV/Put",
+        ),
+        ("\"value\":", "\"val\":", "body: Pair has no field `val`; it has key, value"),
+        ("/pairs/0/value", "/pairs/value", "write /pairs/0"),
+        (
+            "/leader_hint",
+            "/leaderHint",
+            "not_leader: Answer has no field `leaderHint`; it has success, pairs, leader_hint",
+        ),
+        ("/labels/commit", "/commit", "actions.status: Answer has no field `commit`"),
+        (
+            "not_leader =",
+            "redirect = '/leader_hint' #",
+            "redirect: a response with the status OK counts as a success",
+        ),
+        ("kv.proto", "other.proto", "proto: cannot read"),
+    ] {
+        let problem = grpc(from, to).check_calls().expect_err(to).to_string();
+        assert!(problem.contains(expected), "{problem}");
+    }
+}
+
+#[test]
+fn a_wrapper_has_its_field_like_any_other_message() {
+    let call = grpc("", "")
+        .call(&super::request::RequestLine("KV/Echo".to_owned()))
+        .expect("it exists")
+        .expect("it is gRPC");
+    let sent = call.encode(r#"{"value": "7"}"#).expect("the field exists");
+    assert_eq!(sent[5..], *b"\x0a\x017");
+    let (head, ()) =
+        hyper::Response::builder().header("grpc-status", "0").body(()).expect("a valid header").into_parts();
+    assert_eq!(call.decode(&head, &sent), Ok((true, r#"OK {"value":"7"}"#.to_owned())));
+    assert!(call.check_pointer("/value").is_ok() && call.check_pointer("/other").is_err());
+}
+
+/// Answers each call with this message and these trailers. Returns the port.
+async fn serve_grpc(message: &'static [u8], status: &'static str, text: &'static str) -> u16 {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let port = listener.local_addr().expect("its address").port();
+    let respond =
+        hyper::service::service_fn(move |request: hyper::Request<hyper::body::Incoming>| async move {
+            let expected: &[u8] = if request.uri().path() == "/shop.v1.KV/Put" {
+                b"\x05\x0a\x01k\x10\x07"
+            } else {
+                b"\x03\x0a\x01k"
+            };
+            assert_eq!(request.collect().await?.to_bytes()[4..], *expected);
+            let mut trailers = hyper::HeaderMap::new();
+            trailers.insert("grpc-status", HeaderValue::from_static(status));
+            trailers.insert("grpc-message", HeaderValue::from_static(text));
+            let body =
+                Full::<hyper::body::Bytes>::from([&[0, 0, 0, 0, message.len() as u8], message].concat());
+            hyper::Result::Ok(hyper::Response::new(body.with_trailers(async { Some(Ok(trailers)) })))
+        });
+    tokio::spawn(async move {
+        let (stream, _) = listener.accept().await.expect("a client");
+        hyper::server::conn::http2::Builder::new(TokioExecutor::new())
+            .serve_connection(TokioIo::new(stream), respond)
+            .await
+    });
+    port
+}
+
+#[tokio::test]
+async fn the_status_and_the_message_of_a_call_decide_the_completion() {
+    for (message, status, text, expected) in [
+        (&b"\x08\x01\x12\x02\x10\x07"[..], "0", "", "Write, Some(7)"),
+        // Without `success`, the status `OK` proves nothing.
+        (b"", "0", "", "info, None"),
+        (b"\x1a\x02n9", "0", "", "fail, fail"),
+        (b"", "14", "not%20the%20leader", "fail, fail"),
+        (b"", "14", "leadership%20lost", "info, fail"),
+        (b"", "5", "", "info, None"),
+        (b"\xff", "0", "", "info, fail"),
+    ] {
+        let file = grpc("9000", &serve_grpc(message, status, text).await.to_string());
+        assert_eq!(
+            complete(&file, &[write(), Op::Read { key: "k".to_owned() }]).await,
+            expected,
+            "{message:?} {status}"
+        );
+    }
 }

@@ -5,12 +5,30 @@
 use std::sync::LazyLock;
 
 use regex::{Captures, Regex};
+use serde::{Deserialize, Serialize};
 
 use super::calculation;
 
 static PLACEHOLDER: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"\{\{([a-z_]+)\}\}|\{([a-z_]+)\}|\{= ([^{}]*)\}").expect("the pattern is valid")
 });
+
+/// One text, or a list of texts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged, expecting = "expected a text, or a list of texts")]
+pub enum Texts {
+    One(String),
+    All(Vec<String>),
+}
+
+impl Texts {
+    pub(crate) fn all(&self) -> &[String] {
+        match self {
+            Self::One(text) => std::slice::from_ref(text),
+            Self::All(texts) => texts,
+        }
+    }
+}
 
 /// Replaces every placeholder by its value. A placeholder without a value is not changed.
 pub(crate) fn fill(text: &str, value: &dyn Fn(&str) -> Option<String>) -> String {

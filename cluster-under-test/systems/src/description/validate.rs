@@ -3,24 +3,31 @@
 use evidence::Exception;
 use nemesis::clock::SPEED_MAX;
 use std::fmt;
+use std::path::Path;
 
 use hyper::header::HeaderName;
 use toml::de::{DeTable, DeValue};
 
 use super::actions::{Action, Steps};
 use super::calculation::{self, Condition};
-use super::leader::{LeaderTable, PRESETS, Terms};
+use super::http_kv::HttpKvOptions;
+use super::leader::{LeaderTable, OutputStream, PRESETS, Terms};
 use super::pattern::Pattern;
 use super::request::RequestLine;
 use super::step::Step;
+use super::text::Texts;
 use super::values::{FURTHER, OF_EXAMPLES, RESERVED};
 use super::{CommandArgument, Description, MAIN_PROCESS, Protocol, text, words};
+use crate::error::Error;
 use crate::names::{NAME_BYTES_MAX, is_plain_name};
 use crate::node::parameters::Parameter;
 use crate::node::settings::TIMEOUT_MAX_MS;
 
 /// The maximum of a time limit: one hour.
 const LIMIT_MAX_S: u64 = 3600;
+
+pub(super) const MANUAL: &str =
+    "docs/description.md describes every field, and `harness init` writes an example";
 
 /// What is wrong with a field.
 #[derive(Debug)]
@@ -30,7 +37,7 @@ pub(crate) struct Problem {
     text: String,
 }
 
-type Checked = Result<(), Problem>;
+pub(super) type Checked = Result<(), Problem>;
 
 fn require(holds: bool, field: &str, text: impl fmt::Display) -> Checked {
     if holds { Ok(()) } else { Err(Problem { field: field.to_owned(), text: text.to_string() }) }
@@ -43,8 +50,20 @@ impl fmt::Display for Problem {
 }
 
 impl Problem {
+    /// Returns a function that attaches a message to this field.
+    pub(super) fn at(field: &str) -> impl FnOnce(String) -> Self + use<> {
+        let field = field.to_owned();
+        |text| Self { field, text }
+    }
+
+    /// Returns the error for a file with this text.
+    pub(super) fn in_file(&self, path: &Path, text: &str) -> Error {
+        let line = self.line_in(text).map(|line| format!(", line {line}")).unwrap_or_default();
+        Error::usage(format!("{}{line}: {self}", path.display())).help(MANUAL)
+    }
+
     /// Returns the line of the field in the file, or of the innermost table that should contain it.
-    pub(super) fn line_in(&self, file: &str) -> Option<usize> {
+    fn line_in(&self, file: &str) -> Option<usize> {
         let root = DeValue::Table(DeTable::parse(file).ok()?.into_inner());
         let mut value = &root;
         let mut start = None;
@@ -106,6 +125,8 @@ impl Description {
         let node = &self.node;
         let mut all =
             Vec::from_iter(words(&node.command).map(|text| Template::new("node.command", text, &[])));
+        all.extend(node.directory.iter().map(|text| Template::new("node.directory", text, &[])));
+        all.extend(node.logs.iter().flat_map(Texts::all).map(|text| Template::new("node.logs", text, &[])));
         all.push(Template::new("node.member", &node.member, &[]));
         all.extend(node.env.iter().map(|(name, text)| Template::new(&format!("node.env.{name}"), text, &[])));
         for (field, files) in [("node.files", &node.files), ("node.initial_files", &node.initial_files)] {
@@ -164,7 +185,7 @@ impl Description {
                         .map(|(name, text)| Template::new(&format!("client.lines.env.{name}"), text, &[])),
                 );
             }
-            Protocol::HttpKv(store) => {
+            Protocol::HttpKv(store) | Protocol::Grpc(store) => {
                 let cas = &["key", "value", "from", "revision"][..3 + usize::from(store.revision.is_some())];
                 let fields: [(_, _, &[_]); 8] = [
                     ("read", Some(&store.read.0), &["key"]),
@@ -179,7 +200,7 @@ impl Description {
                 let headers = store.headers.values().map(|text| ("headers", Some(text), &[][..]));
                 let fields = fields.into_iter().chain(headers);
                 all.extend(fields.filter_map(|(name, text, own)| {
-                    Some(Template::new(&format!("client.http-kv.{name}"), text?, own))
+                    Some(Template::new(&self.client.field(name), text?, own))
                 }));
             }
         }
@@ -219,6 +240,14 @@ impl Description {
             let error = pattern.as_deref().and_then(|pattern| regex::Regex::new(pattern).err());
             error.map_or(Ok(()), |error| require(false, field, error))?;
         }
+        require(self.node.disk_mib > 0, "node.disk_mib", "use at least 1")?;
+        let is_in_name =
+            |path: &String| !path.rsplit_once('/').is_some_and(|(directory, _)| directory.contains('*'));
+        require(
+            self.node.logs.iter().flat_map(Texts::all).all(is_in_name),
+            "node.logs",
+            "only the name of a file may contain `*`",
+        )?;
         self.check_tolerances()?;
         self.check_commands()?;
         self.check_placeholders()?;
@@ -475,9 +504,23 @@ impl Description {
     }
 
     fn check_client(&self) -> Checked {
-        let Protocol::HttpKv(store) = &self.client else { return Ok(()) };
-        let field = |name: &str| format!("client.http-kv.{name}");
-        require(store.port != 0, "client.http-kv", "missing field `port`")?;
+        let Some(store) = self.client.store() else { return Ok(()) };
+        let field = |name: &str| self.client.field(name);
+        require(store.port != 0, &field("port"), "missing field `port`")?;
+        if let Protocol::Grpc(_) = self.client {
+            // These defaults are those of HTTP.
+            let default = HttpKvOptions::default();
+            for (name, is_set) in [
+                ("proto", store.proto.is_some()),
+                ("read", store.read != default.read),
+                ("write", store.write != default.write),
+                ("body", store.body != default.body),
+                ("value", store.value != default.value),
+                ("conflict", store.conflict != default.conflict || store.cas.is_none()),
+            ] {
+                require(is_set, &field(name), format!("missing field `{name}`"))?;
+            }
+        }
         let read = [&store.read.0, &store.read_body];
         let write = [&store.write.0, &store.body];
         for (name, texts, needed) in
@@ -546,9 +589,14 @@ impl Description {
             "`log` and `status` exclude each other; remove one of them",
         )?;
         require(
-            table.status.as_ref().is_none_or(|status| status.path.starts_with('/')),
+            table.status.as_ref().is_none_or(|status| status.0.len() == 1),
             "leader.status",
-            "the path must begin with /",
+            "write one request or one step",
+        )?;
+        require(
+            self.node.logs.is_none() || table.log != Some(OutputStream::Stdout),
+            "leader.log",
+            "the lines of `node.logs` count as standard error; write \"both\"",
         )?;
         require(table.follower.is_some(), "leader", "missing field `follower`")?;
         table.check("leader")?;

@@ -61,7 +61,7 @@ pub struct RunState {
     pub(crate) outputs: BTreeMap<(NodeId, String), String>,
     /// The node of each ID that a node has logged as its own.
     pub(crate) ids: BTreeMap<String, NodeId>,
-    /// The Raft group that was the first to elect a leader. Faults and measures use only this group.
+    /// The Raft group in which a node first logged a role. Faults and measures use only this group.
     pub(crate) main_group: Option<String>,
     /// The number of leaders so far, in a system without terms.
     pub(crate) leaders: u64,

@@ -1,15 +1,15 @@
-//! An HTTP/1 connection to a node. Each request is sent at most once and has a deadline, and redirects are not
+//! An HTTP connection to a node. Each request is sent at most once and has a deadline, and redirects are not
 //! followed. If a request fails, the error states whether the request may have taken effect.
 
 use std::net::SocketAddr;
 
 use evidence::history::FailureReason;
 use http_body_util::{BodyExt, Full};
-use hyper::Request;
 use hyper::body::{Bytes, Incoming};
-use hyper::client::conn::http1::{self, SendRequest};
+use hyper::client::conn::{http1, http2};
 use hyper::http::response::Parts;
-use hyper_util::rt::TokioIo;
+use hyper::{Request, Version};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::time::{Instant, timeout_at};
 
 use crate::protocol::RequestError;
@@ -21,7 +21,41 @@ pub(crate) const REFUSED: [u16; 4] = [400, 404, 405, 413];
 /// An HTTP connection that is opened on demand.
 pub(crate) struct Connection {
     address: SocketAddr,
-    open: Option<SendRequest<Full<Bytes>>>,
+    open: Option<Sender>,
+}
+
+/// An open connection. It has the version of its first request.
+enum Sender {
+    Http1(http1::SendRequest<Full<Bytes>>),
+    Http2(http2::SendRequest<Full<Bytes>>),
+}
+
+impl Sender {
+    fn can_send(&self, version: Version) -> bool {
+        match self {
+            Self::Http1(sender) => version != Version::HTTP_2 && !sender.is_closed(),
+            Self::Http2(sender) => version == Version::HTTP_2 && !sender.is_closed(),
+        }
+    }
+
+    async fn send(
+        &mut self,
+        request: Request<Full<Bytes>>,
+    ) -> Result<hyper::Response<Incoming>, RequestError> {
+        let response = match self {
+            Self::Http1(sender) => {
+                // Immediately after a response, hyper may still be completing the previous request.
+                sender.ready().await.map_err(RequestError::unsent)?;
+                sender.try_send_request(request).await
+            }
+            Self::Http2(sender) => sender.try_send_request(request).await,
+        };
+        // If hyper returns the request together with the error, it has written no part of the request.
+        response.map_err(|mut error| match error.take_message() {
+            Some(_) => RequestError::unsent(error.into_error()),
+            None => RequestError::sent(error.into_error()),
+        })
+    }
 }
 
 impl Connection {
@@ -42,13 +76,14 @@ impl Connection {
         deadline: Instant,
     ) -> Result<Incoming, FailureReason> {
         let exchange = async {
-            let response = connect(self.address).await?.send_request(request).await;
-            response.map(hyper::Response::into_body).map_err(|error| error.to_string().into())
+            let response = connect(self.address, request.version()).await?.send(request).await;
+            response.map(hyper::Response::into_body).map_err(|error| error.reason.into())
         };
         timeout_at(deadline, exchange).await.map_err(|_| "timeout")?
     }
 
-    /// Sends the request and returns the head and the body of the response, even if the status reports an error.
+    /// Sends the request and returns the head and the body of the response, even if the status reports an error. Trailers
+    /// are added to the headers.
     pub(crate) async fn ask(
         &mut self,
         request: Request<Full<Bytes>>,
@@ -56,45 +91,37 @@ impl Connection {
     ) -> Result<(Parts, Bytes), RequestError> {
         // Reuse the connection only after a complete response. On a reused connection, a response that arrives after
         // its deadline would be mistaken for the response to the next request.
-        let unsent = |reason: String| RequestError { may_have_effect: false, reason };
-        let sent = |reason: String| RequestError { may_have_effect: true, reason };
-        let mut connection = match self.open.take().filter(|connection| !connection.is_closed()) {
+        let mut connection = match self.open.take().filter(|open| open.can_send(request.version())) {
             Some(connection) => connection,
-            None => timeout_at(deadline, connect(self.address))
+            None => timeout_at(deadline, connect(self.address, request.version()))
                 .await
-                .map_err(|_| unsent("timeout while connecting".into()))?
-                .map_err(unsent)?,
+                .map_err(|_| RequestError::unsent("timeout while connecting"))?
+                .map_err(RequestError::unsent)?,
         };
         let exchange = async {
-            // Wait until the connection is ready: immediately after a response, hyper may still be completing the
-            // previous request.
-            connection.ready().await.map_err(|error| unsent(error.to_string()))?;
-            // If hyper returns the request together with the error, hyper has written no part of the request. After any
-            // other error, the request may have been sent.
-            let response = match connection.try_send_request(request).await {
-                Ok(response) => response,
-                Err(mut error) => {
-                    let never_written = error.take_message().is_some();
-                    let reason = error.into_error().to_string();
-                    return Err(if never_written { unsent(reason) } else { sent(reason) });
-                }
-            };
-            let (head, body) = response.into_parts();
-            let body = body.collect().await.map_err(|error| sent(error.to_string()))?;
+            let (mut head, body) = connection.send(request).await?.into_parts();
+            let body = body.collect().await.map_err(RequestError::sent)?;
+            head.headers.extend(body.trailers().cloned().unwrap_or_default());
             Ok((head, body.to_bytes()))
         };
-        let response = timeout_at(deadline, exchange).await.map_err(|_| sent("timeout".into()))??;
+        let response = timeout_at(deadline, exchange).await.map_err(|_| RequestError::sent("timeout"))??;
         self.open = Some(connection);
         Ok(response)
     }
 }
 
-async fn connect(address: SocketAddr) -> Result<SendRequest<Full<Bytes>>, String> {
+async fn connect(address: SocketAddr, version: Version) -> Result<Sender, String> {
     let stream = crate::protocol::connect(address).await.map_err(|error| error.to_string())?;
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
-    let (sender, connection) =
-        http1::handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
-    // Ignore the result of this task, because hyper also returns connection errors to the pending request.
+    let stream = TokioIo::new(stream);
+    // The results of the tasks are ignored, because hyper also returns connection errors to the pending request.
+    if version == Version::HTTP_2 {
+        let (sender, connection) =
+            http2::handshake(TokioExecutor::new(), stream).await.map_err(|error| error.to_string())?;
+        tokio::spawn(connection);
+        return Ok(Sender::Http2(sender));
+    }
+    let (sender, connection) = http1::handshake(stream).await.map_err(|error| error.to_string())?;
     tokio::spawn(connection);
-    Ok(sender)
+    Ok(Sender::Http1(sender))
 }

@@ -1,6 +1,7 @@
 //! The interface of the clients that send operations to a system under test, and a client for each protocol.
 
 use std::collections::HashMap;
+use std::fmt::Display;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use crate::node::settings::Reads;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 pub(crate) mod etcd;
+pub(crate) mod grpc;
 pub(crate) mod http;
 pub(crate) mod redis;
 pub(crate) mod zookeeper;
@@ -148,6 +150,16 @@ pub struct RequestError {
     pub may_have_effect: bool,
     /// The cause, for the history.
     pub reason: String,
+}
+
+impl RequestError {
+    pub(crate) fn unsent(reason: impl Display) -> Self {
+        Self { may_have_effect: false, reason: reason.to_string() }
+    }
+
+    pub(crate) fn sent(reason: impl Display) -> Self {
+        Self { may_have_effect: true, reason: reason.to_string() }
+    }
 }
 
 /// Opens a connection to a node, and never to another server of this machine.

@@ -63,6 +63,11 @@ impl System {
         }
     }
 
+    /// Whether the leaders have terms. If not, the harness numbers them for itself.
+    pub fn has_terms(&self) -> bool {
+        self.trace_coverage.has_terms()
+    }
+
     /// Returns the description that a plan must contain.
     pub fn recorded(&self) -> Option<&DescriptionFile> {
         (!self.is_built_in).then_some(&self.file)

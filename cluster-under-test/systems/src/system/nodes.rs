@@ -15,6 +15,7 @@ use evidence::history::OpKind;
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::process::Command;
 
 impl System {
@@ -26,17 +27,21 @@ impl System {
     /// Fails if a file cannot be written. The error names this file.
     pub fn launch(&self, node: &NodeSpec) -> io::Result<Vec<(String, Command)>> {
         let values = Placeholders::new(&self.file, node);
-        let directory = node.files();
+        let directory = values.working_directory();
         let table = &self.node;
-        std::fs::create_dir_all(&directory)?;
+        std::fs::create_dir_all(node.files())?;
+        if !directory.exists() {
+            std::fs::create_dir_all(&directory)?;
+        }
         if self.passes("shared") {
             std::fs::create_dir_all(node.shared())?;
         }
         // `join` does not change an absolute path, such as a path that begins with `{data}`.
-        let path = |path: &String| directory.join(values.fill(path));
-        let missing = table.initial_files.iter().filter(|(name, _)| !path(name).exists());
-        for (name, text) in table.files.iter().chain(missing) {
-            write_file(&path(name), &values.fill(text))?;
+        let files = table.files.iter().map(|(name, text)| (node.files().join(values.fill(name)), text));
+        let initial =
+            table.initial_files.iter().map(|(name, text)| (directory.join(values.fill(name)), text));
+        for (path, text) in files.chain(initial.filter(|(path, _)| !path.exists())) {
+            write_file(&path, &values.fill(text))?;
         }
         let mut commands = vec![(MAIN_PROCESS.to_owned(), values.prepared(values.node_command()?)?)];
         for (name, process) in &self.processes {
@@ -44,7 +49,18 @@ impl System {
             command.envs(process.env.iter().map(|(name, text)| (name, values.fill(text))));
             commands.push((name.clone(), command));
         }
+
         Ok(commands)
+    }
+
+    /// Returns the absolute paths of the files to which this node logs. Their names may contain `*`.
+    pub fn log_files(&self, node: &NodeSpec) -> Vec<PathBuf> {
+        let values = Placeholders::new(&self.file, node);
+        let paths = self.node.logs.as_ref().map_or(&[][..], |paths| paths.all());
+        paths
+            .iter()
+            .map(|path| values.working_directory().join(values.fill(path)).components().collect())
+            .collect()
     }
 
     /// Creates the client of one logical process for this node. The client must not retry operations.
@@ -56,7 +72,9 @@ impl System {
             Protocol::ZooKeeper { port, .. } => {
                 Box::new(ZooKeeperClient::new((node.address, *port).into(), options))
             }
-            Protocol::HttpKv(store) => Box::new(HttpKv::new(&self.file, node, store, options)),
+            Protocol::HttpKv(store) | Protocol::Grpc(store) => {
+                Box::new(HttpKv::new(&self.file, node, store, options))
+            }
             Protocol::Redis(server) => {
                 let replicas = server
                     .wait_replicas
@@ -82,7 +100,7 @@ impl System {
                 (!keys_only && matches!(kind, OpKind::Watch | OpKind::Renew)) || gateway::supports(kind)
             }
             Protocol::ZooKeeper { .. } => !matches!(kind, OpKind::Watch | OpKind::Renew),
-            Protocol::HttpKv(store) => store.supports(kind),
+            Protocol::HttpKv(store) | Protocol::Grpc(store) => store.supports(kind),
             Protocol::Redis(options) => {
                 redis::OPERATIONS.contains(&kind)
                     && options.operations.as_ref().is_none_or(|supported| supported.contains(&kind))
@@ -105,7 +123,7 @@ impl System {
         };
         match &self.client {
             Protocol::EtcdV3 { .. } => gateway::examples(address),
-            Protocol::HttpKv(store) => store.examples(address),
+            Protocol::HttpKv(store) | Protocol::Grpc(store) => store.examples(address),
             Protocol::ZooKeeper { examples, .. } if examples.is_empty() => zookeeper::examples(address),
             Protocol::Redis(options) if options.examples.is_empty() => redis::examples(address),
             client => client.examples().iter().map(|text| fill(text, &value)).collect(),
@@ -130,7 +148,7 @@ fn client_command(
         .args(values.arguments(&command[1..]))
         .envs(env.iter().map(|(name, text)| (name, values.fill(text))));
     client
-        .current_dir(values.node.files())
+        .current_dir(values.existing_directory())
         .stderr(log.map_err(|error| Error::io("open", &values.node.client_log(), &error))?);
     Ok(client)
 }

@@ -43,13 +43,13 @@ impl System {
                 )));
         }
         let has_local_reads = match client {
-            Protocol::HttpKv(store) => store.local_read.is_some(),
+            Protocol::HttpKv(store) | Protocol::Grpc(store) => store.local_read.is_some(),
             Protocol::Lines(_) => self.passes("local_reads"),
             _ => true,
         };
         if requested.reads == Reads::Serializable && !has_local_reads {
             return Err(Error::usage(format!("--reads serializable: {system} has only one kind of read"))
-                .help("add `local_read` to [client.http-kv], or pass {local_reads} to the client program"));
+                .help("add `local_read` to the table of the client, or pass {local_reads} to the client program"));
         }
         super::rules(requested.bug.as_deref())?;
         if requested.bug.is_some() && !self.passes("bug") {

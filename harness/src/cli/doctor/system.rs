@@ -10,16 +10,16 @@ use checkers::timeline::Counter;
 use checkers::{CHECKERS, Checker, Verdict};
 use nemesis::faults::{FAULTS, Needs};
 use nemesis::script::Expectation;
-use systems::{NodeSpec, Observe, System};
+use systems::{Action, NodeSpec, Observe, System};
 
 use crate::cli::locations::Locations;
 use crate::cli::{print_wrapped, short_path};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::plan::consent::Admitted;
 use crate::plan::{FaultSource, Plan, Planner};
 use crate::results::evidence::read_evidence;
 use crate::run::child::{RunResult, Runner};
-use crate::spec::faults::{check_support, machine, opt_in_reason};
+use crate::spec::faults::{check_support, machine};
 use crate::spec::left_out::Omitted;
 use crate::spec::scenario::{self, Scenario};
 use crate::spec::{ClusterSpec, RunSpec};
@@ -68,16 +68,14 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
         ),
     };
     line("library", &library)?;
-    if config.described != plan.described {
+    let lacks_library = config.described != plan.described && is_blind;
+    if lacks_library {
         (plan, ran) = trial(&config, &spec, &runner)?;
     }
     let system = plan.system();
     failover(&plan, &ran)?;
     patterns(system, &plan, &ran)?;
     line("stepping", &stepping(&plan, &runner).unwrap_or_else(|error| format!("NO: {}", error.message)))?;
-    if !system.supports(OpKind::Cas) {
-        line("clients", "have no compare-and-set; add `cas`")?;
-    }
 
     let lacks_checker = |checker: &Checker| {
         let missing = OPERATIONS.iter().find(|(name, kind)| *name == checker.name && !system.supports(*kind));
@@ -97,20 +95,74 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
     let lacks_fault = |fault| {
         check_support(fault, Some(machine), system).err().map(|error| error.help.unwrap_or(error.message))
     };
-    let by_name = |fault| opt_in_reason(fault, system).map(|_| " (only by name)").unwrap_or_default();
-    availability(
-        "faults",
-        FAULTS.iter().map(|fault| (format!("{}{}", fault.name, by_name(fault)), lacks_fault(fault))),
-    )?;
+
+    availability("faults", FAULTS.iter().map(|fault| (fault.name.to_owned(), lacks_fault(fault))))?;
     availability(
         "scenarios",
-        scenario::SCENARIOS.iter().map(|scenario| (scenario.name.clone(), lacks_scenario(scenario, &plan))),
+        scenario::SCENARIOS
+            .iter()
+            .filter(|scenario| scenario.weight != Some(0.0))
+            .map(|scenario| (scenario.name.clone(), lacks_scenario(scenario, &plan))),
     )?;
 
     let mut problems = ran.found.findings.iter().filter(|finding| finding.verdict() != Verdict::Valid);
     problems.try_for_each(|finding| line("problem", &format!("{}: {}", finding.checker, finding.summary)))?;
     line("run", &short_path(ran.run.path()))?;
+    let search = format!("harness test --system {} --budget 10m", systems::shell::quoted(name));
+    let (conclusion, next) = match ran.found.verdict {
+        Verdict::Valid => (
+            format!("the description works; search with: {search}"),
+            next_step(&plan, recognized.filter(|_| lacks_library)),
+        ),
+        Verdict::Invalid => (
+            "the trial shows a bug of the system, or a wrong pattern".to_owned(),
+            format!("read {}", short_path(&ran.run.report())),
+        ),
+        Verdict::Unknown => (
+            "the trial could not be judged".to_owned(),
+            "solve the problem above, and repeat this command".to_owned(),
+        ),
+    };
+    print_wrapped("\n")?;
+    line(&ran.found.verdict.to_string().to_uppercase(), &conclusion)?;
+    line("next", &next)?;
     crate::cli::conclude(ran.found.verdict, Ok(()))
+}
+
+/// Returns the missing part of a description that would add most. `library` is one that the log shows, but the description lacks.
+fn next_step(plan: &Plan, library: Option<&str>) -> String {
+    if let Some(library) = library {
+        return format!(
+            "write library = \"{library}\" at the top: faults then hit the leader, and elections are checked"
+        );
+    }
+    let system = plan.system();
+    let has = |action| system.file.has(action);
+    let is_traced = system.trace_coverage.is_everything();
+    let steps = [
+        (system.shows_leader, "add [leader]: faults then hit the leader, and elections are checked"),
+        (
+            system.settings.election_ms.is_some() || system.passes("election_ms"),
+            "state `settings.election_ms`: faults then fit the timeouts, and outages are checked",
+        ),
+        (
+            system.passes("snapshot_entries"),
+            "pass {snapshot_entries} to the nodes: short runs then take and install snapshots",
+        ),
+        (
+            is_traced || has(Action::Status),
+            "add `actions.status`: a follower that stays behind is then noticed",
+        ),
+        (has(Action::Remove), "add `actions.members`, `remove` and `add`: scenarios then change the members"),
+        (is_traced || has(Action::Digest), "add `actions.digest`: the states of the nodes are then compared"),
+        (system.supports(OpKind::Cas), "add `cas`: clients then see more anomalies"),
+        (has(Action::Transfer), "add `actions.transfer`: scenarios then hand the leadership over"),
+    ];
+    steps
+        .into_iter()
+        .find(|(is_done, _)| !is_done)
+        .map_or("nothing important is missing", |(_, step)| step)
+        .to_owned()
 }
 
 fn line(label: &str, text: &str) -> Result<()> {
@@ -138,8 +190,7 @@ fn trial(base: &Plan, spec: &RunSpec, runner: &Runner) -> Result<(Admitted<Plan>
     let plan = programs.admit(plan)?;
     let victim = if shows_leader { "the leader" } else { "one of them" };
     line("trial", &format!("3 × {}; {victim} is killed", plan.system_label()))?;
-    let ran =
-        runner.run(&plan).map_err(|error| Error { message: "the trial has failed".to_owned(), ..error })?;
+    let ran = runner.run(&plan).map_err(|error| error.within("the trial has failed"))?;
     Ok((plan, ran))
 }
 
@@ -185,7 +236,7 @@ fn failover(plan: &Plan, ran: &RunResult) -> Result<()> {
         (Some(1.0..), Some(leaderless_ms), Some(outage_ms)) => {
             let (election_ms, suggested_ms) =
                 (plan.settings.election_ms, (leaderless_ms / 200.0).ceil() * 100.0);
-            let advice = match leaderless_ms > 4.0 * election_ms as f64 {
+            let advice = match leaderless_ms.min(outage_ms) > 4.0 * election_ms as f64 {
                 true => format!(
                     "; faults assume an election timeout of {election_ms} ms, so set settings.election_ms = {suggested_ms}"
                 ),
@@ -242,13 +293,13 @@ fn patterns(system: &System, plan: &Plan, ran: &RunResult) -> Result<()> {
     }
 }
 
-/// Shows the items that are available, and the others by what they lack.
+/// Counts the items that are available, and shows the others by what they lack.
 fn availability(label: &str, items: impl Iterator<Item = (String, Option<String>)>) -> Result<()> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     items.for_each(|(name, lacks)| groups.entry(lacks).or_default().push(name));
     let (all, available) =
         (groups.values().map(Vec::len).sum::<usize>(), groups.remove(&None).unwrap_or_default());
-    line(label, &format!("{} of {all}: {}", available.len(), available.join(", ")))?;
+    line(label, &format!("{} of {all}", available.len()))?;
     groups.into_iter().try_for_each(|(lacks, names)| {
         line("", &format!("NO {}: {}", names.join(", "), lacks.unwrap_or_default()))
     })

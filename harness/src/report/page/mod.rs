@@ -4,23 +4,25 @@
 //! maud, or is data that the script shows as text; a content security policy blocks every other script.
 
 pub(crate) mod frame;
+mod nodes;
 mod sequence;
+mod stacks;
 
 use std::cmp::Reverse;
 
 use checkers::chart::{ShownFault, ShownFinding, period};
-use checkers::history::NodeId;
 use checkers::plain::{lines, one_line};
 use checkers::sort::OrderBy;
+use checkers::text::count;
 use checkers::{Chart, Diagnosis, Evidence, Finding, Verdict};
 use maud::{Markup, html};
 use nemesis::script::Injection;
 use nemesis::target::Target;
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 use systems::shell::quoted;
 
 use self::frame::{STYLE, content_security_policy, table_head};
-use crate::os::logs;
+use self::nodes::NodeSections;
 use crate::plan::Plan;
 use crate::results::run_dir::RunDir;
 
@@ -31,10 +33,6 @@ const SCRIPT: &str = include_str!("page.js");
 const BYTES_MAX: usize = 1_000_000;
 /// The number of listed operations. The first one for which the report is small enough is used.
 const OPERATIONS_MAX: [usize; 4] = [10_000, 5_000, 2_000, 500];
-/// The maximum number of log lines per node, around the anomaly.
-const LOG_LINES_MAX: usize = 200;
-/// The maximum length of a log line, in characters.
-const LOG_LINE_MAX: usize = 300;
 
 /// A judged run.
 pub(crate) struct RunPage<'a> {
@@ -51,9 +49,11 @@ impl RunPage<'_> {
     /// The report as HTML.
     pub(crate) fn to_html(&self) -> String {
         let mut page = String::new();
-        let steps = self.steps().into_string();
+        let chart = Chart::new(self.evidence, self.findings, self.diagnosis, OPERATIONS_MAX[3]);
+        let nodes = NodeSections::new(self, &chart);
+        let steps = self.steps(&chart).into_string();
         for limit in OPERATIONS_MAX {
-            page = self.with_operations(limit, &steps);
+            page = self.with_operations(limit, &steps, &nodes);
             if page.len() <= BYTES_MAX {
                 break;
             }
@@ -62,28 +62,27 @@ impl RunPage<'_> {
     }
 
     /// The steps up to the end of the violation, if the run was stepped.
-    fn steps(&self) -> Markup {
-        let steps = match crate::results::steps::read(self.run) {
+    fn steps(&self, chart: &Chart) -> Markup {
+        let mut steps = match crate::results::steps::read(self.run) {
             Ok(steps) if steps.is_empty() => return html!(),
             Ok(steps) => steps,
             Err(error) => return html!(p.note { (error.message) }),
         };
         let origin_ns = self.evidence.history.header().origin_ns;
-        let (_, until_ms) = Chart::new(self.evidence, self.findings, self.diagnosis, OPERATIONS_MAX[3]).focus;
+        if !self.plan.system().has_terms() {
+            steps.iter_mut().for_each(|step| step.term = 0);
+        }
+        let (_, until_ms) = chart.focus;
         let until_ns =
             self.diagnosis.map_or(u64::MAX, |_| origin_ns.saturating_add(((until_ms + 1.0) * 1e6) as u64));
         sequence::draw(&steps, self.plan.nodes.into(), origin_ns, until_ns)
     }
 
-    fn with_operations(&self, limit: usize, steps: &str) -> String {
+    fn with_operations(&self, limit: usize, steps: &str, nodes: &NodeSections<'_>) -> String {
         let timeline = Chart::new(self.evidence, self.findings, self.diagnosis, limit);
-        let logs = timeline.nodes.iter().filter_map(|name| {
-            let node = name.parse::<NodeId>().ok()?;
-            Some((name.clone(), Json::from(self.log_lines(node, timeline.focus))))
-        });
-        let logs = Json::Object(logs.collect());
+
         let mut data = serde_json::to_value(&timeline).expect("a timeline has string keys only");
-        data["logs"] = logs;
+        data["logs"] = nodes.timeline_lines();
         // The data must not be able to end the script element that contains it.
         let escape = |text: String, character: char| {
             text.replace(character, &format!("\\u{:04x}", u32::from(character)))
@@ -98,9 +97,10 @@ impl RunPage<'_> {
             ("title", &html!((one_line(&title))).into_string()),
             ("csp", &content_security_policy(SCRIPT, &styles)),
             ("css", STYLE),
-            ("summary", &self.summary(&timeline).into_string()),
+            ("summary", &self.summary(&timeline, &nodes.hints()).into_string()),
             ("counterexample", picture),
             ("steps", steps),
+            ("nodes", &nodes.to_html().into_string()),
             ("data", &data),
             ("js", SCRIPT),
         ])
@@ -117,7 +117,7 @@ impl RunPage<'_> {
         }
     }
 
-    fn summary(&self, timeline: &Chart) -> Markup {
+    fn summary(&self, timeline: &Chart, hints: &Markup) -> Markup {
         let verdict = checkers::verdict(self.findings);
         let plan = self.plan;
         let about = [
@@ -131,6 +131,8 @@ impl RunPage<'_> {
         let not_checked = checkers::finding::not_checked(self.findings);
         let mut findings = timeline.findings.iter().enumerate().collect::<Vec<_>>();
         findings.order_by(|(_, finding)| Reverse(finding.verdict));
+        let (passed, failed): (Vec<_>, Vec<_>) =
+            findings.into_iter().partition(|(_, finding)| finding.verdict == Verdict::Valid);
         html! {
             header id="summary" class=(verdict.to_string()) {
                 p.run { (one_line(&about)) " · harness " (plan.harness) }
@@ -138,6 +140,7 @@ impl RunPage<'_> {
                 @for cause in causes.into_iter().flatten() {
                     p.cause { (one_line(cause)) }
                 }
+                (hints)
                 @for line in plan.left_out.lines() { p.note { "Not covered: " (line) } }
                 @if let Some(excused) = super::terminal::excused(self.findings) { p.note { "Excused: " (excused) } }
                 @if verdict == Verdict::Valid && !not_checked.is_empty() {
@@ -151,14 +154,20 @@ impl RunPage<'_> {
             }
             section #findings {
                 h2 { "Findings" }
-                table {
-                    (table_head(&["Verdict", "Checker", "Finding", "Time"]))
-                    tbody {
-                        @for (number, finding) in findings { (finding_row(number, finding)) }
+                @if !failed.is_empty() {
+                    table {
+                        (table_head(&["Verdict", "Checker", "Finding", "Time"]))
+                        tbody { @for (number, finding) in failed { (finding_row(number, finding)) } }
+                    }
+                }
+                details {
+                    summary { (count(passed.len(), "checker")) " found no violation; " (count(not_checked.len(), "promise")) " not checked" }
+                    table { tbody {
+                        @for (number, finding) in passed { (finding_row(number, finding)) }
                         @for item in &not_checked {
                             tr { td { "not checked" } th scope="row" { (item.checker) } td.text { p { (item.promise) ": " (item.missing) } } td {} }
                         }
-                    }
+                    } }
                 }
             }
             @if !timeline.faults.is_empty() {
@@ -230,22 +239,6 @@ impl RunPage<'_> {
         );
         let versions = vec![row("harness", plan.harness.clone()), (plan.system.clone(), version)];
         [("Run", run), ("Settings", settings.collect()), ("Versions", versions)]
-    }
-
-    /// The log lines that a node wrote around the anomaly, with the time at which they were noticed.
-    fn log_lines(&self, node: NodeId, (from, until): (f64, f64)) -> Vec<Json> {
-        let origin_ns = self.evidence.history.header().origin_ns;
-        let ns = |ms: f64| origin_ns + (ms.max(0.0) * 1_000_000.0) as u64;
-        let period = (ns(from - 1000.0), ns(until + 500.0));
-        let logs = ["stderr.log", "stdout.log"].map(|name| self.run.node(node).join(name));
-        let mut written = logs.iter().flat_map(|path| logs::timed_lines(path, period)).collect::<Vec<_>>();
-        written.order_by(|(at, _)| *at);
-        let excess = written.len().saturating_sub(LOG_LINES_MAX);
-        let shown = written.split_off(excess).into_iter().map(|(at, line)| {
-            let at = (at.saturating_sub(origin_ns) / 1000) as f64 / 1000.0;
-            json!([at, one_line(&line).chars().take(LOG_LINE_MAX).collect::<String>()])
-        });
-        shown.collect()
     }
 }
 

@@ -71,7 +71,6 @@ const faults = addAll("fault", run.faults, (f) => ({
 }));
 const leaders = addAll("leader", run.leaders, (l) => ({
   ...l,
-  title: `leader of term ${l.term}`,
   nodes: node(l),
   until: l.until ?? Infinity,
 }));
@@ -936,12 +935,12 @@ function select(item) {
   // The state when the item ended: what a client saw is decided by then.
   const at = item.kind === "op" ? endOf(item) : item.from;
   const inForce = (other) => other.from <= at && other.until >= at;
-  const leading = leaders.filter(inForce).map((l) => `${l.nodes[0]} (term ${l.term})`);
+  const leading = leaders.filter(inForce).map(describe);
   const active = faults.filter((f) => inForce(f) && f.outcome !== "skipped").map(describe);
   const commits = nodes
     .filter((name) => list(run.commits?.[name]).length)
     .map((name) => `${name} ${count(valueAt(run.commits[name], at))}`);
-  field("Leaders", leading.join(", ") || "none");
+  if (leaders.length) field("Leaders", leading.join(", ") || "none");
   field("Faults", active.join(", ") || "none");
   if (commits.length) field("Commits", commits.join(" · "));
   $("more").append(fields, surroundings(item));
@@ -1301,9 +1300,9 @@ function addCopyButtons() {
 function start() {
   addCopyButtons();
   if (!items.length && !run.seconds) return;
-  // The tables follow the timeline. Without this script they follow the summary.
+  // The tables follow the timeline and the nodes. Without this script they follow the summary.
   $("timeline").hidden = false;
-  $("timeline").after(...["findings", "faults", "plan"].map($).filter(Boolean));
+  $("timeline").after(...["findings", "nodes", "steps", "faults", "plan"].map($).filter(Boolean));
   $("omitted").textContent = run.omitted ?? "";
   $("failure").hidden = !failure;
   $("core").hidden = !core.size;

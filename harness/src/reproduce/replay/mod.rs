@@ -98,7 +98,7 @@ pub fn replay(
         let first = found_again.deciding();
         let summary =
             first.map(|finding| format!(" · {}: {}", finding.checker, finding.summary)).unwrap_or_default();
-        progress.line(&format!("run {} of {times} · {}{summary}", nth + 1, found_again.verdict));
+        print_progress(&format!("run {} of {times} · {}{summary}", nth + 1, found_again.verdict));
         let own_steps = steps::read(&run)?;
         let are_stepped = !recorded_steps.is_empty() && !own_steps.is_empty();
         // The repetitions end in any order. The map sorts them by number.

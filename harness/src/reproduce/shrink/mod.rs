@@ -23,7 +23,7 @@ use super::replay::{Failure, REPETITIONS, with_recorded_roles};
 use crate::error::{Error, Result};
 use crate::plan::consent::Admitted;
 use crate::plan::{FaultSource, Plan, Planner};
-use crate::report::{ProgressView, labelled};
+use crate::report::{ProgressView, labelled, print_progress};
 use crate::results::evidence::read_evidence;
 use crate::results::findings::{SavedFindings, read_findings, sought_kinds};
 use crate::results::run_dir::RunDir;
@@ -172,7 +172,7 @@ impl Shrinker<'_> {
         if self.state.seed != self.original.seed || self.state.accepted.is_empty() {
             return Err(refuse("this search belongs to another run".to_owned()));
         }
-        self.progress.line(&format!("continuing after {}", self.candidates()));
+        print_progress(&format!("continuing after {}", self.candidates()));
         Ok(())
     }
 
@@ -193,7 +193,7 @@ impl Shrinker<'_> {
 
     /// Selects the first candidate: the shortest part of the schedule that fails in half of its runs, or else the best one.
     fn begin(&mut self, failed: &RunDir) -> Result<()> {
-        self.progress.line(&format!("reproducing the failure ({})", self.kinds.join("; ")));
+        print_progress(&format!("reproducing the failure ({})", self.kinds.join("; ")));
         let (evidence, _) = read_evidence(failed)?;
         let whole = self.candidate(with_recorded_roles(self.original, &evidence))?;
         let mut schedules = Vec::new();
@@ -324,7 +324,7 @@ impl Shrinker<'_> {
         let mut accepted = None;
         for ((about, candidate), hits) in edits.into_iter().zip(results.into_values()) {
             let trial = Trial { about, candidate, hits: hits?, tries: 1, seed };
-            self.progress.line(&format!("  {}: failed in {} of 1", trial.about, trial.hits));
+            print_progress(&format!("  {}: failed in {} of 1", trial.about, trial.hits));
             if trial.hits == 0 {
                 self.state.refused.push(trial);
             } else {
@@ -407,7 +407,7 @@ impl Shrinker<'_> {
             unneeded.map(RunDir::remove).transpose()?;
             Ok(goes_on(trial.hits, tries - trial.tries))
         })?;
-        self.progress.line(&format!("  {about}: failed in {} of {}", trial.hits, trial.tries));
+        print_progress(&format!("  {about}: failed in {} of {}", trial.hits, trial.tries));
         Ok(trial)
     }
 

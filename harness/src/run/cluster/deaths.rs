@@ -38,6 +38,8 @@ static REMOVAL: LazyLock<Regex> = LazyLock::new(|| {
         r"\b(node|member|server|peer|replica|self)\b.{0,30}\b(removed|evicted|expelled)\W*$",
         r"(removed|evicted|expelled) from (\w+ ){0,2}(cluster|group|config|quorum|ensemble)",
         r"(not|no longer) (\w+ ){0,2}member\b",
+        // etcd ends like this if it learns of its removal while it starts.
+        r"\bserver is stopping\b",
     ];
     Regex::new(&format!("(?i){}", ways.join("|"))).expect("a test compiles the pattern")
 });

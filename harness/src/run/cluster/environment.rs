@@ -16,11 +16,13 @@ use nemesis::mutant;
 use nemesis::net::{Burst, BurstResult, Link, LinkCounters, Rule, TcpStacks};
 use nemesis::os::proc::{self, Stat};
 use nix::unistd::Pid;
+use systems::{NodeSpec, System};
 
 use super::RunningCluster;
 use crate::error::{Error, Result};
 use crate::plan::{Plan, RandomStream};
 use crate::results::run_dir::RunDir;
+use crate::run::observer::LogFiles;
 use crate::spec::left_out::{LeftOut, Omitted};
 use nemesis::cluster::machine::{PrivateDirectory, TEMPORARY};
 use std::path::PathBuf;
@@ -152,6 +154,13 @@ impl RunningCluster {
                 "a node used it, but the disk of the harness does not support it",
             );
         }
+        for (node, _) in self.shared.disks.iter().filter(|(_, disk)| disk.refused_by_capacity() > 0) {
+            let reason = format!(
+                "it was full without a fault, at {} MiB; raise `node.disk_mib`",
+                self.system().node.disk_mib
+            );
+            all.add(Omitted::Feature, &format!("the disk of {node}"), reason);
+        }
         for (what, reason) in network.unsupported() {
             all.add(Omitted::Feature, what, reason);
         }
@@ -159,20 +168,16 @@ impl RunningCluster {
     }
 
     /// Copies the files and journals of all disks with fault injection into the run directory, because the disks are
-    /// deleted when the cluster is dropped. Returns the nodes whose disks were full and therefore rejected writes.
-    pub fn copy_disks_to_run_dir(&self) -> Result<Vec<NodeId>> {
-        let mut full = Vec::new();
+    /// deleted when the cluster is dropped.
+    pub fn copy_disks_to_run_dir(&self) -> Result<()> {
         for (&node, disk) in &self.shared.disks {
             let (data, journal) = (self.shared.run.data(node), self.shared.run.disk_journal(node));
             let _has_no_earlier_copy =
                 std::fs::remove_dir_all(&data).and_then(|()| std::fs::create_dir(&data));
             disk.dump_to(&data).map_err(|error| Error::io("copy a disk to", &data, &error))?;
             std::fs::write(&journal, disk.journal()).map_err(|error| Error::io("write", &journal, &error))?;
-            if disk.refused_by_capacity() > 0 {
-                full.push(node);
-            }
         }
-        Ok(full)
+        Ok(())
     }
 
     pub(super) fn clock(&self, node: NodeId) -> &NodeClock {
@@ -212,7 +217,7 @@ pub(super) fn disks(plan: &Plan, run: &RunDir) -> Result<BTreeMap<NodeId, Arc<Di
         let at = run.mount_point(node);
         std::fs::create_dir(&at).map_err(|error| Error::io("create", &at, &error))?;
         let at = at.canonicalize().map_err(|error| Error::io("find", &at, &error))?;
-        let disk = Disk::mount(Path::new(disk::DEVICE), &at, disk::CAPACITY_BYTES)
+        let disk = Disk::mount(Path::new(disk::DEVICE), &at, u64::from(plan.system().node.disk_mib) << 20)
             .map_err(|error| Error::harness(&error).help(error.help()))?;
         // A step includes its syncs.
         let mean_us = if plan.stepped {
@@ -227,6 +232,22 @@ pub(super) fn disks(plan: &Plan, run: &RunDir) -> Result<BTreeMap<NodeId, Arc<Di
         Ok((node, Arc::new(disk)))
     };
     plan.node_ids().into_iter().map(mount).collect()
+}
+
+/// Lets a faulty disk copy the log files on it to the standard error of its node. Returns the other log files.
+pub(super) fn log_files(system: &System, spec: &NodeSpec, disk: Option<&Arc<Disk>>) -> Result<LogFiles> {
+    let mut elsewhere = Vec::new();
+    for path in system.log_files(spec) {
+        match disk.zip(path.strip_prefix(&spec.data_dir).ok()) {
+            Some((disk, pattern)) => {
+                let copy = crate::os::append_to(&spec.stderr())
+                    .map_err(|error| Error::io("open", &spec.stderr(), &error))?;
+                disk.add_logs(&pattern.to_string_lossy(), copy);
+            }
+            None => elsewhere.push(path),
+        }
+    }
+    Ok(LogFiles::new(elsewhere, spec.stderr()))
 }
 
 pub(super) fn os(action: &'static str, node: NodeId, source: std::io::Error) -> ClusterError {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use checkers::STOP_LIMIT_NS;
-use checkers::log_lines::{is_error, printable};
+use checkers::log_lines::{is_logged_error, printable};
 use checkers::text::identity;
 use regex::Regex;
 use systems::{NodeSpec, System};
@@ -114,7 +114,7 @@ impl Errors {
             for line in added.lines() {
                 self.read_line(stream, line);
             }
-            if let Some(error) = added.lines().rfind(|line| is_error(line)) {
+            if let Some(error) = added.lines().rfind(|line| is_logged_error(line)) {
                 self.unreported_error = Some(printable(error, LINE_CHARS));
             }
             if has_ended

@@ -33,7 +33,7 @@ use crate::plan::consent::Admitted;
 use crate::plan::{Plan, RandomStream};
 use crate::results::run_dir::RunDir;
 use crate::run::conductor::Conductor;
-use crate::run::observer::{ObservedFiles, Observer};
+use crate::run::observer::{NodeLogs, ObservedFiles, Observer};
 use nemesis::cluster::machine::{Machine, PrivateDirectory};
 
 mod audit;
@@ -47,6 +47,7 @@ mod machine;
 mod maintenance;
 mod members;
 mod processes;
+mod stacks;
 mod steps;
 
 pub use deaths::Death;
@@ -149,13 +150,15 @@ impl RunningCluster {
                 (id, spec)
             })
             .collect::<BTreeMap<_, _>>();
-        let observed = |spec: &NodeSpec| ObservedFiles {
-            node: spec.id,
-            observe: system.file.observe(spec),
-            trace: spec.trace.clone(),
-            logs: run.logs(spec.id).into(),
+        let observed = |spec: &NodeSpec| {
+            Ok(ObservedFiles {
+                node: spec.id,
+                observe: system.file.observe(spec),
+                trace: spec.trace.clone(),
+                logs: NodeLogs::new(run, spec, environment::log_files(system, spec, disks.get(&spec.id))?),
+            })
         };
-        let observer = Arc::new(Observer::start(specs.values().map(observed).collect())?);
+        let observer = Arc::new(Observer::start(specs.values().map(observed).collect::<Result<_>>()?)?);
         if let Some(file) = system.recorded() {
             for (period, ask, spec) in specs.values().flat_map(|spec| {
                 file.polls().into_iter().map(move |(period, ask)| (period, ask, spec.clone()))

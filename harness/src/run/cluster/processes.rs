@@ -1,11 +1,10 @@
 //! Implements [`Processes`] for the nemesis: starts, pauses, kills and wipes nodes.
 
-use std::fs::File;
 use std::os::unix::process::ExitStatusExt;
-use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
+use crate::os::append_to;
 use checkers::history::NodeId;
 use nemesis::clock::Child;
 use nemesis::cluster::{ClusterError, Processes};
@@ -17,7 +16,7 @@ use systems::{MAIN_PROCESS, NodeSpec};
 
 use super::deaths::describe_status;
 use super::{RunningCluster, RunningNode};
-use nemesis::cluster::machine::Machine;
+use nemesis::cluster::machine::{Machine, run_as};
 use nemesis::net::TcpStacks;
 use std::collections::btree_map::Entry;
 
@@ -256,9 +255,17 @@ impl RunningCluster {
 
     /// Makes the command run in the node's network namespace and write to the node's logs.
     fn placed(&self, spec: &NodeSpec, mut command: Command) -> std::io::Result<Command> {
-        let log = |path: PathBuf| File::options().append(true).create(true).open(path);
-        command.stdin(Stdio::null()).stdout(log(spec.stdout())?).stderr(log(spec.stderr())?);
+        command.stdin(Stdio::null()).stdout(append_to(&spec.stdout())?).stderr(append_to(&spec.stderr())?);
         self.shared.network.command_in(spec.id, &mut command)?;
+        match &self.system().node.user {
+            Some(user) if self.network().kind().has_namespaces() => run_as(&mut command, user)?,
+            Some(_) if nix::unistd::geteuid().is_root() => {
+                return Err(std::io::Error::other(
+                    "node.user: without namespaces, start the harness as an ordinary user",
+                ));
+            }
+            _ => {}
+        }
         Ok(command)
     }
 }

@@ -17,22 +17,24 @@ use checkers::Trace;
 use checkers::history::{NodeId, Time};
 use checkers::timeline::{CounterValues, Moment, NodeState, Timeline};
 use checkers::trace::{Progress, TraceEvent};
+pub(crate) use files::{Life, LifeLine, LogFiles, NodeLogs};
 use nemesis::clock::stepped;
 use parking_lot::Mutex;
+pub(crate) use source::QUOTED_CHARS;
 use source::TraceSource;
 use systems::Observe;
 pub(crate) use tail::Tail;
 
 use crate::error::{Error, Result};
-use crate::os::logs::BoundedLog;
 use crate::os::periodic::Periodic;
 use crate::run::monotonic_ns;
 
+mod files;
 mod source;
 mod tail;
 
 /// Time between two reads of the traces.
-const READ_PERIOD: Duration = Duration::from_millis(10);
+pub(crate) const READ_PERIOD: Duration = Duration::from_millis(10);
 
 /// An unchanged status is recorded again after this time.
 const STATUS_REPEAT: Duration = Duration::from_secs(1);
@@ -100,7 +102,7 @@ pub struct ObservedFiles {
     pub trace: PathBuf,
     /// The node's logs. The observer also limits the size of these logs, because it must read a part of a log before
     /// that part is deleted.
-    pub logs: Vec<PathBuf>,
+    pub logs: NodeLogs,
 }
 
 struct ObservedCluster {
@@ -121,10 +123,9 @@ struct NodeView {
 impl Observer {
     /// Starts the thread that reads the traces.
     pub fn start(nodes: Vec<ObservedFiles>) -> Result<Self> {
-        let (mut logs, mut sources) = (Vec::new(), BTreeMap::new());
-        for ObservedFiles { node, observe, trace, logs: paths } in nodes {
-            logs.extend(paths.into_iter().map(BoundedLog::new));
-            let source = TraceSource::new(node, observe, trace.clone());
+        let mut sources = BTreeMap::new();
+        for ObservedFiles { node, observe, trace, logs } in nodes {
+            let source = TraceSource::new(node, observe, trace.clone(), logs);
             sources.insert(node, Mutex::new(source.map_err(|error| Error::io("create", &trace, &error))?));
         }
         let timeline = Timeline::new(&Vec::from_iter(sources.keys().copied()));
@@ -134,9 +135,7 @@ impl Observer {
         let read = move |is_last| {
             shared.read_all();
             if is_last {
-                logs.drain(..).for_each(BoundedLog::finish);
-            } else {
-                logs.iter_mut().for_each(BoundedLog::trim);
+                shared.sources.values().for_each(|source| source.lock().files.finish());
             }
         };
         // Each step reads the log of its node.
@@ -276,7 +275,8 @@ mod tests {
         let path = std::env::temp_dir().join(format!("observer-{}.jsonl", std::process::id()));
         let mut trace = File::create(&path).expect("a temporary file");
         let observe = Observe::Trace(path.clone());
-        let observed = ObservedFiles { node: NodeId(2), observe, trace: path.clone(), logs: Vec::new() };
+        let observed =
+            ObservedFiles { node: NodeId(2), observe, trace: path.clone(), logs: NodeLogs::default() };
         let observer = Observer::start(vec![observed]).expect("a thread");
         let wait = |leader: Option<(NodeId, u64)>| {
             let deadline = Instant::now() + Duration::from_secs(20);

@@ -24,11 +24,12 @@ use checkers::trace::{LogSource, TraceEvent, TraceLine};
 use nemesis::clock::stepped;
 use systems::{LogLine, Observe, Translator};
 
+use super::files::{Life, NodeLogs};
 use super::tail::{GrowingFile, Tail};
 use crate::os::clock::monotonic_ns;
 
 /// The length up to which a trace quotes a line of a log.
-const QUOTED_CHARS: usize = 400;
+pub(crate) const QUOTED_CHARS: usize = 400;
 
 /// The source of the trace events of one node.
 pub(super) struct TraceSource {
@@ -36,15 +37,16 @@ pub(super) struct TraceSource {
     /// The trace, which is read only if the node writes it.
     trace: GrowingFile,
     logs: Vec<Tail>,
+    pub(super) files: NodeLogs,
     translation: Option<Translation>,
 }
 
 impl TraceSource {
     /// `trace` is the file to which the translation of a log is written.
-    pub(super) fn new(node: NodeId, observe: Observe, trace: PathBuf) -> io::Result<Self> {
+    pub(super) fn new(node: NodeId, observe: Observe, trace: PathBuf, files: NodeLogs) -> io::Result<Self> {
         Ok(match observe {
             Observe::Trace(path) => {
-                Self { node, trace: GrowingFile::new(path), logs: Vec::new(), translation: None }
+                Self { node, trace: GrowingFile::new(path), logs: Vec::new(), files, translation: None }
             }
             Observe::Log { logs, translator } => {
                 let translation = Translation::new(node, translator, trace.clone())?;
@@ -52,6 +54,7 @@ impl TraceSource {
                     node,
                     trace: GrowingFile::new(trace),
                     logs: logs.into_iter().map(Tail::new).collect(),
+                    files,
                     translation: Some(translation),
                 }
             }
@@ -70,18 +73,22 @@ impl TraceSource {
 
     fn read_lines(&mut self, has_ended: bool) -> io::Result<Vec<u8>> {
         let read_ns = monotonic_ns();
+        self.files.further.collect()?;
         let Some(translation) = &mut self.translation else {
+            self.files.note_growth();
             return Ok(self.trace.read().unwrap_or_default());
         };
         let mut lines = Vec::new();
         for log in &mut self.logs {
             lines.extend(log.read_with(has_ended, |line| translation.translator.is_whole(line))?);
         }
+        self.files.note_growth();
         translation.translate(&lines, read_ns)
     }
 
     /// Records a start of a node that writes no trace, and returns the new trace lines.
     pub(super) fn start(&mut self, is_empty: bool) -> io::Result<Vec<u8>> {
+        self.files.note(if is_empty { Life::StartEmpty } else { Life::Start })?;
         let events = self.translation.as_mut().map(|translation| translation.translator.start(is_empty));
         events.map_or(Ok(Vec::new()), |events| self.add(events))
     }
@@ -106,6 +113,7 @@ impl TraceSource {
     /// the last read. If the node never reported an event, its end is not recorded.
     pub(super) fn exit(&mut self) -> io::Result<Vec<u8>> {
         let mut lines = self.read_lines(true)?;
+        self.files.note(Life::Exit)?;
         let exit = |at_ns| TraceLine { at_ns, event: TraceEvent::Exit }.to_json(self.node).into_bytes();
         match &mut self.translation {
             None => self.trace.append_line(&exit(monotonic_ns()))?,
@@ -207,7 +215,8 @@ mod tests {
         std::fs::create_dir_all(&dir).expect("a temporary directory");
         let (log, trace) = (dir.join("stderr.log"), dir.join("trace.jsonl"));
         let observe = Observe::Log { logs: vec![log.clone()], translator: Box::new(LeaderTerms) };
-        let mut source = TraceSource::new(NodeId(2), observe, trace.clone()).expect("a trace");
+        let mut source =
+            TraceSource::new(NodeId(2), observe, trace.clone(), NodeLogs::default()).expect("a trace");
         assert!(source.read().expect("no log yet").is_empty());
         let before_ns = monotonic_ns();
         let wall_ns = SystemTime::now().duration_since(UNIX_EPOCH).expect("past 1970").as_nanos();
@@ -254,7 +263,8 @@ mod tests {
 
         // If the node has written no line, its end is not recorded.
         let observe = Observe::Log { logs: vec![log.clone()], translator: Box::new(LeaderTerms) };
-        let mut source = TraceSource::new(NodeId(2), observe, trace.clone()).expect("a trace");
+        let mut source =
+            TraceSource::new(NodeId(2), observe, trace.clone(), NodeLogs::default()).expect("a trace");
         source.exit().expect("no log yet");
         assert_eq!(events(), []);
         append(&log, "0 1\n0 2");
@@ -265,7 +275,8 @@ mod tests {
 
         std::fs::remove_file(&trace).expect("the trace is ours");
         let mut source =
-            TraceSource::new(NodeId(2), Observe::Trace(trace.clone()), trace.clone()).expect("a trace");
+            TraceSource::new(NodeId(2), Observe::Trace(trace.clone()), trace.clone(), NodeLogs::default())
+                .expect("a trace");
         source.exit().expect("a node that never started");
         assert!(!trace.exists());
         append(&trace, &line(1));

@@ -109,7 +109,9 @@ fn a_disk_fault_counts_only_if_the_data_is_on_that_disk() {
     let steps = "wait 0.3\\nuntil 30 answers\\npower-loss all\\nuntil injected";
     checkout.write("power.toml", &format!("[power]\nnodes = [1]\nsteps = \"{steps}\""));
     let test = "test --seed 1 --nodes 1 --speed 1 --rate 50 --scenario ./power.toml --system";
-    let text = checkout.run(2, &format!("{test} data-in-cwd.toml"));
+    checkout.run(1, &format!("{test} data-in-cwd.toml"));
+    checkout.write("elsewhere.toml", &(checkout.read("data-in-cwd.toml") + "node.directory = '{files}'"));
+    let text = checkout.run(2, &format!("{test} elsewhere.toml"));
     assert!(text.contains("n1 stores nothing in {data}"), "{text}");
     assert_eq!(records(&checkout, "power-loss")[0]["receipt"]["outcome"], "indeterminate");
     checkout.run(1, &format!("{test} data-in-data.toml"));

@@ -14,6 +14,8 @@ mod fallback;
 mod liveness;
 mod logs;
 mod nights;
+mod own_systems;
+mod pages;
 mod records;
 mod stepped;
 

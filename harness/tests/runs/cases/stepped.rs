@@ -178,3 +178,14 @@ fn a_move_needs_a_hold_and_a_stepped_run() {
     assert!(checkout.run(254, "test --scenario figure-8 --mode real-time").contains("needs a stepped run"));
     assert!(checkout.run(254, "test --faults loss --mode stepped").contains("timers of TCP"));
 }
+
+#[apply(case)]
+fn a_conducted_read_reaches_a_deposed_leader_behind_a_stalled_connection() {
+    let checkout = with_steps(
+        "read-at",
+        "hold all; elect n1; deliver all; elect n2 by n3; hold:connections=busy n2->n1; write 3 at n2; deliver n2+n3; deliver n2->n1; read at n1; heal; wait 3",
+    );
+    let test = format!("{BLACK_BOX} --scenario mine.toml --rate 5");
+    checkout.run(0, &test);
+    assert!(checkout.run(1, &format!("{test} --bug stale-read")).contains("n1 answered a read"));
+}

@@ -43,7 +43,7 @@ pub(crate) const REMOVE_MEMBER: Fault = Fault {
     about: "remove the target nodes from the cluster, then add them again",
     targets: &[Target::Leader, Target::One],
     params: &[STAY, EXPECT, ASK],
-    nodes_min: 3,
+    nodes_min: 2,
     mechanism: Mechanism::Custom(remove_all, Some(model)),
     ..Fault::on(Needs::Membership)
 };

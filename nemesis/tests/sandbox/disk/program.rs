@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::Duration;
 
-use nemesis::disk::{CAPACITY_BYTES, DEVICE, Disk, DiskAction, DiskOperation, DiskRule, FaultyDisk, Pattern};
+use nemesis::disk::{DEVICE, Disk, DiskAction, DiskOperation, DiskRule, FaultyDisk, Pattern};
 use nemesis::net::{Request, enter};
 use test_runner::{again, tun};
 
@@ -28,7 +28,7 @@ pub(crate) struct Mounted {
 
 impl Mounted {
     pub(crate) fn new() -> Self {
-        Self::with_capacity(CAPACITY_BYTES)
+        Self::with_capacity(1 << 30)
     }
 
     pub(crate) fn with_capacity(bytes: u64) -> Self {

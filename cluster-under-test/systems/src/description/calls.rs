@@ -1,0 +1,105 @@
+//! Checks the gRPC calls of a description against its `.proto` files, so that a wrong name is an error before the boot.
+
+use super::http_kv::HttpKvOptions;
+use super::pattern::Pattern;
+use super::request::RequestLine;
+use super::validate::{Checked, Problem};
+use super::{DescriptionFile, fill};
+use crate::protocol::grpc::{Call, Schema};
+
+impl DescriptionFile {
+    fn schema(&self) -> Result<Schema, String> {
+        let Some(names) = self.description.client.store().and_then(|store| store.proto.as_ref()) else {
+            return Err("write an HTTP method and a path, such as `GET /status`; gRPC needs `proto` in the table of the client".to_owned());
+        };
+        let directory = self.directory().map_err(|error| error.message)?;
+        Schema::of(names.all().iter().map(|name| directory.join(fill(name, &|name| self.value(name, None)))))
+    }
+
+    /// Returns the method that a request calls; `None` for a plain HTTP request.
+    pub(super) fn call(&self, line: &RequestLine) -> Result<Option<Call>, String> {
+        line.grpc_method().map(|name| self.schema()?.call(name)).transpose()
+    }
+
+    pub(super) fn check_calls(&self) -> Checked {
+        if let Some(store) = self.description.client.store() {
+            self.check_client_calls(store)?;
+        }
+        for (field, _, step) in self.description.all_steps() {
+            let Some(line) = &step.request else { continue };
+            let Some(call) = self.call(line).map_err(Problem::at(&field))? else { continue };
+            // A placeholder outside of quotes can have any type, so only the names are checked.
+            call.parse(&example(&step.body)).map_err(Problem::at(&field))?;
+            let own = step.expect.iter().chain(step.save.values()).flat_map(Pattern::pointers);
+            let mut pointers = Vec::from_iter(own.chain(&step.list).cloned());
+            if let Some(list) = &step.list {
+                let of_item = step.id.iter().chain(&step.learner).flat_map(Pattern::pointers);
+                pointers.extend(of_item.map(|pointer| format!("{list}/0{pointer}")));
+            }
+            pointers
+                .iter()
+                .try_for_each(|pointer| call.check_pointer(pointer))
+                .map_err(Problem::at(&field))?;
+            for table in self.description.leader.iter().filter(|table| table.status_step() == Some(step)) {
+                for (name, pattern) in table.patterns() {
+                    check_pointers(pattern, &[&call]).map_err(Problem::at(&format!("leader.{name}")))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn check_client_calls(&self, store: &HttpKvOptions) -> Checked {
+        let at = |name: &str| Problem::at(&self.description.client.field(name));
+        if store.proto.is_some() {
+            self.schema().map_err(at("proto"))?;
+        }
+        let checked = |[field, body_field]: [&str; 2], line: Option<&RequestLine>, body: &str| {
+            let call = line.map_or(Ok(None), |line| self.call(line)).map_err(at(field))?;
+            call.iter().try_for_each(|call| call.encode(&example(body)).map(drop)).map_err(at(body_field))?;
+            Ok(call)
+        };
+        let read = checked(["read", "read_body"], Some(&store.read), &store.read_body)?;
+        let write = checked(["write", "body"], Some(&store.write), &store.body)?;
+        let cas =
+            checked(["cas", "cas_body"], store.cas.as_ref(), store.cas_body.as_ref().unwrap_or(&store.body))?;
+        let local_body = store.local_read_body.as_ref().unwrap_or(&store.read_body);
+        checked(["local_read", "local_read_body"], store.local_read.as_ref(), local_body)?;
+        let has_refusal = store.not_leader.is_some() || store.refused != HttpKvOptions::default().refused;
+        if write.is_some() && !has_refusal && store.redirect.iter().flat_map(Pattern::pointers).count() > 0 {
+            return Err(at("redirect")(
+                "a response with the status OK counts as a success; add `not_leader`".to_owned(),
+            ));
+        }
+        let calls = [read, write, cas];
+        for (field, pattern, calls) in [
+            ("value", Some(&store.value), &calls[..1]),
+            ("revision", store.revision.as_ref(), &calls[..1]),
+            ("absent", Some(&store.absent), &calls[..1]),
+            ("written", Some(&store.written), &calls[1..]),
+            ("conflict", Some(&store.conflict), &calls[2..]),
+            ("refused", Some(&store.refused), &calls),
+            ("not_leader", store.not_leader.as_ref(), &calls),
+            ("redirect", store.redirect.as_ref(), &calls),
+        ] {
+            let calls = Vec::from_iter(calls.iter().flatten());
+            pattern.map_or(Ok(()), |pattern| check_pointers(pattern, &calls)).map_err(at(field))?;
+        }
+        Ok(())
+    }
+}
+
+fn example(body: &str) -> String {
+    fill(body, &|_| Some("1".to_owned()))
+}
+
+/// Each pointer must fit the response to one of the calls.
+fn check_pointers(pattern: &Pattern, calls: &[&Call]) -> Result<(), String> {
+    for pointer in pattern.pointers() {
+        let errors = Vec::from_iter(calls.iter().filter_map(|call| call.check_pointer(pointer).err()));
+        if !errors.is_empty() && errors.len() == calls.len() {
+            return Err(errors.join(". "));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,167 @@
+//! Unary calls of gRPC, with JSON in place of their messages (`doc/PROTOCOL-HTTP2.md` of gRPC, and ProtoJSON).
+//!
+//! Unlike in ProtoJSON, a field of the type `bytes` is plain text, so that it can contain placeholders. A response has the names
+//! of the `.proto` file, and also the fields with default values, so that a pattern can match `false` and 0.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use hyper::http::response::Parts;
+use percent_encoding::percent_decode;
+use prost_reflect::prost::Message;
+use prost_reflect::{
+    DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor, SerializeOptions,
+};
+use serde_json::Value as Json;
+
+pub(crate) use schema::Schema;
+
+mod schema;
+
+/// The headers of every call.
+pub(crate) const HEADERS: [(&str, &str); 2] = [("content-type", "application/grpc"), ("te", "trailers")];
+/// The names of the status codes, from 0.
+const STATUSES: &str = "OK CANCELLED UNKNOWN INVALID_ARGUMENT DEADLINE_EXCEEDED NOT_FOUND ALREADY_EXISTS PERMISSION_DENIED \
+    RESOURCE_EXHAUSTED FAILED_PRECONDITION ABORTED OUT_OF_RANGE UNIMPLEMENTED INTERNAL UNAVAILABLE DATA_LOSS UNAUTHENTICATED";
+
+/// A unary method. All errors are messages for the user.
+pub(crate) struct Call(MethodDescriptor);
+
+impl Call {
+    /// `package.Service/Method`.
+    pub(crate) fn name(&self) -> String {
+        format!("{}/{}", self.0.parent_service().full_name(), self.0.name())
+    }
+
+    /// Parses the body of a request, and checks the names of its fields. An empty text is an empty message.
+    pub(crate) fn parse(&self, body: &str) -> Result<Json, String> {
+        let body = if body.is_empty() { "{}" } else { body };
+        let mut json =
+            serde_json::from_str(body).map_err(|error| format!("`{body}` is not JSON: {error}"))?;
+        convert_bytes(&mut json, &Kind::Message(self.0.input()), |text| Some(STANDARD.encode(text)))?;
+        Ok(wrapped(&self.0.input()).and(json.get("value").cloned()).unwrap_or(json))
+    }
+
+    /// Returns the body of a request as it is sent.
+    pub(crate) fn encode(&self, body: &str) -> Result<Vec<u8>, String> {
+        let input = self.0.input();
+        let message = DynamicMessage::deserialize(input.clone(), self.parse(body)?)
+            .map_err(|error| format!("`{body}` is no {}: {error}", input.name()))?
+            .encode_to_vec();
+        Ok([&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat())
+    }
+
+    /// Returns `OK` and the message as JSON, or the name of another status, its text and the metadata. The headers must include the
+    /// trailers. The flag is `true` for `OK`.
+    pub(crate) fn decode(&self, head: &Parts, body: &[u8]) -> Result<(bool, String), String> {
+        let header =
+            |name: &str| Some(percent_decode(head.headers.get(name)?.as_bytes()).decode_utf8_lossy());
+        let status = header("grpc-status")
+            .and_then(|code| STATUSES.split(' ').nth(code.parse().ok()?))
+            .ok_or_else(|| format!("the response has the HTTP status {}, but none of gRPC", head.status))?;
+        if status != "OK" {
+            let mut text = format!("{status} {}", header("grpc-message").unwrap_or_default());
+            for name in head.headers.keys().map(hyper::header::HeaderName::as_str) {
+                if !["grpc-", "content-", "date", "trailer"].iter().any(|usual| name.starts_with(usual)) {
+                    text += &format!("; {name}={}", header(name).unwrap_or_default());
+                }
+            }
+            return Ok((false, text));
+        }
+        let output = self.0.output();
+        let [0, _, _, _, _, message @ ..] = body else {
+            return Err("the response is empty or compressed".to_owned());
+        };
+        let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(false);
+        let mut json = DynamicMessage::decode(output.clone(), message)
+            .map_err(|error| format!("the response is no {}: {error}", output.name()))?
+            .serialize_with_options(serde_json::value::Serializer, &options)
+            .map_err(|error| error.to_string())?;
+        if wrapped(&output).is_some() {
+            json = serde_json::json!({ "value": json });
+        }
+        convert_bytes(&mut json, &Kind::Message(output), |text| {
+            String::from_utf8(STANDARD.decode(text).ok()?).ok()
+        })?;
+        Ok((true, format!("OK {json}")))
+    }
+
+    /// Checks that a response can have a field at this JSON pointer.
+    pub(crate) fn check_pointer(&self, pointer: &str) -> Result<(), String> {
+        let mut kind = Kind::Message(self.0.output());
+        let mut parts = pointer.split('/').skip(1);
+        while let Some(part) = parts.next() {
+            let Kind::Message(message) = &kind else {
+                return Err(format!("{pointer}: the field before `{part}` is no message"));
+            };
+            if is_well_known(message) {
+                break;
+            }
+            let field = message.get_field_by_name(part).ok_or_else(|| unknown_field(message, part))?;
+            if field.is_map() {
+                parts.next();
+            } else if field.is_list()
+                && parts.next().is_some_and(|position| position.parse::<usize>().is_err())
+            {
+                return Err(format!("{pointer}: `{part}` is a list; write /{part}/0 for its first item"));
+            }
+            kind = item_kind(&field);
+        }
+        Ok(())
+    }
+}
+
+/// Types such as `Timestamp` and `Struct` have their own forms in JSON.
+fn is_well_known(message: &MessageDescriptor) -> bool {
+    message.package_name() == "google.protobuf" && message.name() != "Empty" && wrapped(message).is_none()
+}
+
+/// The type in a wrapper such as `StringValue`. As a field, a wrapper is its value; as a whole message, it has the field `value`.
+fn wrapped(message: &MessageDescriptor) -> Option<Kind> {
+    let is_wrapper = message.parent_file().name() == "google/protobuf/wrappers.proto";
+    message.get_field(1).filter(|_| is_wrapper).map(|value| value.kind())
+}
+
+/// The type of a field, or of the values in a list or a map.
+fn item_kind(field: &FieldDescriptor) -> Kind {
+    match field.kind() {
+        Kind::Message(entry) if field.is_map() => item_kind(&entry.map_entry_value_field()),
+        Kind::Message(message) => wrapped(&message).unwrap_or(Kind::Message(message)),
+        kind => kind,
+    }
+}
+
+fn unknown_field(message: &MessageDescriptor, name: &str) -> String {
+    let known = Vec::from_iter(message.fields().map(|field| field.name().to_owned())).join(", ");
+    format!(
+        "{} has no field `{name}`; it has {}",
+        message.name(),
+        if known.is_empty() { "none" } else { &known }
+    )
+}
+
+/// Converts the texts of the type `bytes` in a value, as far as `convert` can. Fails at a field that the type lacks.
+fn convert_bytes(json: &mut Json, kind: &Kind, convert: fn(&str) -> Option<String>) -> Result<(), String> {
+    match (json, kind) {
+        (Json::Array(items), _) => {
+            items.iter_mut().try_for_each(|item| convert_bytes(item, kind, convert))?;
+        }
+        (Json::String(text), Kind::Bytes) => {
+            if let Some(converted) = convert(text) {
+                *text = converted;
+            }
+        }
+        (Json::Object(fields), Kind::Message(message)) if !is_well_known(message) => {
+            for (name, value) in fields {
+                let field = message.get_field_by_name(name).or_else(|| message.get_field_by_json_name(name));
+                let field = field.ok_or_else(|| unknown_field(message, name))?;
+                let items = match value {
+                    Json::Object(map) if field.is_map() => map.values_mut().collect(),
+                    value => vec![value],
+                };
+                items.into_iter().try_for_each(|item| convert_bytes(item, &item_kind(&field), convert))?;
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}

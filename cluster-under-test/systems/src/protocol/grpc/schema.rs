@@ -1,0 +1,115 @@
+//! Compiles `.proto` files, and finds their methods.
+//!
+//! Real files import options for code generators, such as `gogoproto/gogo.proto`, which are rarely beside them. Options do not
+//! change a message on the wire. So they are ignored, and an import may be missing unless one of its types is used.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use parking_lot::Mutex;
+use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, UninterpretedOption};
+use prost_reflect::{DescriptorPool, MethodDescriptor};
+use protox::Compiler;
+use protox::file::{File, FileResolver, GoogleFileResolver};
+
+use super::Call;
+
+/// The methods of some `.proto` files.
+pub(crate) struct Schema(Vec<MethodDescriptor>);
+
+impl Schema {
+    /// Compiles each file once per process. An error is a message for the user.
+    pub(crate) fn of(paths: impl Iterator<Item = PathBuf>) -> Result<Self, String> {
+        static COMPILED: Mutex<BTreeMap<PathBuf, DescriptorPool>> = Mutex::new(BTreeMap::new());
+        let mut compiled = COMPILED.lock();
+        let mut methods = Vec::new();
+        for path in paths {
+            if !compiled.contains_key(&path) {
+                compiled.insert(path.clone(), compile(&path)?);
+            }
+            for service in compiled[&path].services() {
+                methods.extend(service.methods());
+            }
+        }
+        Ok(Self(methods))
+    }
+
+    /// Finds `Service/Method` or `package.Service/Method`. An error lists the methods that exist.
+    pub(crate) fn call(&self, name: &str) -> Result<Call, String> {
+        let is_unary =
+            |method: &&MethodDescriptor| !method.is_client_streaming() && !method.is_server_streaming();
+        let calls = self.0.iter().filter(is_unary).cloned().map(Call);
+        let end = format!(".{name}");
+        let mut named =
+            Vec::from_iter(calls.clone().filter(|call| format!(".{}", call.name()).ends_with(&end)));
+        named.dedup_by_key(|call| call.name());
+        let problem = match named.len() {
+            1 => return Ok(named.remove(0)),
+            0 => "there is no unary method",
+            _ => "several packages have",
+        };
+        Err(format!(
+            "{problem} `{name}`; choose one of {}",
+            Vec::from_iter(calls.map(|call| call.name())).join(", ")
+        ))
+    }
+}
+
+fn compile(path: &Path) -> Result<DescriptorPool, String> {
+    let path = path.canonicalize().map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    let mut compiler = Compiler::with_file_resolver(Imports(path.clone()));
+    match compiler.open_file(path.file_name().unwrap_or_default()) {
+        Ok(compiler) => Ok(compiler.descriptor_pool()),
+        // This form has the line and the column.
+        Err(error) if error.is_parse() => Err(format!("{error:?}")),
+        Err(error) => Err(format!("{error:?}; imports are searched beside {} and above it", path.display())),
+    }
+}
+
+/// Finds the imports of this file.
+struct Imports(PathBuf);
+
+impl Imports {
+    /// An import may begin with the name of its repository, which a checkout need not have.
+    fn find(&self, mut name: &str) -> Option<PathBuf> {
+        loop {
+            let found = self.0.ancestors().skip(1).map(|above| above.join(name)).find(|path| path.is_file());
+            if found.is_some() {
+                return found;
+            }
+            (_, name) = name.split_once('/').filter(|(_, rest)| rest.contains('/'))?;
+        }
+    }
+}
+
+impl FileResolver for Imports {
+    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
+        if let Ok(well_known) = GoogleFileResolver::new().open_file(name) {
+            return Ok(well_known);
+        }
+        let Some(path) = self.find(name) else { return File::from_source(name, "") };
+        let mut file = File::open(name, &path)?.file_descriptor_proto().clone();
+        file.options = None;
+        remove_options(&mut file.message_type, &mut file.enum_type);
+        for service in &mut file.service {
+            service.options = None;
+            service.method.iter_mut().for_each(|method| method.options = None);
+        }
+        Ok(File::from_file_descriptor_proto(file))
+    }
+}
+
+/// Removes all options except the built-in ones that belong to a type, such as `map_entry` and `allow_alias`.
+fn remove_options(messages: &mut [DescriptorProto], enums: &mut [EnumDescriptorProto]) {
+    let is_built_in = |option: &UninterpretedOption| option.name.iter().all(|part| !part.is_extension);
+    for message in messages {
+        message.options.iter_mut().for_each(|options| options.uninterpreted_option.retain(is_built_in));
+        message.field.iter_mut().for_each(|field| field.options = None);
+        message.oneof_decl.iter_mut().for_each(|oneof| oneof.options = None);
+        remove_options(&mut message.nested_type, &mut message.enum_type);
+    }
+    for enumeration in enums {
+        enumeration.options.iter_mut().for_each(|options| options.uninterpreted_option.retain(is_built_in));
+        enumeration.value.iter_mut().for_each(|value| value.options = None);
+    }
+}

@@ -1,0 +1,208 @@
+//! What the page shows of each node: its log where the failure began and at the end, the line that it repeated most during an outage,
+//! its stacks, and links to its files.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use checkers::finding::Stall;
+use checkers::history::{NodeId, Time};
+use checkers::log_lines::{is_logged_error, printable};
+use checkers::plain::one_line;
+use checkers::sort::OrderBy;
+use checkers::text::{count, identity, seconds};
+use checkers::{Chart, Finding, Verdict};
+use maud::{Markup, html};
+use serde_json::{Value as Json, json};
+
+use super::RunPage;
+use super::stacks::{self, Code, StackGroup};
+use crate::os::logs;
+use crate::results::evidence::read;
+
+/// The number of lines of a node around the beginning of the failure: in the timeline, and in its section.
+const TIMELINE_LINES: usize = 200;
+const ONSET_LINES: usize = 60;
+const LAST_LINES: usize = 12;
+/// The maximum length of a line, in characters.
+const LINE_CHARS: usize = 400;
+/// The number of different stacks of a node that are shown, and of those that are not folded.
+const STACKS_MAX: usize = 30;
+const OPEN_STACKS: usize = 4;
+
+type TimedLine = (Time, String);
+
+/// The logs and stacks of all nodes, beginning with those that take part in the violation.
+pub(super) struct NodeSections<'a> {
+    page: &'a RunPage<'a>,
+    nodes: Vec<NodeSection>,
+    stall: Option<Stall>,
+    /// When the failure began.
+    onset: Time,
+}
+
+struct NodeSection {
+    id: NodeId,
+    is_involved: bool,
+    lines: Vec<TimedLine>,
+    /// The line that it repeated most during the stall, and how often.
+    repeated: Option<(usize, String)>,
+    stacks: Vec<StackGroup>,
+}
+
+impl<'a> NodeSections<'a> {
+    pub(super) fn new(page: &'a RunPage<'a>, chart: &Chart) -> Self {
+        let RunPage { run, evidence, findings, .. } = page;
+        let stall = findings.iter().flat_map(Finding::violations).find_map(|anomaly| anomaly.stall);
+        let is_valid = checkers::verdict(findings) == Verdict::Valid;
+        let time = |ms: f64| (ms * 1e6) as Time;
+        let mut nodes = Vec::new();
+        for id in page.plan.node_ids() {
+            let stacks = stacks::group(&read(&run.stacks(id)).unwrap_or_default());
+            let mut lines = Vec::from_iter(run.logs(id)[..2].iter().flat_map(|log| logs::timed_lines(log)));
+            for (at, _) in &mut lines {
+                *at = at.saturating_sub(evidence.history.header().origin_ns);
+            }
+            // The dump follows the end of the run.
+            lines.retain(|(at, line)| {
+                !line.trim().is_empty() && (stacks.is_empty() || *at <= time(chart.span.1))
+            });
+            lines.order_by(|(at, _)| *at);
+            let is_involved = chart.involved.contains(&id) || (chart.involved.is_empty() && !is_valid);
+            let repeated = stall.and_then(|stall| most_repeated(&lines, stall));
+            nodes.push(NodeSection { id, is_involved, lines, repeated, stacks });
+        }
+        nodes.order_by(|node| !node.is_involved);
+        Self { page, nodes, stall, onset: time(chart.onset()) }
+    }
+
+    /// The lines that the script links with the timeline, by node.
+    pub(super) fn timeline_lines(&self) -> Json {
+        let of_node = |node: &NodeSection| {
+            let lines = node.around(self.onset, TIMELINE_LINES).iter();
+            let lines = lines.map(|(at, line)| json!([(at / 1000) as f64 / 1000.0, shown(line)]));
+            (node.id.to_string(), Json::from_iter(lines))
+        };
+        self.nodes.iter().map(of_node).collect()
+    }
+
+    /// For the top of the page: where threads wait for a lock or compute, and what the nodes kept logging.
+    pub(super) fn hints(&self) -> Markup {
+        let groups = self.nodes.iter().flat_map(|node| node.stacks.iter().map(|group| (node.id, group)));
+        let repeated =
+            self.nodes.iter().filter_map(|node| Some((node.is_involved, node.repeated.as_ref()?, node.id)));
+        let repeated = repeated.filter(|(is_involved, (_, line), _)| *is_involved || is_logged_error(line));
+        html! {
+            @for (node, group) in groups.filter(|(_, group)| group.is_suspect()).take(OPEN_STACKS) {
+                p.cause { "At the end, " (node) " had " (headline(group)) }
+            }
+            @if let Some((_, (times, line), node)) = repeated.max() {
+                p.cause { "Meanwhile, " (node) " logged " (times) " lines like this one: " code { (shown(line)) } }
+            }
+        }
+    }
+
+    pub(super) fn to_html(&self) -> Markup {
+        let run = self.page.run;
+        html! {
+            section #nodes {
+                h2 { "Nodes" }
+                (self.links([run.history(), run.pcap(), run.log()]))
+                @for node in &self.nodes {
+                    details open[node.is_involved] { summary { (node.id) } (self.section(node)) }
+                }
+            }
+        }
+    }
+
+    fn section(&self, node: &NodeSection) -> Markup {
+        let run = self.page.run;
+        let further = [run.stacks(node.id), run.trace(node.id), run.disk_journal(node.id)];
+        let last = node.around(Time::MAX, LAST_LINES);
+        let at_onset = node.around(self.onset, ONSET_LINES);
+        html! {
+            (self.links(run.logs(node.id).into_iter().chain(further)))
+            @if !node.stacks.is_empty() {
+                h3 { "Stacks at the end of the run" }
+                @for (position, group) in node.stacks.iter().take(STACKS_MAX).enumerate() {
+                    (stack(group, position < OPEN_STACKS && (position == 0 || group.code() == Code::Own)))
+                }
+            } @else if self.stall.is_some() && node.is_involved {
+                p.note { "No stacks: the node was down or had recovered, or it needs " code { "actions.stacks" } "." }
+            }
+            @if let (Some((times, line)), Some(stall)) = (&node.repeated, self.stall) {
+                h3 { "Repeated most from " (seconds(stall.from)) " to " (seconds(stall.until)) ": " (times) " times" }
+                pre { (shown(line)) }
+            }
+            @if self.page.diagnosis.is_some() && at_onset != last {
+                h3 { "Log around " (seconds(self.onset)) }
+                (excerpt(at_onset))
+            }
+            @if last.is_empty() {
+                p.note { "The run has no log lines of this node." }
+            } @else {
+                h3 { "Last lines" }
+                (excerpt(last))
+            }
+        }
+    }
+
+    /// Links to those of these files that have content.
+    fn links(&self, files: impl IntoIterator<Item = PathBuf>) -> Markup {
+        html! {
+            p.note {
+                @for file in files.into_iter().filter(|file| file.metadata().is_ok_and(|file| file.len() > 0)) {
+                    @let path = file.strip_prefix(self.page.run.path()).expect("these files are in the run directory");
+                    a href=(path.display()) { (path.file_name().unwrap_or_default().display()) } " "
+                }
+            }
+        }
+    }
+}
+
+impl NodeSection {
+    /// Returns this number of lines, half of them from before the time if possible.
+    fn around(&self, at: Time, number: usize) -> &[TimedLine] {
+        let middle = self.lines.partition_point(|(logged, _)| *logged <= at);
+        let end = (middle + number / 2).max(number).min(self.lines.len());
+        &self.lines[end.saturating_sub(number)..end]
+    }
+}
+
+/// Lines that differ only in their numbers are equal.
+fn most_repeated(lines: &[TimedLine], stall: Stall) -> Option<(usize, String)> {
+    let mut counts = BTreeMap::new();
+    // Indented lines belong to the stack trace of an earlier one.
+    for (at, line) in lines.iter().filter(|(_, line)| !line.starts_with('\t')) {
+        if (stall.from..=stall.until).contains(at) {
+            counts.entry(identity(line)).or_insert((0, Reverse(at), line)).0 += 1;
+        }
+    }
+    let (times, _, line) = counts.into_values().max()?;
+    (times > 2).then(|| (times, line.clone()))
+}
+
+fn shown(line: &str) -> String {
+    one_line(&printable(line, LINE_CHARS)).into_owned()
+}
+
+fn excerpt(lines: &[TimedLine]) -> Markup {
+    html! { pre { @for (at, line) in lines { span { (format!("{:>9}", seconds(*at))) } " " (shown(line)) "\n" } } }
+}
+
+fn headline(group: &StackGroup) -> Markup {
+    html! {
+        (count(group.threads, "thread"))
+        @if !group.state.is_empty() { " (" (shown(&group.state)) ")" }
+        " in " code { (shown(group.place())) }
+    }
+}
+
+fn stack(group: &StackGroup, is_open: bool) -> Markup {
+    html! {
+        details open[is_open] {
+            summary { (headline(group)) }
+            pre { @for (code, frame) in &group.frames { span.own[*code == Code::Own] { (shown(frame)) } "\n" } }
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Asks the nodes of a stuck cluster for the stacks of their threads, just before they are stopped.
+//!
+//! All nodes are asked, because a follower that does not catch up often waits for a thread of its leader.
+
+use std::io::Read;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use checkers::history::NodeId;
+use nemesis::cluster::Processes;
+use nemesis::os::proc;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use systems::Action;
+
+use super::RunningCluster;
+use crate::error::Result;
+use crate::os::logs::read_range;
+
+/// A dump is complete when the logs have not grown for this time.
+const QUIET: Duration = Duration::from_millis(200);
+/// The wait for nodes that write nothing, or never stop writing.
+const LIMIT: Duration = Duration::from_secs(3);
+/// The type and the owner of the ELF note that Go's linker puts into the first page of a program.
+const GO_NOTE: &[u8] = b"\x04\0\0\0Go\0\0";
+
+impl RunningCluster {
+    /// Writes `stacks.txt` for each node that can be asked: the output of `actions.stacks`, and what the node has logged since.
+    pub fn record_stacks(&self) -> Result<()> {
+        let logs = |node| [self.spec(node).stdout(), self.spec(node).stderr()];
+        let lengths = |node| logs(node).map(|log| log.metadata().map_or(0, |log| log.len()));
+        let mut asked = Vec::new();
+        for node in self.node_ids() {
+            let before = lengths(node);
+            asked.extend(self.ask_for_stacks(node).map(|output| (node, before, output)));
+        }
+        let deadline = Instant::now() + LIMIT;
+        for (node, before, mut text) in asked {
+            while Instant::now() < deadline {
+                let seen = lengths(node);
+                sleep(QUIET);
+                if lengths(node) == seen && (seen != before || !text.is_empty()) {
+                    break;
+                }
+            }
+            for (log, from) in logs(node).iter().zip(before) {
+                text += &String::from_utf8_lossy(&read_range(log, from, u64::MAX).unwrap_or_default());
+            }
+            crate::os::write(&self.shared.run.stacks(node), &text)?;
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if the node is down, or no way to ask it is known.
+    fn ask_for_stacks(&self, node: NodeId) -> Option<String> {
+        let pids = self.pids(node).ok()?;
+        if let Some(file) = self.system().action(Action::Stacks) {
+            let output = file.stacks(self.spec(node), pids.first()?.as_raw());
+            return Some(output.unwrap_or_else(|error| format!("actions.stacks failed: {error}\n")));
+        }
+        let signalled = pids.into_iter().filter_map(|pid| kill(pid, dump_signal(pid)?).ok());
+        (signalled.count() > 0).then(String::new)
+    }
+}
+
+/// The signal at which the runtime of a process prints all stacks.
+fn dump_signal(pid: Pid) -> Option<Signal> {
+    if proc::text(pid, "maps").ok()??.contains("/libjvm.so") {
+        return Some(Signal::SIGQUIT);
+    }
+    let mut page = [0; 4096];
+    proc::program(pid)?.read_exact(&mut page).ok()?;
+    // Go treats SIGQUIT alike, but many servers catch that and shut down.
+    page.windows(GO_NOTE.len()).any(|bytes| bytes == GO_NOTE).then_some(Signal::SIGABRT)
+}

@@ -1,0 +1,159 @@
+//! The logs of a node as files: copies the lines of `node.logs` to its standard error, limits the sizes, and records when each line
+//! appeared and when the node started and ended. With these times, the logs can be [read again](crate::run::reread).
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::net::Ipv4Addr;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::PathBuf;
+
+use nemesis::disk::Pattern;
+use serde::{Deserialize, Serialize};
+use systems::NodeSpec;
+
+use crate::os::append_to;
+use crate::os::clock::monotonic_ns;
+use crate::os::logs::BoundedLog;
+use crate::report::print_progress;
+use crate::results::run_dir::RunDir;
+
+/// The number of bytes by which a file is recognized as unchanged.
+const KNOWN_BYTES: usize = 256;
+
+/// A line of `lives.jsonl`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct LifeLine {
+    pub at: u64,
+    pub event: Life,
+    pub address: Ipv4Addr,
+}
+
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Life {
+    Start,
+    StartEmpty,
+    Exit,
+}
+
+/// All logs of one node.
+#[derive(Default)]
+pub struct NodeLogs {
+    /// The files of `node.logs`.
+    pub(super) further: LogFiles,
+    bounded: Vec<BoundedLog>,
+    /// The path of `lives.jsonl`, and the address of the node.
+    lives: Option<(PathBuf, Ipv4Addr)>,
+}
+
+impl NodeLogs {
+    pub(crate) fn new(run: &RunDir, node: &NodeSpec, further: LogFiles) -> Self {
+        let bounded =
+            run.logs(node.id).into_iter().chain([run.status_log(node.id)]).map(BoundedLog::new).collect();
+        Self { further, bounded, lives: Some((run.lives(node.id), node.address)) }
+    }
+
+    /// Call this function after each read of the logs.
+    pub(super) fn note_growth(&mut self) {
+        self.bounded.iter_mut().for_each(BoundedLog::trim);
+    }
+
+    pub(super) fn note(&self, event: Life) -> io::Result<()> {
+        let Some((path, address)) = &self.lives else { return Ok(()) };
+        let line = serde_json::to_string(&LifeLine { at: monotonic_ns(), event, address: *address })?;
+        append_to(path)?.write_all(format!("{line}\n").as_bytes())
+    }
+
+    pub(super) fn finish(&mut self) {
+        if let Some(path) = self.further.paths.first().filter(|_| !self.further.has_found) {
+            print_progress(&format!("warning  node.logs: there was no file {}", path.display()));
+        }
+        self.bounded.drain(..).for_each(BoundedLog::finish);
+    }
+}
+
+/// Follows files like `tail -F`: one that is renamed or deleted is read to its end, and one that is truncated from its start.
+#[derive(Default)]
+pub(crate) struct LogFiles {
+    paths: Vec<PathBuf>,
+    copy: PathBuf,
+    /// The oldest file comes first.
+    open: Vec<OpenLog>,
+    has_found: bool,
+}
+
+struct OpenLog {
+    file: File,
+    inode: u64,
+    position: u64,
+    /// The bytes before the position. A file can be truncated and grow again between two reads.
+    known: Vec<u8>,
+}
+
+impl LogFiles {
+    /// The names in `paths` may contain `*`.
+    pub(crate) fn new(paths: Vec<PathBuf>, copy: PathBuf) -> Self {
+        Self { paths, copy, ..Self::default() }
+    }
+
+    /// Appends the complete lines that are new to the copy.
+    pub(super) fn collect(&mut self) -> io::Result<()> {
+        self.open_new_files()?;
+        let mut lines = Vec::new();
+        for mut log in std::mem::take(&mut self.open) {
+            let metadata = log.file.metadata()?;
+            lines.extend(log.read(metadata.len())?);
+            if metadata.nlink() > 0 {
+                self.open.push(log);
+            }
+        }
+        if lines.is_empty() { Ok(()) } else { append_to(&self.copy)?.write_all(&lines) }
+    }
+
+    fn open_new_files(&mut self) -> io::Result<()> {
+        let mut found = Vec::new();
+        for path in &self.paths {
+            let name = Pattern::new(&path.file_name().unwrap_or_default().to_string_lossy());
+            for entry in path
+                .parent()
+                .and_then(|directory| fs::read_dir(directory).ok())
+                .into_iter()
+                .flatten()
+                .flatten()
+            {
+                if name.matches(&entry.file_name().to_string_lossy())
+                    && entry.path().is_file()
+                    && let Ok(file) = File::open(entry.path())
+                {
+                    found.push((file.metadata()?, file));
+                }
+            }
+        }
+        self.has_found |= !found.is_empty();
+        found.sort_by_key(|(metadata, _)| metadata.modified().ok());
+        for (metadata, file) in found {
+            if self.open.iter().all(|log| log.inode != metadata.ino()) {
+                self.open.push(OpenLog { file, inode: metadata.ino(), position: 0, known: Vec::new() });
+            }
+        }
+        Ok(())
+    }
+}
+
+impl OpenLog {
+    fn read(&mut self, length: u64) -> io::Result<Vec<u8>> {
+        let start = self.position - self.known.len() as u64;
+        let mut bytes = vec![0; length.saturating_sub(start) as usize];
+        let read = self.file.read_at(&mut bytes, start)?;
+        let Some(added) = bytes[..read].strip_prefix(&*self.known) else {
+            self.position = 0;
+            self.known.clear();
+            return self.read(length);
+        };
+        let lines = &added[..added.iter().rposition(|&byte| byte == b'\n').map_or(0, |last| last + 1)];
+        self.position += lines.len() as u64;
+        self.known.extend(lines);
+        self.known.drain(..self.known.len().saturating_sub(KNOWN_BYTES));
+        Ok(lines.to_vec())
+    }
+}

@@ -1,0 +1,135 @@
+//! Applies the patterns of a corrected description to the logs of a recorded run. The result is a copy of the run with new traces.
+
+use std::path::Path;
+
+use checkers::history::NodeId;
+use checkers::log_lines::printable;
+use checkers::trace::{LogSource, TraceEvent, TraceLine};
+use systems::{LogLine, NodeSpec, Observe, System, Translator};
+
+use super::observer::{Life, LifeLine, QUOTED_CHARS, READ_PERIOD};
+use crate::error::{Error, Result};
+use crate::os::logs;
+use crate::plan::Plan;
+use crate::report::print_progress;
+use crate::results::evidence::{read, read_evidence};
+use crate::results::run_dir::{RunDir, fresh_directory};
+
+/// What the observer saw of a node.
+enum Seen {
+    Life(Life),
+    Line(String),
+    /// An event that does not come from a log, such as a status.
+    Event(TraceEvent),
+}
+
+/// Returns the copy, which is beside the run.
+///
+/// # Errors
+///
+/// Fails if the description has no patterns or belongs to another system, or if the run lacks a part of its logs.
+pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
+    let plan = corrected(run.read_plan()?, system)?;
+    let mut seen = Vec::new();
+    let mut members = Vec::new();
+    for node in plan.node_ids() {
+        let path = run.lives(node);
+        for line in read(&path).map_err(|_| incomplete(&path))?.lines() {
+            let LifeLine { at, event, address } =
+                serde_json::from_str(line).map_err(|_| incomplete(&path))?;
+            seen.push((at, node, Seen::Life(event)));
+            members.push((node, address));
+        }
+    }
+    members.dedup();
+    for trace in read_evidence(run)?.0.traces {
+        for (place, event) in trace.events().filter(|(place, _)| place.source().is_none()) {
+            if !event.ends_process() && !matches!(event, TraceEvent::Reset | TraceEvent::Role { .. }) {
+                seen.push((place.at_ns(), trace.node(), Seen::Event(event.clone())));
+            }
+        }
+    }
+    let shared = Default::default();
+    let mut traces = Vec::new();
+    for node in plan.node_ids() {
+        let spec = NodeSpec {
+            settings: plan.settings.clone(),
+            program: plan.program.clone(),
+            run: std::sync::Arc::clone(&shared),
+            ..NodeSpec::new(node, members.clone(), &run.node(node))
+        };
+        let Observe::Log { logs, translator } = plan.system().file.observe(&spec) else {
+            return Err(Error::usage("--system: the description has neither `library` nor [leader]"));
+        };
+        for log in logs {
+            if !logs::is_complete(&log) {
+                return Err(incomplete(&log));
+            }
+            seen.extend(logs::timed_lines(&log).into_iter().map(|(at, line)| (at, node, Seen::Line(line))));
+        }
+        traces.push((translator, String::new()));
+    }
+    // The nodes take turns as in the run, because the log of one has the ID that those of the others use.
+    seen.sort_by_key(|(at, ..)| *at);
+    for (at, node, seen) in seen {
+        let (translator, trace) = &mut traces[usize::from(node.0) - 1];
+        *trace += &translate(&mut **translator, at, node, seen);
+    }
+    write(run, &plan, traces.into_iter().map(|(_, trace)| trace))
+}
+
+/// Replaces the patterns of a plan. All other fields of a description have shaped the run itself.
+fn corrected(mut plan: Plan, system: &System) -> Result<Plan> {
+    let Some(file) = plan.described.as_mut().filter(|file| file.description.name == system.name) else {
+        return Err(Error::usage(format!(
+            "--system: this is a run of {}, not of a description named {}",
+            plan.system, system.name
+        )));
+    };
+    file.description.library.clone_from(&system.library);
+    file.description.leader.clone_from(&system.leader);
+    file.description.elections.clone_from(&system.elections);
+    if file.description != system.file.description {
+        print_progress(
+            "warning  only `library`, [leader] and [elections] are applied; the other changes need a new run",
+        );
+    }
+    let shown = systems::of(&plan.system, Some(file))?.evidence();
+    plan.expectations.trace_coverage = shown.trace_coverage;
+    plan.expectations.observables = shown.observables;
+    Ok(plan)
+}
+
+fn incomplete(path: &Path) -> Error {
+    Error::usage(format!("{} is missing or shortened, so the logs cannot be read again", path.display()))
+        .help("repeat the run with the new description; --keep-files keeps the long logs of a valid run")
+}
+
+/// Returns lines of a trace.
+fn translate(translator: &mut dyn Translator, at_ns: u64, node: NodeId, seen: Seen) -> String {
+    let mut source = None;
+    let events = match seen {
+        Seen::Life(Life::Exit) => vec![TraceEvent::Exit],
+        Seen::Life(start) => translator.start(start == Life::StartEmpty),
+        Seen::Event(event) => vec![event],
+        Seen::Line(line) => {
+            let LogLine { events, patterns, .. } = translator.read(&line);
+            let absent_at = at_ns.saturating_sub(READ_PERIOD.as_nanos() as u64);
+            source = Some(LogSource { line: printable(&line, QUOTED_CHARS), patterns, absent_at });
+            events
+        }
+    };
+    events.into_iter().map(|event| TraceLine { at_ns, event }.to_json_from(node, source.as_ref())).collect()
+}
+
+fn write(run: &RunDir, plan: &Plan, traces: impl Iterator<Item = String>) -> Result<RunDir> {
+    let name = run.path().file_name().unwrap_or_default().display();
+    let place = fresh_directory(run.path().parent().unwrap_or(run.path()), &format!("{name}-reread"))?;
+    run.share(run.diagnostics(plan).into_iter().chain([run.history(), run.steps(), run.pcap()]), &place)?;
+    let copy = RunDir::open(&place)?;
+    plan.write(&copy.plan())?;
+    for (node, trace) in plan.node_ids().into_iter().zip(traces) {
+        crate::os::write(&copy.trace(node), &trace)?;
+    }
+    Ok(copy)
+}

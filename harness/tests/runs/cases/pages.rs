@@ -1,0 +1,69 @@
+//! What the page and the causes of a run say, and on which evidence. `tests/browser/report.py` opens pages in a browser.
+
+use serde_json::Value as Json;
+
+use super::Checkout;
+use super::own_systems::with_toy;
+
+const ONE_NODE: &str = "--seed 1 --nodes 1 --faults none --time-limit 2 --rate 50";
+
+#[apply(case)]
+fn the_example_of_a_deadlock_opens_at_its_beginning_with_logs_and_stacks() {
+    let script = "
+import faulthandler, itertools, signal
+faulthandler.register(signal.SIGUSR1)
+requests = itertools.count()
+def take_lock():
+    if (number := next(requests)) > 30:
+        os.write(2, b'[INFO] failed to lock for request %d\\n' % number)
+        threading.Event().wait()
+toy.refuses = take_lock";
+    let checkout = with_toy("deadlock", "actions.stacks.command = ['sh', '-c', 'kill -USR1 {pid}']", script);
+    let text = checkout.run(1, &format!("test --system mine.toml {ONE_NODE} --recovery-limit 6s --runs 1"));
+    let example = text.lines().find_map(|line| line.trim().strip_prefix("example: ")).expect(&text);
+    let page = checkout.read(&format!("{example}/report.html"));
+    for part in [
+        "threads in <code>File",
+        "in take_lock</code>",
+        "times: <code>[INFO] failed to lock",
+        "Last lines",
+        "href=\"nodes/n1/stacks.txt\"",
+    ] {
+        assert!(page.contains(part), "{part}");
+    }
+    assert!(!page.contains("Last error"));
+    let data =
+        page.split("id=\"run\">").nth(1).and_then(|rest| rest.split("</script>").next()).expect("the data");
+    let data: Json = serde_json::from_str(data).expect("JSON");
+    assert_eq!(data["marks"][0]["text"], "last progress of n1");
+    let times = ["/focus/0", "/marks/0/at", "/phases/1/1", "/span/1"]
+        .map(|pointer| data.pointer(pointer).and_then(Json::as_f64));
+    assert!(times.is_sorted(), "{times:?}");
+}
+
+#[apply(case)]
+fn corrected_patterns_apply_to_a_copy_of_the_run() {
+    let checkout = Checkout::new("reread");
+    checkout.run(1, &format!("test --system old-term-line.toml {ONE_NODE}"));
+    checkout.write("right.toml", &checkout.read("old-term-line.toml").replace("|replication ends", ""));
+    assert!(
+        checkout.run(0, "check results/latest --system right.toml").contains("one leader per term (2 terms)")
+    );
+    checkout.run(1, "check results/latest --system old-term-line.toml");
+    checkout.run(1, "check results/latest");
+
+    std::fs::remove_file(checkout.path("results/latest/nodes/n1/stderr.log")).expect("it is ours");
+    assert!(checkout.run(254, "check results/latest --system right.toml").contains("missing or shortened"));
+}
+
+#[apply(case)]
+fn a_system_without_terms_is_never_given_one() {
+    let fields = "leader = { terms = 'none', leader = 'master', follower = 'replica' }";
+    let checkout = with_toy("no-terms", fields, "os.write(2, b'master\\n')\nsys.argv[1] = '.'");
+    let mut text =
+        checkout.run(1, "test --system mine.toml --seed 1 --nodes 2 --faults none --time-limit 9 --rate 50");
+    text += &checkout.run(1, "explain results/latest");
+    text += &checkout.read("results/latest/report.html");
+    assert!(text.contains("n1 considered itself leader since"), "{text}");
+    assert!(!text.contains("term 1") && !text.contains("term 2") && !text.contains("elected by"), "{text}");
+}
