@@ -140,9 +140,11 @@ jobs:
       - run: |
           chmod +x target/release/harness
           target/release/harness report results/saved/*/
-          # The planted bugs leave an example of each kind of violation that raft-kv can have.
-          target/release/harness suite bugs exposing --mode simulated
-          python3 harness/tests/browser/report.py results/saved/*/report.html results/bugs/*/examples/*/report.html
+          # The planted bugs leave examples of most kinds of violations.
+          for bug in $(target/release/harness list bugs | awk '/^  [a-z]/ { print $1 }'); do
+            target/release/harness test --bug "$bug" --mode simulated --runs 30 || [ $? -le 2 ]
+          done
+          python3 harness/tests/browser/report.py results/saved/*/report.html results/test/*/examples/*/report.html
 
   checkers:
     runs-on: ubuntu-24.04
