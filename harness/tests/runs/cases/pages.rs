@@ -25,7 +25,7 @@ toy.refuses = take_lock";
     for part in [
         "threads in <code>File",
         "in take_lock</code>",
-        "times: <code>[INFO] failed to lock",
+        "like this one: <code>[INFO] failed to lock",
         "Last lines",
         "href=\"nodes/n1/stacks.txt\"",
     ] {
