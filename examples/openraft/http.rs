@@ -159,25 +159,30 @@ async fn members(State(node): State<Node>) -> Json<Value> {
 // A membership change can append two entries and fail on the second. These handlers therefore
 // redirect only before they start, and report every later error as an unknown outcome.
 
+/// A leader that has just removed itself must not begin another change: that fails a debug assertion of openraft.
+async fn may_change(node: &Node) -> Reply {
+    node.linearize().await?;
+    if !node.is_voter(*node.raft.node_id()) {
+        return Err(Failure::Refused(StatusCode::MISDIRECTED_REQUEST, "no longer a member".into()));
+    }
+    Ok(())
+}
+
 async fn add_learner(State(node): State<Node>, Path(id): Path<u64>, Query(query): Parameters) -> Reply {
     let learner = BasicNode::new(required(&query, "address")?);
-    node.linearize().await?;
+    may_change(&node).await?;
     node.raft.add_learner(id, learner, false).await?;
     Ok(())
 }
 
 async fn promote(State(node): State<Node>, Path(id): Path<u64>) -> Reply {
-    node.linearize().await?;
+    may_change(&node).await?;
     node.raft.change_membership(ChangeMembers::AddVoterIds([id].into()), false).await?;
     Ok(())
 }
 
 async fn remove(State(node): State<Node>, Path(id): Path<u64>) -> Reply {
-    node.linearize().await?;
-    if !node.is_voter(*node.raft.node_id()) {
-        // A leader that has just removed itself must not begin another change.
-        return Err(Failure::Refused(StatusCode::MISDIRECTED_REQUEST, "no longer a member".into()));
-    }
+    may_change(&node).await?;
     let ids = [id].into();
     let change =
         if node.is_voter(id) { ChangeMembers::RemoveVoters(ids) } else { ChangeMembers::RemoveNodes(ids) };

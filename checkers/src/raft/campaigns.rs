@@ -68,6 +68,8 @@ impl Campaigns {
 pub(super) struct Campaign<'a> {
     /// The voters, each with whether it is the candidate.
     pub votes: BTreeMap<&'a str, (bool, Place<'a>)>,
+    /// The line with which the node became a candidate.
+    pub began: Option<Place<'a>>,
     pub won: Option<Place<'a>>,
 }
 
@@ -80,6 +82,9 @@ pub(super) fn received_votes(evidence: &Evidence) -> BTreeMap<(usize, Term, Node
         match *event {
             TraceEvent::VoteReceived { term, ref voter, own } => {
                 all.entry(key(term)).or_default().votes.insert(voter, (own, place));
+            }
+            TraceEvent::Role { role: Role::Candidate, term } => {
+                all.entry(key(term)).or_default().began.get_or_insert(place);
             }
             TraceEvent::Role { role: Role::Leader, term } => {
                 all.entry(key(term)).or_default().won.get_or_insert(place);

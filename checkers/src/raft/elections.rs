@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 use super::campaigns::{Campaign, received_votes, shows_votes};
 use super::steps::{ClusterSteps, LogEnd, NodeStep, Reason, StepKind};
-use super::voters::{NOT_FIXED, booted_at, fixed_voters, while_fixed};
+use super::voters::{NOT_FIXED, booted_at, electorates, fixed_voters};
 use super::{Anomalies, NO_ENTRIES, NO_VOTES};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 use crate::raft::conditions::SECOND;
@@ -33,11 +33,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if gaps::in_logs(evidence).is_none() {
         invented_votes(evidence, &mut anomalies);
     }
-    let mut leaders = received_majorities(evidence, &mut anomalies);
+    let (mut leaders, unjudged) = received_majorities(evidence, &mut anomalies);
     let mut missing = "no leader was elected after the boot";
     if evidence.is_traced() {
         leaders = traced_steps(evidence, &mut anomalies);
-    } else if fixed_voters(evidence).0.is_empty() {
+    } else if fixed_voters(evidence).0.is_empty() || unjudged > 0 {
         missing = NOT_FIXED;
     } else if !shows_votes(evidence) {
         missing = NO_VOTES;
@@ -49,7 +49,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if leaders == 0 {
         return finding.without("leaders have a majority of votes", missing);
     }
-    finding = while_fixed(evidence, finding, "majorities of votes");
+    if unjudged > 0 {
+        finding = finding.without("majorities of votes after a change of members", NOT_FIXED);
+    }
     if compared == 0 && !evidence.is_traced() {
         finding = finding.without("votes go to up-to-date candidates", NO_ENTRIES);
     }
@@ -261,28 +263,44 @@ fn compared_logs(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
     compared
 }
 
-/// A leader has received the votes of a majority. Returns the number of leaders whose votes and voters the logs show.
-fn received_majorities(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
-    let (voters, until) = fixed_voters(evidence);
-    let voters = voters.len();
-    if voters == 0 || !shows_votes(evidence) {
-        return 0;
+/// A leader has received the votes of a majority, in at least one of the configurations that it may have used. Returns the
+/// number of leaders that were judged, and of those whose voters are not known.
+fn received_majorities(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> (usize, usize) {
+    if fixed_voters(evidence).0.is_empty() || !shows_votes(evidence) {
+        return (0, 0);
     }
+    let electorates = electorates(evidence);
     let mut leaders = 0;
-    for ((_, term, _), Campaign { votes, won }) in received_votes(evidence) {
-        let Some(won) = won.filter(|&won| (booted_at(evidence)..until).contains(&evidence.time(won))) else {
+    let mut unjudged = 0;
+    for ((_, term, candidate), Campaign { mut votes, began, won }) in received_votes(evidence) {
+        let Some(won) = won.filter(|&won| evidence.time(won) >= booted_at(evidence)) else { continue };
+        let Some(possible) = electorates(began.map_or(0, |began| evidence.time(began)), evidence.time(won))
+        else {
+            unjudged += 1;
             continue;
         };
         leaders += 1;
-        let others = votes.into_iter().filter(|(_, (own, _))| !own);
-        let proof = Vec::from_iter(
-            others.map(|(voter, (_, place))| (place, format!("received the vote of {voter}"))),
-        );
-        if 2 * (proof.len() + 1) <= voters {
-            let what =
-                format!("became leader of term {term} with {} of {voters}", count(proof.len() + 1, "vote"));
-            anomalies.add(AnomalyKind::LeaderWithoutAMajority, won, &what, &proof);
+        votes.retain(|_, (own, _)| !*own);
+        // A name that belongs to no known node may be that of any voter.
+        let counted = |voters: &BTreeSet<NodeId>| {
+            let others =
+                votes.keys().filter(|name| name.parse().ok().is_none_or(|node| voters.contains(&node)));
+            others.count() + usize::from(voters.contains(&candidate))
+        };
+        if possible.iter().any(|voters| 2 * counted(voters) > voters.len()) {
+            continue;
         }
+        let results = possible.iter().map(|voters| {
+            let named = if possible.len() > 1 {
+                format!(" ({})", names(&Vec::from_iter(voters.iter().copied())))
+            } else {
+                String::new()
+            };
+            format!("{} of {}{named}", count(counted(voters), "vote"), voters.len())
+        });
+        let what = format!("became leader of term {term} with {}", Vec::from_iter(results).join(", or "));
+        let proof = votes.iter().map(|(voter, (_, place))| (*place, format!("received the vote of {voter}")));
+        anomalies.add(AnomalyKind::LeaderWithoutAMajority, won, &what, &Vec::from_iter(proof));
     }
-    leaders
+    (leaders, unjudged)
 }

@@ -32,6 +32,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if reported_states(evidence).next().is_none() {
         return Finding::skipped("no node reported a digest of its state");
     }
+    if evidence.expectations.nodes.len() == 1 {
+        return Finding::skipped("the cluster has only one node");
+    }
     let mut by_index: BTreeMap<LogIndex, Vec<(Place<'_>, Digest)>> = BTreeMap::new();
     for (place, index, state) in reported_states(evidence) {
         by_index.entry(index).or_default().push((place, state));

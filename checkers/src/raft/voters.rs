@@ -1,6 +1,8 @@
 //! The voters of a system whose log does not show its configurations.
 
 use evidence::Evidence;
+use evidence::connectivity::{Configurations, possible_voters};
+use evidence::disturbance::{Disturbance, disturbances};
 use evidence::history::trace::{Role, TraceEvent};
 use evidence::history::{Event, NodeId, Phase, Time};
 use evidence::sort::OrderBy;
@@ -15,8 +17,6 @@ pub(super) fn booted_at(evidence: &Evidence) -> Time {
 }
 
 /// Returns all nodes of a system without a trace, and the time until which they were its voters.
-///
-/// Only the configurations of leaders count, because a restarted node logs old ones again.
 pub(super) fn fixed_voters(evidence: &Evidence) -> (&[NodeId], Time) {
     let nodes = &evidence.expectations.nodes;
     if evidence.expectations.trace_coverage.is_everything() {
@@ -26,6 +26,20 @@ pub(super) fn fixed_voters(evidence: &Evidence) -> (&[NodeId], Time) {
         Event::Fault { began, effect, .. } if !effect.removed.is_empty() => Some(*began),
         _ => None,
     });
+    let counts = logged_counts(evidence);
+    let in_force = counts.partition_point(|(at, _)| *at < booted_at(evidence)).saturating_sub(1);
+    let changed =
+        counts[in_force..].iter().find(|(_, count)| *count != nodes.len() as u64).map(|(at, _)| *at);
+    // The log shows a change only after it has taken effect. If no fault has requested it, its start is unknown.
+    match removals.min() {
+        Some(removed) if changed.is_none_or(|changed| removed <= changed) => (nodes, removed),
+        _ if changed.is_none() => (nodes, Time::MAX),
+        _ => (&[], 0),
+    }
+}
+
+/// Returns the numbers of voters that leaders have logged, in order. A follower that restarts logs old ones again.
+fn logged_counts(evidence: &Evidence) -> Vec<(Time, u64)> {
     let mut counts = Vec::new();
     let mut leads = false;
     for (place, event) in evidence.events() {
@@ -36,14 +50,31 @@ pub(super) fn fixed_voters(evidence: &Evidence) -> (&[NodeId], Time) {
         }
     }
     counts.order_by(|(at, _)| *at);
-    let in_force = counts.partition_point(|(at, _)| *at < booted_at(evidence)).saturating_sub(1);
-    let changed =
-        counts[in_force..].iter().find(|(_, count)| *count != nodes.len() as u64).map(|(at, _)| *at);
-    // The log shows a change only after it has taken effect. If no fault has requested it, its start is unknown.
-    match removals.min() {
-        Some(removed) if changed.is_none_or(|changed| removed <= changed) => (nodes, removed),
-        _ if changed.is_none() => (nodes, Time::MAX),
-        _ => (&[], 0),
+    counts
+}
+
+/// Returns a function for the configurations with which a campaign between two times may have counted its votes. That returns
+/// `None` if the system has removed voters by itself.
+///
+/// A winner has all committed entries, but may not have applied the last change among them. So a removal may matter even after
+/// its heal, until a later one has been committed.
+pub(super) fn electorates(evidence: &Evidence) -> impl Fn(Time, Time) -> Option<Configurations> {
+    let counts = logged_counts(evidence);
+    let mut removals = disturbances(evidence);
+    removals.retain(|fault| !fault.effect.removed.is_empty());
+    move |began, won| {
+        let committed = removals.iter().filter(|fault| fault.removed_at().is_some_and(|at| at <= began));
+        let since = committed.map(|fault| fault.began).max().unwrap_or(0);
+        let may_matter = |fault: &&Disturbance| fault.touches(since, won);
+        let possible =
+            possible_voters(&evidence.expectations.nodes, removals.iter().filter(may_matter), since, won);
+        let is_requested = |&(at, count): &(Time, u64)| {
+            let removed =
+                removals.iter().filter(|fault| fault.touches(at, at)).map(|fault| fault.effect.removed.len());
+            count as usize + removed.sum::<usize>() >= evidence.expectations.nodes.len()
+        };
+        let mut logged = counts.iter().filter(|(at, _)| (since.max(booted_at(evidence))..=won).contains(at));
+        (logged.all(is_requested) && possible.iter().all(|voters| !voters.is_empty())).then_some(possible)
     }
 }
 

@@ -115,6 +115,16 @@ pub(super) fn resolve(
         for scenario in scenarios {
             spec = spec.over(&scenario.prefers);
             spec.cluster.nodes = spec.cluster.nodes.or(scenario.nodes.first().copied());
+            if let (None, Some(nodes), Some(&fewest)) =
+                (given.cluster.nodes, spec.cluster.nodes, scenario.nodes.iter().min())
+                && nodes < fewest
+            {
+                return Err(Error::usage(format!(
+                    "--scenario: {} needs {fewest} nodes, but the run would have {nodes}",
+                    scenario.name
+                ))
+                .help("run the scenarios separately, or set --nodes"));
+            }
         }
     }
     let workload = spec.workload_on(system)?;

@@ -91,7 +91,7 @@ fn an_impossible_schedule_is_refused_with_the_reason() {
         ("--faults kill:n7", "at least 7 nodes"),
         ("--faults crash-at:point=nowhere", "has no failpoint `nowhere`"),
         ("--scenario half-split --time-limit 2", "at least 9 s"),
-        ("--scenario chain-of-three,half-split", "has assertions"),
+        ("--scenario half-split,chain-of-three", "has assertions"),
     ] {
         let message = plan(options, 1).expect_err(options).message;
         assert!(message.contains(reason), "{options}: {message}");

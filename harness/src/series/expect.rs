@@ -30,6 +30,8 @@ pub(crate) struct Expect {
     pub lost_unsynced: Option<bool>,
     /// The standard error of a node contains this text.
     pub log: Option<String>,
+    /// The cluster must have this number of nodes.
+    pub nodes: Option<usize>,
     /// Further kinds of violations that are no failure of the case.
     pub allowed: Vec<String>,
     /// The known finds that the system has. The report says when each was shown, and a miss is no failure. With this field, no
@@ -57,8 +59,12 @@ impl Expect {
             parts.next().map(str::parse::<AnomalyKind>).transpose().map_err(Error::usage)?;
             names::find("checker", name, CHECKERS.iter().copied(), |checker| checker.name)?;
         }
-        let has_conditions = !self.faults.is_empty() || self.lost_unsynced.is_some() || self.log.is_some();
-        let unused = [("expect.faults, lost-unsynced or log", has_conditions && self.violations.is_empty())];
+        let has_conditions = !self.faults.is_empty()
+            || self.lost_unsynced.is_some()
+            || self.log.is_some()
+            || self.nodes.is_some();
+        let unused =
+            [("expect.faults, lost-unsynced, nodes or log", has_conditions && self.violations.is_empty())];
         refuse_unused("without expect.violations", &unused)?;
         refuse_unused("without a flaw to show", &[("expect.optional", self.optional && !self.is_flaw())])
     }
@@ -80,12 +86,21 @@ impl Expect {
 
     /// Whether a run meets the conditions of the expected violation. Only a run with a directory has logs.
     pub(super) fn fits(&self, findings: &[Finding], evidence: &Evidence, run: Option<&RunDir>) -> bool {
+        self.fits_before(&|problem| problem.is_of_kind(&self.violations), findings, evidence, run)
+    }
+
+    /// Whether a run meets the conditions at the first violation that `is_meant`.
+    pub(super) fn fits_before(
+        &self,
+        is_meant: &dyn Fn(&Problem) -> bool,
+        findings: &[Finding],
+        evidence: &Evidence,
+        run: Option<&RunDir>,
+    ) -> bool {
         // A fault after the violation, such as the final power loss of a search, has not caused it.
         let mut shown_at = Time::MAX;
         for finding in findings {
-            let expected = finding
-                .violations()
-                .filter(|anomaly| Problem::of(finding, anomaly).is_of_kind(&self.violations));
+            let expected = finding.violations().filter(|anomaly| is_meant(&Problem::of(finding, anomaly)));
             shown_at = expected
                 .filter_map(|anomaly| checkers::completed_at(evidence, anomaly))
                 .fold(shown_at, Time::min);
@@ -108,6 +123,7 @@ impl Expect {
             && self.lost_unsynced.is_none_or(|lost| {
                 lost == injections.clone().any(|(_, effect)| !effect.lost_unsynced.is_empty())
             })
+            && self.nodes.is_none_or(|nodes| nodes == evidence.expectations.nodes.len())
             && self.log.as_ref().is_none_or(has_logged)
     }
 }

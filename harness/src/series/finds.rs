@@ -3,7 +3,10 @@
 use super::expect::Expect;
 use super::suite::{FINDS, SuiteEntry};
 use crate::plan::Plan;
-use crate::results::{run_dir::RunDir, signature::Problem};
+use crate::results::{
+    run_dir::RunDir,
+    signature::{Problem, problems},
+};
 use checkers::{Evidence, Finding};
 
 /// The first find whose symptoms a problem has, unless the plan has a fixed version or lacks the parameters of the find.
@@ -22,10 +25,14 @@ pub(super) fn known_find(
     };
     let is_possible =
         |find: &&SuiteEntry| find.vary.iter().any(is_affected) && !find.controls.contains(&variation);
+    let all = problems(findings);
     let explains = |expect: &Expect| {
         let related = expect.allowed.iter().filter(|kind| *kind != "any").chain(&expect.violations);
+        // The problem follows from the first violation of its run, or is that of a second bug.
         problem.is_of_kind(&related.cloned().collect::<Vec<_>>())
-            && expect.fits(findings, evidence, Some(run))
+            && all.iter().any(|(other, _)| other.is_of_kind(&expect.violations))
+            && (expect.fits(findings, evidence, Some(run))
+                || expect.fits_before(&|other| other == problem, findings, evidence, Some(run)))
     };
     let mut possible = FINDS.iter().filter(is_possible);
     possible.find(|find| find.expect.as_ref().is_some_and(explains)).map(|find| &*find.name)
@@ -45,7 +52,7 @@ mod tests {
             let mut plan = run.read_plan().expect(name);
             edit(&mut plan);
             let findings = crate::results::findings::read_findings(run.path()).expect(name).findings;
-            crate::results::signature::problems(&findings)
+            problems(&findings)
                 .iter()
                 .find_map(|(problem, _)| known_find(&plan, problem, &findings, &evidence, &run))
         };
@@ -57,6 +64,8 @@ mod tests {
             };
             assert_eq!(find_in("zookeeper-lost-write", &as_vault), expected);
         }
+        // A consequence of the repeated transaction does not show that transaction.
+        assert_eq!(find_in("zookeeper-lost-write", &|plan| plan.system = "ovsdb".to_owned()), None);
         assert_eq!(find("etcd-failed-fsync"), Some("etcd-failed-fsync"));
         assert_eq!(find("zookeeper-lost-write"), Some("zookeeper-lost-write"));
         assert_eq!(find("power-loss-without-fsync"), None);

@@ -81,6 +81,11 @@ fn repeat(
     let mut run_time = Duration::ZERO;
     if plan.simulation.is_none() {
         run_time = plan.duration() + Duration::from_secs(5);
+        if plan.stepped {
+            // Its plan is in stepped time, which says nothing about its cost.
+            let tally = &series.state().tallies[case];
+            run_time = Duration::from_secs_f64(tally.seconds / tally.runs.max(1) as f64);
+        }
         let normal_time = if plan.speed() > 1 { plan.duration() * plan.speed() } else { Duration::ZERO };
         if time < run_time * REPETITIONS.div_ceil(runner.jobs) + normal_time {
             return Ok(vec!["not repeated: too little of the budget was left".to_owned()]);

@@ -214,7 +214,10 @@ fn blocks(summary: &SeriesSummary, directory: &Path) -> Vec<ReportBlock> {
             |row: &&TrackedFailure| row.state == state && (row.is_news || state == Recurrence::Known);
         let items = summary.failures.iter().filter(is_shown).map(|row| {
             let mut line = format!("in {} of {}", row.failures, count(row.runs as usize, "run"));
-            if let Some(share) = rate(row.failures.min(row.runs) as usize, row.runs as usize) {
+            if !row.group.signature.problem.is_of_system() {
+                // The runs without a result are not among those that a rate counts.
+                line = format!("in {}", count(row.failures as usize, "run"));
+            } else if let Some(share) = rate(row.failures.min(row.runs) as usize, row.runs as usize) {
                 line += &format!(" ({:.1} % to {:.1} %)", share.low * 100.0, share.high * 100.0);
             }
             if summary.header.night().is_some() {

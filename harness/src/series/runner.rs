@@ -269,8 +269,12 @@ impl<'a> SeriesRunner<'a> {
                 && self.elapsed_s() > state.started_s + CLAIMED_WITHIN_S
                 && claimed_processors() < cores()
         };
+        // The pace rests on a guess until a run has ended, and too many heavy runs would all miss the end of the budget.
+        let is_guessed = self.is_open_ended(unit.case) && state.tallies[unit.case].runs == 0;
+        let own = state.running.iter().filter(|other| other.case == unit.case && !other.is_stepped).count();
         let has_processor = match unit.is_stepped {
             true => stepped < cores() || is_one_waiting(),
+            false if is_guessed && own >= cores() => false,
             // The pace leaves no time for stepped runs, which would starve.
             false if stepped > 0 && state.running.len() >= stepped + cores() => false,
             false => state.running.is_empty() || self.elapsed_s() >= state.next_start_s,

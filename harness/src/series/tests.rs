@@ -250,3 +250,30 @@ fn no_series_stays_green_after_one_more_violation_or_death() {
         fs::remove_dir_all(&results).expect("the directory is ours");
     }
 }
+
+#[test]
+fn only_a_case_with_finds_tolerates_what_resembles_one() {
+    let kind = violations().next().expect("a kind");
+    let [known, other] = ["linearizable", "crashes"].map(|checker| Problem {
+        checker: checker.to_owned(),
+        kind,
+        identity: String::new(),
+    });
+    let found = findings(&[(&known, "known"), (&other, "other")]);
+    let sign = |problem| Signature {
+        system: "mykv".to_owned(),
+        like: (problem == known).then(|| "etcd-lost-write".to_owned()),
+        problem,
+    };
+    for (finds, tolerated) in [(None, 0), (Some(vec!["etcd-lost-write".to_owned()]), 1)] {
+        let entry = SuiteEntry {
+            name: "a".to_owned(),
+            expect: Some(Expect { finds, ..Expect::default() }),
+            ..SuiteEntry::default()
+        };
+        let tally = Tally::of_run(&cases(&[entry]).expect("a valid entry")[0], 1, &found, false, &sign);
+        assert_eq!((tally.tolerated.len(), tally.failures.len()), (tolerated, 2 - tolerated));
+        assert!(tally.failures.iter().any(|group| group.signature.problem == other));
+        assert_eq!(tally.covered.times(crate::plan::Dimension::Violations, "etcd-lost-write"), 1);
+    }
+}

@@ -399,7 +399,7 @@ fn covered(plan: &Plan, evidence: &Evidence, summary: &Summary, values: &BTreeMa
         let mut begun = BTreeSet::new();
         for (_, event) in evidence.history.incidents() {
             if let Event::Fault { injection: Some(number), phase: FaultPhase::Inject, receipt, .. } = event
-                && receipt.outcome != Outcome::Skipped
+                && receipt.outcome == Outcome::Installed
             {
                 let Some(script) =
                     plan.schedule.script_of(*number).map(|position| &plan.schedule.0[position])

@@ -96,6 +96,14 @@ fn a_scenario_with_a_learner_is_refused_for_a_system_without_learners() {
 }
 
 #[apply(case)]
+fn an_earlier_scenario_does_not_make_the_cluster_too_small_for_a_later_one() {
+    let scratch = Scratch::new("scenarios-sizes");
+    let words = ["test", "--mode=simulated", "--scenario=all-crash,leader-keeps-a-minority"];
+    let text = shown(&harness(scratch.path(), &words).output().expect("the harness starts"));
+    assert!(text.contains("leader-keeps-a-minority needs 5 nodes"), "{text}");
+}
+
+#[apply(case)]
 fn fast_clocks_never_loosen_a_limit_in_real_time() {
     require(Needs::Clocks);
     let scratch = Scratch::new("scenarios-speed");

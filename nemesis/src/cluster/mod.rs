@@ -123,7 +123,8 @@ pub trait Membership {
     fn promote(&mut self, node: NodeId) -> Answer<()>;
 
     /// Removes the node from the cluster. The process of the removed node continues to run, unless the system stops it.
-    fn remove(&mut self, node: NodeId) -> Answer<()>;
+    /// A request that `overtakes` does not wait for the answers to earlier changes.
+    fn remove(&mut self, node: NodeId, overtakes: bool) -> Answer<()>;
     /// Requests that the leader transfers its leadership to this node. The answer is `Ok` only if the former leader
     /// confirms that this node is its successor.
     fn transfer(&mut self, to: NodeId) -> Answer<()>;

@@ -469,7 +469,7 @@ impl Membership for TestCluster {
         Answer::known(Ok(()))
     }
 
-    fn remove(&mut self, node: NodeId) -> Answer<()> {
+    fn remove(&mut self, node: NodeId, _overtakes: bool) -> Answer<()> {
         match self.flaw {
             Flaw::LeaderDoesNotRespond if self.leader.get() == Some(NodeId(1)) => {
                 self.leader_after_polls.set(Some((5, NodeId(2))));

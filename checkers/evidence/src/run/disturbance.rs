@@ -43,12 +43,14 @@ impl Disturbance {
         self.began <= until && self.ended.is_none_or(|ended| ended >= from)
     }
 
+    /// Returns the time at which a majority had reported the removal that this fault requested; `None` if it never did.
+    pub fn removed_at(&self) -> Option<Time> {
+        (self.shown && !self.effect.abandoned).then_some(self.injected)
+    }
+
     /// Returns whether the nodes that the fault removes were certainly no voters from `from` to `until`.
     pub(crate) fn has_removed(&self, from: Time, until: Time) -> bool {
-        self.shown
-            && !self.effect.abandoned
-            && self.injected <= from
-            && self.healing.is_none_or(|(began, _)| until <= began)
+        self.removed_at().is_some_and(|at| at <= from) && self.healing.is_none_or(|(began, _)| until <= began)
     }
 
     /// Names the fault and its nodes: `kill of n1+n2`.

@@ -2,7 +2,8 @@
 //! that receives a request. The description of the system has the request.
 //!
 //! A request may take seconds. So each request runs in its own thread, and the nemesis polls for the response. Changes
-//! are sent one after the other: a request waits until the cluster has answered all earlier changes.
+//! are sent one after the other: a request waits until the cluster has answered all earlier changes, unless its fault
+//! is meant to overlap them.
 //!
 //! In some systems, a removed node ends by itself. A node counts as removed from the request for its removal until its
 //! start as a new member, and the harness reports no death if it ends during this time.
@@ -88,7 +89,7 @@ impl Membership for RunningCluster {
     fn add(&mut self, node: NodeId) -> Answer<()> {
         self.states().added.insert(node);
         match self.api().has(Action::Add) {
-            true => self.change(Action::Add, "add", node),
+            true => self.change(Action::Add, "add", node, false),
             // A node of such a system joins by itself.
             false => Answer::known(self.rejoin(node, &self.node_ids().into_iter().collect())),
         }
@@ -118,22 +119,22 @@ impl Membership for RunningCluster {
     fn promote(&mut self, node: NodeId) -> Answer<()> {
         // Without this action, the system promotes a learner by itself.
         match self.api().has(Action::Promote) {
-            true => self.change(Action::Promote, "promote", node),
+            true => self.change(Action::Promote, "promote", node, false),
             false => Answer::known(Ok(())),
         }
     }
 
-    fn remove(&mut self, node: NodeId) -> Answer<()> {
+    fn remove(&mut self, node: NodeId, overtakes: bool) -> Answer<()> {
         self.states().added.remove(&node);
         if self.api().description.node.rejoins_empty || !self.api().has(Action::Add) {
             // Insert the node before the request is sent, because the node may end before the response arrives.
             self.states().removed.insert(node);
         }
-        self.change(Action::Remove, "remove", node)
+        self.change(Action::Remove, "remove", node, overtakes)
     }
 
     fn transfer(&mut self, to: NodeId) -> Answer<()> {
-        self.change(Action::Transfer, "transfer leadership to", to)
+        self.change(Action::Transfer, "transfer leadership to", to, false)
     }
 }
 
@@ -143,7 +144,7 @@ impl RunningCluster {
     }
 
     /// Sends the request to the leader, because every other node would forward it to the leader.
-    fn change(&self, change: Action, action: &'static str, node: NodeId) -> Answer<()> {
+    fn change(&self, change: Action, action: &'static str, node: NodeId, overtakes: bool) -> Answer<()> {
         let refused = move |reason| ClusterError::Refused { action, node, reason };
         let Some(leader) = nemesis::cluster::Cluster::leader(self) else {
             return Answer::known(Err(refused("no leader is known".to_owned())));
@@ -151,7 +152,9 @@ impl RunningCluster {
         let (api, leader_spec, spec) = (self.api(), self.spec(leader).clone(), self.spec(node).clone());
         let position = ChangeOrder::new(&self.shared.changes, Some(leader));
         Answer::of(move || {
-            position.wait();
+            if !overtakes {
+                position.wait();
+            }
             api.change(change, &leader_spec, &spec).map_err(|error| refused(error.to_string()))
         })
     }

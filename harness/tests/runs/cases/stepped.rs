@@ -45,13 +45,16 @@ fn the_chosen_nodes_win_by_a_delivery_from_their_voters() {
 }
 
 #[apply(case)]
-fn conducted_scenarios_find_their_bugs_and_nothing_else() {
+fn stepped_scenarios_find_their_bugs_and_nothing_else() {
     require(Needs::Steps);
     let checkout = Checkout::without_python("conducted");
     for (scenario, bug) in [
         ("figure-8", "commit-old-term"),
         ("answer-outlives-its-term", "accept-old-ack"),
         ("rival-changes", "change-before-commit"),
+        ("rounds-with-a-learner", "learner-votes"),
+        ("minority-removes-the-others --mode stepped", "two-changes-at-once"),
+        ("former-member-takes-a-side --mode stepped", "removed-leader-counts-itself"),
     ] {
         let batch = if scenario == "figure-8" { 2 } else { 128 };
         let test = format!("{BLACK_BOX} --param append_entries_max={batch} --scenario {scenario}");

@@ -128,28 +128,38 @@ pub(super) fn is_voter(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult<b
     Ok(seen.unwrap_or(false))
 }
 
+/// How a removal is requested.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ask {
+    /// From each leader, until it is applied.
+    Repeatedly,
+    /// From the current leader.
+    Once,
+    /// The same, even while another change is pending.
+    Blindly,
+}
+
 /// Removes the node from the cluster, and verifies that a majority of the remaining members report a configuration without
 /// this node. With `is_abandoned`, verifies that this does not happen.
-pub(super) fn remove(
-    cx: &mut FaultContext<'_>,
-    node: NodeId,
-    is_abandoned: bool,
-    asks_once: bool,
-) -> FaultResult {
-    let has_asked = std::cell::Cell::new(false);
+pub(super) fn remove(cx: &mut FaultContext<'_>, node: NodeId, is_abandoned: bool, ask: Ask) -> FaultResult {
+    let has_asked = std::cell::Cell::new(ask == Ask::Blindly);
+    // An unanswered change would delay the survey of the members, and so this request.
+    let _pending = if has_asked.get() { Some(membership(cx.cluster)?.remove(node, true)) } else { None };
     let applied: Applied = |survey, node| survey.majority(|members| !members.contains_key(&node));
     let request = |membership: &mut dyn Membership, members: &Members| {
-        if has_asked.replace(true) && asks_once {
+        if has_asked.replace(true) && ask != Ask::Repeatedly {
             return Answer::known(Ok(()));
         }
         if members.iter().any(|(other, suffrage)| *other != node && *suffrage == Suffrage::Voter) {
-            return membership.remove(node);
+            return membership.remove(node, false);
         }
         let reason = "it is the last voter".to_owned();
         Answer::known(Err(ClusterError::Refused { action: "remove", node, reason }))
     };
     let (members, seen) = until(cx, node, APPLIED_WITHIN, applied, &request)?;
-    cx.proof.require(members.is_some() != is_abandoned, seen);
+    cx.active.stale_request |= ask == Ask::Blindly && members.is_none();
+    let is_proven = if is_abandoned { has_asked.get() && members.is_none() } else { members.is_some() };
+    cx.proof.require(is_proven, seen);
     Ok(())
 }
 

@@ -13,7 +13,7 @@ use super::{Fault, FaultModel, InjectionParams, Mechanism, Needs, Param, Range};
 use crate::Rng;
 use crate::cluster::{ActiveFault, ClusterError};
 use crate::target::Target;
-use changes::{add_learner, is_voter, is_voter_for_majority, make_voter, remove};
+use changes::{Ask, add_learner, is_voter, is_voter_for_majority, make_voter, remove};
 
 pub(super) mod changes;
 pub(super) mod transfer;
@@ -23,8 +23,8 @@ const STAY: Param = Param::choice("stay", &["removed", "learner"], &["removed"])
 const EXPECT: Param = Param::new("expect", Range::OptionalWord(&["abandoned"]))
     .about("the step counts as installed only if its request has no effect until the end of the step");
 
-const ASK: Param = Param::new("ask", Range::OptionalWord(&["once"]))
-    .about("only the current leader gets the request, and no successor");
+const ASK: Param = Param::new("ask", Range::OptionalWord(&["once", "blindly"]))
+    .about("once: only the current leader gets the request, and no successor; blindly: the same, even while another change is pending");
 
 /// The time for which a heal tries to make a node a voter again. Other faults may prevent this while they last.
 const RESTORED_WITHIN: Duration = Duration::from_secs(60);
@@ -81,15 +81,22 @@ fn is_abandoned(injection: &InjectionParams<'_>) -> bool {
 }
 
 fn remove_all(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
+    let asks = [("once", Ask::Once), ("blindly", Ask::Blindly)];
+    let named = asks.into_iter().find(|(word, _)| injection.params.has_word(ASK.name, word));
+    let ask = named.map_or(Ask::Repeatedly, |(_, ask)| ask);
     for &node in injection.targets {
-        if !is_voter(cx, node)? {
+        if ask == Ask::Blindly && cx.cluster.leader().is_none() {
+            cx.proof.note(Nemesis.saw("no leader is known").on(node));
+            continue;
+        }
+        if ask != Ask::Blindly && !is_voter(cx, node)? {
             cx.proof.note(MemberList.saw("no majority reports that it is a voter").on(node));
             continue;
         }
         cx.acts_now();
         cx.active.removed.insert(node);
         cx.active.abandoned = is_abandoned(injection);
-        remove(cx, node, is_abandoned(injection), injection.params.has_word(ASK.name, "once"))?;
+        remove(cx, node, is_abandoned(injection), ask)?;
         if injection.params.has_word(STAY.name, "learner")
             && !is_abandoned(injection)
             && !cx.proof.is_missing()
@@ -104,7 +111,7 @@ fn wipe(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut R
     for &node in injection.targets {
         let Some((identity, _)) = running_target(cx, node)? else { continue };
         cx.active.removed.insert(node);
-        remove(cx, node, false, false)?;
+        remove(cx, node, false, Ask::Repeatedly)?;
         if cx.proof.is_missing() {
             // The node may still be a member of the cluster. The data of a member must not be deleted, because a
             // member must not lose its votes.
