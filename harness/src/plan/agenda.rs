@@ -81,9 +81,16 @@ impl Agenda {
             }
         }
         batches.order_by(|batch| (batch.rank, batch.setup.is_fallback));
-        // The first run shows whether stepping pays, so it is a short one.
+        // The first run shows whether stepping pays, so it is a short one, of a size that every system allows. The second
+        // one must not have to wait for that answer.
+        if let Some(free) =
+            batches.iter().position(|batch| batch.setup.is_stepped != Some(true) && batch.rank == 0)
+        {
+            batches[..=free].rotate_right(1);
+        }
         let conducted = (0..batches.len()).filter(|&position| {
-            batches[position].setup.is_stepped == Some(true) && batches[position].rank == 0
+            let Batch { setup, rank, .. } = &batches[position];
+            setup.is_stepped == Some(true) && *rank == 0 && setup.nodes.is_none_or(|nodes| nodes >= 3)
         });
         if let Some(shortest) = conducted.min_by_key(|&position| batches[position].length_ms) {
             batches[..=shortest].rotate_right(1);

@@ -136,7 +136,7 @@ impl Covered {
     }
 
     /// Whether most stepped runs have had to use real time, or were costly; `None` before the first one has ended.
-    pub(super) fn is_stepping_futile(&self) -> Option<bool> {
+    pub(crate) fn is_stepping_futile(&self) -> Option<bool> {
         let stepped = self.times(Dimension::Speeds, STEPPED);
         let strained = self.times(Dimension::Strained, STEPPED);
         (stepped + strained > 0).then_some(2 * strained > stepped)

@@ -269,17 +269,26 @@ impl<'a> SeriesRunner<'a> {
                 && self.elapsed_s() > state.started_s + CLAIMED_WITHIN_S
                 && claimed_processors() < cores()
         };
-        // The pace rests on a guess until a run has ended, and too many heavy runs would all miss the end of the budget.
-        let is_guessed = self.is_open_ended(unit.case) && state.tallies[unit.case].runs == 0;
-        let own = state.running.iter().filter(|other| other.case == unit.case && !other.is_stepped).count();
         let has_processor = match unit.is_stepped {
             true => stepped < cores() || is_one_waiting(),
-            false if is_guessed && own >= cores() => false,
             // The pace leaves no time for stepped runs, which would starve.
             false if stepped > 0 && state.running.len() >= stepped + cores() => false,
             false => state.running.is_empty() || self.elapsed_s() >= state.next_start_s,
         };
-        (has_processor || !is_paced) && !state.running.iter().any(is_alone)
+        ((has_processor && !self.awaits_cost(state, unit)) || !is_paced)
+            && !state.running.iter().any(is_alone)
+    }
+
+    /// Whether the first runs of a search must still show what their mode costs. Too many heavy ones would all outlast the budget.
+    fn awaits_cost(&self, state: &RunnerState, unit: &Unit) -> bool {
+        let tally = &state.tallies[unit.case];
+        let is_alike = |other: &&Unit| other.case == unit.case && other.is_stepped == unit.is_stepped;
+        let alike = state.running.iter().filter(is_alike).count();
+        self.is_open_ended(unit.case)
+            && match unit.is_stepped {
+                true => alike > 0 && tally.covered.is_stepping_futile().is_none(),
+                false => alike >= cores() && tally.runs == 0,
+            }
     }
 
     fn start(&self, state: &mut RunnerState, unit: &Unit) {
