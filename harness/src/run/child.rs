@@ -17,6 +17,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 
 use std::time::{Duration, Instant};
 
+use checkers::Evidence;
+use checkers::history::Phase;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::signal::{Signal, kill};
@@ -30,6 +32,7 @@ use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::print_if_silent;
+use crate::results::evidence::read_evidence;
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
 
@@ -182,14 +185,25 @@ impl Runner {
         let run = RunDir::open(Path::new(printed["run"].as_str().unwrap_or_default()))?;
         let is_invalid = output.status.code() == Some(1);
         if (children.is_cancelled() && !is_invalid) || is_interrupted() {
-            // A scheduler signals the nodes too, so only a violation says something about the system. The series collects it.
-            if !is_invalid {
+            // A scheduler signals the nodes too, so only a violation or a long outage says something about the system. The series collects both.
+            if !is_invalid && !is_stuck(&run) {
                 run.remove()?;
             }
             return Err(Error::harness("interrupted"));
         }
         Ok(RunResult { found: read_findings(run.path())?, run, cpu_s })
     }
+}
+
+/// Whether no request of an unfinished run has succeeded for longer than its cluster would have had to recover.
+pub(crate) fn is_stuck(run: &RunDir) -> bool {
+    let Ok((Evidence { history, expectations, .. }, _)) = read_evidence(run) else { return false };
+    let served = history.operations().iter().filter(|operation| operation.reply().is_some());
+    let last =
+        served.filter_map(|operation| operation.completed_at).max().or(history.phase_start(Phase::Drive));
+    last.is_some_and(|last| {
+        history.last_time().saturating_sub(last) / 1_000_000 > expectations.recovery_limit_ms
+    })
 }
 
 /// Waits for a run. While this process prints nothing else, it repeats the last line of the run.

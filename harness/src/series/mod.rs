@@ -111,9 +111,7 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
             print_progress("a program under test has changed");
             continue;
         };
-        if end.is_interrupted {
-            worker.collect_interrupted()?;
-        }
+        end.problems.extend(worker.collect_interrupted()?);
         if let Some(saved) = &suite.saved {
             end.problems.extend(investigate::check_saved(saved).unwrap_or_else(|error| vec![error.message]));
         }

@@ -256,7 +256,8 @@ impl<'a> Worker<'a> {
     }
 
     /// Adds the violations of runs that a signal has ended, in this attempt or in an earlier one. No unit has counted them.
-    pub(super) fn collect_interrupted(&self) -> Result<()> {
+    /// Returns a problem for each other one that was stuck, because a livelock can make a run outlast any budget.
+    pub(super) fn collect_interrupted(&self) -> Result<Vec<String>> {
         let directory = &self.journal.directory;
         let folders = |path: PathBuf| {
             std::fs::read_dir(path)
@@ -274,8 +275,14 @@ impl<'a> Worker<'a> {
             uncounted
                 .extend(folders(attempt.join("runs")).flat_map(folders).filter(|run| !counted.contains(run)));
         }
+        let mut problems = Vec::new();
         for path in uncounted {
-            let Some((run, tally)) = self.judge_interrupted(&path) else { continue };
+            let Some((case, run, tally)) = self.judge_interrupted(&path) else { continue };
+            let matters =
+                path.starts_with(directory) && tally.invalid == 0 && !self.cases[case].case.expect.is_flaw();
+            if matters && child::is_stuck(&run) {
+                problems.push(format!("an unfinished run had served nothing for longer than the recovery limit; run `harness replay {}`", path.display()));
+            }
             for group in tally.failures {
                 if group.is_violation() && !examples::exists(directory, &group.signature) {
                     let signature = group.signature.clone();
@@ -284,11 +291,11 @@ impl<'a> Worker<'a> {
                 }
             }
         }
-        Ok(())
+        Ok(problems)
     }
 
-    /// Returns `None` for a run that was killed before it had a history.
-    fn judge_interrupted(&self, path: &Path) -> Option<(RunDir, Tally)> {
+    /// Returns the case too; `None` for a run that was killed before it had a history.
+    fn judge_interrupted(&self, path: &Path) -> Option<(usize, RunDir, Tally)> {
         let run = RunDir::open(path).ok()?;
         let found =
             read_findings(path).or_else(|_| judge_run(&run).and_then(|_| read_findings(path))).ok()?;
@@ -306,7 +313,7 @@ impl<'a> Worker<'a> {
             case,
             FinishedRun { plan: &plan, evidence: &evidence, found, run: Some(&run), packets: None },
         );
-        Some((run, tally))
+        Some((case, run, tally))
     }
 
     fn tally(&self, case: usize, judged: FinishedRun<'_>) -> Tally {

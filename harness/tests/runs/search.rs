@@ -158,3 +158,16 @@ fn a_sweep_crashes_at_successive_operations_and_then_needs_the_crashed_node() {
     }
     assert_eq!(history.matches("a write succeeded").count(), 4);
 }
+
+#[apply(case)]
+#[ignore = "it needs a boot within its budget; runs every night"]
+fn sweep_that_ends_during_a_long_outage_names_the_stuck_run() {
+    let scratch = Scratch::new("search-stuck");
+    let [scenario, suite] = ["stuck.toml", "suite.toml"].map(|name| scratch.path().join(name));
+    fs::write(&scenario, "[stuck]\nsteps = \"kill all\\nwait 600\"").expect("the file is ours");
+    let options = format!("scenario = '{}', nodes = 3, recovery-limit = 8", scenario.display());
+    fs::write(&suite, format!("[[entries]]\nname = 'a'\nbudget = '20s'\nrun = {{ {options} }}"))
+        .expect("the file is ours");
+    let summary = run(&scratch.path().join("results"), &format!("suite {} --jobs 1", suite.display()), 2);
+    assert!(summary.to_string().contains("had served nothing"), "{summary}");
+}
