@@ -127,7 +127,12 @@ fn excuse(evidence: &Evidence, faults: &[Disturbance], end: &NodeExit) -> Option
         Some(ExitIntent::DiskError) => effects
             .any(|effect| effect.faulty_disk.contains(&end.node) && effect.sync_delay_ms.is_none())
             .then_some(Exception::StopAfterDiskError),
-        None => None,
+        // The disk reports no error for a flipped bit, but the node should notice it and refuse to run.
+        None => faults
+            .iter()
+            .filter(|fault| fault.fault == "bit-flip" && fault.shown && fault.touches(end.died, end.died))
+            .any(|fault| fault.nodes.contains(&end.node))
+            .then_some(Exception::StopAfterDiskError),
     }
 }
 

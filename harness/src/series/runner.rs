@@ -462,6 +462,9 @@ fn result(tally: &Tally) -> String {
     if let Some(error) = tally.errors.first() {
         return error.lines().next().unwrap_or_default().to_owned();
     }
+    if tally.runs == 0 && tally.covered.is_stepping_futile() == Some(true) {
+        return "abandoned: stepping is too slow for this system".to_owned();
+    }
     let (groups, remark) =
         if tally.failures.is_empty() { (&tally.tolerated, ", tolerated") } else { (&tally.failures, "") };
     let Some(worst) = groups.iter().max_by_key(|group| group.verdict) else { return "valid".to_owned() };

@@ -32,6 +32,8 @@ use crate::simulation::{self, simulate};
 
 /// A stepped run with more processor seconds is costly, unless its own time is longer still. A usual one takes 2 to 10.
 const COSTLY_S: f64 = 30.0;
+/// A search waits for its first stepped run, but at most this long. On a JVM with frequent timers, it can take ten minutes.
+const TRIAL_MAX: Duration = Duration::from_secs(90);
 
 /// A run on real processes, or a batch of simulated runs.
 #[derive(Clone, Debug, PartialEq)]
@@ -139,7 +141,17 @@ impl<'a> Worker<'a> {
         // A known or allowed violation must not hide what the rest of the run would show.
         runner.keep_going = entry.is_measured() || !prepared.case.expect.allows_all();
         runner.keep_files = self.options.keeps_runs;
-        let error = match runner.run_until(&config.admit(plan.clone())?, is_over) {
+        let is_trial = plan.stepped
+            && !config.stepped
+            && prepared.case.spec.time_limit.is_none()
+            && covered.is_stepping_futile().is_none();
+        let began = Instant::now();
+        let is_too_slow = || is_trial && began.elapsed() > TRIAL_MAX;
+        let error = match runner.run_until(&config.admit(plan.clone())?, &|| is_over() || is_too_slow()) {
+            Ok(None) if is_too_slow() => {
+                record.tally.covered.add(Dimension::Strained, STEPPED, 1);
+                return Ok(());
+            }
             Ok(None) => return Ok(()),
             Ok(Some(result)) => return self.add_real(&plan, result, record),
             Err(error) => error,

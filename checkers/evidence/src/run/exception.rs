@@ -58,7 +58,9 @@ impl Exception {
     /// Describes what is excused, and within which limits.
     pub fn about(self) -> &'static str {
         match self {
-            Self::StopAfterDiskError => "a node stops within 5 s after its own disk has returned an error",
+            Self::StopAfterDiskError => {
+                "a node stops within 5 s after its own disk has returned an error, or exits without a crash while a bit on that disk is flipped"
+            }
             Self::StopOnClockSkew => {
                 "a node stops with the declared message, while its own clock or those of half of the nodes are skewed, or within 5 s afterwards"
             }
