@@ -72,7 +72,7 @@ impl Diagnosis {
             nodes.clone_from(&evidence.expectations.nodes);
         }
         let faults = likely_faults(evidence, &case, first, &nodes, at);
-        // The states are compared only at the end of the run, so any restart can be the cause.
+        // States are compared only now and then, so any earlier restart can be the cause.
         let is_timeless = symptom == Symptom::OutOfBounds
             || (symptom == Symptom::DifferenceAtTheEnd
                 && faults.iter().all(|fault| fault.effect.lost_unsynced.is_empty()));

@@ -135,9 +135,10 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
             planner.base.admit(plan)?
         }
     };
-    // The program file may have changed since the plan was drawn.
+    // The program file may have changed since the plan was drawn. A harness that starts many runs watches it by itself, because
+    // a hash can cost a tenth of a run.
     let (mut plan, mut rebuilt) = (Plan::clone(&admitted), false);
-    for program in plan.program.iter_mut().chain(&mut plan.other_program) {
+    for program in plan.program.iter_mut().chain(&mut plan.other_program).filter(|_| !args.localized) {
         match plan.described.as_ref().filter(|_| program.package.is_none()) {
             // For a user's own system, a changed program file is allowed: the run shows whether the new build still fails.
             Some(_) => rebuilt |= program.renew()?,

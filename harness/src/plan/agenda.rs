@@ -16,8 +16,8 @@ use crate::error::Result;
 use crate::spec::left_out::LeftOut;
 use crate::spec::scenario::Scenario;
 
-/// One in this number of the runs that could be stepped uses real time.
-const REAL_TIME_PERIOD: u64 = 4;
+/// One in this number of the runs that could be stepped uses real time, which costs about twice as much.
+const REAL_TIME_PERIOD: u64 = 6;
 
 /// The batches of a pass. It is empty for anything but a search among scenarios.
 #[derive(Default)]
@@ -151,13 +151,16 @@ impl Stage<'_> {
                 let turn = pass.wrapping_mul(times_per_pass(scenario)).wrapping_add(batch.rank);
                 self.turn = turn.wrapping_mul(rounds).wrapping_add(round);
                 let mut drawn = self.scripts(scenario, ChosenBy::Seed)?;
+                if round > 0 && drawn.late_founder().is_some() {
+                    continue;
+                }
                 self.end_repetitions(&mut drawn.0);
                 all.push(drawn);
             }
         }
         all.shuffle(&mut self.rng);
-        // Some rules cannot be checked after a change of members.
-        all.order_by(|drawn| drawn.needs(Needs::Membership));
+        // A first boot can only be at the beginning, and some rules cannot be checked after a change of members.
+        all.order_by(|drawn| (drawn.late_founder().is_none(), drawn.needs(Needs::Membership)));
         let mut scripts = Vec::from_iter(all.into_iter().flat_map(|drawn| drawn.0));
         scripts.extend(
             [self.each_node_leads(), self.final_crash()]

@@ -6,7 +6,7 @@ use checkers::TraceCoverage;
 use checkers::text::joined;
 use nemesis::faults::Needs;
 use nemesis::script::Schedule;
-use systems::Action;
+use systems::{Action, Settings};
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
@@ -27,6 +27,10 @@ use crate::spec::{Mode, RunSpec, Span, refuse_unused};
 const SEARCH_TIMEOUTS: u64 = 60;
 
 const STEPPING: &str = "mode=stepped,speed=1";
+
+/// The heartbeats per election timeout in the stepped runs of a search, which is the least that etcd allows. They are most of the
+/// messages of such a run, and no load delays them.
+const STEPPED_HEARTBEATS: u64 = 5;
 
 /// The length of a simulated run with dense faults, in election timeouts.
 const DENSE_TIMEOUTS: u64 = 20;
@@ -339,6 +343,10 @@ impl Planner {
             needed = format!("{needed},{STEPPING}");
         }
         let mut options = vec![needed];
+        let Settings { heartbeat_ms, election_ms, .. } = self.base.settings;
+        if turn.is_stepped || self.base.stepped {
+            options.push(format!("heartbeat={}ms", heartbeat_ms.max(election_ms / STEPPED_HEARTBEATS)));
+        }
         if !turn.is_stepped {
             options.push(format!("speed={}", covered.sustained(self.base.speed())));
         }

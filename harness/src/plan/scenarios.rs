@@ -32,7 +32,7 @@ const TURNS: u64 = 1 << 40;
 impl Stage<'_> {
     /// Runs the scenarios in order, and again as often as they fit into the time limit. An assertion is written for one round.
     pub(super) fn in_order(&mut self, scenarios: &[Arc<Scenario>]) -> Result<Schedule> {
-        let is_repeated = scenarios
+        let mut is_repeated = scenarios
             .iter()
             .flat_map(|scenario| &scenario.expectations)
             .all(|expected| !expected.bound.is_asserted);
@@ -49,6 +49,7 @@ impl Stage<'_> {
             if !fits && !schedule.0.is_empty() {
                 return Ok(schedule);
             }
+            is_repeated &= round.late_founder().is_none();
             schedule.0.extend(round.0);
             self.turn = self.turn.wrapping_add(1);
         }
@@ -79,6 +80,10 @@ impl Stage<'_> {
                 let longer_ms = length_ms + drawn.length_ms(self.plan.settings.election_ms);
                 if length_ms == 0 || longer_ms <= self.plan.time_limit_ms {
                     length_ms = longer_ms;
+                    if drawn.late_founder().is_some() {
+                        schedule.0.splice(..0, drawn.0);
+                        continue;
+                    }
                     order.push((key, scenario));
                     if drawn.needs(Needs::Membership) {
                         changes.extend(drawn.0);

@@ -17,6 +17,7 @@ type Variations = &'static [(&'static str, f64, &'static str)];
 /// For scenarios. Queues are missing: with as many unknown outcomes as these cause, their check takes longer than ten runs.
 pub(super) const FOR_SCENARIOS: Variations = &[
     ("snapshot-entries", 0.5, "20 50"),
+    ("workload", 0.75, "fresh-register"),
     ("workload", 0.17, "set set txn append counter"),
     ("workload", 0.19, "unguarded-counter unguarded-append"),
 ];

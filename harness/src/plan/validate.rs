@@ -5,8 +5,8 @@ use std::path::Path;
 use checkers::Consistency;
 use checkers::history::OpKind;
 use checkers::model::Object;
-use nemesis::faults::{Fault, NAMED_PROCESS, Needs, Params};
-use nemesis::script::{Script, Step};
+use nemesis::faults::{BEFORE, Fault, NAMED_PROCESS, Needs, Params};
+use nemesis::script::{Injection, Script, Step};
 use systems::names::is_plain_name;
 use systems::{Action, Guard, MAIN_PROCESS, System, TIMEOUT_MAX_MS};
 
@@ -240,7 +240,8 @@ impl Plan {
     /// Checks that the system has the process, the action and the failpoint that the settings of a fault name.
     pub(super) fn check_injection(&self, fault: &Fault, params: &Params) -> Result<()> {
         let name = &self.system;
-        if self.simulation.is_some() && (!fault.is_simulated() || params.has_word("ask", "once")) {
+        let is_late = params.optional_word(BEFORE.name).is_some();
+        if self.simulation.is_some() && (!fault.is_simulated() || params.has_word("ask", "once") || is_late) {
             return Err(Error::usage("it cannot be simulated").help("remove --mode simulated"));
         }
         if self.stepped && fault.needs == Needs::Packets {
@@ -261,6 +262,15 @@ impl Plan {
             if process != MAIN_PROCESS && !further.contains(&process) {
                 return Err(error.help(format!("its processes are {MAIN_PROCESS}, {}", further.join(", "))));
             }
+        }
+        let system = self.system();
+        if is_late
+            && (!system.file.has(Action::Members) || system.starts_in_order() || !system.steps.is_empty())
+        {
+            return Err(Error::usage(format!(
+                "the boot cannot show that {name} counts a node that has never run"
+            ))
+            .help("it needs `actions.members`, and nodes that get all members on their command line"));
         }
         if params.has_word("stay", "learner") && !self.system().file.has(Action::Promote) {
             return Err(Error::usage(format!("the harness cannot promote a learner of {name}"))
@@ -290,6 +300,15 @@ pub(super) fn check_script(script: &Script, nodes: u16) -> Result<()> {
     if let Some(step) = script.move_without_hold() {
         return Err(
             Error::usage(format!("`{step}`: no `hold` is in force")).help("write `hold all` before it")
+        );
+    }
+    let is_late = |injection: &&Injection| injection.params.optional_word(BEFORE.name).is_some();
+    if script.injections().filter(is_late).count() > usize::from(script.late_founder().is_some()) {
+        return Err(Error::usage("`kill:before=boot` must be the first step, and name one node, such as n3"));
+    }
+    if script.late_founder().is_some() && nodes < 3 {
+        return Err(
+            Error::usage("`kill:before=boot`: the other nodes must be a majority").help("raise --nodes")
         );
     }
     let mut faults = 0;

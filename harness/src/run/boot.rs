@@ -12,7 +12,7 @@ use checkers::history::{Completion, ExitIntent, NodeId};
 use checkers::log_lines::{is_logged_error, printable};
 use nemesis::net::{Endpoint, Network, foreign};
 use systems::{Action, Client, NodeSpec};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Error, ErrorOrigin, Result};
 use crate::os::logs;
@@ -28,6 +28,8 @@ use crate::workload::{self, Workload};
 const OBSERVER_LIMIT: Duration = Duration::from_secs(2);
 /// The number of times that a restarted node may end during the boot.
 const CRASH_LOOP: usize = 10;
+/// The other nodes get this part of the boot limit to serve without a founder that is to start late.
+const LATE_FOUNDER_PART: u32 = 3;
 /// Time between two attempts to complete an operation through a starting node.
 const RETRY_PERIOD: Duration = Duration::from_millis(25);
 
@@ -49,22 +51,43 @@ pub async fn boot(
 ) -> Result<RunningCluster> {
     let cluster = RunningCluster::new(plan, run, network)?;
     check_client_port(&cluster)?;
-    let workload = workload::find(&plan.workload)?;
     let began = Instant::now();
+    let mut nodes = cluster.node_ids();
+    let late = plan.schedule.late_founder();
+    nodes.retain(|&node| Some(node) != late);
     let in_order = cluster.system().starts_in_order();
     if !in_order {
-        cluster.node_ids().into_iter().try_for_each(|node| cluster.start_first(node))?;
+        nodes.iter().try_for_each(|&node| cluster.start_first(node))?;
     }
-    for node in cluster.node_ids() {
-        if in_order {
-            cluster.start_first(node)?;
+    let serve = async |nodes: &[NodeId]| {
+        for &node in nodes {
+            if in_order {
+                cluster.start_first(node)?;
+            }
+            let is_last = nodes.last() == Some(&node);
+            tokio::select! {
+                served = wait_until_serving(plan, &cluster, (node, is_last), began, progress, stop) => served?,
+                never = progress.remind() => never,
+            }
         }
-        tokio::select! {
-            served = wait_until_serving(plan, &cluster, workload, node, began, progress, stop) => served?,
-            never = progress.remind() => never,
+        Ok::<_, Error>(())
+    };
+    match late {
+        None => serve(&nodes).await?,
+        Some(late) => {
+            let limit = Duration::from_secs(cluster.system().node.boot_limit_s) / LATE_FOUNDER_PART;
+            match timeout(limit, serve(&nodes)).await {
+                Ok(served) => served?,
+                // Some systems wait for all founders. The fault is then skipped.
+                Err(_) => {
+                    cluster.start_first(late)?;
+                    nodes = cluster.node_ids();
+                    serve(&nodes).await?;
+                }
+            }
         }
     }
-    let first = cluster.node_ids()[0];
+    let first = nodes[0];
     let mut client = cluster.system().client(cluster.spec(first), plan.client_options());
     client.prepare().await.map_err(|reason| {
         Error::harness(format!("all nodes serve, but the preparation of the clients failed: {reason}"))
@@ -78,7 +101,12 @@ pub async fn boot(
     let leader = leads(cluster.observer().leader(), cluster.system().has_terms());
     progress.phase(
         "boot",
-        &format!("{0}/{0} nodes serve after {1:.1} s, {leader}", plan.nodes, began.elapsed().as_secs_f64()),
+        &format!(
+            "{}/{} nodes serve after {:.1} s, {leader}",
+            nodes.len(),
+            plan.nodes,
+            began.elapsed().as_secs_f64()
+        ),
     );
     Ok(cluster)
 }
@@ -94,16 +122,17 @@ fn check_client_port(cluster: &RunningCluster) -> Result<()> {
     })
 }
 
+/// The last node of a boot must also report all nodes as voters.
 async fn wait_until_serving(
     plan: &Plan,
     cluster: &RunningCluster,
-    workload: &Workload,
-    node: NodeId,
+    (node, is_last): (NodeId, bool),
     began: Instant,
     progress: &ProgressView,
     stop: &StopRequest,
 ) -> Result<()> {
     let system = cluster.system();
+    let workload = workload::find(&plan.workload)?;
     let mut client = cluster.system().client(cluster.spec(node), plan.client_options());
     let (mut last_death, mut deaths) = (None::<Death>, BTreeMap::<NodeId, usize>::new());
     progress.waiting("boot", &format!("waiting for {node}"));
@@ -114,7 +143,10 @@ async fn wait_until_serving(
                 .await
                 .map_err(|error| format!("its client's last error: {error}")),
         };
-        let Err(obstacle) = obstacle.and_then(|()| all_vote(cluster, node)) else { break };
+        let Err(obstacle) = obstacle.and_then(|()| if is_last { all_vote(cluster, node) } else { Ok(()) })
+        else {
+            break;
+        };
         progress.waiting("boot", &format!("waiting for {node}; {obstacle}"));
         for death in cluster.deaths_while_booting() {
             *deaths.entry(death.node).or_default() += 1;
@@ -175,11 +207,11 @@ async fn serves_elsewhere(plan: &Plan, cluster: &RunningCluster, workload: &Work
     false
 }
 
-/// Fails until the last node reports all nodes as voters, if the description lists members. A system may serve while it
+/// Fails until the node reports all nodes as voters, if the description lists members. A system may serve while it
 /// still promotes its members, but it then tolerates fewer faults.
 fn all_vote(cluster: &RunningCluster, node: NodeId) -> std::result::Result<(), String> {
     let nodes = cluster.node_ids();
-    if nodes.last() != Some(&node) || !cluster.system().file.has(Action::Members) {
+    if !cluster.system().file.has(Action::Members) {
         return Ok(());
     }
     let voters =

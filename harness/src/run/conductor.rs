@@ -113,11 +113,14 @@ impl Conductor {
         let podium = Arc::clone(&shared);
         let network = network.clone();
         let thread = std::thread::spawn(move || {
+            let mut has_settled = false;
             loop {
-                let Some(due) = podium.lock().take_due_steps() else { return };
+                let Some(due) = podium.lock().take_due_steps(has_settled) else { return };
                 // The end of a wait comes when the run is idle, but the sender of a segment may still be running.
                 let before = Instant::now();
-                if network.await_segments(due) && Instant::now() != before {
+                let has_changed = network.await_segments(due);
+                has_settled = Instant::now() != before;
+                if has_changed && has_settled {
                     stepped::settle();
                 }
             }
@@ -212,40 +215,66 @@ impl Drop for Conductor {
 }
 
 impl Podium {
-    /// Returns when the next one is due; `None` after the run.
-    fn take_due_steps(&mut self) -> Option<Instant> {
+    /// Returns when the next one is due; `None` after the run. `has_settled` says that the run is idle.
+    fn take_due_steps(&mut self, mut has_settled: bool) -> Option<Instant> {
         self.examine_all();
         let ends: Vec<_> = self.lanes.keys().map(|&node| node.into()).chain([Endpoint::Harness]).collect();
         loop {
             let now = Instant::now();
             let links = ends.iter().flat_map(|&from| ends.iter().map(move |&to| Link::new(from, to)));
-            let first = links
+            let waiting: BTreeSet<_> = links
                 .filter(|link| !self.held.contains(link))
                 .filter_map(|link| Some((self.network.waiting(link).due?, link)))
-                .min();
-            match first {
+                .collect();
+            match waiting.first() {
                 _ if self.has_ended => return None,
                 _ if now < self.rests_until => return Some(self.rests_until),
-                Some((due, link)) if due <= now => self.deliver(link, Some(now)),
-                Some((due, _)) if due <= now + LATENCY => {
+                Some(&(due, _)) if due <= now => {
+                    let links = waiting.iter().take_while(|(due, _)| *due <= now).map(|&(_, link)| link);
+                    self.deliver_together(links, now);
+                    has_settled = true;
+                }
+                Some(&(due, _)) if due <= now + LATENCY => {
                     self.trips += 1;
                     self.rests_until =
                         now + (STORM_LATENCY * self.trips.saturating_sub(STORM_TRIPS)).min(self.latency_max);
-                    return Some(due.max(self.rests_until));
+                    let due = due.max(self.rests_until);
+                    // Most messages answer the one before, and nothing else happens while they travel.
+                    if has_settled {
+                        stepped::skip(due - now);
+                    }
+                    if Instant::now() < due {
+                        return Some(due);
+                    }
+                    self.examined_at = Instant::now();
                 }
-                _ => {
+                first => {
                     // A storm may have short breaks.
                     self.trips = self.trips * 7 / 8;
-                    return Some(first.map_or(now + QUIET_MAX, |(due, _)| due));
+                    return Some(first.map_or(now + QUIET_MAX, |&(due, _)| due));
                 }
             }
         }
     }
 
+    /// Takes one step at each receiver of these links. Nodes cannot affect each other within a step, so one wait for idleness
+    /// serves them all.
+    fn deliver_together(&mut self, links: impl Iterator<Item = Link>, now: Instant) {
+        self.examine_all();
+        let steps_max = self.until.as_ref().map_or(usize::MAX, |(last, _)| last.saturating_sub(self.taken));
+        let mut receivers = BTreeSet::new();
+        let mut deliveries = Vec::new();
+        for link in links.filter(|link| receivers.insert(link.to)).take(steps_max.max(1)) {
+            deliveries.push((link.to, delivery(&self.network, link, Some(now))));
+        }
+        stepped::settle();
+        for (at, cause) in deliveries {
+            self.conclude(at, cause);
+        }
+    }
+
     fn deliver(&mut self, link: Link, due_by: Option<Instant>) {
-        self.step(link.to, &|network| {
-            Ok(Cause::Delivery { from: node_of(link.from), bytes: network.deliver(link, due_by)? })
-        });
+        self.step(link.to, &|network| delivery(network, link, due_by));
     }
 
     fn step(&mut self, at: Endpoint, act: &dyn Fn(&Network) -> io::Result<Cause>) {
@@ -255,6 +284,10 @@ impl Podium {
         if !matches!(cause, Ok(Cause::Timer)) {
             stepped::settle();
         }
+        self.conclude(at, cause);
+    }
+
+    fn conclude(&mut self, at: Endpoint, cause: io::Result<Cause>) {
         match (cause, node_of(at)) {
             (Err(error), _) => self.file = Err(error),
             (Ok(cause), Some(node)) => self.examine(node, cause),
@@ -340,6 +373,10 @@ impl Podium {
             }
         }
     }
+}
+
+fn delivery(network: &Network, link: Link, due_by: Option<Instant>) -> io::Result<Cause> {
+    Ok(Cause::Delivery { from: node_of(link.from), bytes: network.deliver(link, due_by)? })
 }
 
 fn node_of(endpoint: Endpoint) -> Option<NodeId> {

@@ -37,6 +37,7 @@ pub const WORKLOADS: &[&Workload] = &[
     &election::ELECTION,
     &unique::UNGUARDED_APPEND,
     &counter::UNGUARDED_COUNTER,
+    &register::FRESH_REGISTER,
     &unique::GUARDED_TXN,
     &lease::LEASE,
     &leased_lock::LEASED_LOCK,

@@ -3,6 +3,8 @@
 //! Every value is written at most once in a run, so the value of a read identifies the write. A compare-and-set expects
 //! the last value that any client has read or written, so that many compare-and-set operations succeed.
 
+use std::collections::VecDeque;
+
 use checkers::Consistency;
 use checkers::history::{Completion, Object, Op, OpKind, Reply, Value};
 use rand::RngExt;
@@ -10,24 +12,46 @@ use rand_pcg::Pcg64Mcg;
 use systems::Guard;
 
 use super::keys::Keys;
-use super::{ClientSlot, Generator, Part, Workload};
+use super::{ClientSlot, Generator, Part, Workload, has_written};
 
 pub(super) const REGISTER: Workload = Workload {
     name: "register",
     object: Object::Register,
     about: "independent registers: read, write a unique value, compare-and-set",
     operation_kinds: &[OpKind::Read, OpKind::Write, OpKind::Cas],
-    generator: || Box::new(CasRegisters { keys: Keys::usual("r"), next_value: 0 }),
+    generator: || Box::new(CasRegisters::new()),
     load: None,
     lease: None,
     guard: Guard::Revision,
     consistency: Consistency::Linearizable,
 };
 
+/// The operations of [`REGISTER`] on keys that are soon left alone.
+///
+/// A replica that has skipped an entry, or has applied one that was never committed, is right again after the next write of that
+/// key. [`REGISTER`] overwrites about 97 % of all values. Here, the final reads and the digests still show a third of them.
+pub(super) const FRESH_REGISTER: Workload = Workload {
+    name: "fresh-register",
+    about: "like `register`, but each key gets only a few updates, so that later ones do not hide a damaged replica",
+    generator: || Box::new(FreshRegisters { registers: CasRegisters::new(), written: VecDeque::new() }),
+    ..REGISTER
+};
+
+/// One in this number of acknowledged updates is the last one of its key.
+const LAST_UPDATE_EVERY: Value = 3;
+/// Reads choose among the keys of this number of acknowledged updates.
+const RECENT_UPDATES: usize = 4;
+
 struct CasRegisters {
     /// The state of each key is the last value that a client has read from it or written to it.
     keys: Keys<Option<Value>>,
     next_value: Value,
+}
+
+impl CasRegisters {
+    fn new() -> Self {
+        Self { keys: Keys::usual("r"), next_value: 0 }
+    }
 }
 
 impl Generator for CasRegisters {
@@ -65,6 +89,43 @@ impl Generator for CasRegisters {
 
     fn final_reads(&self) -> Vec<Op> {
         self.keys.reads()
+    }
+}
+
+struct FreshRegisters {
+    registers: CasRegisters,
+    /// The keys of the last acknowledged updates. A read of any other key could hardly be stale.
+    written: VecDeque<String>,
+}
+
+impl Generator for FreshRegisters {
+    fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
+        match self.registers.next(slot, rng) {
+            Op::Read { .. } if !self.written.is_empty() => {
+                Op::Read { key: self.written[rng.random_range(0..self.written.len())].clone() }
+            }
+            op => op,
+        }
+    }
+
+    fn completed(&mut self, slot: ClientSlot, op: &Op, completion: &Completion) {
+        self.registers.completed(slot, op, completion);
+        let (Op::Write { key, value } | Op::Cas { key, to: value, .. }) = op else { return };
+        let is_acknowledged = has_written(op, completion);
+        if is_acknowledged {
+            self.written.push_front(key.clone());
+            self.written.truncate(RECENT_UPDATES);
+        }
+        // Replicas disagree most often about an update whose outcome is unknown.
+        if matches!(completion, Completion::Info { .. })
+            || (is_acknowledged && value % LAST_UPDATE_EVERY == 0)
+        {
+            self.registers.keys.replace(key);
+        }
+    }
+
+    fn final_reads(&self) -> Vec<Op> {
+        self.registers.final_reads()
     }
 }
 

@@ -1,5 +1,7 @@
 //! The fault under which a script conducts a stepped run.
 
+use std::time::Duration;
+
 use evidence::history::Source;
 
 use super::context::FaultContext;
@@ -7,8 +9,8 @@ use super::error::FaultResult;
 use super::partitions::all_links;
 use super::{Fault, InjectionParams, Mechanism, Needs, Param, Range};
 use crate::Rng;
-use crate::cluster::ActiveFault;
-use crate::net::Link;
+use crate::cluster::{ActiveFault, ClusterError};
+use crate::net::{Link, Resets};
 use crate::target::Target;
 
 pub(super) const HOLD: Fault = Fault {
@@ -23,9 +25,14 @@ pub(super) const HOLD: Fault = Fault {
     ..Fault::on(Needs::Steps)
 };
 
-const CONNECTIONS: Param = Param::new("connections", Range::OptionalWord(&["busy"])).about(
-    "only the connections whose messages wait, or else the next one that sends; the others overtake them",
+const CONNECTIONS: Param = Param::new("connections", Range::OptionalWord(&["busy", "abandoned"])).about(
+    "busy: only the connections whose messages wait, or else the next one that sends, so that the others overtake them; \
+     abandoned: the sender also loses its connections, as after a timeout, and its old messages still arrive at the heal",
 );
+
+/// The time within which a link must have a message that can be abandoned.
+const SENT_WITHIN: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(10);
 
 fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &mut Rng) -> FaultResult {
     let touches =
@@ -33,7 +40,7 @@ fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &mut Rn
     let links =
         injection.links.cloned().unwrap_or_else(|| all_links(&cx.cluster.nodes()).filter(touches).collect());
     let steps = cx.cluster.steps().ok_or(Needs::Steps)?;
-    let is_partial = injection.params.has_word(CONNECTIONS.name, "busy");
+    let is_partial = injection.params.optional_word(CONNECTIONS.name).is_some();
     for &link in &links {
         let waiting = if is_partial { steps.stall(link, true) } else { steps.hold(link, true) };
         cx.proof.note(Source::SwitchCounters.saw(format!("segments that wait: {waiting}")).of(link));
@@ -44,6 +51,24 @@ fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &mut Rn
         cx.active.held = links;
     }
     cx.active.conducted = cx.cluster.nodes().into_iter().collect();
+    if injection.params.has_word(CONNECTIONS.name, "abandoned") {
+        cx.active.stalled.clone().into_iter().try_for_each(|link| abandon(cx, link))?;
+    }
+    Ok(())
+}
+
+/// Resets the connections of a stalled link at its source. Only so can a message be overtaken in a system that has one
+/// connection per peer.
+fn abandon(cx: &mut FaultContext<'_>, link: Link) -> FaultResult {
+    let waiting = cx.wait_for(SENT_WITHIN, POLL, |cluster| {
+        Ok(Some(cluster.steps().ok_or(Needs::Steps)?.stall(link, true)).filter(|segments| *segments > 0))
+    })?;
+    let tcp = cx.cluster.links().and_then(|links| links.tcp()).ok_or(Needs::Packets)?;
+    let Resets { found, left } = tcp.reset(&[link]).map_err(|source| ClusterError::Link { link, source })?;
+    let seen = format!("segments that stay on their way: {}", waiting.unwrap_or(0));
+    cx.proof.require(waiting.is_some(), Source::SwitchCounters.saw(seen).of(link));
+    let seen = format!("sockets that were reset: {}, still open: {left}", found - left);
+    cx.proof.require(left == 0, Source::File.saw(seen).of("/proc/net/tcp"));
     Ok(())
 }
 

@@ -44,6 +44,7 @@ pub(crate) use params::check_range;
 pub use params::{Param, ParamError, Params, Range};
 use partitions::{Cuts, ExpectedService, nodes_outside_core};
 pub use process::crash_at::failpoint;
+pub use process::kill::BEFORE;
 pub use process::named::NAMED_PROCESS;
 
 /// All faults, in the order in which `harness list` shows them.

@@ -16,6 +16,7 @@ mod parse;
 
 use std::fmt;
 
+use evidence::history::NodeId;
 use serde::{Deserialize, Serialize};
 
 pub use line::{Condition, Expectation, Injection, Line, Move, Step, Switch};
@@ -73,6 +74,11 @@ impl Schedule {
         self.injections()
             .filter_map(|injection| faults::clock_level(injection.fault, &injection.params))
             .max()
+    }
+
+    /// The node that the boot must not start, because the first step is `kill:before=boot`.
+    pub fn late_founder(&self) -> Option<NodeId> {
+        self.0.first()?.late_founder()
     }
 
     /// The position of the script that contains the injection with this number.
@@ -166,6 +172,18 @@ impl Script {
                 .targets()
                 .iter()
                 .try_for_each(|target| target.check_with(&self.roles, size.into()))?),
+        }
+    }
+
+    /// The node of its first step, if that is `kill:before=boot`.
+    pub fn late_founder(&self) -> Option<NodeId> {
+        match self.steps.first()? {
+            Step::Inject(Injection { params, target: Target::Nodes(nodes), .. })
+                if nodes.len() == 1 && params.optional_word(faults::BEFORE.name).is_some() =>
+            {
+                nodes.iter().next().copied()
+            }
+            _ => None,
         }
     }
 

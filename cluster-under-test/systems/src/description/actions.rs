@@ -125,6 +125,11 @@ impl DescriptionFile {
         self.description.actions.get(&action).map_or(&[], |steps| &steps.0)
     }
 
+    /// Whether the action starts a program, which costs far more than a request.
+    pub fn starts_program(&self, action: Action) -> bool {
+        self.steps(action).iter().any(|step| step.command.is_some())
+    }
+
     /// Whether a step of the action has this placeholder.
     fn takes(&self, action: Action, placeholder: &str) -> bool {
         self.steps(action)
@@ -258,18 +263,22 @@ impl DescriptionFile {
     pub fn digests(&self, nodes: &[&NodeSpec]) -> Result<Vec<StateDigest>, ActionError> {
         let deadline = Instant::now() + DIGESTS_WITHIN;
         loop {
-            let mut digests = self.digests_at(nodes, 0, !self.takes(Action::Digest, "index"));
-            if let Ok(all) = &digests
-                && self.takes(Action::Digest, "index")
-            {
-                digests =
-                    self.digests_at(nodes, all.iter().map(|state| state.index).min().unwrap_or(0), true);
-            }
+            let digests = self.digests_now(nodes);
             if digests.is_ok() || Instant::now() >= deadline {
                 return digests;
             }
             std::thread::sleep(DIGEST_PERIOD);
         }
+    }
+
+    /// Like [`digests`](Self::digests), but fails at once if the nodes are at different indexes.
+    pub fn digests_now(&self, nodes: &[&NodeSpec]) -> Result<Vec<StateDigest>, ActionError> {
+        let takes_index = self.takes(Action::Digest, "index");
+        let own = self.digests_at(nodes, 0, !takes_index)?;
+        if !takes_index {
+            return Ok(own);
+        }
+        self.digests_at(nodes, own.iter().map(|state| state.index).min().unwrap_or(0), true)
     }
 
     /// Asks each node for its digest at an index; with 0, at its own one.

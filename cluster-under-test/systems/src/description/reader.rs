@@ -86,9 +86,8 @@ impl DescriptionFile {
                 },
             ));
         }
-        if let Some(steps) = description.actions.get(&Action::Status) {
-            // The start of a program costs more than a request.
-            let period_ms = if steps.0.iter().any(|step| step.command.is_some()) { 1000 } else { 250 };
+        if self.has(Action::Status) {
+            let period_ms = if self.starts_program(Action::Status) { 1000 } else { 250 };
             polls.push((Duration::from_millis(period_ms), |file, node| file.status(node).ok()));
         }
         polls

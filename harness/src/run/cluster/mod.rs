@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use checkers::history::NodeId;
 use checkers::timeline::CounterValues;
-use checkers::trace::{SecondResponse, TraceEvent};
+use checkers::trace::SecondResponse;
 use clients::PausedClients;
 use errors::Errors;
 use machine::RunningNode;
@@ -25,7 +25,7 @@ use nemesis::net::Network;
 use parking_lot::{Mutex, MutexGuard};
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use systems::{Action, NodeSpec, StateDigest, System};
+use systems::{NodeSpec, System};
 
 use crate::error::{Error, Result};
 use crate::os::forward::{ConnectionLimits, forward};
@@ -48,6 +48,7 @@ mod maintenance;
 mod members;
 mod processes;
 mod stacks;
+mod states;
 mod steps;
 
 pub use deaths::Death;
@@ -151,11 +152,12 @@ impl RunningCluster {
             })
             .collect::<BTreeMap<_, _>>();
         let observed = |spec: &NodeSpec| {
+            let further = environment::log_files(system, spec, disks.get(&spec.id))?;
             Ok(ObservedFiles {
                 node: spec.id,
                 observe: system.file.observe(spec),
                 trace: spec.trace.clone(),
-                logs: NodeLogs::new(run, spec, environment::log_files(system, spec, disks.get(&spec.id))?),
+                logs: NodeLogs::new(run, spec, system, further),
             })
         };
         let observer = Arc::new(Observer::start(specs.values().map(observed).collect::<Result<_>>()?)?);
@@ -277,27 +279,6 @@ impl RunningCluster {
 
     fn states(&self) -> MutexGuard<'_, NodeStates> {
         self.shared.nodes.lock()
-    }
-
-    /// Requests the state of each node and appends the state to the node's trace. Does nothing if the system has no API
-    /// for reading states, or if there is no second node for a comparison.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the state of a node cannot be written to its trace. A node that does not respond causes no error, and
-    /// its trace contains no state.
-    pub fn record_states(&self) -> Result<()> {
-        let specs = self.shared.specs.values().collect::<Vec<_>>();
-        let Some(file) = self.system().action(Action::Digest).filter(|_| specs.len() > 1) else {
-            return Ok(());
-        };
-        let states = file
-            .digests(&specs)
-            .inspect_err(|reason| tracing::warn!(%reason, "failed to read the states of the nodes"));
-        for StateDigest { node, index, digest } in states.unwrap_or_default() {
-            self.append_to_trace(node, [TraceEvent::State { index, state: digest }])?;
-        }
-        Ok(())
     }
 }
 

@@ -3,6 +3,7 @@
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::os::append_to;
 use checkers::history::NodeId;
@@ -22,6 +23,9 @@ use std::collections::btree_map::Entry;
 
 /// The description of the failed action in error messages, if the processes of a node cannot be listed.
 const LIST_ACTION: &str = "list the processes of";
+/// The stepped time between two starts. Nodes that seed their election timeouts with the time of their start would split every
+/// vote without it, and nodes whose ticks are closer than the three messages of a campaign would split many.
+const STEPPED_START_GAP: Duration = Duration::from_millis(7);
 
 impl Processes for RunningCluster {
     fn pid(&self, node: NodeId) -> Option<Pid> {
@@ -79,8 +83,7 @@ impl Processes for RunningCluster {
             return Err(ClusterError::Refused { action: "start", node, reason });
         }
         if self.shared.plan.stepped {
-            // Nodes that seed their election timeouts with the time of their start would otherwise split every vote.
-            std::thread::sleep(std::time::Duration::from_millis(1));
+            std::thread::sleep(STEPPED_START_GAP);
         }
         let mut machines = self.shared.machines.lock();
         let os = |source| ClusterError::Os { action: "start", node, source };

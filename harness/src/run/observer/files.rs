@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use nemesis::disk::Pattern;
 use serde::{Deserialize, Serialize};
-use systems::NodeSpec;
+use systems::{NodeSpec, System};
 
 use crate::os::append_to;
 use crate::os::clock::monotonic_ns;
@@ -47,9 +47,13 @@ pub struct NodeLogs {
 }
 
 impl NodeLogs {
-    pub(crate) fn new(run: &RunDir, node: &NodeSpec, further: LogFiles) -> Self {
-        let bounded =
-            run.logs(node.id).into_iter().chain([run.status_log(node.id)]).map(BoundedLog::new).collect();
+    pub(crate) fn new(run: &RunDir, node: &NodeSpec, system: &System, further: LogFiles) -> Self {
+        // Each step of a stepped run would look for a log that never appears.
+        let [stdout, stderr, client] = run.logs(node.id);
+        let client = system.client.is_program().then_some(client);
+        let is_polled = system.leader.as_ref().is_some_and(|leader| leader.status.is_some());
+        let status = is_polled.then(|| run.status_log(node.id));
+        let bounded = [stdout, stderr].into_iter().chain(client).chain(status).map(BoundedLog::new).collect();
         Self { further, bounded, lives: Some((run.lives(node.id), node.address)) }
     }
 

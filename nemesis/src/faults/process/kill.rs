@@ -6,6 +6,7 @@ use std::time::Duration;
 use evidence::history::NodeId;
 use evidence::history::Source::{Processes, Waitid};
 use nix::sys::signal::Signal;
+use nix::unistd::Pid;
 
 use super::named::{self, NAMED_PROCESS};
 use super::{PROCESS, all_running, heal_each, in_stat, require_ended, running, running_target};
@@ -13,7 +14,7 @@ use crate::Rng;
 use crate::cluster::{ActiveFault, ClusterError, Storm};
 use crate::faults::context::FaultContext;
 use crate::faults::error::{FaultError, FaultResult};
-use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Param};
+use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Param, Range};
 use crate::os::proc::Identity;
 use crate::target::Target;
 
@@ -26,11 +27,19 @@ pub(crate) const KILL: Fault = Fault {
     name: "kill",
     about: "kill the target nodes with SIGKILL, then restart them",
     targets: &[Target::Leader, Target::One, Target::Minority, Target::Majority, Target::All],
-    params: &[NAMED_PROCESS],
+    params: &[NAMED_PROCESS, BEFORE],
     takes_down: true,
     mechanism: Mechanism::Custom(kill_targets, Some(|_, _, _| FaultModel::Kill)),
     ..PROCESS
 };
+
+/// The boot of the cluster reads this setting: see [`Schedule::late_founder`](crate::script::Schedule::late_founder).
+pub const BEFORE: Param = Param::new("before", Range::OptionalWord(&["boot"])).about(
+    "the node is not started with the others, so that the heal is its first boot; only in the first step of a run",
+);
+
+/// Stands for the former process of a node that has never had one.
+const NO_PROCESS: Identity = Identity { pid: Pid::from_raw(0), start_ticks: 0 };
 
 /// Stops nodes as a service manager does. Only this fault runs the code with which a node shuts down.
 pub(crate) const STOP: Fault = Fault {
@@ -90,7 +99,21 @@ fn kill_targets(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &
     if let Some(name) = injection.params.optional_word(NAMED_PROCESS.name) {
         return named::inject(cx, injection.targets, name, Signal::SIGKILL);
     }
+    if injection.params.optional_word(BEFORE.name).is_some() {
+        return injection.targets.iter().try_for_each(|&node| keep_down(cx, node));
+    }
     injection.targets.iter().try_for_each(|&node| kill(cx, node))
+}
+
+/// Records a node that the boot has left out, so that the heal starts it.
+fn keep_down(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult {
+    if running(cx.cluster, node)?.is_some() || cx.cluster.counts().get("exits", Some(node)) > 0 {
+        cx.proof.note(Processes.saw("it has already been started").on(node));
+        return Ok(());
+    }
+    cx.active.killed.insert(node, NO_PROCESS);
+    cx.proof.require(all_running(cx.cluster, node)?.is_empty(), Processes.saw("it has never run").on(node));
+    Ok(())
 }
 
 fn begin_storm(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &mut Rng) -> FaultResult {
@@ -132,7 +155,7 @@ pub(in crate::faults) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault
         start(cx, node, None)
     })?;
     heal_each(cx, |active| &mut active.killed, &others.killed, "down", &|cx, node, killed| {
-        start(cx, node, Some(killed))
+        start(cx, node, Some(killed).filter(|&killed| killed != NO_PROCESS))
     })
 }
 

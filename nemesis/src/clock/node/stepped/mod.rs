@@ -45,6 +45,7 @@ const STAND: u64 = 3;
 const GIVE_UP: u64 = 4;
 const ADVANCE: u64 = 5;
 const PACE: u64 = 6;
+const SKIP: u64 = 7;
 
 /// What the stepper sees in addition to waits. A signal can wake a thread of another process.
 const FURTHER_CALLS: &[(i64, Timed)] = &[
@@ -133,6 +134,12 @@ pub fn stamp_ns() -> Option<u64> {
 /// Returns when no other thread can run and no timeout of a node is due. No time passes.
 pub fn settle() {
     call(SETTLE, 0, 0);
+}
+
+/// Lets this time pass at once, unless a timeout of any thread is due by then. That costs a fraction of a wait, because the
+/// stepper does not examine the threads: the caller must have [settled](settle), and must not have woken a node since.
+pub fn skip(time: Duration) {
+    call(SKIP, 0, time.as_millis() as u64);
 }
 
 /// Lets this time pass on the MONOTONIC clock of one node, from timeout to timeout, and then settles.

@@ -25,7 +25,7 @@ use super::super::tracer::{Tracer, pending_events, seize_stopped};
 use super::super::unreached::name;
 use super::super::waits::Wait;
 use super::idle::Census;
-use super::{ADVANCE, GIVE_UP, JOIN, PACE, SETTLE, STAND};
+use super::{ADVANCE, GIVE_UP, JOIN, PACE, SETTLE, SKIP, STAND};
 use crate::Rng;
 use crate::clock::Clock;
 
@@ -324,6 +324,13 @@ impl Stepper {
             SETTLE => {
                 self.settling.push_back(tracee.0);
                 return Ok(());
+            }
+            SKIP => {
+                let ticks = registers.r10 as i64;
+                let is_free = self.settling.is_empty() && self.paced.is_none() && !self.is_standing;
+                if is_free && self.next_alarm(None).is_none_or(|(due, ..)| due > ticks) {
+                    self.advance(ticks * TICK_NS);
+                }
             }
             JOIN => self.census.process_of(tracee.0).ok_or(io::ErrorKind::NotFound)?.machine = machine,
             ADVANCE => {
