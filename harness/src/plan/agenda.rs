@@ -1,4 +1,4 @@
-//! The order in which a search runs its scenarios: each one once, on each of its cluster sizes, before any runs again.
+//! The order in which a search runs its scenarios: each one once before any runs again.
 //!
 //! Scenarios that need the same options are packed into *batches*, and each seed runs the next batch. A *pass* through all of them
 //! is followed by one with other choices, crash points, options and modes. So any range of seeds is broad, wherever it begins.
@@ -10,14 +10,19 @@ use nemesis::faults::Needs;
 use nemesis::script::Schedule;
 use rand::seq::SliceRandom;
 
-use super::search::{Covered, Dimension};
+use super::search::{Covered, Dimension, STEPPED};
 use super::stage::{ChosenBy, Stage};
 use crate::error::Result;
 use crate::spec::left_out::LeftOut;
 use crate::spec::scenario::Scenario;
 
-/// One in this number of the runs that could be stepped uses real time, which costs about twice as much.
-const REAL_TIME_PERIOD: u64 = 6;
+/// At most one in this number of the runs that could be stepped uses real time.
+const REAL_TIME_PERIOD: u64 = 4;
+/// It does so only after this number of stepped runs for each one in real time, which costs two to four times as much.
+const STEPPED_PER_REAL_TIME: u64 = 6;
+
+/// A run has at most this number of repetitions of a scenario. The others wait until every scenario has had its turn.
+const REPETITIONS_MAX: u64 = 3;
 
 /// The batches of a pass. It is empty for anything but a search among scenarios.
 #[derive(Default)]
@@ -33,7 +38,7 @@ pub(super) struct Batch {
     pub setup: Setup,
     pub scenarios: Vec<Arc<Scenario>>,
     pub length_ms: u64,
-    /// A scenario with the weight 3 is in three batches, which have the ranks 0 to 2.
+    /// A scenario with three turns per pass is in three batches, which have the ranks 0 to 2. Lower ranks run first.
     pub rank: u64,
 }
 
@@ -65,7 +70,7 @@ impl Agenda {
         singles.sort_by(|one, other| weight(&other.scenarios[0]).total_cmp(&weight(&one.scenarios[0])));
         let mut batches = Vec::<Batch>::new();
         for single in singles {
-            for rank in 0..times_per_pass(&single.scenarios[0]) {
+            for rank in single.rank..single.rank + turns_per_pass(&single.scenarios[0]) {
                 let fits = |batch: &&mut Batch| {
                     batch.setup == single.setup
                         && batch.rank == rank
@@ -81,8 +86,8 @@ impl Agenda {
             }
         }
         batches.order_by(|batch| (batch.rank, batch.setup.is_fallback));
-        // The first run shows whether stepping pays, so it is a short one, of a size that every system allows. The second
-        // one must not have to wait for that answer.
+        // The first run shows whether stepping pays, so it is a short one, of a size that every system allows. If that
+        // answer takes long, the second one can use real time.
         if let Some(free) =
             batches.iter().position(|batch| batch.setup.is_stepped != Some(true) && batch.rank == 0)
         {
@@ -123,14 +128,22 @@ impl Agenda {
         {
             batch = batches[0];
         }
-        let may_step =
-            is_futile == Some(false) && !pass.wrapping_add(position).is_multiple_of(REAL_TIME_PERIOD);
+        let stepped = covered.times(Dimension::Speeds, STEPPED);
+        let in_real_time = covered.total(Dimension::Speeds) - stepped;
+        let is_real_time_due = pass.wrapping_add(position).is_multiple_of(REAL_TIME_PERIOD)
+            && stepped >= STEPPED_PER_REAL_TIME * (in_real_time + 1);
+        let may_step = is_futile == Some(false) && !is_real_time_due;
         Some(Turn { batch, pass, is_stepped: batch.setup.is_stepped.unwrap_or(may_step) })
     }
 }
 
-fn times_per_pass(scenario: &Scenario) -> u64 {
-    (weight(scenario) as u64).max(1)
+fn turns_per_pass(scenario: &Scenario) -> u64 {
+    (weight(scenario) as u64).max(1) * scenario.repetitions().div_ceil(REPETITIONS_MAX)
+}
+
+/// The repetitions of a scenario in each of its turns.
+pub(super) fn repetitions_per_turn(scenario: &Scenario) -> u64 {
+    scenario.repetitions().div_ceil(scenario.repetitions().div_ceil(REPETITIONS_MAX))
 }
 
 fn weight(scenario: &Scenario) -> f64 {
@@ -148,9 +161,9 @@ impl Stage<'_> {
         let mut all = Vec::new();
         for round in 0..rounds {
             for scenario in &batch.scenarios {
-                let turn = pass.wrapping_mul(times_per_pass(scenario)).wrapping_add(batch.rank);
+                let turn = pass.wrapping_mul(turns_per_pass(scenario)).wrapping_add(batch.rank);
                 self.turn = turn.wrapping_mul(rounds).wrapping_add(round);
-                let mut drawn = self.scripts(scenario, ChosenBy::Seed)?;
+                let mut drawn = self.scripts(scenario, ChosenBy::Seed, repetitions_per_turn(scenario))?;
                 if round > 0 && drawn.late_founder().is_some() {
                     continue;
                 }

@@ -7,9 +7,11 @@ use nemesis::script::{Line, alternatives};
 use nemesis::target::Target;
 
 /// The operation, the numbers of its occurrences, and what happens to unsynced data. The points that differ most come first: after a
-/// power loss, all writes between two syncs leave the same disk. A node installs a snapshot in about 30 operations.
+/// power loss, all writes between two syncs leave the same disk, and a crash before the first one leaves that of any other crash.
+/// A node installs a snapshot in about 30 operations.
 const SWEEP: &[(&str, std::ops::RangeInclusive<u64>, &str)] = &[
-    ("fsync", 1..=5, "lost"),
+    ("fsync", 2..=5, "lost"),
+    ("fsync", 1..=1, "lost"),
     ("rename", 1..=1, "kept"),
     ("fsync", 6..=10, "lost"),
     ("fsync-dir", 1..=1, "lost"),

@@ -3,6 +3,8 @@
 //! Raft hides a damaged node: a majority does without it, and its leader soon repairs it. These steps make the cluster depend on
 //! the vote of each node, on its state machine, and on its disk. They are ordinary steps, which the shrinker removes if it can.
 
+use std::collections::BTreeSet;
+
 use nemesis::script::{Condition, Script, Step};
 use nemesis::target::Target;
 
@@ -14,9 +16,14 @@ const WAIT_TIMEOUTS: u64 = 12;
 impl Stage<'_> {
     /// Cuts off the healthiest nodes before it heals the others, and requires service.
     pub(super) fn leave_bare_majority(&mut self, script: &mut Script) {
-        let faults = script.injections().count();
+        // A removal that was requested only once may still commit. Its heal could then no longer add the node again.
+        let faults = (1..).zip(script.injections());
+        let healed: BTreeSet<_> = faults
+            .filter(|(_, fault)| !fault.params.has_word("ask", "once"))
+            .map(|(number, _)| number)
+            .collect();
         script.steps.extend(self.step("partition healthiest"));
-        script.steps.extend((faults > 0).then(|| Step::Heal((1..=faults).collect())));
+        script.steps.extend((!healed.is_empty()).then_some(Step::Heal(healed)));
         script.steps.push(self.until(Condition::Served));
     }
 

@@ -11,7 +11,7 @@ use systems::{Action, Settings};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
-use super::agenda::{Agenda, Batch, Setup, Turn};
+use super::agenda::{Agenda, Batch, Setup, Turn, repetitions_per_turn};
 use super::consent::Admitted;
 use super::options::{FaultSource, resolve};
 use super::search::{self, Covered};
@@ -107,7 +107,11 @@ impl Planner {
             if let (true, Some(Err(error))) = (possible.is_empty(), refused.last()) {
                 left_out.add(Omitted::Scenario, &scenario.name, &error.message);
             }
-            singles.extend(possible.into_iter().flatten());
+            for (position, mut single) in possible.into_iter().flatten().enumerate() {
+                // One or two nodes run other code, and cost little. A further larger size can wait.
+                single.rank = u64::from(position > 0 && single.setup.nodes.is_some_and(|nodes| nodes >= 3));
+                singles.push(single);
+            }
         }
         let length_ms = self
             .given
@@ -138,7 +142,7 @@ impl Planner {
         let plan = attempt(&wanted, mode == Some(true))?;
         let can_step = attempt(&wanted, true).is_ok_and(|plan| plan.stepped);
         let is_stepped = mode.or((!can_step).then_some(false));
-        let drawn = Stage::new(&[plan]).scripts(scenario, ChosenBy::Seed)?;
+        let drawn = Stage::new(&[plan]).scripts(scenario, ChosenBy::Seed, repetitions_per_turn(scenario))?;
         let length_ms = drawn.length_ms(self.base.settings.election_ms);
         Ok(Batch {
             setup: Setup { nodes, wanted, is_stepped, is_fallback: scenario.fallback },
@@ -392,7 +396,11 @@ impl Planner {
         let plan =
             resolve(&self.base, &self.given, &RunSpec::from_settings(&options.join(","))?, &self.source)?;
         for scenario in scenarios {
-            Stage::new(std::slice::from_ref(&plan)).scripts(scenario, ChosenBy::Seed)?;
+            Stage::new(std::slice::from_ref(&plan)).scripts(
+                scenario,
+                ChosenBy::Seed,
+                scenario.repetitions(),
+            )?;
         }
         Ok(plan)
     }

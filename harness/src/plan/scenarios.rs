@@ -41,7 +41,7 @@ impl Stage<'_> {
         loop {
             let mut round = Schedule::default();
             for scenario in scenarios {
-                let drawn = self.scripts(scenario, ChosenBy::Name);
+                let drawn = self.scripts(scenario, ChosenBy::Name, scenario.repetitions());
                 round.0.extend(drawn.map_err(|error| error.within(format!("scenario {}", scenario.name)))?.0);
             }
             length_ms += round.length_ms(self.plan.settings.election_ms);
@@ -70,7 +70,7 @@ impl Stage<'_> {
         let mut is_first_round = true;
         while !order.is_empty() && schedule.0.len() < SCRIPTS_MAX {
             for (key, scenario) in std::mem::take(&mut order) {
-                let drawn = match self.scripts(scenario, ChosenBy::Seed) {
+                let drawn = match self.scripts(scenario, ChosenBy::Seed, scenario.repetitions()) {
                     Ok(drawn) => drawn,
                     Err(error) => {
                         self.left_out.add(Omitted::Scenario, &scenario.name, error.message);
@@ -111,14 +111,13 @@ impl Stage<'_> {
         Ok(schedule)
     }
 
-    /// Draws all repetitions of a scenario, or fails with the reason why it is not possible.
-    pub(super) fn scripts(&mut self, scenario: &Scenario, chosen: ChosenBy) -> Result<Schedule> {
+    /// Draws this number of repetitions of a scenario, or fails with the reason why it is not possible.
+    pub(super) fn scripts(&mut self, scenario: &Scenario, chosen: ChosenBy, repeat: u64) -> Result<Schedule> {
         let nodes = self.plan.nodes;
         let fits = scenario.nodes.contains(&nodes) || (scenario.nodes.is_empty() && nodes >= 3);
         if !fits && chosen == ChosenBy::Seed {
             return Err(Error::usage("it is written for another number of nodes"));
         }
-        let repeat = scenario.repeat.unwrap_or(1) as u64;
         let first = self.turn % TURNS * repeat;
         (first..first + repeat)
             .map(|repetition| self.script(scenario, chosen, repetition))

@@ -136,6 +136,11 @@ impl Covered {
         self.0.get(&kind).and_then(|items| items.get(name)).copied().unwrap_or(0)
     }
 
+    /// The sum over all items.
+    pub(super) fn total(&self, kind: Dimension) -> u64 {
+        self.0.get(&kind).into_iter().flat_map(BTreeMap::values).sum()
+    }
+
     /// Whether most stepped runs have had to use real time, or were costly; `None` before the first one has ended.
     pub(crate) fn is_stepping_futile(&self) -> Option<bool> {
         let stepped = self.times(Dimension::Speeds, STEPPED);

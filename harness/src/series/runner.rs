@@ -34,6 +34,9 @@ const JOBS_PER_CORE: usize = 5;
 
 /// The time within which a stepped run has chosen its processor, in seconds.
 const CLAIMED_WITHIN_S: f64 = 1.0;
+/// The first stepped run of a search has the machine to itself for this time, in seconds. Runs in real time would slow it down
+/// severalfold, and most of them are needless if it succeeds.
+const TRIAL_ALONE_S: f64 = 12.0;
 /// A search starts no run in less time than this, in seconds.
 const RUN_MIN_S: f64 = 3.0;
 /// The maximum number of simulated runs in a unit.
@@ -284,9 +287,13 @@ impl<'a> SeriesRunner<'a> {
         let tally = &state.tallies[unit.case];
         let is_alike = |other: &&Unit| other.case == unit.case && other.is_stepped == unit.is_stepped;
         let alike = state.running.iter().filter(is_alike).count();
+        let is_on_trial = tally.covered.is_stepping_futile().is_none()
+            && state.running.iter().any(|other| other.case == unit.case && other.is_stepped);
+        let began_s = state.cases[unit.case].began_s.unwrap_or(0.0);
         self.is_open_ended(unit.case)
             && match unit.is_stepped {
-                true => alike > 0 && tally.covered.is_stepping_futile().is_none(),
+                true => is_on_trial,
+                false if is_on_trial && self.elapsed_s() < began_s + TRIAL_ALONE_S => true,
                 false => alike >= cores() && tally.runs == 0,
             }
     }

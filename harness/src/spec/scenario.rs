@@ -186,6 +186,11 @@ impl SourceFile<'_> {
 }
 
 impl Scenario {
+    /// How often it runs in a row.
+    pub(crate) fn repetitions(&self) -> u64 {
+        self.repeat.unwrap_or(1) as u64
+    }
+
     /// Whether it needs a stepped run.
     pub(crate) fn conducts(&self) -> bool {
         self.lines.iter().any(
@@ -195,9 +200,7 @@ impl Scenario {
 
     fn parse_steps(&mut self, source: &SourceFile<'_>) -> Result<()> {
         let mut end = self.steps.span().start;
-        if !(0.0..=1000.0).contains(&self.weight.unwrap_or(1.0))
-            || !(1..=100).contains(&self.repeat.unwrap_or(1))
-        {
+        if !(0.0..=1000.0).contains(&self.weight.unwrap_or(1.0)) || !(1..=100).contains(&self.repetitions()) {
             return Err(
                 source.error(end, &"the weight of this scenario must be 0 to 1000, and its repeat 1 to 100")
             );

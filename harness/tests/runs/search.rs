@@ -152,7 +152,7 @@ fn a_sweep_crashes_at_successive_operations_and_then_needs_the_crashed_node() {
         events.filter(|event| event["phase"] == "inject" && event["receipt"]["outcome"] == "installed"),
     );
     assert_eq!(injected.len(), 8, "{injected:?}");
-    for (pair, nth) in injected.chunks(2).zip(1..) {
+    for (pair, nth) in injected.chunks(2).zip(2..) {
         assert!(pair[0].to_string().contains(&format!("nth={nth}")), "{}", pair[0]);
         assert!(pair[1]["fault"] == "partition" && pair[1]["nodes"] != pair[0]["nodes"], "{pair:?}");
     }
