@@ -311,3 +311,20 @@ fn unguarded_workloads_are_decided_despite_many_timeouts_and_show_repeated_updat
         assert_eq!(judge_with_many_timeouts(workload, 2), Verdict::Invalid, "{}", workload.name);
     }
 }
+
+#[test]
+fn fresh_registers_keep_many_values_until_the_end_and_are_read_where_they_were_written() {
+    let kept_share = |workload| {
+        let updates =
+            Vec::from_iter(generate(workload, 1, 9999, 9999).iter().flat_map(|(_, op)| written(op)));
+        BTreeSet::from_iter(updates.iter().map(|(key, _)| key)).len() as f64 / updates.len() as f64
+    };
+    assert!(kept_share(&register::REGISTER) < 0.05);
+    assert!(kept_share(&register::FRESH_REGISTER) > 0.3);
+
+    let mut updated = BTreeSet::new();
+    for (_, op) in generate(&register::FRESH_REGISTER, 1, 9999, 9999) {
+        updated.extend(written(&op).into_iter().map(|(key, _)| key));
+        assert!(updated.is_empty() || updated.contains(&keys(&op)[0]), "{op}");
+    }
+}

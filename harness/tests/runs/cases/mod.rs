@@ -10,6 +10,7 @@ use crate::common::{Scratch, shown};
 
 mod clocks;
 mod crashes;
+mod damage;
 mod fallback;
 mod liveness;
 mod logs;

@@ -53,6 +53,7 @@ fn stepped_scenarios_find_their_bugs_and_nothing_else() {
         ("answer-outlives-its-term", "accept-old-ack"),
         ("rival-changes", "change-before-commit"),
         ("rounds-with-a-learner", "learner-votes"),
+        ("message-outlives-its-connection", "truncate-always"),
         ("minority-removes-the-others --mode stepped", "two-changes-at-once"),
         ("former-member-takes-a-side --mode stepped", "removed-leader-counts-itself"),
     ] {

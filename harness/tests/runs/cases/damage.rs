@@ -1,0 +1,75 @@
+//! Damage that a run must show before something repairs it, and crashes during a first boot.
+
+use test_runner::{Needs, require};
+
+use super::Checkout;
+use super::own_systems::with_toy;
+
+const TEST: &str = "test --system mine.toml --seed 1 --rate 30 --scenario ./steps.toml";
+
+fn write_steps(checkout: &Checkout, steps: &str) {
+    checkout.write("steps.toml", &format!("[mine]\nnodes = [3]\nsteps = {:?}", steps.replace("; ", "\n")));
+}
+
+#[apply(case)]
+fn a_different_state_counts_although_a_restart_repairs_it_unless_it_shows_only_once() {
+    // Until its restart, n2 gives this number of wrong digests.
+    let script = |wrong: u32| {
+        format!(
+            "
+marker = f'{{sys.argv[1]}}/started-{{node}}'
+wrong, asked, get = 0 if os.path.exists(marker) or node != 2 else {wrong}, 0, toy.Handler.do_GET
+open(marker, 'w')
+def do_GET(self):
+    global asked
+    if self.path != '/digest': return get(self)
+    asked += 1
+    self.wfile.write(b'HTTP/1.1 200 -\\r\\ncontent-length: 3\\r\\n\\r\\n7 ' + (b'x' if asked <= wrong else b'o'))
+toy.Handler.do_GET = do_GET"
+        )
+    };
+    require(Needs::Steps);
+    let digest =
+        r"actions.digest = { request = 'GET /digest', save = { index = '(7) \w$', digest = '(\w)$' } }";
+    for (wrong, status) in [(2, 0), (1000, 1)] {
+        let checkout = with_toy("states", digest, &script(wrong));
+        write_steps(&checkout, "wait 2; kill n2; heal; wait 1");
+        let text = checkout.run(status, &format!("{TEST} --mode stepped"));
+        assert_eq!(text.contains("state of n2 at position 7"), status == 1, "{text}");
+        assert_eq!(checkout.finding("same-states")["verdict"] == "valid", status == 0);
+    }
+}
+
+#[apply(case)]
+fn a_founder_that_crashes_in_its_first_boot_must_start_again() {
+    require(Needs::Disks);
+    let members = "actions.members.command = ['printf', 'n1\nn2\nn3\n']".replace('\n', "\\n");
+    for (written, status) in [("id.new", 0), ("id", 1)] {
+        let script = format!(
+            "
+if not os.path.exists('id'):
+    with open('{written}', 'w') as file: file.write('mine')
+    os.rename('{written}', 'id')
+assert open('id').read() == 'mine'"
+        );
+        let checkout = with_toy("first-boot", &members, &script);
+        write_steps(
+            &checkout,
+            "kill:before=boot n3; disk-crash:operation=write:nth=1:unsynced=kept n3; heal 1; until injected within 20; heal; wait 1",
+        );
+        let text = checkout.run(status, &format!("{TEST} --recovery-limit 10"));
+        assert!(text.contains("2/3 nodes serve"), "{text}");
+        assert_eq!(text.contains("AssertionError"), status == 1, "{text}");
+        let crash = checkout.events("fault").into_iter().find(|event| event["fault"] == "disk-crash");
+        assert!(crash.is_some_and(|event| event.to_string().contains("stopped before write of")), "{text}");
+    }
+}
+
+#[apply(case)]
+fn only_the_first_step_can_keep_a_founder_from_booting() {
+    let checkout = with_toy("late-founder", "", "");
+    write_steps(&checkout, "kill:before=boot n3");
+    assert!(checkout.run(254, TEST).contains("`actions.members`"));
+    write_steps(&checkout, "wait 1; kill:before=boot n3");
+    assert!(checkout.run(254, "test --scenario ./steps.toml").contains("must be the first step"));
+}
