@@ -355,7 +355,8 @@ impl Planner {
             options.push(format!("speed={}", covered.sustained(self.base.speed())));
         }
         options.extend(search::draw_options(search::FOR_SCENARIOS, rng));
-        if nodes.is_none() {
+        // Five nodes cost more than twice as much as three, so they wait until every scenario has had a turn.
+        if nodes.is_none() && (turn.pass, turn.batch.rank) != (0, 0) {
             options.extend(search::draw_options(search::SIZES, rng));
         }
         for option in &system.defaults.vary {

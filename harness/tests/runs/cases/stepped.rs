@@ -193,3 +193,17 @@ fn a_conducted_read_reaches_a_deposed_leader_behind_a_stalled_connection() {
     checkout.run(0, &test);
     assert!(checkout.run(1, &format!("{test} --bug stale-read")).contains("n1 answered a read"));
 }
+
+#[apply(case)]
+fn a_crash_of_several_nodes_begins_when_the_first_of_them_stands_still() {
+    require(Needs::Disks);
+    let checkout = with_steps(
+        "first-to-freeze",
+        "hold all; elect n1; heal; partition n3; wait 1; disk-crash:operation=fsync:nth=1 n1+n3; until injected; heal; wait 3",
+    );
+    checkout.run(0, &format!("{BLACK_BOX} --scenario mine.toml"));
+    let faults = checkout.events("fault");
+    let crash = faults.iter().find(|event| event["fault"] == "disk-crash").expect("it is recorded");
+    let [began, ended] = ["began", "time"].map(|field| crash[field].as_u64().expect("a time"));
+    assert!(ended - began > 2_000_000_000, "{crash}");
+}

@@ -177,10 +177,12 @@ pub(super) fn switch_off(cx: &mut FaultContext<'_>, nodes: &[NodeId]) -> FaultRe
 fn stop_before(cx: &mut FaultContext<'_>, targets: &[NodeId], freeze: &DiskRule) -> FaultResult<Vec<NodeId>> {
     let armed = arm(cx, targets, freeze)?;
     let mut reached = BTreeMap::new();
+    let mut frozen_at = None;
     let mut look = |cluster: &mut dyn Cluster| {
         for &node in targets {
             if let Some((operation, path)) = disk(cluster, node)?.wait_until_frozen(Duration::ZERO) {
                 reached.entry(node).or_insert_with(|| format!("stopped before {operation} of {path}"));
+                frozen_at.get_or_insert(cluster.now());
             }
         }
         Ok((reached.len() == targets.len()).then_some(()))
@@ -192,6 +194,8 @@ fn stop_before(cx: &mut FaultContext<'_>, targets: &[NodeId], freeze: &DiskRule)
     }
     // A disk may have been frozen between the last check and the removal of the rule.
     look(cx.cluster)?;
+    // A node stands still from its operation on, however long the other targets need to reach theirs.
+    cx.active.acts_from = frozen_at;
     let operation = evidence::text::joined(&freeze.operations, " or ");
     let (nth, path) = (freeze.skip + 1, &freeze.path);
     let missed = format!("{operation} number {nth} of `{path}` did not occur within {OPERATION_WITHIN:?}");
