@@ -38,6 +38,9 @@ pub(super) struct TestArgs {
     /// The harness that starts this run has already checked this machine, and found the programs of the plan
     #[arg(long, hide = true, requires = "plan")]
     localized: bool,
+    /// It also notices a change of these programs, whose hashes can cost a tenth of a run
+    #[arg(long, hide = true, requires = "localized")]
+    watched: bool,
     /// Continue until the time limit when a violation has been found
     #[arg(long)]
     keep_going: bool,
@@ -135,10 +138,9 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
             planner.base.admit(plan)?
         }
     };
-    // The program file may have changed since the plan was drawn. A harness that starts many runs watches it by itself, because
-    // a hash can cost a tenth of a run.
+    // The program file may have changed since the plan was drawn.
     let (mut plan, mut rebuilt) = (Plan::clone(&admitted), false);
-    for program in plan.program.iter_mut().chain(&mut plan.other_program).filter(|_| !args.localized) {
+    for program in plan.program.iter_mut().chain(&mut plan.other_program).filter(|_| !args.watched) {
         match plan.described.as_ref().filter(|_| program.package.is_none()) {
             // For a user's own system, a changed program file is allowed: the run shows whether the new build still fails.
             Some(_) => rebuilt |= program.renew()?,

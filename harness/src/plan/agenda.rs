@@ -162,11 +162,12 @@ impl Stage<'_> {
         for round in 0..rounds {
             for scenario in &batch.scenarios {
                 let turn = pass.wrapping_mul(turns_per_pass(scenario)).wrapping_add(batch.rank);
-                self.turn = turn.wrapping_mul(rounds).wrapping_add(round);
-                let mut drawn = self.scripts(scenario, ChosenBy::Seed, repetitions_per_turn(scenario))?;
-                if round > 0 && drawn.late_founder().is_some() {
+                let rounds = if scenario.has_late_founder() { 1 } else { rounds };
+                if round >= rounds {
                     continue;
                 }
+                self.turn = turn.wrapping_mul(rounds).wrapping_add(round);
+                let mut drawn = self.scripts(scenario, ChosenBy::Seed, repetitions_per_turn(scenario))?;
                 self.end_repetitions(&mut drawn.0);
                 all.push(drawn);
             }

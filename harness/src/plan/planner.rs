@@ -261,6 +261,16 @@ impl Planner {
         for script in &schedule.0 {
             check_script(script, plan.nodes)?;
         }
+        // Among drawn scenarios, such a fault is only skipped.
+        if let FaultSource::Named(_) = self.source
+            && let Some(script) = schedule.0.iter().skip(1).find(|script| script.late_founder().is_some())
+        {
+            return Err(Error::usage(format!(
+                "--scenario: {} begins with the boot of the cluster",
+                script.name
+            ))
+            .help("name it first, and do not repeat it"));
+        }
         let mut changes_version = schedule.needs(Needs::Versions);
         match &self.source {
             FaultSource::Random(choices) => {
@@ -341,8 +351,8 @@ impl Planner {
     fn search_options(&self, turn: Turn<'_>, covered: &Covered, rng: &mut Pcg64Mcg) -> Vec<String> {
         let system = self.base.system();
         let Setup { nodes, wanted, is_stepped, .. } = &turn.batch.setup;
-        let mut needed =
-            format!("nodes={},{wanted}", nodes.filter(|&nodes| covered.boots(nodes)).unwrap_or(3));
+        let mut size = nodes.filter(|&nodes| covered.boots(nodes)).unwrap_or(3);
+        let mut needed = format!("nodes={size},{wanted}");
         if turn.is_stepped {
             needed = format!("{needed},{STEPPING}");
         }
@@ -351,13 +361,16 @@ impl Planner {
         if turn.is_stepped || self.base.stepped {
             options.push(format!("heartbeat={}ms", heartbeat_ms.max(election_ms / STEPPED_HEARTBEATS)));
         }
-        if !turn.is_stepped {
-            options.push(format!("speed={}", covered.sustained(self.base.speed())));
-        }
         options.extend(search::draw_options(search::FOR_SCENARIOS, rng));
         // Five nodes cost more than twice as much as three, so they wait until every scenario has had a turn.
         if nodes.is_none() && (turn.pass, turn.batch.rank) != (0, 0) {
-            options.extend(search::draw_options(search::SIZES, rng));
+            size = search::draw_size(rng);
+            options.push(format!("nodes={size}"));
+        }
+        if !turn.is_stepped {
+            // A cluster that cannot keep up with its clients may never recover, because each timeout adds to its backlog.
+            let speed = (self.base.speed() * 3 / u32::from(size.max(3))).max(1);
+            options.push(format!("speed={}", covered.sustained(speed)));
         }
         for option in &system.defaults.vary {
             // Most scenarios need the default of any setting that another one names, such as reads without a lease.

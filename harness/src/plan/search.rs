@@ -22,9 +22,6 @@ pub(super) const FOR_SCENARIOS: Variations = &[
     ("workload", 0.19, "unguarded-counter unguarded-append"),
 ];
 
-/// For scenarios that name no sizes. The other runs have three nodes.
-pub(super) const SIZES: Variations = &[("nodes", 0.3, "4 5")];
-
 /// For random faults. With shorter timeouts, the load of the run itself would change the leader. A request with two of the
 /// largest values stays below the limits of etcd and ZooKeeper.
 pub(super) const FOR_FAULTS: Variations = &[
@@ -75,6 +72,11 @@ pub(super) fn draw_options(variations: Variations, rng: &mut Pcg64Mcg) -> Vec<St
         }
     }
     options
+}
+
+/// Draws the number of nodes for scenarios that name no sizes.
+pub(super) fn draw_size(rng: &mut Pcg64Mcg) -> u16 {
+    if rng.random_bool(0.3) { rng.random_range(4..=5) } else { 3 }
 }
 
 /// Whether the system keeps its promises under an option. One with its own workload may not keep those that others check.

@@ -272,6 +272,9 @@ impl Plan {
             ))
             .help("it needs `actions.members`, and nodes that get all members on their command line"));
         }
+        if is_late && params.optional_word(NAMED_PROCESS.name).is_some() {
+            return Err(Error::usage("`before=boot` applies to a whole node").help("remove `process`"));
+        }
         if params.has_word("stay", "learner") && !self.system().file.has(Action::Promote) {
             return Err(Error::usage(format!("the harness cannot promote a learner of {name}"))
                 .help("add `actions.add` and `actions.promote` to its description"));

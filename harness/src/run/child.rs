@@ -63,6 +63,8 @@ pub struct Runner {
     pub keep_going: bool,
     /// Whether a valid run keeps its packets and its long logs.
     pub keep_files: bool,
+    /// Whether the caller notices a change of the programs, so that no run needs to hash them.
+    pub watches_programs: bool,
     /// The maximum number of repetitions of a plan at the same time.
     pub jobs: u32,
 }
@@ -70,7 +72,13 @@ pub struct Runner {
 impl Runner {
     /// A runner that ends a run at its first violation. By default, it repeats a plan on all processors.
     pub fn new(results: PathBuf, jobs: Option<u32>) -> Self {
-        Self { results, keep_going: false, keep_files: false, jobs: jobs.unwrap_or(pool::cores() as u32) }
+        Self {
+            results,
+            keep_going: false,
+            keep_files: false,
+            watches_programs: false,
+            jobs: jobs.unwrap_or(pool::cores() as u32),
+        }
     }
 
     /// Returns a runner whose runs do not end early at a violation of linearizability, unless that is one of these kinds.
@@ -146,7 +154,8 @@ impl Runner {
         command.arg("--results").arg(&self.results);
         command
             .args(self.keep_going.then_some("--keep-going"))
-            .args(self.keep_files.then_some("--keep-files"));
+            .args(self.keep_files.then_some("--keep-files"))
+            .args(self.watches_programs.then_some("--watched"));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         // SAFETY: prctl is async-signal-safe and allocates no memory. The kernel sends SIGTERM to the child process
         // when the thread that started the child process ends. This thread waits for the child process, so the thread

@@ -266,14 +266,18 @@ impl<'a> SeriesRunner<'a> {
         let is_alone =
             |other: &Unit| other.case != unit.case && self.worker.entry(other.case).budget.is_some();
         let stepped = state.running.iter().filter(|other| other.is_stepped).count();
+        // The runs of a search in real time need a processor of their own. Beside stepped ones, their nodes miss their timeouts.
+        let reserved =
+            usize::from(state.running.iter().any(|other| other.case == unit.case && !other.is_stepped));
         // A run that waits for the end of an outage leaves its processor to another one.
         let is_one_waiting = || {
             stepped < 2 * cores()
                 && self.elapsed_s() > state.started_s + CLAIMED_WITHIN_S
-                && claimed_processors() < cores()
+                && claimed_processors() + reserved < cores()
         };
         let has_processor = match unit.is_stepped {
-            true => stepped < cores() || is_one_waiting(),
+            true => stepped + reserved < cores() || is_one_waiting(),
+            false if stepped >= cores() && !is_one_waiting() => false,
             // The pace leaves no time for stepped runs, which would starve.
             false if stepped > 0 && state.running.len() >= stepped + cores() => false,
             false => state.running.is_empty() || self.elapsed_s() >= state.next_start_s,

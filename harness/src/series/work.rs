@@ -141,6 +141,7 @@ impl<'a> Worker<'a> {
         // A known or allowed violation must not hide what the rest of the run would show.
         runner.keep_going = entry.is_measured() || !prepared.case.expect.allows_all();
         runner.keep_files = self.options.keeps_runs;
+        runner.watches_programs = true;
         let is_trial = plan.stepped
             && !config.stepped
             && prepared.case.spec.time_limit.is_none()

@@ -7,6 +7,7 @@ use std::fmt::Display;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
+use nemesis::faults::BEFORE;
 use nemesis::faults::Needs;
 use nemesis::script::{Expectation, Line, Script, alternatives};
 use nemesis::target::{Target, TargetError};
@@ -186,6 +187,12 @@ impl SourceFile<'_> {
 }
 
 impl Scenario {
+    /// Whether it begins with `kill:before=boot`, so that a run can have it only once.
+    pub(crate) fn has_late_founder(&self) -> bool {
+        let is_late = |line: &Line| matches!(line, Line::Inject(fault, _) if fault.params.optional_word(BEFORE.name).is_some());
+        self.lines.first().is_some_and(|lines| lines.iter().any(is_late))
+    }
+
     /// How often it runs in a row.
     pub(crate) fn repetitions(&self) -> u64 {
         self.repeat.unwrap_or(1) as u64

@@ -291,7 +291,12 @@ impl Fault {
             Mechanism::Custom(inject, _) => inject(&mut cx, injection, rng),
         }?;
         if self.needs == Needs::Disks {
-            disk::require_used(&mut cx, injection.targets)?;
+            // A node that was stopped before an operation of its own uses its disk, even if that was its first one.
+            let has_frozen =
+                matches!(self.mechanism, Mechanism::CutPower(cut) if cut(params).freeze.is_some());
+            let mut unproven = injection.targets.to_vec();
+            unproven.retain(|node| !(has_frozen && cx.active.killed.contains_key(node)));
+            disk::require_used(&mut cx, &unproven)?;
         }
         let has_acted = !cx.active.is_empty() || cx.active.acts_from.is_some();
         Ok(cx.proof.receipt(if has_acted { Outcome::Installed } else { Outcome::Skipped }))

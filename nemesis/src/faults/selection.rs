@@ -175,7 +175,7 @@ mod tests {
             "partition-ring:leader",
             "target of partition-ring: it always affects the whole cluster, so its only target is `all`",
         );
-        check("kill:percent=3", "kill: it has no parameter `percent`; its parameters are process");
+        check("kill:percent=3", "kill: it has no parameter `percent`; its parameters are process, before");
         check("kill:n1:n2", "target of kill: only one target is possible; write several nodes as n1+n2");
         assert!(parse("kill:unknown").is_err());
     }

@@ -113,6 +113,8 @@ struct NodeStates {
     changed: BTreeSet<NodeId>,
     /// The nodes that cannot start before they are restored.
     destroyed: BTreeSet<NodeId>,
+    /// Whether different states were recorded between two faults.
+    have_diverged: bool,
     /// The second responses that the clients of each node have received.
     second_responses: Vec<(NodeId, SecondResponse)>,
 }

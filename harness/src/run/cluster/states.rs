@@ -1,7 +1,7 @@
 //! Asks the nodes for digests of their states, which the checker `same-states` compares.
 //!
 //! The end of a run is often too late. A node that has applied a wrong entry is right again after its next restart, or after a
-//! snapshot of its leader. So the states are also compared between the faults.
+//! snapshot of its leader. So a stepped run also compares the states between its faults.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,22 +15,20 @@ use crate::error::Result;
 use crate::os::periodic::Periodic;
 use crate::run::recorder::Recorder;
 
-/// A difference during the run counts when this number of successive comparisons have shown one. A node that is applying an
-/// entry may report the index before it with the digest after it.
-const CONFIRMATIONS: u32 = 3;
 /// The attempts per election timeout. The time between two scripts is about half of one.
 const ATTEMPTS_PER_TIMEOUT: u32 = 5;
 /// The election timeouts after which equal states are compared again, even if there was no fault meanwhile.
 const REST_TIMEOUTS: u32 = 2;
 
 impl RunningCluster {
-    /// Appends the state of each node to its trace. Does nothing without `actions.digest` or a second node.
+    /// Appends the state of each node to its trace. Does nothing without `actions.digest` or a second node, or if the
+    /// traces already have different states.
     ///
     /// # Errors
     ///
     /// Fails if a trace cannot be written. If a node does not respond, the traces get no state.
     pub fn record_states(&self) -> Result<()> {
-        if !self.has_states() {
+        if !self.has_states() || self.states().have_diverged {
             return Ok(());
         }
         let states = self
@@ -44,11 +42,15 @@ impl RunningCluster {
     /// Starts a thread that compares the states while no fault is in force, and records the first difference. Equal states are
     /// not recorded, so that they cannot stand in for those at the end.
     ///
-    /// Returns `None` if a trace has every state, if each digest needs the start of a program, or if the plan changes versions or
-    /// restores a backup, after which the same index can have another digest.
+    /// A node may report an index before it has applied that entry. So a difference counts only if the next attempt gives the same
+    /// index and the same digests. That is a proof only in stepped time, in which no thread waits for a processor.
+    ///
+    /// Returns `None` in real time, if a trace has every state, or if each digest needs the start of a program. So it does if the
+    /// plan changes versions or restores a backup, after which the same index can have another digest.
     pub(crate) fn watch_states(&self, recorder: Arc<Recorder>) -> Result<Option<Periodic>> {
         let plan = &self.shared.plan;
         if !self.has_states()
+            || !plan.stepped
             || plan.expectations.trace_coverage.is_everything()
             || self.system().file.starts_program(Action::Digest)
             || plan.schedule.needs(Needs::Versions)
@@ -57,31 +59,30 @@ impl RunningCluster {
             return Ok(None);
         }
         let cluster = self.clone();
-        let mut differences = 0;
+        let mut last_difference = Vec::new();
         let mut rest = 0_u32;
         let compare = move |is_last: bool| {
-            rest = rest.saturating_sub(1);
-            if !recorder.in_force().is_empty() {
-                rest = 0;
+            let before = std::mem::take(&mut last_difference);
+            let is_calm = recorder.in_force().is_empty();
+            rest = if is_calm { rest.saturating_sub(1) } else { 0 };
+            if is_last || !is_calm || rest > 0 || cluster.states().have_diverged {
                 return;
             }
-            let specs = Vec::from_iter(cluster.specs());
-            while rest == 0 && differences < CONFIRMATIONS && !is_last {
-                let Ok(states) = cluster.system().file.digests_now(&specs) else { return };
-                if states.iter().all(|state| state.digest == states[0].digest) {
-                    differences = 0;
-                    rest = REST_TIMEOUTS * ATTEMPTS_PER_TIMEOUT;
-                    return;
-                }
-                differences += 1;
-                if differences == CONFIRMATIONS
-                    && let Err(error) = cluster.append_states(states)
-                {
-                    tracing::warn!(error.message, "failed to record different states");
-                }
+            let Ok(states) = cluster.system().file.digests_now(&Vec::from_iter(cluster.specs())) else {
+                return;
+            };
+            let seen = Vec::from_iter(states.iter().map(|state| (state.index, state.digest)));
+            if seen.iter().all(|state| *state == seen[0]) {
+                rest = REST_TIMEOUTS * ATTEMPTS_PER_TIMEOUT;
+            } else if seen != before {
+                last_difference = seen;
+            } else if let Err(error) = cluster.append_states(states) {
+                tracing::warn!(error.message, "failed to record different states");
+            } else {
+                cluster.states().have_diverged = true;
             }
         };
-        let period = Duration::from_millis(plan.settings.election_ms) / plan.speed() / ATTEMPTS_PER_TIMEOUT;
+        let period = Duration::from_millis(plan.settings.election_ms) / ATTEMPTS_PER_TIMEOUT;
         Periodic::start("states", period, Box::new(compare)).map(Some)
     }
 

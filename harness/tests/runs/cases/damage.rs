@@ -31,7 +31,7 @@ toy.Handler.do_GET = do_GET"
     require(Needs::Steps);
     let digest =
         r"actions.digest = { request = 'GET /digest', save = { index = '(7) \w$', digest = '(\w)$' } }";
-    for (wrong, status) in [(2, 0), (1000, 1)] {
+    for (wrong, status) in [(1, 0), (1000, 1)] {
         let checkout = with_toy("states", digest, &script(wrong));
         write_steps(&checkout, "wait 2; kill n2; heal; wait 1");
         let text = checkout.run(status, &format!("{TEST} --mode stepped"));
@@ -67,9 +67,12 @@ assert open('id').read() == 'mine'"
 
 #[apply(case)]
 fn only_the_first_step_can_keep_a_founder_from_booting() {
+    require(Needs::Disks);
     let checkout = with_toy("late-founder", "", "");
     write_steps(&checkout, "kill:before=boot n3");
     assert!(checkout.run(254, TEST).contains("`actions.members`"));
     write_steps(&checkout, "wait 1; kill:before=boot n3");
     assert!(checkout.run(254, "test --scenario ./steps.toml").contains("must be the first step"));
+    let text = checkout.run(254, "test --system black-box --scenario leader-cut-off,crash-while-founding");
+    assert!(text.contains("name it first"), "{text}");
 }

@@ -108,7 +108,8 @@ fn kill_targets(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &
 /// Records a node that the boot has left out, so that the heal starts it.
 fn keep_down(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult {
     if running(cx.cluster, node)?.is_some() || cx.cluster.counts().get("exits", Some(node)) > 0 {
-        cx.proof.note(Processes.saw("it has already been started").on(node));
+        let seen = "it has already been started, which the boot does if the others do not serve without it";
+        cx.proof.note(Processes.saw(seen).on(node));
         return Ok(());
     }
     cx.active.killed.insert(node, NO_PROCESS);
