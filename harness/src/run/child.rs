@@ -17,8 +17,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 
 use std::time::{Duration, Instant};
 
-use checkers::Evidence;
 use checkers::history::Phase;
+use checkers::{Evidence, MajorityService};
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::signal::{Signal, kill};
@@ -204,15 +204,20 @@ impl Runner {
     }
 }
 
-/// Whether no request of an unfinished run has succeeded for longer than its cluster would have had to recover.
+/// Whether no request of an unfinished run has succeeded for longer than its cluster would have had to recover or fail over.
 pub(crate) fn is_stuck(run: &RunDir) -> bool {
     let Ok((Evidence { history, expectations, .. }, _)) = read_evidence(run) else { return false };
     let served = history.operations().iter().filter(|operation| operation.reply().is_some());
     let last =
         served.filter_map(|operation| operation.completed_at).max().or(history.phase_start(Phase::Drive));
-    last.is_some_and(|last| {
-        history.last_time().saturating_sub(last) / 1_000_000 > expectations.recovery_limit_ms
-    })
+    let mut limit_ms = expectations.recovery_limit_ms;
+    // Until the final heal, a script may be waiting for a failover, which can take longer.
+    if let MajorityService::Required(times) = &expectations.majority_service
+        && history.phase_start(Phase::Recovery).is_none()
+    {
+        limit_ms = limit_ms.max(times.limit.total() / 1_000_000);
+    }
+    last.is_some_and(|last| history.last_time().saturating_sub(last) / 1_000_000 > limit_ms)
 }
 
 /// Waits for a run. While this process prints nothing else, it repeats the last line of the run.

@@ -165,9 +165,14 @@ fn sweep_that_ends_during_a_long_outage_names_the_stuck_run() {
     let scratch = Scratch::new("search-stuck");
     let [scenario, suite] = ["stuck.toml", "suite.toml"].map(|name| scratch.path().join(name));
     fs::write(&scenario, "[stuck]\nsteps = \"kill all\\nwait 600\"").expect("the file is ours");
-    let options = format!("scenario = '{}', nodes = 3, recovery-limit = 8", scenario.display());
-    fs::write(&suite, format!("[[entries]]\nname = 'a'\nbudget = '20s'\nrun = {{ {options} }}"))
-        .expect("the file is ours");
-    let summary = run(&scratch.path().join("results"), &format!("suite {} --jobs 1", suite.display()), 2);
-    assert!(summary.to_string().contains("had served nothing"), "{summary}");
+    for (failover_s, is_stuck) in [(8, true), (60, false)] {
+        let options = format!(
+            "scenario = '{}', nodes = 3, recovery-limit = 8, unavailable-max = '{failover_s}s'",
+            scenario.display()
+        );
+        fs::write(&suite, format!("[[entries]]\nname = 'a'\nbudget = '20s'\nrun = {{ {options} }}"))
+            .expect("the file is ours");
+        let summary = run(&scratch.path().join("results"), &format!("suite {} --jobs 1", suite.display()), 2);
+        assert_eq!(summary.to_string().contains("had served nothing"), is_stuck, "{summary}");
+    }
 }
