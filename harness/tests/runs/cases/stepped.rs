@@ -74,7 +74,10 @@ fn a_node_crashes_at_its_next_sync() {
     checkout.run(0, &format!("{BLACK_BOX} --scenario mine.toml"));
     assert!(checkout.events("fault").iter().any(|event| event["effect"]["lost_unsynced"][0] == "n2"));
     assert!(steps(&checkout).iter().any(|step| step["cause"] == "crash" && step["node"] == "n2"));
-    assert!(steps(&checkout).iter().any(|step| step["line"] == "write 1 at n1" && step["syncs"] == 1));
+    // A status request may wait on the same link, and so be the first step of the move.
+    let from_move = steps(&checkout).into_iter().skip_while(|step| step["line"] != "write 1 at n1");
+    let mut of_move = from_move.take_while(|step| step["line"] != "deliver n1+n2");
+    assert!(of_move.any(|step| step["node"] == "n1" && step["syncs"] == 1));
 }
 
 #[apply(case)]
