@@ -300,7 +300,10 @@ fn is_clear(own: &Rule, seen: &BurstResult) -> (bool, String) {
     holds &= own.delay.is_zero()
         || seen.arrivals.iter().any(is_too_fast)
         || median < (own.delay / 2).max(MACHINE_LATENCY_INCREASE_MAX / 2);
-    holds &= own.bandwidth.is_none_or(|bits_per_s| rate_kbit * 1000.0 > bits_per_s as f64 * 2.0);
+    // A busy machine may not carry twice the bandwidth. A rate that would refute the rule also shows that it is gone.
+    let refutes = |bits_per_s| seen.rate().is_some() && !rate(bits_per_s, seen).0;
+    let is_wider = |bits_per_s| rate_kbit * 1000.0 > bits_per_s as f64 * 2.0 || refutes(bits_per_s);
+    holds &= own.bandwidth.is_none_or(is_wider);
     let mut text = format!(
         "lost {} of {}, {} duplicated, {} altered, {overtaken} overtaken",
         seen.lost(),
@@ -426,5 +429,8 @@ mod tests {
         let paced = |per: Duration| seen(&burst_for(&narrow), |_| false, move |nth| per * nth);
         assert!(!check(narrow, &paced(ms(8))), "1000 bytes in 8 ms are 1 Mbit/s");
         assert!(check(narrow, &paced(Duration::from_micros(80))));
+        assert!(check(narrow, &paced(ms(5))), "a slow machine, but faster than the rule allows");
+        let late = seen(&burst_for(&narrow), |_| false, |nth| (ms(8) * nth).max(ms(100)));
+        assert!(!check(narrow, &late), "the first datagrams were only received late");
     }
 }
