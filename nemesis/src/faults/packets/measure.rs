@@ -72,20 +72,28 @@ pub(super) fn impaired(
 }
 
 /// Measures links that the rule `own` must not affect. A busy machine can spoil a measurement, but cannot make an impaired link
-/// look clear. So a link that fails is measured again.
+/// look clear. So a link that fails is measured again. If it is then still too slow, the cause is the rule or the machine, which
+/// may carry less than any bandwidth. No probe can tell these apart, so the counters of the switch decide.
 pub(super) fn clear(cx: &mut FaultContext<'_>, own: &Rule, clear: &[Link]) -> FaultResult<Proof> {
     let (mut proof, mut unproven) = (Proof::default(), clear.to_vec());
     for attempt in 1..=ATTEMPTS_MAX {
+        let links = cx.cluster.links().ok_or(Needs::Links)?;
+        let then = unproven.iter().map(|&link| links.counters(link)).collect::<Vec<_>>();
         let seen = cx.burst(&unproven, &burst_for(own))?;
         let links = cx.cluster.links().ok_or(Needs::Links)?;
         // Another fault may have changed a link during a long measurement.
-        let open = std::mem::take(&mut unproven).into_iter().zip(&seen);
-        for (link, seen) in open.filter(|(link, _)| links.rule(*link) == Rule::OPEN) {
-            let (holds, seen) = is_clear(own, seen);
-            if holds || attempt == ATTEMPTS_MAX {
-                proof.require(holds, LinkProbe.saw(seen).of(format!("{link}, must be unaffected")));
-            } else {
+        let open = std::mem::take(&mut unproven).into_iter().zip(seen.iter().zip(&then));
+        for (link, (seen, then)) in open.filter(|(link, _)| links.rule(*link) == Rule::OPEN) {
+            let ((is_intact, text), is_prompt) = (is_intact(own, seen), is_prompt(own, seen));
+            if !(is_intact && is_prompt) && attempt < ATTEMPTS_MAX {
                 unproven.push(link);
+                continue;
+            }
+            let subject = format!("{link}, must be unaffected");
+            proof.require(is_intact, LinkProbe.saw(text).of(&subject));
+            if !is_prompt {
+                let (holds, text) = is_never_delayed(&since(then, &links.counters(link)));
+                proof.require(holds, SwitchCounters.saw(text).of(&subject));
             }
         }
         if unproven.is_empty() {
@@ -285,25 +293,14 @@ fn counters(rule: &Rule, counted: &LinkCounters) -> (bool, String) {
     (holds, text.join(", "))
 }
 
-/// Whether a link shows no effect of the rule `own`, with a description of the measurements.
-fn is_clear(own: &Rule, seen: &BurstResult) -> (bool, String) {
+/// Whether a link has neither lost, copied, altered nor reordered datagrams, with a description of all measurements.
+fn is_intact(own: &Rule, seen: &BurstResult) -> (bool, String) {
     let (overtaken, judged) = seen.overtaken(own.reorder_gap);
     let median = seen.travel_median().unwrap_or(Duration::MAX);
     let rate_kbit = seen.rate().unwrap_or(0.0) / 1000.0;
     let mut holds = seen.lost() == 0 && seen.copies() == 0 && seen.altered == 0;
     // The kernel may process two successive packets on different processors, which occasionally changes their order.
     holds &= own.reorder <= 0.0 || overtaken * 100 <= judged;
-    // A busy machine delays most packets, but the rule would delay all of them.
-    // The long tail of a Pareto distribution is only above its mean.
-    let least = own.delay.saturating_sub(if own.spread == Spread::Pareto { own.jitter } else { tail(own) });
-    let is_too_fast = |arrival: &Arrival| arrival.travel() < least.mul_f64(0.9);
-    holds &= own.delay.is_zero()
-        || seen.arrivals.iter().any(is_too_fast)
-        || median < (own.delay / 2).max(MACHINE_LATENCY_INCREASE_MAX / 2);
-    // A busy machine may not carry twice the bandwidth. A rate that would refute the rule also shows that it is gone.
-    let refutes = |bits_per_s| seen.rate().is_some() && !rate(bits_per_s, seen).0;
-    let is_wider = |bits_per_s| rate_kbit * 1000.0 > bits_per_s as f64 * 2.0 || refutes(bits_per_s);
-    holds &= own.bandwidth.is_none_or(is_wider);
     let mut text = format!(
         "lost {} of {}, {} duplicated, {} altered, {overtaken} overtaken",
         seen.lost(),
@@ -318,6 +315,27 @@ fn is_clear(own: &Rule, seen: &BurstResult) -> (bool, String) {
         text += &format!(", {rate_kbit:.0} kbit/s");
     }
     (holds, text)
+}
+
+/// Whether the datagrams were faster than the delay and the bandwidth of the rule `own` would allow.
+fn is_prompt(own: &Rule, seen: &BurstResult) -> bool {
+    // A busy machine delays most packets, but the rule would delay all of them.
+    // The long tail of a Pareto distribution is only above its mean.
+    let least = own.delay.saturating_sub(if own.spread == Spread::Pareto { own.jitter } else { tail(own) });
+    let is_too_fast = |arrival: &Arrival| arrival.travel() < least.mul_f64(0.9);
+    let is_short = |median| median < (own.delay / 2).max(MACHINE_LATENCY_INCREASE_MAX / 2);
+    let is_undelayed = own.delay.is_zero()
+        || seen.arrivals.iter().any(is_too_fast)
+        || seen.travel_median().is_some_and(is_short);
+    let is_wider = |bits_per_s| seen.rate().is_some_and(|rate| rate > bits_per_s as f64 * 2.0);
+    is_undelayed && own.bandwidth.is_none_or(is_wider)
+}
+
+/// Whether the switch has forwarded all packets at once, according to the increase of its counters during a burst.
+fn is_never_delayed(counted: &LinkCounters) -> (bool, String) {
+    let text =
+        format!("the probes were slow, and the switch delayed {} of {}", counted.delayed, counted.seen);
+    (counted.seen > 0 && counted.delayed == 0, text)
 }
 
 fn since(then: &LinkCounters, now: &LinkCounters) -> LinkCounters {
@@ -414,7 +432,7 @@ mod tests {
     #[test]
     fn a_link_is_clear_only_without_any_impairment() {
         let ms = Duration::from_millis;
-        let check = |own: Rule, seen: &BurstResult| is_clear(&own, seen).0;
+        let check = |own: Rule, seen: &BurstResult| is_intact(&own, seen).0 && is_prompt(&own, seen);
         let loss = Rule { loss: 0.01, ..Rule::OPEN };
         assert!(check(loss, &seen(&burst_for(&loss), |_| false, |_| SOON)));
         assert!(!check(loss, &seen(&burst_for(&loss), |nth| nth == 700, |_| SOON)));
@@ -429,8 +447,13 @@ mod tests {
         let paced = |per: Duration| seen(&burst_for(&narrow), |_| false, move |nth| per * nth);
         assert!(!check(narrow, &paced(ms(8))), "1000 bytes in 8 ms are 1 Mbit/s");
         assert!(check(narrow, &paced(Duration::from_micros(80))));
-        assert!(check(narrow, &paced(ms(5))), "a slow machine, but faster than the rule allows");
-        let late = seen(&burst_for(&narrow), |_| false, |nth| (ms(8) * nth).max(ms(100)));
-        assert!(!check(narrow, &late), "the first datagrams were only received late");
+    }
+
+    #[test]
+    fn a_slow_link_is_clear_only_if_the_switch_saw_its_packets_and_delayed_none() {
+        let check =
+            |seen, delayed| is_never_delayed(&LinkCounters { seen, delayed, ..LinkCounters::default() }).0;
+        assert!(check(100, 0));
+        assert!(!check(100, 1) && !check(0, 0));
     }
 }
