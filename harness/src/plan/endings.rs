@@ -3,8 +3,6 @@
 //! Raft hides a damaged node: a majority does without it, and its leader soon repairs it. These steps make the cluster depend on
 //! the vote of each node, on its state machine, and on its disk. They are ordinary steps, which the shrinker removes if it can.
 
-use std::collections::BTreeSet;
-
 use nemesis::script::{Condition, Script, Step};
 use nemesis::target::Target;
 
@@ -16,14 +14,9 @@ const WAIT_TIMEOUTS: u64 = 12;
 impl Stage<'_> {
     /// Cuts off the healthiest nodes before it heals the others, and requires service.
     pub(super) fn leave_bare_majority(&mut self, script: &mut Script) {
-        // A removal that was requested only once may still commit. Its heal could then no longer add the node again.
-        let faults = (1..).zip(script.injections());
-        let healed: BTreeSet<_> = faults
-            .filter(|(_, fault)| !fault.params.has_word("ask", "once"))
-            .map(|(number, _)| number)
-            .collect();
+        let faults = script.injections().count();
         script.steps.extend(self.step("partition healthiest"));
-        script.steps.extend((!healed.is_empty()).then_some(Step::Heal(healed)));
+        script.steps.extend((faults > 0).then(|| Step::Heal((1..=faults).collect())));
         script.steps.push(self.until(Condition::Served));
     }
 
@@ -32,7 +25,10 @@ impl Stage<'_> {
     pub(super) fn end_repetitions(&mut self, scripts: &mut [Script]) {
         let last = scripts.len() - 1;
         for (position, script) in scripts.iter_mut().enumerate() {
-            let is_early = position as u64 % 2 != self.turn % 2;
+            // A removal that was requested only once needs the end of its script to be decided. If it were committed after
+            // its heal, nothing would add the node again.
+            let is_undecided = script.injections().any(|fault| fault.params.has_word("ask", "once"));
+            let is_early = position as u64 % 2 != self.turn % 2 && !is_undecided;
             if matches!(script.steps.last(), Some(Step::Until(Condition::Served, _)))
                 || !(is_early || position == last)
             {

@@ -240,7 +240,7 @@ impl Plan {
     /// Checks that the system has the process, the action and the failpoint that the settings of a fault name.
     pub(super) fn check_injection(&self, fault: &Fault, params: &Params) -> Result<()> {
         let name = &self.system;
-        let is_late = params.optional_word(BEFORE.name).is_some();
+        let is_late = is_before_boot(params);
         if self.simulation.is_some() && (!fault.is_simulated() || params.has_word("ask", "once") || is_late) {
             return Err(Error::usage("it cannot be simulated").help("remove --mode simulated"));
         }
@@ -271,6 +271,10 @@ impl Plan {
                 "the boot cannot show that {name} counts a node that has never run"
             ))
             .help("it needs `actions.members`, and nodes that get all members on their command line"));
+        }
+        if is_late && system.prepares_data() {
+            return Err(Error::usage(format!("a fault in the first boot of {name} would hit the preparation of its data"))
+                .help("the node must start in an empty {data}: without `prepare`, `initial_files`, or a file or directory there"));
         }
         if is_late && params.optional_word(NAMED_PROCESS.name).is_some() {
             return Err(Error::usage("`before=boot` applies to a whole node").help("remove `process`"));
@@ -305,7 +309,7 @@ pub(super) fn check_script(script: &Script, nodes: u16) -> Result<()> {
             Error::usage(format!("`{step}`: no `hold` is in force")).help("write `hold all` before it")
         );
     }
-    let is_late = |injection: &&Injection| injection.params.optional_word(BEFORE.name).is_some();
+    let is_late = |injection: &&Injection| is_before_boot(&injection.params);
     if script.injections().filter(is_late).count() > usize::from(script.late_founder().is_some()) {
         return Err(Error::usage("`kill:before=boot` must be the first step, and name one node, such as n3"));
     }
@@ -320,6 +324,10 @@ pub(super) fn check_script(script: &Script, nodes: u16) -> Result<()> {
         faults += usize::from(matches!(step, Step::Inject(_)));
     }
     Ok(())
+}
+
+fn is_before_boot(params: &Params) -> bool {
+    params.optional_word(BEFORE.name).is_some()
 }
 
 fn within(option: &str, value: u64, max: u64) -> Result<()> {

@@ -210,14 +210,16 @@ pub(crate) fn is_stuck(run: &RunDir) -> bool {
     let served = history.operations().iter().filter(|operation| operation.reply().is_some());
     let last =
         served.filter_map(|operation| operation.completed_at).max().or(history.phase_start(Phase::Drive));
-    let mut limit_ms = expectations.recovery_limit_ms;
+    let Some(last) = last else { return false };
+    let since_ms = |time| history.last_time().saturating_sub(time) / 1_000_000;
+    let recovery_ms = expectations.recovery_limit_ms;
     // Until the final heal, a script may be waiting for a failover, which can take longer.
-    if let MajorityService::Required(times) = &expectations.majority_service
-        && history.phase_start(Phase::Recovery).is_none()
-    {
-        limit_ms = limit_ms.max(times.limit.total() / 1_000_000);
+    let mut longest_ms = recovery_ms;
+    if let MajorityService::Required(times) = &expectations.majority_service {
+        longest_ms = longest_ms.max(times.limit.total() / 1_000_000);
     }
-    last.is_some_and(|last| history.last_time().saturating_sub(last) / 1_000_000 > limit_ms)
+    let healed = history.phase_start(Phase::Recovery);
+    since_ms(last) > longest_ms || healed.is_some_and(|healed| since_ms(last.max(healed)) > recovery_ms)
 }
 
 /// Waits for a run. While this process prints nothing else, it repeats the last line of the run.

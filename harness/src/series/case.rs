@@ -10,6 +10,7 @@ use super::{SeriesOptions, digest};
 use crate::error::{self, Error, Result};
 use crate::plan::consent::Admitted;
 use crate::plan::{Covered, FaultSource, Plan, Planner};
+use crate::report::print_progress;
 use crate::spec::left_out::Omitted;
 
 /// The time that a run needs to boot, recover and be judged, in seconds.
@@ -48,6 +49,9 @@ impl Prepared {
         if cases.iter().any(|case| !case.spec.is_simulated()) {
             // A defect of the probe must end the series, and not only the cases that need it.
             crate::spec::faults::machine()?;
+        }
+        if cases.iter().filter(|case| case.is_guided).count() > 1 {
+            print_progress("planning the searches, which takes up to a second for each");
         }
         let mut all = Vec::new();
         for (case, spec) in cases.into_iter().zip(specs) {

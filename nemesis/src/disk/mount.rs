@@ -156,6 +156,12 @@ impl Disk {
         state.tree.clear(data);
     }
 
+    /// Whether a rule is armed, or has frozen the disk.
+    pub fn is_impaired(&self) -> bool {
+        let state = self.shared.lock();
+        !state.rules.is_empty() || state.frozen_at.is_some()
+    }
+
     /// The number of writes that failed because the disk was full. Failures caused by a fault are not counted.
     pub fn refused_by_capacity(&self) -> u64 {
         self.shared.lock().tree.refused_by_capacity

@@ -584,6 +584,17 @@ impl Description {
             .any(|name| name == "earlier" || self.saves(name))
     }
 
+    /// Returns whether the harness or its commands may write to `{data}` before the first start of a node.
+    pub fn prepares_data(&self) -> bool {
+        let NodeTable { prepare, initial_files, files, directory, .. } = &self.node;
+        let is_below_data =
+            |path: &String| !path.starts_with('/') && !path.starts_with("{files}") && path != "{data}";
+        !prepare.is_empty()
+            || !initial_files.is_empty()
+            || files.keys().any(|path| path.contains("{data}"))
+            || directory.as_ref().is_some_and(is_below_data)
+    }
+
     /// Returns the default settings of the nodes, which command-line options override. PreVote and CheckQuorum are
     /// unknown unless the description states them or passes them to the nodes.
     pub(crate) fn default_settings(&self) -> Settings {

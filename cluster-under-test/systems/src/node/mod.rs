@@ -141,7 +141,18 @@ impl NodeSpec {
 
 /// Writes a file for a node, and creates the parent directories of the file. If the file cannot be written, the error
 /// names the file.
+///
+/// A disk fault that waits for the restart of the node must not hit this write. So a file is synced, and is not written again
+/// while it has this text.
 pub(crate) fn write_file(path: &Path, text: &str) -> io::Result<()> {
-    let written = path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(path, text));
-    written.map_err(|error| io::Error::new(error.kind(), format!("write {}: {error}", path.display())))
+    if fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
+        return Ok(());
+    }
+    let directory = path.parent().unwrap_or(path);
+    let write = || {
+        fs::create_dir_all(directory)?;
+        fs::write(path, text)?;
+        [path, directory].into_iter().try_for_each(|path| fs::File::open(path)?.sync_all())
+    };
+    write().map_err(|error| io::Error::new(error.kind(), format!("write {}: {error}", path.display())))
 }

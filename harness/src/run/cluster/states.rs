@@ -43,7 +43,8 @@ impl RunningCluster {
     /// not recorded, so that they cannot stand in for those at the end.
     ///
     /// A node may report an index before it has applied that entry. So a difference counts only if the next attempt gives the same
-    /// index and the same digests. That is a proof only in stepped time, in which no thread waits for a processor.
+    /// index and the same digests. That is a proof only in stepped time, in which no thread waits for a processor, and only while
+    /// no thread waits for a disk. Digests without an index are comparable only at the end, when all nodes have caught up.
     ///
     /// Returns `None` in real time, if a trace has every state, or if each digest needs the start of a program. So it does if the
     /// plan changes versions or restores a backup, after which the same index can have another digest.
@@ -63,7 +64,9 @@ impl RunningCluster {
         let mut rest = 0_u32;
         let compare = move |is_last: bool| {
             let before = std::mem::take(&mut last_difference);
-            let is_calm = recorder.in_force().is_empty();
+            // A disk fault acts before it is proven and recorded.
+            let is_calm = recorder.in_force().is_empty()
+                && !cluster.shared.disks.values().any(|disk| disk.is_impaired());
             rest = if is_calm { rest.saturating_sub(1) } else { 0 };
             if is_last || !is_calm || rest > 0 || cluster.states().have_diverged {
                 return;
@@ -72,7 +75,7 @@ impl RunningCluster {
                 return;
             };
             let seen = Vec::from_iter(states.iter().map(|state| (state.index, state.digest)));
-            if seen.iter().all(|state| *state == seen[0]) {
+            if seen.iter().all(|&state @ (index, _)| state == seen[0] || index == 0) {
                 rest = REST_TIMEOUTS * ATTEMPTS_PER_TIMEOUT;
             } else if seen != before {
                 last_difference = seen;

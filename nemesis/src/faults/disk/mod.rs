@@ -75,9 +75,16 @@ fn disk(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<Arc<dyn FaultyDi
 }
 
 /// Requires that the nodes use their disks. A probe shows that a disk fails, but not that the data of its node is there.
+/// A node that has never served may still be in its first boot, so the disk of another node shows where its data will be.
 pub(super) fn require_used(cx: &mut FaultContext<'_>, nodes: &[NodeId]) -> FaultResult {
+    let all = cx.cluster.nodes();
     for &node in nodes {
-        if !disk(cx.cluster, node)?.is_used() {
+        if disk(cx.cluster, node)?.is_used() {
+            continue;
+        }
+        let is_new = cx.cluster.counts().get("answers", Some(node)) == 0;
+        let is_used = |other| disk(cx.cluster, other).is_ok_and(|disk| disk.is_used());
+        if !(is_new && all.iter().copied().any(is_used)) {
             let seen = "the node has written nothing to {data}, and disk faults reach no other directory";
             cx.proof.require(false, UnusedDisk.saw(seen).on(node));
         }
