@@ -136,7 +136,8 @@ impl SimDiskState {
         (self.names, self.durable_names, self.renames, self.journaled) = Default::default();
     }
 
-    /// Flips a random bit of a matching file, except in its last `spared` bytes. Returns `None` if there is no such bit.
+    /// Flips a random bit of a matching file, except in the zeros at its end and the `spared` bytes before them. Returns `None`
+    /// if there is no such bit.
     pub(super) fn flip(
         &mut self,
         pattern: &Pattern,
@@ -144,8 +145,10 @@ impl SimDiskState {
         rng: &mut Pcg64Mcg,
     ) -> Option<FlippedBit> {
         let matching = self.names.iter().filter(|(name, _)| pattern.matches(name)).map(|(_, &file)| file);
-        let file = matching.filter(|&file| self.files[file].volatile.len() > spared).choose(rng)?;
-        let offset = rng.random_range(0..self.files[file].volatile.len() - spared);
+        let last =
+            |file: usize| self.files[file].volatile.iter().rposition(|&byte| byte != 0)?.checked_sub(spared);
+        let (file, last) = matching.filter_map(|file| Some((file, last(file)?))).choose(rng)?;
+        let offset = rng.random_range(0..=last);
         let before = self.files[file].volatile[offset];
         let flip = FlippedBit { file, offset, before, after: before ^ (1 << rng.random_range(0..8)) };
         self.replace(flip, flip.before, flip.after);

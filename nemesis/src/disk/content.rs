@@ -71,6 +71,14 @@ impl Content {
         self.size
     }
 
+    /// The size without the zeros at the end.
+    pub(super) fn filled_size(&self) -> u64 {
+        let end = |(number, page): (&u64, &Arc<CachedPage>)| {
+            Some(number * PAGE + page.bytes.iter().rposition(|&byte| byte != 0)? as u64 + 1)
+        };
+        self.pages.iter().rev().find_map(end).unwrap_or(0)
+    }
+
     /// Returns `length` bytes from `offset`, or fewer if the file ends earlier.
     pub(super) fn read(&self, offset: u64, length: usize) -> Vec<u8> {
         let end = self.size.min(offset.saturating_add(length as u64));

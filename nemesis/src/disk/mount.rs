@@ -291,6 +291,14 @@ impl FaultyDisk for Disk {
             })
     }
 
+    fn filled_size(&self, path: &str) -> u64 {
+        let Some(FileId(number)) = self.file(path) else { return 0 };
+        match self.shared.lock().tree.inodes.get(&number).map(|inode| &inode.kind) {
+            Some(InodeContent::File { volatile, .. }) => volatile.filled_size(),
+            _ => 0,
+        }
+    }
+
     fn files(&self) -> BTreeMap<String, u64> {
         let state = self.shared.lock();
         let walked = state.tree.walk();

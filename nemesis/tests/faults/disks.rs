@@ -100,6 +100,10 @@ impl FaultyDisk for TestDisk {
         Some(state.byte)
     }
 
+    fn filled_size(&self, path: &str) -> u64 {
+        self.files()[path]
+    }
+
     fn files(&self) -> BTreeMap<String, u64> {
         [(FILE.to_owned(), if self.state().has_lost { 4 } else { 9 })].into()
     }

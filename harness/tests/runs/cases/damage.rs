@@ -100,6 +100,28 @@ fn a_crash_at_a_restart_hits_the_node_and_not_the_files_of_its_description() {
 }
 
 #[apply(case)]
+fn a_flipped_bit_hits_the_records_of_a_log_and_neither_its_last_ones_nor_the_zeros_after_them() {
+    require(Needs::Disks);
+    require(Needs::Steps);
+    let script = "
+if not os.path.exists('log'):
+    with open('log', 'wb') as file: file.write(b'x' * 501 + bytes(1 << 20))";
+    let checkout = with_toy("flipped", "", script);
+    write_steps(
+        &checkout,
+        "bit-flip:spared_bytes=500 n3; until injected; heal; bit-flip:spared_bytes=501 n2; wait 1",
+    );
+    checkout.run(0, &format!("{TEST} --mode stepped"));
+    let flips = checkout.events("fault");
+    assert!(flips[0].to_string().contains("data/log: byte 0 0x78"), "{flips:?}");
+    let skipped = flips.iter().find(|event| event["nodes"][0] == "n2").expect("it is recorded");
+    assert!(
+        skipped["receipt"]["outcome"] == "skipped" && !skipped.to_string().contains("SIGKILL"),
+        "{skipped}"
+    );
+}
+
+#[apply(case)]
 fn only_the_first_step_can_keep_a_founder_from_booting() {
     require(Needs::Disks);
     let checkout = with_toy("late-founder", "", "");

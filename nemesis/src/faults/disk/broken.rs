@@ -62,7 +62,7 @@ pub(crate) const BIT_FLIP: Fault = Fault {
 };
 
 const SPARED: Param = Param::number("spared_bytes", [0, 1_000_000_000], &[0])
-    .about("the length of the end of each file that stays intact, because damage there looks like an incomplete write");
+    .about("the length of the end of each file that stays intact, not counting zeros at its end, because damage there looks like an incomplete write");
 
 fn path(injection: &InjectionParams<'_>) -> Pattern {
     Pattern::new(injection.params.word(PATH.name))
@@ -108,6 +108,10 @@ fn lose_writes(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: 
 
 fn flip_bits(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut Rng) -> FaultResult {
     for &node in injection.targets {
+        // A skipped injection is repeated, and must not restart its node each time.
+        if flippable(cx, node, injection)?.is_empty() {
+            continue;
+        }
         kill(cx, node)?;
         flip(cx, node, injection, rng)?;
         if let Some(&killed) = cx.active.killed.get(&node) {
@@ -118,6 +122,26 @@ fn flip_bits(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &m
     Ok(())
 }
 
+/// Returns the files in which a bit may be flipped, each with the number of such bytes. The receipt says so if there is none.
+fn flippable(
+    cx: &mut FaultContext<'_>,
+    node: NodeId,
+    injection: &InjectionParams<'_>,
+) -> FaultResult<Vec<(String, u64)>> {
+    let (path, spared) = (path(injection), injection.params.get::<u64>(SPARED.name));
+    let disk = disk(cx.cluster, node)?;
+    let mut files = Vec::new();
+    for file in disk.files().into_keys().filter(|file| path.matches(within(file))) {
+        if let bytes @ 1.. = disk.filled_size(&file).saturating_sub(spared) {
+            files.push((file, bytes));
+        }
+    }
+    if files.is_empty() {
+        cx.proof.note(Nemesis.saw(format!("no file that matches `{path}` has any content")).on(node));
+    }
+    Ok(files)
+}
+
 /// Flips a bit on the disk of a node that is down. Changes nothing if no written byte is found.
 fn flip(
     cx: &mut FaultContext<'_>,
@@ -125,18 +149,15 @@ fn flip(
     injection: &InjectionParams<'_>,
     rng: &mut Rng,
 ) -> FaultResult {
-    let (path, spared) = (path(injection), injection.params.get::<u64>(SPARED.name));
-    let disk = disk(cx.cluster, node)?;
-    let before = look(&*disk, node, &View::new())?;
-    let files = disk.files().into_iter().filter(|(file, size)| *size > spared && path.matches(within(file)));
-    let files = files.collect::<Vec<_>>();
+    let files = flippable(cx, node, injection)?;
     if files.is_empty() {
-        cx.proof.note(Nemesis.saw(format!("no file that matches `{path}` has any content")).on(node));
         return Ok(());
     }
+    let (path, disk) = (path(injection), disk(cx.cluster, node)?);
+    let before = look(&*disk, node, &View::new())?;
     for _ in 0..DRAWS_MAX {
-        let (file, size) = &files[rng.random_range(0..files.len())];
-        let (offset, bit) = (rng.random_range(0..size - spared), rng.random_range(0..8_u8));
+        let (file, bytes) = &files[rng.random_range(0..files.len())];
+        let (offset, bit) = (rng.random_range(0..*bytes), rng.random_range(0..8_u8));
         let failed = FaultError::examining(Needs::Disks, node);
         let was = disk.byte(file, offset).map_err(failed)?;
         let (Some(id), Some(turned)) = (disk.file(file), disk.flip(file, offset, bit)) else { continue };

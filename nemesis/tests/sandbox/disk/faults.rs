@@ -117,6 +117,9 @@ impl FaultyDisk for FlawedDisk {
         }
         self.mounted.disk.flip(path, offset, bit)
     }
+    fn filled_size(&self, path: &str) -> u64 {
+        self.mounted.disk.filled_size(path)
+    }
     fn files(&self) -> BTreeMap<String, u64> {
         self.mounted.disk.files()
     }
