@@ -127,8 +127,12 @@ impl SeriesSummary {
         let gone = of(Recurrence::Gone);
         let runs = count(self.cases.iter().map(|case| case.tally.runs).sum::<u64>() as usize, "run");
         let with = |outcome| self.cases.iter().filter(move |case| case.outcome == outcome);
-        let found =
-            with(CaseOutcome::AsExpected).filter(|result| result.case.expect.is_flaw()).count() as u64;
+        // A flaw stays found if another run of its case is unknown.
+        let is_found = |result: &&CaseResult| {
+            result.case.expect.is_flaw()
+                && (result.outcome == CaseOutcome::AsExpected || result.tally.hits > 0)
+        };
+        let found = self.cases.iter().filter(is_found).count() as u64;
         let missed = with(CaseOutcome::Missed).count() as u64;
         let untested = self.cases.iter().filter(|case| case.is_incomplete).count() as u64 - missed;
         let allowed = self
