@@ -172,7 +172,8 @@ fn sweep_that_ends_during_a_long_outage_names_the_stuck_run() {
         );
         fs::write(&suite, format!("[[entries]]\nname = 'a'\nbudget = '20s'\nrun = {{ {options} }}"))
             .expect("the file is ours");
-        let summary = run(&scratch.path().join("results"), &format!("suite {} --jobs 1", suite.display()), 2);
+        let command = format!("suite {} --jobs 1", suite.display());
+        let summary = run(&scratch.path().join("results"), &command, if is_stuck { 255 } else { 2 });
         assert_eq!(summary.to_string().contains("had served nothing"), is_stuck, "{summary}");
     }
 }
