@@ -29,6 +29,24 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let unsettled = evidence.events().find_map(|(_, event)| match *event {
+        TraceEvent::UnsettledState { index, .. } => Some(index),
+        _ => None,
+    });
+    let finding = compare(evidence);
+    match unsettled {
+        Some(index) if finding.violations().next().is_none() => Finding::unknown(
+            UnknownReason::Undecided,
+            format!(
+                "the digests differed at position {index} of the log, and then kept changing or could not be read; \
+                 `actions.digest` should cover only the data of the clients, or take `{{index}}`"
+            ),
+        ),
+        _ => finding,
+    }
+}
+
+fn compare(evidence: &Evidence) -> Finding {
     if reported_states(evidence).next().is_none() {
         return Finding::skipped("no node reported a digest of its state");
     }

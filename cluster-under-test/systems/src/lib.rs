@@ -21,6 +21,7 @@ pub mod shell;
 mod system;
 
 pub use description::actions::Action;
+pub use description::digests::StateComparison;
 pub use description::leader::PRESETS;
 pub use description::reader::{PatternMatches, recognize_library};
 pub use description::{ActionError, DescriptionFile, MAIN_PROCESS};

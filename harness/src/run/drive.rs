@@ -159,7 +159,7 @@ impl Driver {
                         .map(|node| counts.get("answers", Some(node))),
                 );
             }
-            if is_last || !observer.has_majority() {
+            if is_last || !observer.has_majority() || driver.cluster.is_comparing_states() {
                 samples.clear();
             }
             let earlier: Vec<_> =
@@ -458,6 +458,10 @@ impl ClientProcess {
         // `wait_until_due` returns at once when the clients must end, because at a low rate, the next operation
         // may be due much later.
         while self.wait_until_due(due, &end).await || self.holds().is_some() {
+            if self.driver.cluster.is_comparing_states() && self.holds().is_none() {
+                due += period;
+                continue;
+            }
             let op = self.next(&mut rng);
             if !matches!(self.perform(&op).await, Completion::Ok(_)) {
                 sleep(RETRY_DELAY / self.driver.plan.speed()).await;

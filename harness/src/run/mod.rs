@@ -137,11 +137,9 @@ impl Phases<'_> {
             generator: (workload.generator)().into(),
             stop: self.stop.clone(),
         };
-        let states = cluster.watch_states(Arc::clone(&self.recorder))?;
         let drive::Driven { packets, is_stuck } = Arc::new(driver).drive(self.progress).await?;
-        drop(states);
         self.warn(self.run.write_traffic(packets));
-        cluster.record_states()?;
+        cluster.record_states(!is_stuck && !self.stop.requested())?;
         cluster.record_real_time()?;
         cluster.record_requests(self.progress)?;
         if cluster.system().file.has(systems::Action::Members) && !self.stop.requested() {

@@ -31,6 +31,8 @@ pub trait Injector: Sized {
     fn steps(&mut self) -> Option<&dyn crate::cluster::Steps> {
         None
     }
+    /// See [`Cluster::between_scripts`](crate::cluster::Cluster::between_scripts).
+    fn between_scripts(&mut self) {}
 
     /// Starts an injection.
     fn inject(&mut self, fault: &'static Fault, injection: InjectionParams<'_>, rng: Rng) -> TaskState<Self>;

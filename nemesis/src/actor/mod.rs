@@ -142,15 +142,20 @@ struct Nemesis<'a, I: Injector> {
 impl<'a, I: Injector> Nemesis<'a, I> {
     fn run_scripts(&mut self) -> Result<(), Halt> {
         let began = self.pace.now();
+        let mut examined = Duration::ZERO;
         for (position, script) in self.execution.schedule.0.iter().enumerate() {
             if position == 0 {
                 // The boot has shown that the cluster serves, so this wait only lets the clients begin.
                 self.await_service(self.execution.election_ms)?;
-            } else if !self.await_service(self.execution.recovery_ms)? {
+            } else if self.await_service(self.execution.recovery_ms)? {
+                let before = self.pace.now();
+                self.faults.injector.between_scripts();
+                examined += self.pace.now() - before;
+            } else {
                 // A further fault could repair the node that does not serve.
                 return Err(Halt::NotReady);
             }
-            let elapsed = self.pace.now() - began - self.watch.waited;
+            let elapsed = self.pace.now() - began - self.watch.waited - examined;
             if self.execution.deadline_ms.is_some_and(|deadline_ms| elapsed > self.real(deadline_ms)) {
                 return Err(Halt::Late);
             }

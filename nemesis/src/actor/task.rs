@@ -116,6 +116,10 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
         self.cluster().counts()
     }
 
+    fn between_scripts(&mut self) {
+        self.cluster().between_scripts();
+    }
+
     fn inject(
         &mut self,
         fault: &'static Fault,

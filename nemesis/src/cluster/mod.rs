@@ -277,6 +277,8 @@ pub trait Cluster {
     fn counts(&self) -> CounterValues {
         CounterValues::default()
     }
+    /// Examines the nodes when they have recovered from one script, before the next one can repair its damage.
+    fn between_scripts(&mut self) {}
     /// The current time, for the measurement of time limits. In tests, this time advances only in [`Cluster::wait`].
     fn now(&self) -> Duration {
         static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -71,12 +72,13 @@ impl Content {
         self.size
     }
 
-    /// The size without the zeros at the end.
-    pub(super) fn filled_size(&self) -> u64 {
-        let end = |(number, page): (&u64, &Arc<CachedPage>)| {
-            Some(number * PAGE + page.bytes.iter().rposition(|&byte| byte != 0)? as u64 + 1)
+    /// The offsets of each page that is not all zeros, without the zeros at its end.
+    pub(super) fn filled_ranges(&self) -> Vec<Range<u64>> {
+        let filled = |(number, page): (&u64, &Arc<CachedPage>)| {
+            let last = page.bytes.iter().rposition(|&byte| byte != 0)? as u64;
+            Some(number * PAGE..number * PAGE + last + 1)
         };
-        self.pages.iter().rev().find_map(end).unwrap_or(0)
+        self.pages.iter().filter_map(filled).collect()
     }
 
     /// Returns `length` bytes from `offset`, or fewer if the file ends earlier.
@@ -217,7 +219,7 @@ impl Content {
 
 /// Splits a range of bytes at page boundaries. Each item consists of the page number, the offset within the page, and
 /// the position of this part within the range.
-fn parts(offset: u64, length: usize) -> impl Iterator<Item = (u64, usize, std::ops::Range<usize>)> {
+fn parts(offset: u64, length: usize) -> impl Iterator<Item = (u64, usize, Range<usize>)> {
     let mut done = 0;
     std::iter::from_fn(move || {
         if done == length {

@@ -31,6 +31,7 @@ mod tree;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::Rng;
@@ -75,8 +76,9 @@ pub trait FaultyDisk: Send + Sync {
     fn flip(&self, path: &str, offset: u64, bit: u8) -> Option<u8>;
     /// All files with their sizes in bytes.
     fn files(&self) -> BTreeMap<String, u64>;
-    /// The size of a file without the zeros at its end, with which programs allocate a log in advance; 0 for a missing file.
-    fn filled_size(&self, path: &str) -> u64;
+    /// The parts of a file that have content, in order: without holes, and without the zeros with which programs allocate a
+    /// log in advance.
+    fn filled_ranges(&self, path: &str) -> Vec<Range<u64>>;
     /// Reads files through the mount and returns their sizes and hashes; `None` for files that do not exist.
     ///
     /// # Errors

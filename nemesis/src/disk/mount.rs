@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
+use std::ops::Range;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -156,10 +157,13 @@ impl Disk {
         state.tree.clear(data);
     }
 
-    /// Whether a rule is armed, or has frozen the disk.
-    pub fn is_impaired(&self) -> bool {
-        let state = self.shared.lock();
-        !state.rules.is_empty() || state.frozen_at.is_some()
+    /// Performs `work` while no rule applies or counts. A fault that waits for the start of a node must not hit the files that
+    /// the harness writes for this start.
+    pub fn without_faults<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.shared.lock().are_faults_suspended = true;
+        let result = work();
+        self.shared.lock().are_faults_suspended = false;
+        result
     }
 
     /// The number of writes that failed because the disk was full. Failures caused by a fault are not counted.
@@ -291,11 +295,11 @@ impl FaultyDisk for Disk {
             })
     }
 
-    fn filled_size(&self, path: &str) -> u64 {
-        let Some(FileId(number)) = self.file(path) else { return 0 };
+    fn filled_ranges(&self, path: &str) -> Vec<Range<u64>> {
+        let Some(FileId(number)) = self.file(path) else { return Vec::new() };
         match self.shared.lock().tree.inodes.get(&number).map(|inode| &inode.kind) {
-            Some(InodeContent::File { volatile, .. }) => volatile.filled_size(),
-            _ => 0,
+            Some(InodeContent::File { volatile, .. }) => volatile.filled_ranges(),
+            _ => Vec::new(),
         }
     }
 

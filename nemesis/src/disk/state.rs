@@ -33,6 +33,8 @@ pub(super) struct SharedDisk {
 pub(super) struct DiskState {
     pub(super) tree: Tree,
     pub(super) rules: ArmedRules,
+    /// Whether the harness is writing, so that the rules do not apply.
+    pub(super) are_faults_suspended: bool,
     pub(super) journal: Journal,
     /// The operation before which a rule has frozen the disk, and the path of its file; `None` if the disk is not
     /// frozen.
@@ -72,6 +74,7 @@ impl SharedDisk {
         let state = DiskState {
             tree,
             rules,
+            are_faults_suspended: false,
             journal,
             frozen_at: None,
             logs: Vec::new(),
@@ -124,7 +127,7 @@ impl SharedDisk {
         path: &Arc<str>,
         decide: impl FnOnce(&mut ArmedRules, &str) -> Option<DiskAction>,
     ) -> Admission {
-        if state.copy_of(path).is_some() {
+        if state.are_faults_suspended || state.copy_of(path).is_some() {
             return Ok(None);
         }
         let by_probe = path.starts_with(PROBES);

@@ -100,8 +100,8 @@ impl FaultyDisk for TestDisk {
         Some(state.byte)
     }
 
-    fn filled_size(&self, path: &str) -> u64 {
-        self.files()[path]
+    fn filled_ranges(&self, path: &str) -> Vec<std::ops::Range<u64>> {
+        std::iter::once(0..self.files()[path]).collect()
     }
 
     fn files(&self) -> BTreeMap<String, u64> {

@@ -329,6 +329,13 @@ pub enum TraceEvent {
         /// The digest of the whole state at `index`.
         state: Digest,
     },
+    /// Like [`State`](Self::State), but the digests of the nodes differed, and further requests neither proved nor refuted that.
+    UnsettledState {
+        /// The index.
+        index: LogIndex,
+        /// The digest, which may be that of an earlier index.
+        state: Digest,
+    },
     /// On request, the node reported its members and settings.
     Configuration(Box<ReportedSettings>),
     /// The node has changed its role in an additional Raft group. All other trace events belong to the main Raft group.
@@ -735,6 +742,9 @@ fn read_event(line: &Line<'_>) -> Result<TraceEvent, Malformed> {
         "vote_stored" => TraceEvent::VoteStored { term: number(line, "term")? },
         "messages" => TraceEvent::Messages { to: line.field("to")?, count: line.field("count")? },
         "state" => TraceEvent::State { index: number(line, "index")?, state: line.field("state")? },
+        "unsettled_state" => {
+            TraceEvent::UnsettledState { index: number(line, "index")?, state: line.field("state")? }
+        }
         "configuration" => TraceEvent::Configuration(Box::new(ReportedSettings {
             members: line.field("members")?,
             settings: line.field("settings")?,

@@ -3,14 +3,13 @@
 //! An action is a sequence of [steps](super::step) for one node, which are tried once. All functions block.
 //! Even after an error, the cluster may have made the change.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use evidence::history::{NodeId, Op};
 use evidence::text::log_lines::printable;
-use evidence::trace::{Digest, LogIndex, Progress};
+use evidence::trace::{LogIndex, Progress};
 use nemesis::cluster::{Compacted, Suffrage};
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{self, Deserializer};
@@ -22,12 +21,6 @@ use super::pattern::Subject;
 use super::step::{ActionError, QUOTED_CHARS, Step, StepOutput};
 use super::values::{Placeholders, absolute, of_node};
 use crate::node::NodeSpec;
-use crate::node::observe::StateDigest;
-use crate::node::program::sha256_of;
-
-/// The time within which the nodes must report comparable digests. A node may reject requests for a while after a fault.
-const DIGESTS_WITHIN: Duration = Duration::from_secs(10);
-const DIGEST_PERIOD: Duration = Duration::from_millis(100);
 
 /// The name of an action. The manual describes each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -107,7 +100,7 @@ impl<'de> Deserialize<'de> for Steps {
 }
 
 impl StepOutput {
-    fn number(&self, name: &str) -> Result<Option<u64>, ActionError> {
+    pub(super) fn number(&self, name: &str) -> Result<Option<u64>, ActionError> {
         let Some((_, text)) = self.saved.iter().rfind(|(known, _)| known == name) else { return Ok(None) };
         text.parse()
             .map(Some)
@@ -130,8 +123,13 @@ impl DescriptionFile {
         self.steps(action).iter().any(|step| step.command.is_some())
     }
 
+    /// Whether a step of the action saves this value.
+    pub fn saves(&self, action: Action, name: &str) -> bool {
+        self.steps(action).iter().any(|step| step.save.contains_key(name))
+    }
+
     /// Whether a step of the action has this placeholder.
-    fn takes(&self, action: Action, placeholder: &str) -> bool {
+    pub(super) fn takes(&self, action: Action, placeholder: &str) -> bool {
         self.steps(action)
             .iter()
             .flat_map(Step::texts)
@@ -141,7 +139,7 @@ impl DescriptionFile {
 
     /// Returns the output of the last step, and `own` with the values of all steps. An action that the description lacks
     /// has no steps.
-    fn perform(
+    pub(super) fn perform(
         &self,
         action: Action,
         node: &NodeSpec,
@@ -253,62 +251,6 @@ impl DescriptionFile {
     /// Returns the settings that must be equal on all nodes, whatever their versions.
     pub fn settings(&self, node: &NodeSpec) -> Result<BTreeMap<String, String>, ActionError> {
         Ok(self.perform(Action::Settings, node, Vec::new())?.saved.into_iter().collect())
-    }
-
-    /// Returns a digest of the state of each node at the same index.
-    ///
-    /// An action that takes `{index}` first gets 0, and then the lowest index of all nodes: a node that has lost a write may
-    /// never reach a higher one. Other actions are repeated until the nodes are at the same index. Digests are comparable only
-    /// if all further saved values are equal.
-    pub fn digests(&self, nodes: &[&NodeSpec]) -> Result<Vec<StateDigest>, ActionError> {
-        let deadline = Instant::now() + DIGESTS_WITHIN;
-        loop {
-            let digests = self.digests_now(nodes);
-            if digests.is_ok() || Instant::now() >= deadline {
-                return digests;
-            }
-            std::thread::sleep(DIGEST_PERIOD);
-        }
-    }
-
-    /// Like [`digests`](Self::digests), but fails at once if the nodes are at different indexes.
-    pub fn digests_now(&self, nodes: &[&NodeSpec]) -> Result<Vec<StateDigest>, ActionError> {
-        let takes_index = self.takes(Action::Digest, "index");
-        let own = self.digests_at(nodes, 0, !takes_index)?;
-        if !takes_index {
-            return Ok(own);
-        }
-        self.digests_at(nodes, own.iter().map(|state| state.index).min().unwrap_or(0), true)
-    }
-
-    /// Asks each node for its digest at an index; with 0, at its own one.
-    fn digests_at(
-        &self,
-        nodes: &[&NodeSpec],
-        index: LogIndex,
-        must_be_comparable: bool,
-    ) -> Result<Vec<StateDigest>, ActionError> {
-        let mut digests = Vec::new();
-        // The index and the further saved values of each node, without repetitions.
-        let mut positions = BTreeSet::new();
-        for node in nodes {
-            let output = self.perform(Action::Digest, node, vec![("index".to_owned(), index.to_string())]);
-            let output = output.map_err(|reason| ActionError::Failed(format!("{}: {reason}", node.id)))?;
-            let index = if index > 0 { index } else { output.number("index")?.unwrap_or(0) };
-            let mut further = BTreeMap::from_iter(output.saved);
-            further.remove("index");
-            let Some(text) = further.remove("digest").filter(|text| !text.trim().is_empty()) else {
-                return Err(ActionError::Output(format!("{}: `save.digest` is empty", node.id)));
-            };
-            let hash = u64::from_str_radix(&sha256_of(text.as_bytes())[..16], 16)
-                .expect("a hash has hexadecimal digits");
-            digests.push(StateDigest { node: node.id, index, digest: Digest(hash) });
-            positions.insert((index, further));
-        }
-        if must_be_comparable && positions.len() > 1 {
-            return Err(ActionError::Output(format!("the states are not comparable: {positions:?}")));
-        }
-        Ok(digests)
     }
 
     /// Returns the committed operations in the system's own log on this node, with their positions.

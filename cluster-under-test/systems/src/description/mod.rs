@@ -30,6 +30,7 @@ pub(crate) mod actions;
 pub(crate) mod bundled;
 mod calculation;
 mod calls;
+pub(crate) mod digests;
 pub(crate) mod http_kv;
 pub(crate) mod leader;
 pub(crate) mod lines;

@@ -142,8 +142,8 @@ impl NodeSpec {
 /// Writes a file for a node, and creates the parent directories of the file. If the file cannot be written, the error
 /// names the file.
 ///
-/// A disk fault that waits for the restart of the node must not hit this write. So a file is synced, and is not written again
-/// while it has this text.
+/// The file is synced, so that a power loss does not damage it. That also saves the node's own names in its directory, so a
+/// file is not written again while it has this text.
 pub(crate) fn write_file(path: &Path, text: &str) -> io::Result<()> {
     if fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
         return Ok(());

@@ -113,8 +113,10 @@ struct NodeStates {
     changed: BTreeSet<NodeId>,
     /// The nodes that cannot start before they are restored.
     destroyed: BTreeSet<NodeId>,
-    /// Whether different states were recorded between two faults.
+    /// Whether different states were recorded between two scripts.
     have_diverged: bool,
+    /// Whether the clients wait for a comparison of the states.
+    are_being_compared: bool,
     /// The second responses that the clients of each node have received.
     second_responses: Vec<(NodeId, SecondResponse)>,
 }
@@ -298,6 +300,10 @@ impl nemesis::cluster::Cluster for RunningCluster {
     fn leader(&self) -> Option<NodeId> {
         let (leader, _) = self.shared.observer.leader()?;
         self.pid(leader).map(|_| leader)
+    }
+
+    fn between_scripts(&mut self) {
+        self.record_different_states();
     }
 
     fn processes(&mut self) -> &mut dyn Processes {

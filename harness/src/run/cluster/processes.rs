@@ -199,7 +199,10 @@ impl RunningCluster {
     /// Starts all processes of a node, or only the named one, and then the steps that follow a start. Returns the first pid.
     fn launch(&self, node: NodeId, machine: &mut RunningNode, only: Option<&str>) -> std::io::Result<Pid> {
         let (spec, mut first) = (self.current_spec(node), None);
-        let commands = self.system().launch(&spec)?;
+        let commands = match self.shared.disks.get(&node) {
+            Some(disk) => disk.without_faults(|| self.system().launch(&spec)),
+            None => self.system().launch(&spec),
+        }?;
         if only.is_none_or(|name| name == MAIN_PROCESS) {
             let is_empty = self.states().emptied.remove(&node);
             self.shared.observer.up(node, is_empty);

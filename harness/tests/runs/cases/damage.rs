@@ -12,35 +12,68 @@ fn write_steps(checkout: &Checkout, steps: &str) {
     checkout.write("steps.toml", &format!("[mine]\nnodes = [3]\nsteps = {:?}", steps.replace("; ", "\n")));
 }
 
-#[apply(case)]
-fn a_different_state_counts_although_a_restart_repairs_it_unless_it_shows_only_once() {
-    // Until its restart, n2 gives this number of wrong digests.
-    let script = |wrong: u32| {
-        format!(
-            "
+/// Returns nodes whose index and digest are the Python expression `answer`. In it, `t` is the number of seconds since the
+/// first request for a digest, and `odd` holds on n2 until its restart.
+fn with_digests(name: &str, saves_index: bool, answer: &str) -> Checkout {
+    let script = format!(
+        "
 marker = f'{{sys.argv[1]}}/started-{{node}}'
-wrong, asked, get = 0 if os.path.exists(marker) or node != 2 else {wrong}, 0, toy.Handler.do_GET
+odd, asked, get = node == 2 and not os.path.exists(marker), 0, toy.Handler.do_GET
 open(marker, 'w')
 def do_GET(self):
     global asked
     if self.path != '/digest': return get(self)
-    asked += 1
-    self.wfile.write(b'HTTP/1.1 200 -\\r\\ncontent-length: 3\\r\\n\\r\\n7 ' + (b'x' if asked <= wrong else b'o'))
+    asked = asked or time.time()
+    t = int(time.time() - asked)
+    self.wfile.write(b'HTTP/1.1 200 -\\r\\ncontent-length: 7\\r\\n\\r\\n%3d %3d' % ({answer}))
 toy.Handler.do_GET = do_GET"
-        )
-    };
+    );
+    let index = if saves_index { r"index = '(\d+) +\d+$'," } else { "" };
+    let save = format!(r"{{ {index} digest = '(\d+)$' }}");
+    with_toy(name, &format!("actions.digest = {{ request = 'GET /digest', save = {save} }}"), &script)
+}
+
+#[apply(case)]
+fn a_different_state_counts_although_a_restart_repairs_it_unless_the_digest_only_lags() {
     require(Needs::Steps);
-    // Without an index, n2 may only be behind.
-    let with_index = r"index = '(7) \w$',";
-    for (index, wrong, status) in [(with_index, 1, 0), (with_index, 1000, 1), ("", 1000, 0)] {
-        let digest =
-            format!(r"actions.digest = {{ request = 'GET /digest', save = {{ {index} digest = '(\w)$' }} }}");
-        let checkout = with_toy("states", &digest, &script(wrong));
-        write_steps(&checkout, "wait 2; kill n2; heal; wait 1");
+    let calm = "[first]\nnodes = [3]\nsteps = 'wait 1'";
+    let restart = &*format!("{calm}\n[second]\nsteps = 'kill n2'");
+    for (scenarios, saves_index, answer, status) in [
+        (restart, true, "7, odd", 1),
+        (restart, true, "7, odd and t < 8", 0),
+        (calm, true, "7, odd and t < 8", 0),
+        // Without an index, n2 may only be behind.
+        (restart, false, "7, odd", 0),
+        // Entries of the system itself must neither hide a difference, nor make one of a lag.
+        (calm, true, "7 if odd else 7 + t, odd", 1),
+        (calm, true, "7 + t, 7 + t - odd", 2),
+        // The request fails from the third second on.
+        (restart, true, "7, odd and 1 // (t < 3)", 2),
+    ] {
+        let checkout = with_digests("states", saves_index, answer);
+        checkout.write("steps.toml", scenarios);
         let text = checkout.run(status, &format!("{TEST} --mode stepped"));
         assert_eq!(text.contains("state of n2 at position 7"), status == 1, "{text}");
-        assert_eq!(checkout.finding("same-states")["verdict"] == "valid", status == 0);
+        assert_eq!(
+            checkout.finding("same-states")["verdict"],
+            ["valid", "invalid", "unknown"][status as usize]
+        );
     }
+}
+
+#[apply(case)]
+fn digests_without_an_index_are_compared_only_if_all_nodes_have_recovered() {
+    require(Needs::Steps);
+    let checkout = with_digests("behind", false, "7, node == 2");
+    write_steps(&checkout, "kill n2");
+    let test = format!("{TEST} --mode stepped --recovery-limit 3");
+    checkout.run(1, &test);
+    assert_eq!(checkout.finding("same-states")["verdict"], "invalid");
+    let refusing = "toy.refuses = lambda: node == 2 and not odd\ntoy.serve()";
+    checkout.write("mine.py", &checkout.read("mine.py").replace("toy.serve()", refusing));
+    checkout.run(1, &test);
+    assert_eq!(checkout.finding("recovery")["verdict"], "invalid");
+    assert_ne!(checkout.finding("same-states")["verdict"], "invalid");
 }
 
 #[apply(case)]
@@ -88,7 +121,11 @@ fn a_disk_fault_can_wait_for_a_founder_that_has_written_nothing_yet() {
 fn a_crash_at_a_restart_hits_the_node_and_not_the_files_of_its_description() {
     require(Needs::Disks);
     require(Needs::Steps);
-    let script = "assert open('given').read() == 'text'\nwith open('own', 'w') as file: file.write('mine')";
+    // The node changes its file, so the harness must write it again.
+    let script = "
+assert open('given').read() == 'text'
+for name in 'own', 'given':
+    with open(name, 'w') as file: file.write('mine'); file.flush(); os.fsync(file.fileno())";
     let checkout = with_toy("given-files", "node.files.'{data}/given' = 'text'", script);
     write_steps(
         &checkout,
@@ -105,7 +142,7 @@ fn a_flipped_bit_hits_the_records_of_a_log_and_neither_its_last_ones_nor_the_zer
     require(Needs::Steps);
     let script = "
 if not os.path.exists('log'):
-    with open('log', 'wb') as file: file.write(b'x' * 501 + bytes(1 << 20))";
+    with open('log', 'wb') as file: file.seek(1 << 23); file.write(b'x' * 501 + bytes(1 << 20))";
     let checkout = with_toy("flipped", "", script);
     write_steps(
         &checkout,
@@ -113,7 +150,7 @@ if not os.path.exists('log'):
     );
     checkout.run(0, &format!("{TEST} --mode stepped"));
     let flips = checkout.events("fault");
-    assert!(flips[0].to_string().contains("data/log: byte 0 0x78"), "{flips:?}");
+    assert!(flips[0].to_string().contains("data/log: byte 8388608 0x78"), "{flips:?}");
     let skipped = flips.iter().find(|event| event["nodes"][0] == "n2").expect("it is recorded");
     assert!(
         skipped["receipt"]["outcome"] == "skipped" && !skipped.to_string().contains("SIGKILL"),

@@ -7,6 +7,7 @@
 //! from an incomplete write, so the node silently loses this record. A single node cannot detect at all that a sync
 //! wrote nothing.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use evidence::history::NodeId;
@@ -28,10 +29,6 @@ use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs, Param,
 const SYNCS_WITHIN: Duration = Duration::from_secs(3);
 
 const SYNCS_POLL: Duration = Duration::from_millis(5);
-
-/// The maximum number of attempts to find a byte that was written. Several attempts may be necessary, because files can
-/// have holes.
-const DRAWS_MAX: u32 = 64;
 
 /// Makes the syncs of the targets succeed without writing anything. Then kills the targets and discards their unsynced
 /// data.
@@ -122,18 +119,22 @@ fn flip_bits(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &m
     Ok(())
 }
 
-/// Returns the files in which a bit may be flipped, each with the number of such bytes. The receipt says so if there is none.
+/// Returns the files in which a bit may be flipped, each with the offsets of such bytes. The receipt says so if there is none.
 fn flippable(
     cx: &mut FaultContext<'_>,
     node: NodeId,
     injection: &InjectionParams<'_>,
-) -> FaultResult<Vec<(String, u64)>> {
+) -> FaultResult<Vec<(String, Vec<Range<u64>>)>> {
     let (path, spared) = (path(injection), injection.params.get::<u64>(SPARED.name));
     let disk = disk(cx.cluster, node)?;
     let mut files = Vec::new();
     for file in disk.files().into_keys().filter(|file| path.matches(within(file))) {
-        if let bytes @ 1.. = disk.filled_size(&file).saturating_sub(spared) {
-            files.push((file, bytes));
+        let filled = disk.filled_ranges(&file);
+        let end = filled.last().map_or(0, |last| last.end.saturating_sub(spared));
+        let ranges = filled.iter().map(|range| range.start..range.end.min(end));
+        let ranges = Vec::from_iter(ranges.filter(|range| !range.is_empty()));
+        if !ranges.is_empty() {
+            files.push((file, ranges));
         }
     }
     if files.is_empty() {
@@ -153,25 +154,22 @@ fn flip(
     if files.is_empty() {
         return Ok(());
     }
-    let (path, disk) = (path(injection), disk(cx.cluster, node)?);
+    let disk = disk(cx.cluster, node)?;
     let before = look(&*disk, node, &View::new())?;
-    for _ in 0..DRAWS_MAX {
-        let (file, bytes) = &files[rng.random_range(0..files.len())];
-        let (offset, bit) = (rng.random_range(0..*bytes), rng.random_range(0..8_u8));
-        let failed = FaultError::examining(Needs::Disks, node);
-        let was = disk.byte(file, offset).map_err(failed)?;
-        let (Some(id), Some(turned)) = (disk.file(file), disk.flip(file, offset, bit)) else { continue };
+    let (file, ranges) = &files[rng.random_range(0..files.len())];
+    let range = ranges[rng.random_range(0..ranges.len())].clone();
+    let (offset, bit) = (rng.random_range(range), rng.random_range(0..8_u8));
+    let failed = FaultError::examining(Needs::Disks, node);
+    let was = disk.byte(file, offset).map_err(failed)?;
+    if let (Some(id), Some(turned)) = (disk.file(file), disk.flip(file, offset, bit)) {
         cx.active.flips.insert(Flip { node, file: id, path: file.clone(), offset, bit, turned });
-        let is = disk.byte(file, offset).map_err(failed)?;
-        let seen = format!("{file}: byte {offset} {was:#04x} → {is:#04x}");
-        cx.proof.require(was ^ is == 1 << bit, Mount.saw(seen).on(node));
-        let changed = changes(&before, &look(&*disk, node, &before)?);
-        let is_only_change = changed.keys().eq([file]);
-        cx.proof.require(is_only_change, Mount.saw(format!("{} changed", changed.len())).on(node));
-        return Ok(());
     }
-    cx.proof
-        .note(Nemesis.saw(format!("no written byte was found in the files that match `{path}`")).on(node));
+    let is = disk.byte(file, offset).map_err(failed)?;
+    let seen = format!("{file}: byte {offset} {was:#04x} → {is:#04x}");
+    cx.proof.require(was ^ is == 1 << bit, Mount.saw(seen).on(node));
+    let changed = changes(&before, &look(&*disk, node, &before)?);
+    let is_only_change = changed.keys().eq([file]);
+    cx.proof.require(is_only_change, Mount.saw(format!("{} changed", changed.len())).on(node));
     Ok(())
 }
 

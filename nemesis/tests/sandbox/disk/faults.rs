@@ -117,8 +117,8 @@ impl FaultyDisk for FlawedDisk {
         }
         self.mounted.disk.flip(path, offset, bit)
     }
-    fn filled_size(&self, path: &str) -> u64 {
-        self.mounted.disk.filled_size(path)
+    fn filled_ranges(&self, path: &str) -> Vec<std::ops::Range<u64>> {
+        self.mounted.disk.filled_ranges(path)
     }
     fn files(&self) -> BTreeMap<String, u64> {
         self.mounted.disk.files()

@@ -1,0 +1,141 @@
+//! Compares the states of the nodes with `actions.digest`, while no client writes.
+//!
+//! Different digests at one index are no proof yet: a node may report an index before it has applied that entry, or a cached
+//! digest. Such a digest soon changes. So a difference is proven only if all nodes then keep their digests.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use evidence::trace::{Digest, LogIndex};
+
+use super::actions::Action;
+use super::{ActionError, DescriptionFile};
+use crate::node::NodeSpec;
+use crate::node::observe::StateDigest;
+use crate::node::program::sha256_of;
+
+/// The time by which a digest may lag its index.
+const LAG_MAX: Duration = Duration::from_secs(10);
+/// The time within which a difference must be proven or gone. Its proof can begin only when the last lag has passed.
+const SETTLED_WITHIN: Duration = Duration::from_secs(25);
+const PERIOD_MIN: Duration = Duration::from_millis(100);
+const PERIOD_MAX: Duration = Duration::from_secs(1);
+
+/// The result of a comparison, with a digest of each node at the same index.
+#[derive(Debug)]
+pub enum StateComparison {
+    /// All digests are equal.
+    Equal(Vec<StateDigest>),
+    /// The digests differ, and none has changed for ten seconds.
+    Different(Vec<StateDigest>),
+    /// The digests differed. Then they kept changing without becoming equal, or a node no longer reported one.
+    Unsettled(Vec<StateDigest>),
+}
+
+/// One answer of each node.
+struct Sample {
+    states: Vec<StateDigest>,
+    /// The indexes with the further saved values. The digests are comparable if there is only one.
+    positions: BTreeSet<(LogIndex, BTreeMap<String, String>)>,
+}
+
+impl Sample {
+    fn is_comparable(&self) -> bool {
+        self.positions.len() == 1
+    }
+
+    fn is_equal(&self) -> bool {
+        self.states.iter().all(|state| state.digest == self.states[0].digest)
+    }
+
+    fn has_digests_of(&self, other: &Self) -> bool {
+        self.states.iter().zip(&other.states).all(|(one, other)| one.digest == other.digest)
+    }
+}
+
+impl DescriptionFile {
+    /// Compares the states of the nodes at the same index.
+    ///
+    /// An action that takes `{index}` first gets 0, and then the lowest index of all nodes: a node that has lost a write may
+    /// never reach a higher one. Other actions are repeated until the nodes are at the same index. Digests are comparable only
+    /// if all further saved values are equal.
+    ///
+    /// # Errors
+    ///
+    /// The nodes have reported no comparable digests for the time `within`.
+    pub fn compare_states(
+        &self,
+        nodes: &[&NodeSpec],
+        within: Duration,
+    ) -> Result<StateComparison, ActionError> {
+        let deadline = Instant::now() + within;
+        loop {
+            match self.comparable_sample(nodes) {
+                Ok(sample) if sample.is_equal() => return Ok(StateComparison::Equal(sample.states)),
+                Ok(sample) => return Ok(self.settle(nodes, sample)),
+                Err(error) if Instant::now() >= deadline => return Err(error),
+                Err(_) => std::thread::sleep(PERIOD_MIN),
+            }
+        }
+    }
+
+    /// Asks again until a difference is proven or gone. The indexes may rise meanwhile, through entries of the system itself.
+    fn settle(&self, nodes: &[&NodeSpec], mut different: Sample) -> StateComparison {
+        let index = if self.takes(Action::Digest, "index") { different.states[0].index } else { 0 };
+        let began = Instant::now();
+        let mut unchanged_since = began;
+        while began.elapsed() < SETTLED_WITHIN {
+            // Each sample may start several programs, so they become rarer.
+            std::thread::sleep(began.elapsed().clamp(PERIOD_MIN, PERIOD_MAX));
+            let has_lasted = unchanged_since.elapsed() >= LAG_MAX;
+            let Ok(sample) = self.sample(nodes, index) else { continue };
+            if sample.has_digests_of(&different) {
+                if has_lasted {
+                    return StateComparison::Different(different.states);
+                }
+            } else if sample.is_comparable() {
+                if sample.is_equal() {
+                    return StateComparison::Equal(sample.states);
+                }
+                different = sample;
+                unchanged_since = Instant::now();
+            }
+        }
+        StateComparison::Unsettled(different.states)
+    }
+
+    fn comparable_sample(&self, nodes: &[&NodeSpec]) -> Result<Sample, ActionError> {
+        let mut sample = self.sample(nodes, 0)?;
+        if self.takes(Action::Digest, "index") {
+            sample = self.sample(nodes, sample.states.iter().map(|state| state.index).min().unwrap_or(0))?;
+        }
+        if !sample.is_comparable() {
+            return Err(ActionError::Output(format!(
+                "the states are not comparable: {:?}",
+                sample.positions
+            )));
+        }
+        Ok(sample)
+    }
+
+    /// Asks each node for its digest at an index; with 0, at its own one.
+    fn sample(&self, nodes: &[&NodeSpec], index: LogIndex) -> Result<Sample, ActionError> {
+        let mut states = Vec::new();
+        let mut positions = BTreeSet::new();
+        for node in nodes {
+            let output = self.perform(Action::Digest, node, vec![("index".to_owned(), index.to_string())]);
+            let output = output.map_err(|reason| ActionError::Failed(format!("{}: {reason}", node.id)))?;
+            let index = if index > 0 { index } else { output.number("index")?.unwrap_or(0) };
+            let mut further = BTreeMap::from_iter(output.saved);
+            further.remove("index");
+            let Some(text) = further.remove("digest").filter(|text| !text.trim().is_empty()) else {
+                return Err(ActionError::Output(format!("{}: `save.digest` is empty", node.id)));
+            };
+            let hash = u64::from_str_radix(&sha256_of(text.as_bytes())[..16], 16)
+                .expect("a hash has hexadecimal digits");
+            states.push(StateDigest { node: node.id, index, digest: Digest(hash) });
+            positions.insert((index, further));
+        }
+        Ok(Sample { states, positions })
+    }
+}
