@@ -129,9 +129,8 @@ impl Agenda {
             batch = batches[0];
         }
         let stepped = covered.times(Dimension::Speeds, STEPPED);
-        let in_real_time = covered.total(Dimension::Speeds) - stepped;
         let is_real_time_due = pass.wrapping_add(position).is_multiple_of(REAL_TIME_PERIOD)
-            && stepped >= STEPPED_PER_REAL_TIME * (in_real_time + 1);
+            && stepped >= STEPPED_PER_REAL_TIME * (covered.runs_in_real_time() + 1);
         let may_step = is_futile == Some(false) && !is_real_time_due;
         Some(Turn { batch, pass, is_stepped: batch.setup.is_stepped.unwrap_or(may_step) })
     }

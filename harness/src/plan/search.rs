@@ -138,9 +138,10 @@ impl Covered {
         self.0.get(&kind).and_then(|items| items.get(name)).copied().unwrap_or(0)
     }
 
-    /// The sum over all items.
-    pub(super) fn total(&self, kind: Dimension) -> u64 {
-        self.0.get(&kind).into_iter().flat_map(BTreeMap::values).sum()
+    /// The runs on real processes that were not stepped.
+    pub(crate) fn runs_in_real_time(&self) -> u64 {
+        let all: u64 = self.0.get(&Dimension::Speeds).into_iter().flat_map(BTreeMap::values).sum();
+        all - self.times(Dimension::Speeds, STEPPED)
     }
 
     /// Whether most stepped runs have had to use real time, or were costly; `None` before the first one has ended.

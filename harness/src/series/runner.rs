@@ -3,7 +3,7 @@
 //! The entry that is furthest behind its share of the processor time goes first. Its cases take turns, so that a change in
 //! the load of the machine affects them equally. Runs wait most of their time, so many proceed at once: a run starts as
 //! soon as the processors have had the time that the previous one is expected to use. This also spreads the peaks of booting
-//! and judging.
+//! and judging. Load makes runs longer, so they could pile up at this pace: those in progress must also fit on the processors.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
@@ -83,7 +83,18 @@ struct CaseProgress {
     /// When its first unit began, in seconds.
     began_s: Option<f64>,
     longest_s: f64,
+    /// The most processors that one of its runs in real time has kept busy on average. A mean would fall under overload.
+    processors: f64,
     successive_errors: u32,
+}
+
+impl RunnerState {
+    /// Whether this number of processors suffices for another run of a case in real time. One such run is always possible.
+    fn has_room_for(&self, case: usize, processors: usize) -> bool {
+        let in_real_time = self.running.iter().filter(|unit| !unit.is_stepped);
+        let busy: f64 = in_real_time.map(|unit| self.cases[unit.case].processors).sum();
+        busy == 0.0 || busy + self.cases[case].processors <= processors as f64
+    }
 }
 
 /// The numbers of the runs of a unit. Batches of simulated runs grow, so that a search for a frequent failure ends soon.
@@ -280,6 +291,7 @@ impl<'a> SeriesRunner<'a> {
             false if stepped >= cores() && !is_one_waiting() => false,
             // The pace leaves no time for stepped runs, which would starve.
             false if stepped > 0 && state.running.len() >= stepped + cores() => false,
+            false if !state.has_room_for(unit.case, cores()) => false,
             false => state.running.is_empty() || self.elapsed_s() >= state.next_start_s,
         };
         ((has_processor && !self.awaits_cost(state, unit)) || !is_paced)
@@ -431,6 +443,9 @@ impl<'a> SeriesRunner<'a> {
         let progress = &mut state.cases[case];
         progress.began_s.get_or_insert(ended_s - tally.seconds);
         progress.longest_s = progress.longest_s.max(tally.seconds);
+        if tally.covered.runs_in_real_time() > 0 {
+            progress.processors = progress.processors.max(tally.cpu_s / tally.seconds);
+        }
         progress.successive_errors = if tally.errors.is_empty() { 0 } else { progress.successive_errors + 1 };
         state.tallies[case].add(tally);
     }
@@ -486,6 +501,16 @@ fn result(tally: &Tally) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn heavy_runs_in_real_time_do_not_pile_up() {
+        let cases = [1.6, 0.3].map(|processors| CaseProgress { processors, ..CaseProgress::default() });
+        let mut state = RunnerState { cases: cases.into(), ..RunnerState::default() };
+        assert!(state.has_room_for(0, 1));
+        state.running.push(Unit { case: 0, number: Some(0), seeds: 0..1, cpu_s: 70.0, is_stepped: false });
+        assert!(!state.has_room_for(0, 2));
+        assert!(state.has_room_for(1, 2) && state.has_room_for(0, 4));
+    }
 
     #[test]
     fn the_units_of_a_simulation_contain_each_run_once() {
