@@ -131,7 +131,10 @@ impl Agenda {
         let stepped = covered.times(Dimension::Speeds, STEPPED);
         let is_real_time_due = pass.wrapping_add(position).is_multiple_of(REAL_TIME_PERIOD)
             && stepped >= STEPPED_PER_REAL_TIME * (covered.runs_in_real_time() + 1);
-        let may_step = is_futile == Some(false) && !is_real_time_due;
+        // In real time, a large cluster easily overloads the machine, so it waits until the search has made one pass.
+        let is_first_pass = stepped + covered.runs_in_real_time() < batches.len() as u64;
+        let is_too_costly = is_first_pass && batch.setup.nodes > Some(3);
+        let may_step = is_futile == Some(false) && (!is_real_time_due || is_too_costly);
         Some(Turn { batch, pass, is_stepped: batch.setup.is_stepped.unwrap_or(may_step) })
     }
 }
