@@ -34,6 +34,8 @@ const FAILURES: &[(&str, &str, &str, &str)] = &[
     ("upgrade-after-member-change", "--system etcd@3.5.30 --other-version 3.5.0 --rate 60", "--system etcd@3.5.16", "same-configuration"),
     ("deaf-leader-returns", "--param retry_writes=on --operation-timeout 12s", "--bug retry-without-sessions", "at-most-once"),
     ("leader-disk-is-full", "", "--system ovsdb@4.0.0", "recovery"),
+    ("follower-cannot-append", "", "--system ovsdb@4.0.0", "recovery"),
+    ("compaction-during-repair", "--system etcd", "--system sofa-jraft", "replication"),
     ("old-leader-receives-requests", "--param request_timeout_ms=500", "--bug timeout-means-failure", "linearizable"),
     ("snapshot-to-old-leader", "", "--bug commit-past-match", "state-machine-safety"),
     ("leader-cannot-store-term", "", "--system pysyncobj@0.3.17", "election-safety"),
