@@ -29,6 +29,8 @@ pub(crate) enum Exemption {
     NoMajority,
     /// A node is connected with a majority, but every majority has a faulty node or an impaired link.
     NoHealthyMajority,
+    /// A node is connected with a majority of some configurations that may be in use, but not of all (Raft thesis, section 4.1).
+    UncertainMembers,
     /// A node with a skewed clock, a slow disk, a slow processor or bad links led or campaigned, and the connected majority
     /// received its messages (Raft paper, section 5.6). A disk that hangs or fails is no exemption.
     FaultyLeader,
@@ -42,6 +44,7 @@ impl Exemption {
         match self {
             Self::NoMajority => None,
             Self::NoHealthyMajority => Some(Exception::FaultyMajority),
+            Self::UncertainMembers => Some(Exception::UncertainMembers),
             Self::ConstrainedElection => Some(Exception::ConstrainedElection),
             Self::FaultyLeader => Some(Exception::FaultyLeader),
             Self::Known(exception) => Some(exception),
@@ -56,6 +59,7 @@ impl Exemption {
             }
             Self::NoMajority => "there was no connected majority".to_owned(),
             Self::NoHealthyMajority => "every majority had a faulty node or link".to_owned(),
+            Self::UncertainMembers => "a change of members may have left no majority".to_owned(),
             Self::FaultyLeader => "a slow or skewed node may have led or campaigned".to_owned(),
             Self::Known(limit) => format!("a known limit of the system: {}", expected.exceptions[&limit]),
         }
@@ -91,6 +95,9 @@ impl Outage<'_> {
                 .any(|node| period.faulty.contains(node) || period.has_impaired_link(*node));
             if is_impaired && period.could_lead().next().is_some() {
                 return Some(Exemption::NoHealthyMajority);
+            }
+            if period.could_lead().next().is_none() && period.possible_leaders().next().is_some() {
+                return Some(Exemption::UncertainMembers);
             }
             return Some(Exemption::NoMajority);
         };

@@ -28,6 +28,7 @@ pub enum Exception {
     FaultyDisk,
     FaultyLeader,
     FaultyMajority,
+    UncertainMembers,
     ConstrainedElection,
     LongerFailover,
     RecoveryUnderOverload,
@@ -87,6 +88,9 @@ impl Exception {
                 "an outage while the majority hears a leader or candidate with a skewed clock, a slow disk or processor, or bad links; delays of up to a twentieth of the election timeout excuse nothing, and bad links excuse no leader that lacks a majority"
             }
             Self::FaultyMajority => "an outage while every majority contains such a node or link",
+            Self::UncertainMembers => {
+                "an outage while it depends on a change of members with an unknown outcome whether a majority is connected"
+            }
             Self::ConstrainedElection => "an outage while only nodes with outdated logs reach a majority",
             Self::LongerFailover => {
                 "an outage exceeds its limit by no more than the rest of the boot of a restarted node of the majority, a packet delay that has just ended, five round trips of a slight delay, and five times the lateness of the clients' own timers"
