@@ -120,7 +120,7 @@ impl Driver {
         if let Consistency::StaleWithinMs(bound_ms) = plan.expectations.consistency {
             stop.sleep(Duration::from_millis(bound_ms.min(plan.time_limit_ms.max(limit_ms)))).await;
         }
-        self.wait_for_a_status().await;
+        self.wait_for_statuses(has_recovered).await;
         progress.phase("read", "reading every key through every node");
         recorder.phase(Phase::FinalReads);
         let (unresponsive, have_caught_up) = tokio::join!(self.final_reads(), self.wait_for_laggards());
@@ -362,17 +362,24 @@ impl Driver {
         have_all_written
     }
 
-    /// Waits until some node has reported an index that the others must reach. A cluster that has just been restored has none.
-    async fn wait_for_a_status(&self) {
+    /// Waits until the nodes have reported the index that all must reach. An earlier report may lack the last writes, and a node
+    /// that cannot get these would pass. Unless the cluster `has_recovered`, some nodes may never answer, so any report will do.
+    async fn wait_for_statuses(&self, has_recovered: bool) {
         if self.cluster.system().action(Action::Status).is_none() {
             return;
         }
         let (observer, nodes, is_late) =
             (self.cluster.observer(), self.cluster.node_ids(), self.recovery_timer());
-        while nodes.iter().all(|&node| observer.reached(node).is_none())
-            && !is_late()
-            && self.stop.sleep(PROBE_PERIOD).await
-        {}
+        let began = Instant::now().into_std();
+        let have_reported = || {
+            let mut reports = nodes.iter().map(|&node| observer.reached(node));
+            if has_recovered {
+                reports.all(|report| report.is_some_and(|(_, at)| at > began))
+            } else {
+                reports.any(|report| report.is_some())
+            }
+        };
+        while !have_reported() && !is_late() && self.stop.sleep(PROBE_PERIOD).await {}
     }
 
     /// Waits until every node reports the highest index that any node has reported so far, or until the recovery limit has

@@ -50,7 +50,8 @@ fn stepped_scenarios_find_their_bugs_and_nothing_else() {
     let checkout = Checkout::without_python("conducted");
     for (scenario, bug) in [
         ("figure-8", "commit-old-term"),
-        ("answer-outlives-its-term", "accept-old-ack"),
+        ("answer-outlives-its-term --param retry_writes=on", "accept-old-ack"),
+        ("snapshot-before-a-lost-change", "snapshot-with-latest-members"),
         ("rival-changes", "change-before-commit"),
         ("rounds-with-a-learner", "learner-votes"),
         ("message-outlives-its-connection", "truncate-always"),
