@@ -50,7 +50,7 @@ fn stepped_scenarios_find_their_bugs_and_nothing_else() {
     let checkout = Checkout::without_python("conducted");
     for (scenario, bug) in [
         ("figure-8", "commit-old-term"),
-        ("answer-outlives-its-term --param retry_writes=on", "accept-old-ack"),
+        ("answer-outlives-its-term", "accept-old-ack"),
         ("snapshot-before-a-lost-change", "snapshot-with-latest-members"),
         ("rival-changes", "change-before-commit"),
         ("rounds-with-a-learner", "learner-votes"),
@@ -58,11 +58,25 @@ fn stepped_scenarios_find_their_bugs_and_nothing_else() {
         ("minority-removes-the-others --mode stepped", "two-changes-at-once"),
         ("former-member-takes-a-side --mode stepped", "removed-leader-counts-itself"),
     ] {
-        let batch = if scenario == "figure-8" { 2 } else { 128 };
-        let test = format!("{BLACK_BOX} --param append_entries_max={batch} --scenario {scenario}");
+        let parameter = match scenario {
+            "figure-8" => "append_entries_max=2",
+            "answer-outlives-its-term" => "retry_writes=on",
+            _ => "retry_writes=off",
+        };
+        let test = format!("{BLACK_BOX} --param {parameter} --scenario {scenario}");
         checkout.run(0, &test);
         checkout.run(1, &format!("{test} --bug {bug}"));
     }
+}
+
+#[apply(case)]
+fn every_node_must_reach_the_last_write() {
+    let checkout = with_steps("last-write", "partition follower; wait 1; heal");
+    checkout.run(0, &format!("{BLACK_BOX} --scenario mine.toml --mode stepped"));
+    let trace = checkout.read("results/latest/nodes/n1/trace.jsonl");
+    let applied = |line| serde_json::from_str::<Json>(line).expect("JSON")["applied"].as_u64();
+    let last = trace.lines().filter_map(applied).max().expect("a status");
+    assert_eq!(checkout.finding("replication")["summary"], format!("3 nodes reached index {last}"));
 }
 
 #[apply(case)]
