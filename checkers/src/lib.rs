@@ -38,7 +38,7 @@ pub use evidence::summary::Summary;
 pub use evidence::timeline::{self, COUNTERS, Counter, Timeline};
 pub use evidence::{
     Bound, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService, Observable,
-    RaftSettings, ServiceTimes, TimeLimit, TraceCoverage, history, overload, sort, text,
+    RaftSettings, ServiceTimes, TimeLimit, TraceCoverage, history, overload, text,
 };
 pub use explain::chart::{self, Chart};
 pub use explain::counterexample::Counterexample;

@@ -5,7 +5,6 @@
 
 pub mod history;
 mod run;
-pub mod sort;
 pub mod text;
 pub mod timeline;
 

@@ -15,7 +15,6 @@ use checkers::history::{
     Completion, Edn, Event, FaultPhase, History, MicroOp, Op, Operation, ProcessId, Recorded, Reply, Time,
     Value, Values,
 };
-use checkers::sort::OrderBy;
 
 use crate::convert::{DEPOSED, NOT_SWAPPED};
 use crate::read::WORKLOAD;
@@ -97,7 +96,7 @@ fn ordered(history: &History) -> Vec<ExportedEvent<'_>> {
             Recorded::Incident(_) => {}
         }
     }
-    rows.order_by(|row| (row.time, matches!(row.what, RowEvent::Complete(..))));
+    rows.sort_by_key(|row| (row.time, matches!(row.what, RowEvent::Complete(..))));
     rows
 }
 

@@ -5,7 +5,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use evidence::Evidence;
 use evidence::receipts::failed_heal;
 use evidence::restorations::{Restored, restorations, view};
-use evidence::sort::OrderBy;
 
 use crate::explain::{cause, diagnosis};
 use crate::finding::{
@@ -141,7 +140,7 @@ fn check_clusters(
         checker.check(&Evidence { history, traces, expectations }, budget)
     });
     let mut findings = findings.collect::<Vec<_>>();
-    findings.order_by(Finding::verdict);
+    findings.sort_by_key(Finding::verdict);
     let mut worst = findings.pop().expect("a run has at least one cluster");
     for other in findings {
         worst.anomalies.extend(other.violations().cloned());

@@ -5,7 +5,6 @@
 //! reads may lack any addition.
 
 use evidence::history::{History, by_key};
-use evidence::sort::OrderBy;
 
 use crate::finding::{AnomalyKind, Finding, FindingBuilder, Opportunities};
 use crate::linearizable::counter::CounterCalls;
@@ -70,7 +69,7 @@ fn check(counter: &CounterCalls<'_>, report: &mut FindingBuilder<'_>) {
 /// Reports reads that are beyond every selection of the additions that began before the read returned.
 fn check_bounds(counter: &CounterCalls<'_>, report: &mut FindingBuilder<'_>) {
     let mut reads: Vec<_> = counter.reads.iter().filter(|read| !read.operation.is_final).collect();
-    reads.order_by(|read| read.operation.complete_event);
+    reads.sort_by_key(|read| read.operation.complete_event);
     let mut additions = counter.additions.iter().peekable();
     let (mut low, mut high) = (counter.initial, counter.initial);
     for read in reads {

@@ -28,7 +28,6 @@ use crate::finding::{
     Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, Opportunities, Suspect, UnknownReason,
 };
 use evidence::history::{NodeId, Object, Op, Operation, Phase, Reply, Time, Value, by_key};
-use evidence::sort::OrderBy;
 use evidence::text::{count, seconds};
 use evidence::{Consistency, Evidence};
 use rustc_hash::FxHashSet;
@@ -75,7 +74,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             "not checked: no key was read from a majority of the nodes at the end",
         );
     }
-    lost.order_by(|(write, _)| write.index);
+    lost.sort_by_key(|(write, _)| write.index);
     let unchecked = all.writes - checked.writes;
     let rest = (unchecked > 0).then(|| {
         let writes = count(unchecked, "acknowledged write");

@@ -6,7 +6,6 @@
 use evidence::Evidence;
 use evidence::history::trace::{Place, SecondResponse, TraceEvent};
 use evidence::history::{Completion, OpKind, Operation};
-use evidence::sort::OrderBy;
 use evidence::text::count;
 
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason, listed};
@@ -29,7 +28,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut wrong =
         second_responses(evidence).filter(|(_, responses)| contradict(responses)).collect::<Vec<_>>();
     // A client that takes the first response is misled only if that response is a rejection, above all of an update.
-    wrong.order_by(|(_, responses)| {
+    wrong.sort_by_key(|(_, responses)| {
         (!matches!(responses.first, Completion::Fail { .. }), responses.op.kind() == OpKind::Read)
     });
     let anomalies = listed(&wrong, |(_, responses)| matches!(responses.first, Completion::Fail { .. }))

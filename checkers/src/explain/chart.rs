@@ -10,7 +10,6 @@ use evidence::Evidence;
 use evidence::disturbance::until_healed;
 use evidence::history::trace::{Role, Trace, TraceEvent};
 use evidence::history::{Completion, Event, FaultPhase, NodeId, Operation, Outcome, Phase, Receipt, Time};
-use evidence::sort::OrderBy;
 use evidence::text::plain::one_line;
 use evidence::text::seconds;
 use evidence::timeline::{LeadershipInterval, Timeline, leadership_intervals};
@@ -361,9 +360,9 @@ fn trace_events(evidence: &Evidence, trace: &Trace, (from, until): (Time, Time))
             events.push((distance, !is_important, at, short(&describe(evidence, event))));
         }
     }
-    events.order_by(|(distance, is_minor, at, _)| (*distance, *is_minor, *at));
+    events.sort_by_key(|(distance, is_minor, at, _)| (*distance, *is_minor, *at));
     events.truncate(EVENTS_MAX);
-    events.order_by(|(_, _, at, _)| *at);
+    events.sort_by_key(|(_, _, at, _)| *at);
     events.into_iter().map(|(_, _, at, text)| (ms(at), text)).collect()
 }
 
@@ -452,7 +451,7 @@ fn operations(
         let others = others.map(|(_, operation)| operation).take(limit / 5);
         complete = Some((ms(all[near.start].invoked_at), ms(all[near.end - 1].invoked_at)));
         listed = all[near.clone()].iter().chain(others).collect();
-        listed.order_by(|operation| operation.invoked_at);
+        listed.sort_by_key(|operation| operation.invoked_at);
     }
     let (mut kinds, mut keys): (Vec<&'static str>, BTreeMap<String, usize>) = (Vec::new(), BTreeMap::new());
     let mut key_names = Vec::new();

@@ -7,7 +7,6 @@ use evidence::Evidence;
 use evidence::history::event_ref::lines_of;
 use evidence::history::trace::{PreVoteAnswer, Role, SnapshotOrigin, Term, TraceEvent, TransferPhase};
 use evidence::history::{Completion, EventRef, NodeId, Op, Operation, ProcessId, Time};
-use evidence::sort::OrderBy;
 use serde::Serialize;
 
 use crate::finding::Anomaly;
@@ -96,7 +95,7 @@ impl Counterexample {
                 line,
             });
         }
-        trace.order_by(|event| (event.time_ns, event.node));
+        trace.sort_by_key(|event| (event.time_ns, event.node));
         Counterexample { operations, trace }
     }
 

@@ -13,7 +13,6 @@ use evidence::Evidence;
 use evidence::disturbance::Disturbance;
 use evidence::history::event_ref::lines_of;
 use evidence::history::{Event, EventRef, FaultEffect, NodeId, Phase, Source, Time};
-use evidence::sort::OrderBy;
 use evidence::text::log_lines::{is_logged_error, printable};
 use evidence::text::plain::message;
 use evidence::text::{count, names, seconds};
@@ -272,7 +271,7 @@ fn likely_faults<'a>(
     let mut ranked = earlier.filter_map(|fault| Some((relevance(&fault)?, fault))).collect::<Vec<_>>();
     let last = ranked.last().map(|(_, fault)| *fault);
     ranked.retain(|(_, fault)| fault.touches(from, at));
-    ranked.order_by(|(relevance, _)| Reverse(*relevance));
+    ranked.sort_by_key(|(relevance, _)| Reverse(*relevance));
     let mut faults = ranked.into_iter().map(|(_, fault)| fault).collect::<Vec<_>>();
     // A node can fail long after its last fault was healed.
     if faults.is_empty() && (symptom.is_failure() || case.stall.is_some()) {

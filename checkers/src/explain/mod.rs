@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use evidence::disturbance::{Disturbance, until_healed};
 use evidence::history::trace::{Trace, TraceEvent};
 use evidence::history::{Completion, Event, EventRef, FaultPhase, NodeId, OpKind, Outcome, Time};
-use evidence::sort::OrderBy;
 use evidence::text::plain::one_line;
 use evidence::text::{joined, seconds};
 use evidence::timeline::{LeadershipInterval, leadership_intervals};
@@ -253,7 +252,7 @@ impl<'a> AnomalyCase<'a> {
     fn leaders_between(&self, from: Time, until: Time) -> Vec<&LeadershipInterval> {
         let mut leaders =
             Vec::from_iter(self.leaders.iter().filter(|interval| interval.touches(from, until)));
-        leaders.order_by(|interval| interval.term);
+        leaders.sort_by_key(|interval| interval.term);
         leaders
     }
 
@@ -298,9 +297,9 @@ impl<'a> AnomalyCase<'a> {
     fn timeline(&self) -> Vec<String> {
         let mut lines = [self.fault_lines(), self.elections(), self.node_lines(), self.clients()].concat();
         lines.retain(|(_, at, _)| (self.from..=self.until).contains(at));
-        lines.order_by(|&(rank, at, _)| (rank, at));
+        lines.sort_by_key(|&(rank, at, _)| (rank, at));
         let left_out = lines.split_off(lines.len().min(LINES_MAX)).len();
-        lines.order_by(|&(_, at, _)| at);
+        lines.sort_by_key(|&(_, at, _)| at);
         let lines = self.initial_state().into_iter().chain(lines.into_iter().map(|(_, at, text)| (at, text)));
         let note = (left_out > 0).then(|| format!("({left_out} less important lines are left out)"));
         lines.map(|(at, text)| format!("{:>10}  {text}", seconds(at))).chain(note).collect()

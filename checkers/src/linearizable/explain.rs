@@ -12,7 +12,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use evidence::history::{History, Op, Operation, Phase, Reply};
-use evidence::sort::OrderBy;
 
 use super::decide::longest_order;
 use crate::finding::{Anomaly, AnomalyKind};
@@ -468,7 +467,7 @@ impl Explanation<'_> {
     /// Formats the operations of the core as a table, in the order of their invocations.
     fn listing(&self) -> Vec<String> {
         let mut operations: Vec<&Operation> = self.core.iter().map(|call| self.operations[call.id]).collect();
-        operations.order_by(|operation| operation.invoke_event);
+        operations.sort_by_key(|operation| operation.invoke_event);
         let mut rows: Vec<String> =
             operations.iter().take(LISTED_MAX).map(|row| self.history.row(row)).collect();
         if operations.len() > LISTED_MAX {

@@ -12,7 +12,6 @@ use evidence::disturbance::disturbances;
 use evidence::history::trace::{Place, Role, Term, TraceEvent};
 use evidence::history::{NodeId, is_write};
 use evidence::restorations::clusters;
-use evidence::sort::OrderBy;
 use evidence::text::count;
 use evidence::{Evidence, Exception, TraceCoverage};
 
@@ -47,7 +46,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut anomalies = Anomalies::new(evidence);
     anomalies.excuse(Exception::ResumedLeader, resumptions);
     for places in leaders.values_mut().filter(|places| places.len() > 1) {
-        places.order_by(Place::at_ns);
+        places.sort_by_key(Place::at_ns);
         let uses = places.chunk_by(|earlier, later| !begins_again(evidence, earlier, later));
         anomalies.excuse(Exception::TermAfterReset, uses.clone().count() - 1);
         *places = uses.max_by_key(|places| places.len()).unwrap_or_default().to_vec();

@@ -6,7 +6,6 @@
 use evidence::history::NodeId;
 use evidence::history::trace::{Place, Role, Term, TraceEvent};
 use evidence::restorations::clusters;
-use evidence::sort::OrderBy;
 use evidence::text::{count, names};
 use evidence::{Evidence, Exception, Observable, TraceCoverage, gaps};
 use std::collections::BTreeSet;
@@ -62,7 +61,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 fn traced_steps(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
     let steps = &ClusterSteps::new(evidence);
     let mut campaigns: Vec<_> = steps.all().filter(|step| may_campaign(step)).collect();
-    campaigns.order_by(|step| step.term);
+    campaigns.sort_by_key(|step| step.term);
     let mut judge = ElectionRules { steps, campaigns, anomalies };
     for node in &steps.nodes {
         let mut log_at_term_start = None;

@@ -4,7 +4,6 @@ use crate::finding::AnomalyKind;
 use crate::raft::Anomalies;
 use evidence::Exception;
 use evidence::history::trace::Place;
-use evidence::sort::OrderBy;
 use evidence::text::count;
 use std::collections::BTreeMap;
 
@@ -34,7 +33,7 @@ impl<K> Repeated<'_, K> {
     pub(super) fn report(self, kind: AnomalyKind, anomalies: &mut Anomalies<'_>) {
         let threshold = self.threshold();
         let mut wrong = Vec::from_iter(self.wrong.into_values());
-        wrong.order_by(|(place, _)| place.at_ns());
+        wrong.sort_by_key(|(place, _)| place.at_ns());
         if wrong.len() >= threshold {
             let (last, what) = &wrong[REPETITIONS - 1];
             let what = format!("{what}; this happened {}", count(wrong.len(), "time"));

@@ -5,7 +5,6 @@ use evidence::connectivity::{Configurations, possible_voters};
 use evidence::disturbance::{Disturbance, disturbances};
 use evidence::history::trace::{Role, TraceEvent};
 use evidence::history::{Event, NodeId, Phase, Time};
-use evidence::sort::OrderBy;
 
 use crate::finding::Finding;
 
@@ -49,7 +48,7 @@ fn logged_counts(evidence: &Evidence) -> Vec<(Time, u64)> {
             _ => {}
         }
     }
-    counts.order_by(|(at, _)| *at);
+    counts.sort_by_key(|(at, _)| *at);
     counts
 }
 

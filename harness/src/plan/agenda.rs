@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use checkers::sort::OrderBy;
 use nemesis::faults::Needs;
 use nemesis::script::Schedule;
 use rand::seq::SliceRandom;
@@ -85,7 +84,7 @@ impl Agenda {
                 }
             }
         }
-        batches.order_by(|batch| (batch.rank, batch.setup.is_fallback));
+        batches.sort_by_key(|batch| (batch.rank, batch.setup.is_fallback));
         // The first run shows whether stepping pays, so it is a short one, of a size that every system allows. If that
         // answer takes long, the second one can use real time.
         if let Some(free) =
@@ -176,7 +175,7 @@ impl Stage<'_> {
         }
         all.shuffle(&mut self.rng);
         // A first boot can only be at the beginning, and some rules cannot be checked after a change of members.
-        all.order_by(|drawn| (drawn.late_founder().is_none(), drawn.needs(Needs::Membership)));
+        all.sort_by_key(|drawn| (drawn.late_founder().is_none(), drawn.needs(Needs::Membership)));
         let mut scripts = Vec::from_iter(all.into_iter().flat_map(|drawn| drawn.0));
         scripts.extend(
             [self.each_node_leads(), self.final_crash()]

@@ -11,7 +11,6 @@
 
 use std::collections::VecDeque;
 
-use checkers::sort::OrderBy;
 use nemesis::faults::selection::Choice;
 use nemesis::faults::{BASIC_FAULTS, Fault, Needs};
 use nemesis::script::{Condition, Schedule, Script, Step};
@@ -94,7 +93,8 @@ impl Stage<'_> {
         }
         possible.shuffle(&mut self.rng);
         // The faults of `all` get the time that the others leave, the basic ones first.
-        possible.order_by(|choice| (choice.group == Some("all"), !BASIC_FAULTS.contains(&choice.fault.name)));
+        possible
+            .sort_by_key(|choice| (choice.group == Some("all"), !BASIC_FAULTS.contains(&choice.fault.name)));
         let rounds = (self.plan.time_limit_ms / round_ms) as usize;
         let mut pools = Vec::<Pool<'_>>::new();
         for choice in possible {

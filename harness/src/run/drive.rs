@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use super::monotonic_ns;
 use checkers::history::{Completion, NodeId, Op, Phase, Reply};
-use checkers::sort::OrderBy;
 use checkers::timeline::Moment;
 use checkers::{Consistency, overload};
 use nemesis::clock::stepped;
@@ -235,7 +234,7 @@ impl Driver {
             () = self.stop.wait() => Vec::new(),
         };
         // The order determines the seed of each process.
-        ready.order_by(|process| process.id);
+        ready.sort_by_key(|process| process.id);
         ready
     }
 

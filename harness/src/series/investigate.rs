@@ -16,7 +16,6 @@ use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
 use crate::results::signature::Signature;
 use crate::run::child::{self, is_interrupted};
-use checkers::sort::OrderBy;
 use checkers::{Budget, CHECKERS};
 use std::collections::BTreeMap;
 use std::fs;
@@ -38,7 +37,7 @@ pub(super) fn investigate(runner: &SeriesRunner<'_>, earlier: &[Night]) -> Resul
     let mut new = BTreeMap::new();
     for (case, tally) in tallies.iter().enumerate().rev() {
         let mut groups = Vec::from_iter(tally.failures.iter().filter(is_new));
-        groups.order_by(|group| {
+        groups.sort_by_key(|group| {
             (
                 group.seeds.first(),
                 CHECKERS.iter().position(|checker| checker.name == group.signature.problem.checker),

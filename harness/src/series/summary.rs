@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use checkers::sort::OrderBy;
 use serde::Serialize;
 
 use super::compare::{self, PairCounts};
@@ -277,7 +276,7 @@ impl SeriesSummary {
         }
         for case in &mut self.cases {
             // The failure that decides comes first in all reports.
-            case.tally.failures.order_by(|group| (is_known(group), !group.is_violation()));
+            case.tally.failures.sort_by_key(|group| (is_known(group), !group.is_violation()));
             let of_failures = match case.tally.failures.first() {
                 None => case.outcome,
                 Some(group) if is_known(group) => CaseOutcome::Known,

@@ -13,8 +13,6 @@ use std::time::Duration;
 use nix::errno::Errno;
 use rand::RngExt;
 
-use evidence::sort::OrderBy;
-
 use crate::Rng;
 
 /// The types of operations that rules distinguish.
@@ -189,7 +187,7 @@ impl ArmedRules {
         let rng = Rng::new(rule.seed, 0);
         self.armed.push(ArmedRule { id, rule, rng, matched: 0, affected: 0 });
         // The first matching rule decides. A delay matches every time, so it would hide all rules after it. The longest one counts.
-        self.armed.order_by(|armed| armed.rule.delay_ms().map(std::cmp::Reverse));
+        self.armed.sort_by_key(|armed| armed.rule.delay_ms().map(std::cmp::Reverse));
         id
     }
 

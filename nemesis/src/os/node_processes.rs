@@ -18,8 +18,6 @@ use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 
-use evidence::sort::OrderBy;
-
 use crate::os::{Pidfd, ProcessMark, proc};
 
 /// The interval at which [`NodeProcesses::kill`] calls `meanwhile` until the killed processes have ended.
@@ -93,7 +91,7 @@ impl NodeProcesses {
                 Err(error) => return Err(error),
             }
         }
-        found.order_by(|process| process.pid);
+        found.sort_by_key(|process| process.pid);
         Ok(found)
     }
 

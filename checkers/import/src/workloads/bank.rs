@@ -11,7 +11,6 @@
 use crate::workloads::RecordedValues;
 use checkers::finding::{AnomalyKind, Finding, FindingBuilder, Opportunities};
 use checkers::history::{Edn, History, Operation, by_key};
-use checkers::sort::OrderBy;
 use checkers::text::count;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -152,7 +151,7 @@ fn check_totals(
     }
     report.checked("reads with a wrong total", wrong.values().map(Vec::len).sum());
     let mut wrong: Vec<_> = wrong.into_values().collect();
-    wrong.order_by(|reads| reads[0].operation.invoke_event);
+    wrong.sort_by_key(|reads| reads[0].operation.invoke_event);
     for reads in wrong {
         let (operation, total) = (reads[0].operation, reads[0].total);
         let suspect = if report.total() < EXPLAINED_MAX {

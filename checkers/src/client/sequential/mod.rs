@@ -11,7 +11,6 @@ mod search;
 
 use evidence::history::keys::for_each_key;
 use evidence::history::{History, Object, Operation, by_key};
-use evidence::sort::OrderBy;
 use evidence::text::count;
 use evidence::{Consistency, Evidence};
 
@@ -166,7 +165,7 @@ fn no_order(history: &History, core: &[&Operation]) -> Anomaly {
         count(core.len(), "operation")
     )];
     let mut rows: Vec<&&Operation> = core.iter().collect();
-    rows.order_by(|operation| (operation.process, operation.invoke_event));
+    rows.sort_by_key(|operation| (operation.process, operation.invoke_event));
     for operation in rows.iter().take(LISTED_MAX) {
         text.push(format!("{} on {}", history.row(operation), operation.op.key().unwrap_or_default()));
     }
@@ -181,7 +180,7 @@ impl blocks::BlockReason {
     fn to_anomaly(&self, history: &History, key: &str, operations: &[&Operation]) -> Anomaly {
         let mut text = vec![format!("{} on {key}", self.headline(|id| history.phrase(operations[id])))];
         let mut shown = self.operations();
-        shown.order_by(|&id| (operations[id].process, operations[id].invoke_event));
+        shown.sort_by_key(|&id| (operations[id].process, operations[id].invoke_event));
         shown.dedup();
         text.extend(shown.iter().take(LISTED_MAX / 2).map(|&id| history.row(operations[id])));
         let reasons = self.reasons(|id| history.phrase(operations[id]));

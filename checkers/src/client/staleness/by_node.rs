@@ -5,7 +5,6 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use evidence::history::{NodeId, Operation, Time};
-use evidence::sort::OrderBy;
 
 /// The number and the maximum age of the reads from each node.
 #[derive(Default)]
@@ -33,7 +32,7 @@ impl ByNode {
     /// comes first.
     pub(super) fn summary(&self) -> String {
         let mut stale_nodes: Vec<_> = self.of.iter().filter(|(_, reads)| reads.stale > 0).collect();
-        stale_nodes.order_by(|(node, reads)| (Reverse(reads.stale), **node));
+        stale_nodes.sort_by_key(|(node, reads)| (Reverse(reads.stale), **node));
         let parts =
             stale_nodes.iter().map(|(node, reads)| format!("{node} {} of {}", reads.stale, reads.all));
         let parts: Vec<String> = parts.collect();

@@ -20,7 +20,6 @@ mod by_node;
 use std::collections::BTreeMap;
 
 use evidence::history::{History, Object, Operation, Time, by_key};
-use evidence::sort::OrderBy;
 use evidence::text::{count, seconds};
 use evidence::{Consistency, Evidence};
 
@@ -210,7 +209,7 @@ impl<'a> Overwrites<'a> {
             .iter()
             .filter_map(|(value, writer)| Some((writer.invoked_at, *shown.get(value)?, *writer)))
             .collect();
-        by_invocation.order_by(|&(invoked, shown, writer)| (invoked, shown, writer.index));
+        by_invocation.sort_by_key(|&(invoked, shown, writer)| (invoked, shown, writer.index));
         let mut earliest: Vec<(Time, &Operation)> = Vec::with_capacity(by_invocation.len());
         for &(_, shown, writer) in by_invocation.iter().rev() {
             let best = earliest.last().copied().filter(|&(best, _)| best <= shown);

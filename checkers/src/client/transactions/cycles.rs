@@ -3,8 +3,6 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use evidence::sort::OrderBy;
-
 use super::candidate::Candidate;
 use super::dependencies::{Dependencies, Dependency, Edge};
 use super::hidden;
@@ -71,7 +69,7 @@ pub(super) fn in_graph(dependencies: &Dependencies, work: &mut u64) -> Vec<Cycle
             limit = limit.saturating_sub(u64::MAX - unlimited);
         }
         *work = work.saturating_sub(COMPONENT_WORK - limit);
-        cycles.order_by(Vec::len);
+        cycles.sort_by_key(Vec::len);
         found.extend(cycles.into_iter().map(|steps| Cycle { steps, component: component.clone() }));
     }
     found

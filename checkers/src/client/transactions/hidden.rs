@@ -6,8 +6,6 @@
 use std::collections::HashMap;
 use std::rc::Rc;
 
-use evidence::sort::OrderBy;
-
 use super::candidate::Candidate;
 use super::cycles::{Cycle, PathSearch};
 use super::dependencies::{Dependencies, Dependency, Edge};
@@ -114,7 +112,7 @@ pub(super) fn find(
         let component = component_of[reader].expect("only reads in components are examined");
         cycles.push(Cycle { steps, component: components[component].clone() });
     }
-    cycles.order_by(|cycle| cycle.steps.len());
+    cycles.sort_by_key(|cycle| cycle.steps.len());
     cycles
 }
 

@@ -17,7 +17,6 @@ use std::collections::BTreeMap;
 
 use evidence::Evidence;
 use evidence::history::{History, Op, OpKind, Operation, Reply, Revision, Time, WatchEvent};
-use evidence::sort::OrderBy;
 use evidence::text::{count, seconds};
 
 use crate::finding::{
@@ -51,7 +50,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let of_batch = |batch: &Batch<'_>| watched.disorder(batch).or_else(|| watched.difference(batch));
     let mut violations = watched.batches.iter().filter_map(of_batch).collect::<Vec<_>>();
     let unchecked = updates::check(history, &watched, &mut violations);
-    violations.order_by(|violation| violation.proof(history).map(ended).max());
+    violations.sort_by_key(|violation| violation.proof(history).map(ended).max());
 
     let events = watched.batches.iter().map(|batch| batch.events.len()).sum();
     let mut valid = format!(
@@ -94,7 +93,7 @@ struct Watched<'h> {
 impl<'h> Watched<'h> {
     fn of(history: &'h History) -> Self {
         let mut operations = history.operations().iter().collect::<Vec<_>>();
-        operations.order_by(|operation| operation.complete_event);
+        operations.sort_by_key(|operation| operation.complete_event);
         let mut watched = Self::default();
         for watch in operations {
             match (&watch.op, watch.reply()) {

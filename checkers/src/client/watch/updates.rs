@@ -12,7 +12,6 @@
 use std::collections::BTreeMap;
 
 use evidence::history::{History, Op, Operation, Revision, Time, Value};
-use evidence::sort::OrderBy;
 
 use super::{DUPLICATED, LOST, REORDERED, Violation, Watched, client, ended};
 use crate::finding::AnomalyKind;
@@ -150,7 +149,7 @@ struct RevisionOrder<'h> {
 
 impl<'h> RevisionOrder<'h> {
     fn of(mut writes: Vec<Located<'h>>) -> Self {
-        writes.order_by(|(revision, _)| *revision);
+        writes.sort_by_key(|(revision, _)| *revision);
         let (mut acknowledged, mut invoked) = (BTreeMap::new(), BTreeMap::new());
         for &(revision, write) in writes.iter().rev().filter(|(_, write)| write.reply().is_some()) {
             if acknowledged.first_key_value().is_none_or(|(time, _)| ended(write) < *time) {

@@ -18,7 +18,6 @@
 //! checked only for ranges of values. These ranges are the differences between reads.
 
 use evidence::history::{Operation, Time};
-use evidence::sort::OrderBy;
 use evidence::text::count;
 
 use super::{Addition, CounterCalls, CounterRead};
@@ -123,11 +122,11 @@ impl Pairs<'_> {
     fn check_certain(&self, report: &mut FindingBuilder<'_>) {
         let returned = |operation: &Operation| operation.returned().unwrap_or(Time::MAX);
         let mut earlier: Vec<&CounterRead<'_>> = self.counter.reads.iter().collect();
-        earlier.order_by(|read| returned(read.operation));
+        earlier.sort_by_key(|read| returned(read.operation));
         let count_before = |time: Time| earlier.partition_point(|read| returned(read.operation) < time);
         let mut additions: Vec<&Addition<'_>> = self.counter.additions.iter().collect();
         additions.retain(|addition| addition.operation.returned().is_some());
-        additions.order_by(|addition| returned(addition.operation));
+        additions.sort_by_key(|addition| returned(addition.operation));
         let mut additions = additions.into_iter().peekable();
         let mut least = Prefixes::new(earlier.iter().map(|read| read.value * self.sign));
         for read in &self.counter.reads {
@@ -157,7 +156,7 @@ impl Pairs<'_> {
         let reads = &self.counter.reads;
         let count_before = |time: Time| reads.partition_point(|read| read.operation.invoked_at < time);
         let mut by_return: Vec<&CounterRead<'_>> = reads.iter().collect();
-        by_return.order_by(|read| read.operation.returned());
+        by_return.sort_by_key(|read| read.operation.returned());
         let mut additions = self.counter.additions.iter().peekable();
         // The minimum of the bounds is the maximum of the opposite numbers.
         let mut most = Prefixes::new(reads.iter().map(|read| -read.value * self.sign));

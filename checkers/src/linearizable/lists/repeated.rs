@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use super::{element, result};
 use crate::model::{Call, List};
 use evidence::history::{Op, Reply, Value};
-use evidence::sort::OrderBy;
 use rustc_hash::FxBuildHasher;
 
 /// An occurrence of a repeated element in the results of reads.
@@ -120,7 +119,7 @@ fn assign(calls: &[Call<List>], writers: &[usize], occurrences: &mut [RepeatedEl
     // If one list contains the elements of all writers, and no writer returned before an earlier one, the writers are in the
     // order of their invocations. In any other valid order, two of the writers can be exchanged.
     let mut in_order = writers.to_vec();
-    in_order.order_by(|&writer| (calls[writer].invoked, calls[writer].returned.unwrap_or(u64::MAX)));
+    in_order.sort_by_key(|&writer| (calls[writer].invoked, calls[writer].returned.unwrap_or(u64::MAX)));
     let returns = in_order.iter().map(|&writer| calls[writer].returned.unwrap_or(u64::MAX));
     let is_same_list = occurrences.iter().all(|occurrence| occurrence.first == occurrences[0].first);
     if occurrences.len() == writers.len() && is_same_list && returns.is_sorted() {

@@ -5,7 +5,6 @@
 
 use crate::finding::{AnomalyKind, FindingBuilder};
 use evidence::history::{Op, Operation, Reply, Value};
-use evidence::sort::OrderBy;
 use evidence::text::count;
 use rustc_hash::FxHashMap;
 
@@ -69,7 +68,7 @@ impl<'a> QueueCalls<'a> {
             }
         }
         for element in &mut queue.elements {
-            element.dequeues.order_by(|dequeue| dequeue.complete_event);
+            element.dequeues.sort_by_key(|dequeue| dequeue.complete_event);
         }
         queue
     }

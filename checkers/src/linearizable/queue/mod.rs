@@ -21,7 +21,6 @@
 mod elements;
 
 use evidence::history::{Op, Operation, Reply, Time};
-use evidence::sort::OrderBy;
 
 use crate::finding::{AnomalyKind, Budget, FindingBuilder};
 use crate::model;
@@ -72,7 +71,7 @@ fn check_order(queue: &QueueCalls<'_>, report: &mut FindingBuilder<'_>) {
             .filter(|element| !element.dequeues.is_empty())
             .filter_map(|element| Some((element.enqueues.first()?.invoked_at, element))),
     );
-    out.order_by(|&(began, _)| std::cmp::Reverse(began));
+    out.sort_by_key(|&(began, _)| std::cmp::Reverse(began));
     let mut first_out: Vec<&QueueElement<'_>> = Vec::new();
     for &(_, element) in &out {
         let earliest = first_out.last().copied().unwrap_or(element);
@@ -93,7 +92,7 @@ fn check_order(queue: &QueueCalls<'_>, report: &mut FindingBuilder<'_>) {
     }
     // Each element that must have come out needs its own dequeue with an unknown outcome that began in time.
     if queue.open_drains.is_empty() {
-        missing.order_by(|&(out, ..)| out);
+        missing.sort_by_key(|&(out, ..)| out);
         let mut open = queue.open.iter();
         for (out, element, other) in missing {
             if open.next().is_none_or(|dequeue| dequeue.invoked_at > out) {
@@ -154,7 +153,7 @@ fn check_empty(queue: &QueueCalls<'_>, dequeues: &[&Operation], report: &mut Fin
         Some((enqueued, taken, element))
     });
     let mut filled: Vec<_> = filled.collect();
-    filled.order_by(|&(enqueued, ..)| enqueued);
+    filled.sort_by_key(|&(enqueued, ..)| enqueued);
     // The times during which the queue was not empty.
     let mut spans: Vec<(Time, Time, &QueueElement<'_>)> = Vec::new();
     for (start, end, element) in filled {

@@ -22,7 +22,6 @@
 mod elements;
 
 use evidence::history::Operation;
-use evidence::sort::OrderBy;
 
 use crate::finding::{AnomalyKind, Budget, FindingBuilder};
 pub(crate) use elements::{Elements, SetRead};
@@ -73,7 +72,7 @@ vec![if is_lost {
 fn check_inclusion(set: &Elements<'_>, report: &mut FindingBuilder<'_>) {
     let values = report.history.values();
     let mut reads: Vec<&SetRead<'_>> = set.reads.iter().collect();
-    reads.order_by(|read| (read.elements.len(), read.operation.invoke_event));
+    reads.sort_by_key(|read| (read.elements.len(), read.operation.invoke_event));
     for pair in reads.windows(2) {
         let [smaller, larger] = pair else { continue };
         let lacks = |read: &SetRead<'_>, position: &usize| read.elements.binary_search(position).is_err();

@@ -12,7 +12,6 @@ use std::cmp::Reverse;
 
 use checkers::chart::{ShownFault, ShownFinding, period};
 use checkers::plain::{lines, one_line};
-use checkers::sort::OrderBy;
 use checkers::text::count;
 use checkers::{Chart, Diagnosis, Evidence, Finding, Verdict};
 use maud::{Markup, html};
@@ -130,7 +129,7 @@ impl RunPage<'_> {
         let causes = self.diagnosis.map(Diagnosis::sentences);
         let not_checked = checkers::finding::not_checked(self.findings);
         let mut findings = timeline.findings.iter().enumerate().collect::<Vec<_>>();
-        findings.order_by(|(_, finding)| Reverse(finding.verdict));
+        findings.sort_by_key(|(_, finding)| Reverse(finding.verdict));
         let (passed, failed): (Vec<_>, Vec<_>) =
             findings.into_iter().partition(|(_, finding)| finding.verdict == Verdict::Valid);
         html! {

@@ -9,7 +9,6 @@ use checkers::finding::Stall;
 use checkers::history::{NodeId, Time};
 use checkers::log_lines::{is_logged_error, printable};
 use checkers::plain::one_line;
-use checkers::sort::OrderBy;
 use checkers::text::{count, identity, seconds};
 use checkers::{Chart, Finding, Verdict};
 use maud::{Markup, html};
@@ -67,12 +66,12 @@ impl<'a> NodeSections<'a> {
             lines.retain(|(at, line)| {
                 !line.trim().is_empty() && (stacks.is_empty() || *at <= time(chart.span.1))
             });
-            lines.order_by(|(at, _)| *at);
+            lines.sort_by_key(|(at, _)| *at);
             let is_involved = chart.involved.contains(&id) || (chart.involved.is_empty() && !is_valid);
             let repeated = stall.and_then(|stall| most_repeated(&lines, stall));
             nodes.push(NodeSection { id, is_involved, lines, repeated, stacks });
         }
-        nodes.order_by(|node| !node.is_involved);
+        nodes.sort_by_key(|node| !node.is_involved);
         Self { page, nodes, stall, onset: time(chart.onset()) }
     }
 

@@ -6,7 +6,6 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use checkers::sort::OrderBy;
 use regex::Regex;
 
 /// The maximum number of frames of a stack, and of lines of a dump in an unknown format.
@@ -106,8 +105,9 @@ pub(super) fn group(dump: &str) -> Vec<StackGroup> {
     }
     // An idle loop has a short stack.
     let depth = |group: &StackGroup| group.frames.iter().filter(|(code, _)| *code == Code::Own).count();
-    groups
-        .order_by(|group| (group.code(), Reverse(group.is_suspect()), group.threads, Reverse(depth(group))));
+    groups.sort_by_key(|group| {
+        (group.code(), Reverse(group.is_suspect()), group.threads, Reverse(depth(group)))
+    });
     groups
 }
 

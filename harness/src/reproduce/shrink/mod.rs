@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use checkers::plain::one_line;
-use checkers::sort::OrderBy;
 use checkers::text::count;
 use serde::{Deserialize, Serialize};
 use systems::program::Program;
@@ -281,7 +280,7 @@ impl Shrinker<'_> {
             let mut edits = self.smallest().candidate.edits();
             edits.retain(|(_, candidate)| refused.iter().all(|trial| trial.candidate != *candidate));
             // An edit that was refused for a larger candidate will probably be refused again.
-            edits.order_by(|(about, _)| refused.iter().filter(|trial| trial.about == *about).count());
+            edits.sort_by_key(|(about, _)| refused.iter().filter(|trial| trial.about == *about).count());
             let first = &self.state.accepted[0];
             let is_reliable = self.original.stepped && first.hits == first.tries;
             let at_once = if is_reliable { self.runner.jobs as usize } else { 1 };

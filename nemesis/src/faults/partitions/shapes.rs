@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 
 use evidence::history::NodeId;
-use evidence::sort::OrderBy;
 use rand::seq::{IndexedRandom, SliceRandom};
 
 use super::{ExpectedService, all_links, both_ways, client_links, is_among};
@@ -195,7 +194,7 @@ pub(super) fn hub(nodes: &[NodeId], targets: &[NodeId], rng: &mut Rng) -> BTreeS
     let mut order = nodes.to_vec();
     order.shuffle(rng);
     // The targets are sorted to the front. The sort is stable, so nodes with the same sort key stay in random order.
-    order.order_by(|node| !targets.contains(node));
+    order.sort_by_key(|node| !targets.contains(node));
     let (core, leaves) = order.split_at(3);
     let mut cuts = all_links(nodes).collect::<BTreeSet<_>>();
     let within_core = [(core[0], core[1]), (core[0], core[2]), (core[1], core[2])];

@@ -18,7 +18,6 @@ mod rows;
 use crate::workloads::RecordedValues;
 use checkers::finding::{AnomalyKind, Finding, FindingBuilder, Opportunities};
 use checkers::history::{Edn, History, Operation, by_key};
-use checkers::sort::OrderBy;
 use checkers::text::count;
 use std::collections::HashMap;
 
@@ -35,7 +34,7 @@ pub(crate) fn check(history: &History) -> Finding {
         values += plain.len();
         // A read of nil shows that the value did not exist yet.
         plain.extend(replies(|reply| *reply == Edn::Nil).into_iter().filter(|operation| operation.is_read()));
-        plain.order_by(|operation| operation.invoke_event);
+        plain.sort_by_key(|operation| operation.invoke_event);
         if let Some(operation) = replies(|reply| !has_known_shape(reply)).first() {
             let reply = operation.result().map(Edn::shown).unwrap_or_default();
             report.undecided_at(operation, &format!("the result {reply} is not a value that can increase"));
@@ -115,7 +114,7 @@ fn check_increments(operations: &[&Operation], report: &mut FindingBuilder<'_>) 
 fn check_real_time(operations: &[&Operation], report: &mut FindingBuilder<'_>) {
     let value = |operation: &Operation| operation.result().and_then(Edn::integer);
     let mut by_return = operations.to_vec();
-    by_return.order_by(|operation| operation.complete_event);
+    by_return.sort_by_key(|operation| operation.complete_event);
     let mut by_return = by_return.into_iter().peekable();
     let mut highest: Option<&Operation> = None;
     for &operation in operations {

@@ -5,7 +5,6 @@ mod lists;
 mod registers;
 
 use evidence::level::Isolation;
-use evidence::sort::OrderBy;
 
 use super::transaction::{CommitOutcome, Key, TransactionId, Transactions, Value};
 
@@ -131,8 +130,8 @@ impl Observations {
         let rules = ReadRules::of(isolation);
         lists::observe(&mut observed, transactions, &writes, rules);
         registers::observe(&mut observed, transactions, &writes, rules);
-        observed.reads.order_by(|read| (read.reader, read.step));
-        observed.anomalies.order_by(|anomaly| (anomaly.kind, anomaly.reader));
+        observed.reads.sort_by_key(|read| (read.reader, read.step));
+        observed.anomalies.sort_by_key(|anomaly| (anomaly.kind, anomaly.reader));
         observed
     }
 }
