@@ -179,8 +179,6 @@ impl Exporter<'_> {
         let step = |op: &MicroOp| {
             let (name, value) = match op {
                 MicroOp::Append { value, .. } => ("append", self.values.form(*value)),
-                MicroOp::Write { value, .. } => ("w", self.values.form(*value)),
-                MicroOp::ReadValue { value, .. } => ("r", self.values.form(*value)),
                 MicroOp::Read { values, .. } => {
                     ("r", values.as_ref().map_or(Edn::Nil, |values| self.list(values)))
                 }

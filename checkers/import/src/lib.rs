@@ -16,13 +16,12 @@
 //! ```
 //!
 //! `read` turns a file of any [`Format`] into a [`Recording`], `convert` chooses a model and makes a history, and
-//! `question` runs the checker of the model. `workloads` has the checkers for operations that only other tools record.
+//! `question` runs the checker of the model. For a workload without a model, the verdict is unknown and names another tool.
 
 mod convert;
 mod export;
 mod question;
 mod read;
-mod workloads;
 
 pub use convert::model::{MODELS, ModelName};
 pub use export::to_edn;

@@ -5,19 +5,19 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, VecDeque};
 
 /// A graph over the nodes 0 to n − 1. Each edge has a reason.
-pub struct Graph<E> {
+pub(crate) struct Graph<E> {
     edges: Vec<Vec<(usize, E)>>,
 }
 
 /// One edge of a path or cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CycleStep<E> {
+pub(crate) struct CycleStep<E> {
     /// The node that must come first.
-    pub from: usize,
+    pub(crate) from: usize,
     /// The node that must come later.
-    pub to: usize,
+    pub(crate) to: usize,
     /// The label of the edge.
-    pub reason: E,
+    pub(crate) reason: E,
 }
 
 /// Marks a missing node.
@@ -25,12 +25,12 @@ const NONE: usize = usize::MAX;
 
 impl<E: Copy + PartialEq> Graph<E> {
     /// Creates a graph without edges.
-    pub fn new(nodes: usize) -> Self {
+    pub(crate) fn new(nodes: usize) -> Self {
         Graph { edges: vec![Vec::new(); nodes] }
     }
 
     /// Adds a node and returns its number.
-    pub fn add_node(&mut self) -> usize {
+    pub(crate) fn add_node(&mut self) -> usize {
         self.edges.push(Vec::new());
         self.edges.len() - 1
     }
@@ -41,12 +41,12 @@ impl<E: Copy + PartialEq> Graph<E> {
     }
 
     /// Returns the number of edges.
-    pub fn edge_count(&self) -> usize {
+    pub(crate) fn edge_count(&self) -> usize {
         self.edges.iter().map(Vec::len).sum()
     }
 
     /// Adds the edge "`from` comes before `to`". Edges from a node to itself are ignored.
-    pub fn add(&mut self, from: usize, to: usize, reason: E) {
+    pub(crate) fn add(&mut self, from: usize, to: usize, reason: E) {
         // Compare the new edge only with the last four edges of the node, because equal edges are usually added shortly
         // after each other. A duplicate edge does no harm.
         let mut recent = self.edges[from].iter().rev().take(4);
@@ -55,9 +55,9 @@ impl<E: Copy + PartialEq> Graph<E> {
         }
     }
 
-    /// Returns the strongly connected components with at least two nodes, considering only the `allowed` edges. Uses
+    /// Returns the strongly connected components with at least two nodes. Uses
     /// Tarjan's algorithm with an explicit stack. The components and their nodes are sorted.
-    pub fn components(&self, allowed: impl Fn(E) -> bool) -> Vec<Vec<usize>> {
+    pub(crate) fn components(&self) -> Vec<Vec<usize>> {
         let count = self.edges.len();
         let (mut order, mut low) = (vec![NONE; count], vec![0; count]);
         let mut on_stack = vec![false; count];
@@ -77,11 +77,8 @@ impl<E: Copy + PartialEq> Graph<E> {
                     stack.push(node);
                     on_stack[node] = true;
                 }
-                if let Some(&(to, reason)) = self.edges[node].get(*position) {
+                if let Some(&(to, _)) = self.edges[node].get(*position) {
                     *position += 1;
-                    if !allowed(reason) {
-                        continue;
-                    }
                     if order[to] == NONE {
                         frames.push((to, 0));
                     } else if on_stack[to] {
@@ -111,7 +108,7 @@ impl<E: Copy + PartialEq> Graph<E> {
 
     /// Returns the shortest path of `allowed` edges from one node to another. Examines at most `work` edges and
     /// subtracts the number of examined edges from `work`.
-    pub fn path(
+    pub(crate) fn path(
         &self,
         from: usize,
         to: usize,
@@ -144,15 +141,10 @@ impl<E: Copy + PartialEq> Graph<E> {
         None
     }
 
-    /// Returns a short cycle of `allowed` edges in a component. In a large component, the search does not start at
+    /// Returns a short cycle in a component. In a large component, the search does not start at
     /// every node, so a shorter cycle may exist.
-    pub fn cycle(
-        &self,
-        component: &[usize],
-        allowed: impl Fn(E) -> bool,
-        work: &mut u64,
-    ) -> Option<Vec<CycleStep<E>>> {
-        let inside = |node: usize, reason| allowed(reason) && component.binary_search(&node).is_ok();
+    pub(crate) fn cycle(&self, component: &[usize], work: &mut u64) -> Option<Vec<CycleStep<E>>> {
+        let inside = |node: usize, _| component.binary_search(&node).is_ok();
         let mut best: Option<Vec<CycleStep<E>>> = None;
         for &start in component.iter().take(STARTS_MAX) {
             if let Some(cycle) = self.path(start, start, inside, work)
@@ -169,7 +161,7 @@ impl<E: Copy + PartialEq> Graph<E> {
 
     /// Returns all nodes in an order that respects every edge; `None` if the graph has a cycle. If several nodes can
     /// come next, the node with the lowest number comes first.
-    pub fn order(&self) -> Option<Vec<usize>> {
+    pub(crate) fn order(&self) -> Option<Vec<usize>> {
         let mut predecessors = vec![0_usize; self.edges.len()];
         self.edges.iter().flatten().for_each(|&(to, _)| predecessors[to] += 1);
         let mut ready: BinaryHeap<Reverse<usize>> =
@@ -188,7 +180,7 @@ impl<E: Copy + PartialEq> Graph<E> {
     }
 
     /// Returns the edges that start at a node.
-    pub fn edges(&self, node: usize) -> &[(usize, E)] {
+    pub(crate) fn edges(&self, node: usize) -> &[(usize, E)] {
         &self.edges[node]
     }
 }
@@ -209,14 +201,13 @@ mod tests {
     #[test]
     fn components_are_the_connected_cycles() {
         let graph = graph(7, &[(0, 1), (1, 2), (2, 0), (2, 3), (3, 4), (4, 3), (4, 5), (6, 5)]);
-        assert_eq!(graph.components(|_| true), [vec![0, 1, 2], vec![3, 4]]);
-        assert!(graph.components(|_| false).is_empty());
+        assert_eq!(graph.components(), [vec![0, 1, 2], vec![3, 4]]);
     }
 
     #[test]
     fn cycle_returns_a_shortest_cycle() {
         let graph = graph(5, &[(0, 1), (1, 2), (2, 3), (3, 4), (4, 0), (2, 0)]);
-        let cycle = graph.cycle(&[0, 1, 2, 3, 4], |_| true, &mut 1_000).expect("there is one");
+        let cycle = graph.cycle(&[0, 1, 2, 3, 4], &mut 1_000).expect("there is one");
         let nodes: Vec<usize> = cycle.iter().map(|step| step.from).collect();
         assert_eq!(nodes, [0, 1, 2]);
         assert_eq!(cycle.last().map(|step| step.to), Some(0));
@@ -227,11 +218,11 @@ mod tests {
         let nodes = 300_000;
         let mut graph = Graph::new(nodes);
         (1..nodes).for_each(|node| graph.add(node - 1, node, 0));
-        assert!(graph.components(|_| true).is_empty());
+        assert!(graph.components().is_empty());
         assert_eq!(graph.order(), Some((0..nodes).collect()));
         graph.add(nodes - 1, 0, 0);
         assert_eq!(graph.order(), None);
-        assert_eq!(graph.components(|_| true)[0].len(), nodes);
+        assert_eq!(graph.components()[0].len(), nodes);
     }
 
     #[test]

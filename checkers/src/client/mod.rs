@@ -2,10 +2,9 @@
 //! elections.
 
 mod delivery;
-mod eventual_counter;
 mod eventual_set;
 pub(crate) mod exclusion;
-pub mod graph;
+mod graph;
 pub(crate) mod leases;
 pub(crate) mod logged_once;
 pub(crate) mod lost_writes;
@@ -17,5 +16,4 @@ pub mod transactions;
 pub(crate) mod watch;
 
 pub use delivery::{CHECKER as DELIVERY, unordered_queue};
-pub use eventual_counter::eventual_counter;
 pub use eventual_set::eventual_set;

@@ -129,7 +129,6 @@ fn run_transaction(lists: &mut Lists, operation: &Operation) -> bool {
         unreachable!("there are only transactions")
     };
     ops.iter().all(|op| match op {
-        MicroOp::Write { .. } | MicroOp::ReadValue { .. } => false,
         MicroOp::Append { key, value } => {
             lists.entry(key.clone()).or_default().push(*value);
             true
@@ -167,7 +166,6 @@ fn transactions(seed: u64, final_read: bool) -> History {
         let own = ops.clone();
         for op in &mut ops {
             match op {
-                MicroOp::Write { .. } | MicroOp::ReadValue { .. } => {}
                 MicroOp::Append { key, value } => lists.entry(key.clone()).or_default().push(*value),
                 MicroOp::Read { key, values } => {
                     let source = if is_stale { &stale } else { &lists };

@@ -43,12 +43,9 @@ pub(super) struct Args {
     /// levels
     #[arg(long, value_name = "LEVEL")]
     consistency: Option<Level>,
-    /// The value of every register, counter or set, or the total of all accounts, at the beginning, in EDN [default: empty]
+    /// The value of every register, counter or set at the beginning, in EDN [default: empty]
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
     initial: Option<InitialValue>,
-    /// Allow negative balances of bank accounts
-    #[arg(long)]
-    negative_balances: bool,
     /// Stop checking a run or file after this time, such as 30s or 10m; without a limit, the work is limited
     #[arg(long, value_name = "TIME")]
     max_time: Option<Span>,
@@ -83,7 +80,6 @@ impl Args {
         let options = [
             self.model.map(|model| format!("--model={model}")),
             self.initial.as_ref().map(|initial| format!("--initial={initial}")),
-            self.negative_balances.then(|| "--negative-balances".to_owned()),
         ];
         options.into_iter().flatten()
     }
@@ -262,13 +258,8 @@ fn judge_within(path: &Path, args: &Args, budget: Budget) -> Result<Judged> {
         && !is_run
         && let Some(source) = HistorySource::find(path)
     {
-        let question = Question {
-            model: args.model,
-            level: args.consistency,
-            initial: args.initial.clone(),
-            allows_negative_balances: args.negative_balances,
-            budget,
-        };
+        let question =
+            Question { model: args.model, level: args.consistency, initial: args.initial.clone(), budget };
         let (judgement, history) = judge_history(&source, &question)?;
         if !history.is_imported() {
             args.refuse_question(path)?;

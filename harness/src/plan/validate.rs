@@ -208,9 +208,9 @@ impl Plan {
                 format!("--consistency at-least-once: the workload {name} does not wait for redeliveries"),
                 "choose --workload work-queue",
             ),
-            Consistency::Isolation(level) if !matches!(object, Object::Register | Object::List) => refuse(
-                format!("--consistency {level}: the workload {name} has neither registers nor lists"),
-                "choose --workload txn, append or register",
+            Consistency::Isolation(level) if object != Object::List => refuse(
+                format!("--consistency {level}: the workload {name} has no lists"),
+                "choose --workload txn or append",
             ),
             Consistency::StaleWithinMs(_) if object != Object::Register => refuse(
                 format!(

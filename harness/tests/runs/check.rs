@@ -113,7 +113,7 @@ fn a_growing_history_is_watched_until_it_is_invalid() {
 #[apply(case)]
 fn the_consistency_level_decides_about_a_write_skew() {
     let transaction = |process: usize, read: &str, write: &str| {
-        let value = format!("[[:r {read} nil] [:w {write} {process}]]");
+        let value = format!("[[:r {read} nil] [:append {write} {process}]]");
         [
             format!("{{:process {process}, :type :invoke, :f :txn, :value {value}}}"),
             format!("{{:process {process}, :type :ok, :f :txn, :value {value}}}"),

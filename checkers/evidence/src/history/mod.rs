@@ -187,6 +187,7 @@ pub enum Op {
 }
 
 /// An operation of a workload that only other tools run, with the values as they were recorded.
+/// It is counted and exported, but no checker judges it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 pub struct OtherOp {
     /// The name of the operation.
@@ -278,30 +279,13 @@ pub enum MicroOp {
         /// The elements; `None` in a request.
         values: Option<Vec<Value>>,
     },
-    /// Overwrite a register. Only other tools record transactions over registers.
-    Write {
-        /// The key of the register.
-        key: String,
-        /// The new value.
-        value: Value,
-    },
-    /// The result of a read of a register. The request contains a [`MicroOp::Read`].
-    ReadValue {
-        /// The key of the register.
-        key: String,
-        /// The value.
-        value: Value,
-    },
 }
 
 impl MicroOp {
     /// Returns the key of the list.
     pub fn key(&self) -> &str {
         match self {
-            MicroOp::Append { key, .. }
-            | MicroOp::Read { key, .. }
-            | MicroOp::Write { key, .. }
-            | MicroOp::ReadValue { key, .. } => key,
+            MicroOp::Append { key, .. } | MicroOp::Read { key, .. } => key,
         }
     }
 }
@@ -321,8 +305,6 @@ impl From<MicroOp> for RawMicroOp {
         match op {
             MicroOp::Append { key, value } => ("append".to_owned(), key, Some(Argument::One(value))),
             MicroOp::Read { key, values } => ("r".to_owned(), key, values.map(Argument::Many)),
-            MicroOp::Write { key, value } => ("w".to_owned(), key, Some(Argument::One(value))),
-            MicroOp::ReadValue { key, value } => ("r".to_owned(), key, Some(Argument::One(value))),
         }
     }
 }

@@ -454,12 +454,9 @@ impl Op {
 /// unchanged, and each read with its result.
 fn answers(requested: &MicroOp, answered: &MicroOp) -> bool {
     match (requested, answered) {
-        (MicroOp::Append { .. } | MicroOp::Write { .. }, _) => requested == answered,
-        (
-            MicroOp::Read { key, .. },
-            MicroOp::Read { key: same, values: Some(_) } | MicroOp::ReadValue { key: same, .. },
-        ) => key == same,
-        (MicroOp::Read { .. } | MicroOp::ReadValue { .. }, _) => false,
+        (MicroOp::Append { .. }, _) => requested == answered,
+        (MicroOp::Read { key, .. }, MicroOp::Read { key: same, values: Some(_) }) => key == same,
+        (MicroOp::Read { .. }, _) => false,
     }
 }
 

@@ -100,10 +100,8 @@ impl Values {
     pub fn steps(&self, ops: &[MicroOp]) -> String {
         let step = |op: &MicroOp| match op {
             MicroOp::Append { key, value } => format!("append {key} {}", self.show(*value)),
-            MicroOp::Write { key, value } => format!("w {key} {}", self.show(*value)),
             MicroOp::Read { key, values: None } => format!("r {key}"),
             MicroOp::Read { key, values: Some(values) } => format!("r {key} {}", self.list(values)),
-            MicroOp::ReadValue { key, value } => format!("r {key} {}", self.show(*value)),
         };
         ops.iter().map(step).collect::<Vec<_>>().join(", ")
     }

@@ -8,9 +8,12 @@ use checkers::history::Edn;
 use super::model::{MODELS, ModelName};
 use crate::read::RecordedOperation;
 
+/// An operation that does not fit can belong to a workload that [`super::foreign`] does not recognize.
+const ADVICE: &str = "if no model fits this workload, use the checker of its Jepsen or Maelstrom test";
+
 /// Returns whether the model knows this kind of operation.
 fn is_known(model: ModelName, operation: &RecordedOperation<'_>) -> bool {
-    model.knows(operation.function) || (model.has_transactions() && operation.steps().is_some())
+    model.knows(operation.function) || (model == ModelName::ListAppend && operation.steps().is_some())
 }
 
 /// Returns a line of the operation and the reason, if the operation prevents the model from judging the recording.
@@ -28,11 +31,14 @@ pub(super) fn misfit(model: ModelName, operation: &RecordedOperation<'_>) -> Opt
         } else {
             "no model knows".to_owned()
         };
-        return Some((invoked.line, format!("{which} the operation `{function}`")));
+        return Some((invoked.line, format!("{which} the operation `{function}`; {ADVICE}")));
     }
     let reply = operation.reply().filter(|reply| !answers(model, operation, reply))?;
-    let problem =
-        format!("the result {} does not match the request `{function} {}`", reply.shown(), request.shown());
+    let problem = format!(
+        "the result {} does not match the request `{function} {}`; {ADVICE}",
+        reply.shown(),
+        request.shown()
+    );
     Some((operation.completed?.line, problem))
 }
 
@@ -44,11 +50,8 @@ fn answers(model: ModelName, operation: &RecordedOperation<'_>, reply: &Edn) -> 
         reply == request || *reply == Edn::Nil || word == "true" || word.eq_ignore_ascii_case("ok")
     };
     match (model, function) {
-        (ModelName::Log, "send" | "txn") => *request == Edn::Nil || has_same_sends(request, reply),
-        (ModelName::Monotonic, "write") if request.integer().and(reply.integer()).is_some() => confirms(),
-        (ModelName::Log | ModelName::Monotonic | ModelName::UniqueIds, _) => true,
         // Some tools record the steps only in the completion.
-        _ if model.has_transactions() && (function == "txn" || operation.steps().is_some()) => {
+        _ if model == ModelName::ListAppend && (function == "txn" || operation.steps().is_some()) => {
             *request == Edn::Nil || has_same_steps(request, reply)
         }
         (_, "dequeue") => true,
@@ -59,28 +62,9 @@ fn answers(model: ModelName, operation: &RecordedOperation<'_>, reply: &Edn) -> 
             confirms() || (reply.integer().is_some() && (function != "add" || *request != Edn::Nil))
         }
         // These replies can contain a token or the name of a client, but a refusal must be recorded as a failure.
-        (ModelName::Lock | ModelName::Election | ModelName::Bank, _) | (_, "delete") => {
-            reply.word() != Some("false")
-        }
+        (ModelName::Lock | ModelName::Election, _) | (_, "delete") => reply.word() != Some("false"),
         _ => confirms(),
     }
-}
-
-/// Returns whether the reply contains the messages of the request, with or without their offsets.
-fn has_same_sends(request: &Edn, reply: &Edn) -> bool {
-    fn sends(value: &Edn) -> Vec<(String, &Edn)> {
-        let steps = std::iter::once(value).chain(value.elements().unwrap_or_default());
-        let sends = steps.filter_map(|step| match step.elements()? {
-            [function, log, message] if function.word() == Some("send") => Some((log.name(), message)),
-            _ => None,
-        });
-        sends.collect()
-    }
-    let (asked, answered) = (sends(request), sends(reply));
-    asked.len() == answered.len()
-        && asked.into_iter().zip(answered).all(|((log, message), (same_log, stored))| {
-            log == same_log && (stored == message || stored.pair().is_some_and(|(_, value)| value == message))
-        })
 }
 
 /// Returns whether two transactions differ only in the results of their reads.

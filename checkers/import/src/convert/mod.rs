@@ -1,6 +1,7 @@
 //! Converts a recording to a [`History`], by the model that its operations show or that the user has named.
 
 mod fit;
+pub(crate) mod foreign;
 pub(crate) mod model;
 mod strings;
 pub(crate) mod survey;
@@ -16,6 +17,7 @@ use checkers::history::{
 use rustc_hash::FxHashMap;
 
 use crate::read::{RecordedOperation, RecordedOutcome, Recording};
+use foreign::{ForeignWorkload, REGISTER_TRANSACTIONS};
 use model::ModelName;
 use survey::{RecordedAction, Shape, Survey, accesses};
 
@@ -43,7 +45,7 @@ impl Recording {
     }
 }
 
-/// Converts a recording. `as_transactions` is whether reads, writes and appends become transactions.
+/// Converts a recording. `as_transactions` is whether reads and appends become transactions.
 pub(crate) fn convert(
     recording: &Recording,
     survey: &Survey<'_>,
@@ -61,18 +63,22 @@ pub(crate) fn convert(
         builder.import(event, line, is_final).expect("the events are paired and sorted");
     };
     let (mut misfit, mut has_versions) = (recording.contradiction.clone(), false);
+    let is_foreign = ForeignWorkload::of(survey).is_some();
     // The completions of the open operations by time, with their lines.
     let mut open = BTreeMap::new();
     recording.for_each_operation(&mut |operation| {
         let &RecordedOperation { invoked, completed, function, is_final, .. } = operation;
         let key = operation.key.as_ref().map_or_else(|| ONLY_KEY.to_owned(), |key| converter.key(key));
-        let known = match model.object() {
-            Some(_) if as_transactions => converter.transaction(operation, &key),
-            object => object.and_then(|object| converter.known(object, operation, &key)),
+        let known = if is_foreign {
+            None
+        } else if as_transactions {
+            converter.transaction(operation, &key)
+        } else {
+            converter.known(model.object(), operation, &key)
         };
         misfit = misfit.take().or_else(|| fit::misfit(model, operation)).or_else(|| {
             let shown = || operation.reply().unwrap_or(&operation.request).shown();
-            let is_unknown = known.is_none() && model.object().is_some() && !operation.failed();
+            let is_unknown = known.is_none() && !operation.failed();
             let general = is_unknown
                 .then(|| format!("the model {model} cannot interpret the value {} of `{function}`", shown()));
             Some((invoked.line, converter.problem.take().or(general)?))
@@ -91,7 +97,7 @@ pub(crate) fn convert(
         );
     });
     open.into_values().for_each(|(event, line)| add(event, line, false));
-    let workload = model.object().map_or(model.name(), Object::name).to_owned();
+    let workload = model.object().name().to_owned();
     let mut history = builder
         .finish(Header { origin_ns: 0, system: "unknown".to_owned(), workload, seed: 0 }, converter.values);
     history.begin_with(&Edn::Nil);
@@ -257,7 +263,7 @@ impl Converter<'_> {
         })
     }
 
-    /// Converts a transaction, or a single append, read or write. `outer` is the key of the operation.
+    /// Converts a transaction, or a single append or read. `outer` is the key of the operation.
     fn transaction(&mut self, operation: &RecordedOperation<'_>, outer: &str) -> Option<(Op, Completion)> {
         let accesses = accesses(operation)?;
         let has_results = operation.reply().is_some();
@@ -273,18 +279,14 @@ impl Converter<'_> {
                     MicroOp::Append { key: key.clone(), value: self.values.number(access.value) }
                 }
                 RecordedAction::Write => {
-                    MicroOp::Write { key: key.clone(), value: self.values.number(access.value) }
+                    self.problem = (!operation.failed()).then(|| REGISTER_TRANSACTIONS.to_string());
+                    return None;
                 }
                 RecordedAction::Read => MicroOp::Read { key: key.clone(), values: None },
             };
             reply.push(match access.action {
-                RecordedAction::Read
-                    if has_results && self.survey.is_list(operation.key.as_ref(), access.key) =>
-                {
-                    MicroOp::Read { key, values: Some(self.elements(access.value)?) }
-                }
                 RecordedAction::Read if has_results => {
-                    MicroOp::ReadValue { key, value: self.values.number(access.value) }
+                    MicroOp::Read { key, values: Some(self.elements(access.value)?) }
                 }
                 _ => asked.clone(),
             });

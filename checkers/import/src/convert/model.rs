@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use checkers::history::Object;
 
+use super::foreign::ForeignWorkload;
 use super::survey::{Shape, Survey};
 
 /// What the system under test promises about its operations.
@@ -12,8 +13,6 @@ use super::survey::{Shape, Survey};
 pub enum ModelName {
     /// Registers with read, write, compare-and-set and delete.
     Register,
-    /// Transactions that read and write several registers.
-    Registers,
     /// A counter that clients read and add to.
     Counter,
     /// A set that is read as a whole and is linearizable.
@@ -32,16 +31,6 @@ pub enum ModelName {
     Election,
     /// Lists with append, alone or in transactions.
     ListAppend,
-    /// Bank accounts with transfers: the total of all balances never changes.
-    Bank,
-    /// Groups of registers that are written once: all reads must agree about the order of the writes.
-    LongFork,
-    /// Values that only increase.
-    Monotonic,
-    /// Identifiers that must be unique.
-    UniqueIds,
-    /// Logs in the manner of Kafka: sent messages have offsets and are polled in their order.
-    Log,
 }
 
 /// All models with their names, other names that are accepted, and descriptions.
@@ -52,13 +41,7 @@ pub const MODELS: &[(ModelName, &str, &[&str], &str)] = &[
         &["cas-register", "kv"],
         "registers with read, write, compare-and-set, delete",
     ),
-    (
-        ModelName::Registers,
-        "rw-register",
-        &["multi-register", "wr", "registers"],
-        "transactions over registers",
-    ),
-    (ModelName::Counter, "counter", &["pn-counter", "g-counter"], "a counter with reads and additions"),
+    (ModelName::Counter, "counter", &[], "a counter with reads and additions"),
     (ModelName::Set, "set", &[], "a set that is read as a whole; reads are linearizable"),
     (
         ModelName::SetFull,
@@ -82,11 +65,6 @@ pub const MODELS: &[(ModelName, &str, &[&str], &str)] = &[
         &["append", "list"],
         "lists with append, alone or in transactions",
     ),
-    (ModelName::Bank, "bank", &[], "accounts with transfers; the total never changes"),
-    (ModelName::LongFork, "long-fork", &[], "reads agree about the order of independent writes"),
-    (ModelName::Monotonic, "monotonic", &[], "values that only increase"),
-    (ModelName::UniqueIds, "unique-ids", &["ids"], "generated identifiers are unique"),
-    (ModelName::Log, "log", &["kafka"], "logs with offsets, in the manner of Kafka"),
 ];
 
 impl ModelName {
@@ -104,18 +82,12 @@ impl ModelName {
             return ModelName::FifoQueue;
         }
         if !survey.steps.is_empty() {
-            return of_transactions(survey);
+            return ModelName::ListAppend;
         }
         let has = |names: &[&str]| survey.has(names);
         let (reads_collections, only_reads) =
             (survey.replies.contains(&Shape::Collection), survey.has_only_reads());
-        if has(&["transfer"]) {
-            ModelName::Bank
-        } else if has(&["generate"]) {
-            ModelName::UniqueIds
-        } else if has(&["send", "poll", "assign", "subscribe", "crash"]) {
-            ModelName::Log
-        } else if has(&["drain"]) {
+        if has(&["drain"]) {
             ModelName::TotalQueue
         } else if has(&["enqueue", "dequeue"]) {
             ModelName::UnorderedQueue
@@ -134,11 +106,9 @@ impl ModelName {
                 (false, _) => ModelName::Counter,
             }
         } else if has(&["inc", "increment", "dec", "decrement", "subtract"]) {
-            if reads_collections { ModelName::Monotonic } else { ModelName::Counter }
+            ModelName::Counter
         } else if !has(&["cas", "delete", "get", "put"]) && reads_collections && !survey.writes_collection {
             ModelName::Set
-        } else if only_reads && survey.replies.contains(&Shape::Map) {
-            ModelName::Bank
         } else if only_reads && survey.replies.iter().eq(&[Shape::Zero]) {
             ModelName::Counter
         } else {
@@ -150,10 +120,7 @@ impl ModelName {
     pub(crate) fn knows(self, function: &str) -> bool {
         let functions: &[&str] = match self {
             ModelName::Register => &["read", "get", "write", "put", "cas", "compare-and-set", "delete"],
-            ModelName::Registers | ModelName::ListAppend => {
-                &["txn", "r", "read", "get", "w", "write", "put", "append"]
-            }
-            ModelName::LongFork => &["txn", "read", "write"],
+            ModelName::ListAppend => &["txn", "r", "read", "get", "w", "write", "put", "append"],
             ModelName::Counter => &["read", "get", "add", "inc", "increment", "dec", "decrement", "subtract"],
             ModelName::Set | ModelName::SetFull => &["read", "get", "add", "broadcast", "write"],
             ModelName::FifoQueue | ModelName::UnorderedQueue | ModelName::TotalQueue => {
@@ -161,54 +128,21 @@ impl ModelName {
             }
             ModelName::Lock => &["acquire", "lock", "release", "unlock"],
             ModelName::Election => &["campaign", "resign"],
-            ModelName::Bank => &["read", "transfer"],
-            ModelName::Monotonic => &["read", "get", "read-at", "inc", "increment", "add", "write"],
-            ModelName::UniqueIds => &["generate"],
-            // The last two operations restart a client and print the state of the servers.
-            ModelName::Log => {
-                &["txn", "send", "poll", "assign", "subscribe", "crash", "debug-topic-partitions"]
-            }
         };
         functions.contains(&function)
     }
 
-    /// Returns the kind of object of the model. `None` if the operations of the model stay as they were recorded.
-    pub(crate) fn object(self) -> Option<Object> {
-        Some(match self {
-            ModelName::Register | ModelName::Registers => Object::Register,
+    /// Returns the kind of object of the model.
+    pub(crate) fn object(self) -> Object {
+        match self {
+            ModelName::Register => Object::Register,
             ModelName::Counter => Object::Counter,
             ModelName::Set | ModelName::SetFull => Object::Set,
             ModelName::FifoQueue | ModelName::UnorderedQueue | ModelName::TotalQueue => Object::Queue,
             ModelName::Lock => Object::Lock,
             ModelName::Election => Object::Election,
             ModelName::ListAppend => Object::List,
-            ModelName::Bank
-            | ModelName::LongFork
-            | ModelName::Monotonic
-            | ModelName::UniqueIds
-            | ModelName::Log => return None,
-        })
-    }
-
-    /// Returns whether the operations of the model can be transactions, whatever their names.
-    pub(crate) fn has_transactions(self) -> bool {
-        matches!(self, ModelName::Registers | ModelName::ListAppend | ModelName::LongFork)
-    }
-}
-
-fn of_transactions(survey: &Survey<'_>) -> ModelName {
-    let has = |names: &[&str]| names.iter().any(|name| survey.steps.contains(*name));
-    if has(&["append"]) {
-        ModelName::ListAppend
-    } else if has(&["send", "poll"]) {
-        ModelName::Log
-    } else if has(&["w", "write"]) {
-        ModelName::Registers
-    } else if survey.has_step_with_collection {
-        ModelName::ListAppend
-    } else {
-        // Reads without any write: only the agreement between the reads can be judged.
-        ModelName::LongFork
+        }
     }
 }
 
@@ -222,6 +156,9 @@ impl FromStr for ModelName {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        if let Some(workload) = ForeignWorkload::named(text) {
+            return Err(workload.to_string());
+        }
         let found = MODELS.iter().find(|(_, name, others, _)| *name == text || others.contains(&text));
         found.map(|(model, ..)| *model).ok_or_else(|| {
             let names: Vec<&str> = MODELS.iter().map(|(_, name, ..)| *name).collect();

@@ -29,8 +29,6 @@ pub(crate) struct Survey<'a> {
     pub(crate) requests: (bool, bool),
     /// The strings that were put and appended to each key.
     pub(super) pieces: FxHashMap<Option<Edn>, Pieces>,
-    /// For each key, whether it was appended to, whether it was written, and whether a read returned a sequence.
-    uses: FxHashMap<(Option<Edn>, Option<Edn>), [bool; 3]>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,11 +57,6 @@ impl<'a> Survey<'a> {
                 self.steps.insert(name.to_owned());
             }
             self.has_step_with_collection |= step.get(2).and_then(Edn::elements).is_some();
-        }
-        for step in accesses(operation).into_iter().flatten() {
-            let uses = self.uses.entry((key.clone(), step.key.cloned())).or_default();
-            uses[step.action as usize] |=
-                step.action != RecordedAction::Read || step.value.elements().is_some();
         }
         if let Some(reply) = operation.reply() {
             self.replies.insert(match reply {
@@ -96,13 +89,6 @@ impl<'a> Survey<'a> {
 
     pub(crate) fn has_only_reads(&self) -> bool {
         self.functions.iter().all(|function| matches!(*function, "read" | "get"))
-    }
-
-    /// Returns whether a key of a transaction is a list: transactions append to it, or none writes to it and a read
-    /// returned a sequence.
-    pub(super) fn is_list(&self, outer: Option<&Edn>, inner: Option<&Edn>) -> bool {
-        let uses = self.uses.get(&(outer.cloned(), inner.cloned()));
-        uses.is_some_and(|&[appended, written, sequence]| appended || (sequence && !written))
     }
 }
 

@@ -9,9 +9,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use checkers::finding::UnknownReason;
-use checkers::history::{Edn, EventIndex, MicroOp, Op, Operation, Reply, Value};
+use checkers::history::{Edn, EventIndex, Op, Operation, Reply, Value};
 use checkers::{Finding, History, Verdict};
-use rustc_hash::{FxHashMap, FxHashSet};
+use rustc_hash::FxHashMap;
 
 use crate::convert::model::ModelName;
 use crate::read::one_form;
@@ -70,11 +70,11 @@ pub(super) fn reconsidered(
     finding
 }
 
-/// Returns the initial value that most probably explains a recording. `is_strict` is whether operations must respect real
-/// time: then only operations that began before the first update of their object returned can show its initial value.
-pub(super) fn candidate(model: ModelName, history: &History, is_strict: bool) -> Option<Edn> {
-    use ModelName::{Counter, Register, Registers, Set, SetFull};
-    if !matches!(model, Register | Registers | Counter | Set | SetFull) {
+/// Returns the initial value that most probably explains a recording.
+/// Only operations that began before the first update of their object returned can show its initial value.
+pub(super) fn candidate(model: ModelName, history: &History) -> Option<Edn> {
+    use ModelName::{Counter, Register, Set, SetFull};
+    if !matches!(model, Register | Counter | Set | SetFull) {
         return None;
     }
     // The first invocation of an update with each value, and the first completion of an update of each object.
@@ -117,7 +117,7 @@ pub(super) fn candidate(model: ModelName, history: &History, is_strict: bool) ->
         _ => {
             // For each value, the number of reads that no write explains, and the number of all reads.
             let mut values: BTreeMap<Edn, (usize, usize)> = BTreeMap::new();
-            for read in reads().filter(|read| is_early(read) || (!is_strict && lacks_source(read))) {
+            for read in reads().filter(is_early) {
                 let counts = values.entry(form(read.value)).or_default();
                 *counts = (counts.0 + usize::from(lacks_source(&read)), counts.1 + 1);
             }
@@ -128,25 +128,6 @@ pub(super) fn candidate(model: ModelName, history: &History, is_strict: bool) ->
                 .filter(|value| *value != Edn::Nil)
         }
     }
-}
-
-/// The minimum number of different values that reads must have returned before the file counts as incomplete. With fewer
-/// values, the reads probably show a violation.
-const UNWRITTEN_MIN: usize = 5;
-
-/// Returns the reason for an unknown verdict if reads of registers returned many values, but never one that a transaction
-/// wrote. Some tools record a placeholder instead of the value of a write.
-pub(super) fn lacks_written_values(history: &History) -> Option<String> {
-    let values = |is_read| {
-        let accesses = accesses(history).filter(move |access| access.is_read == is_read);
-        accesses.filter_map(|access| access.value).filter(|value| history.values().form(*value) != Edn::Nil)
-    };
-    let written: FxHashSet<Value> = values(false).collect();
-    let mut read = FxHashSet::default();
-    let is_disjoint =
-        !written.is_empty() && values(true).all(|value| !read.insert(value) || !written.contains(&value));
-    let reason = "the reads never return a value that a transaction wrote, so the file does not contain the values that were written";
-    (is_disjoint && read.len() >= UNWRITTEN_MIN).then(|| reason.to_owned())
 }
 
 /// A value that an operation observed, or that it wrote or added. Lists are left out.
@@ -162,14 +143,6 @@ fn accesses(history: &History) -> impl Iterator<Item = ValueUse<'_>> {
     history.operations().iter().filter(|operation| !operation.failed()).flat_map(|operation| {
         let key = operation.op.key().unwrap_or_default();
         let found = match (&operation.op, operation.reply()) {
-            (_, Some(Reply::Txn { ops })) | (Op::Txn { ops }, _) => {
-                let steps = ops.iter().filter_map(|step| match *step {
-                    MicroOp::Write { value, .. } => Some((step.key(), Some(value), false)),
-                    MicroOp::ReadValue { value, .. } => Some((step.key(), Some(value), true)),
-                    MicroOp::Append { .. } | MicroOp::Read { .. } => None,
-                });
-                steps.collect()
-            }
             (&Op::Cas { from, to, .. }, Some(Reply::Swapped)) => {
                 vec![(key, Some(from), true), (key, Some(to), false)]
             }

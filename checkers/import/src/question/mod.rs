@@ -4,17 +4,17 @@ mod initial;
 mod reported;
 mod unchecked;
 
-use checkers::client::{DELIVERY, eventual_counter, eventual_set, unordered_queue};
+use checkers::client::{DELIVERY, eventual_set, unordered_queue};
 use checkers::finding::UnknownReason;
 use checkers::history::Edn;
 use checkers::transactions::Level;
 use checkers::{Budget, Evidence, Finding, LINEARIZABLE, TRANSACTIONS, Verdict, Warning};
 
+use crate::convert::foreign::{ForeignWorkload, REGISTER_TRANSACTIONS};
 use crate::convert::model::ModelName;
 use crate::convert::survey::{Shape, Survey};
 use crate::convert::{Converted, convert};
 use crate::read::Recording;
-use crate::workloads::{bank, log, long_fork, monotonic, unique_ids};
 
 pub use initial::InitialValue;
 
@@ -23,15 +23,12 @@ pub use initial::InitialValue;
 pub struct Question {
     /// The model; `None` if the operations determine the model.
     pub model: Option<ModelName>,
-    /// The consistency level of transactions, and of single operations on registers and lists. `None` for strict
+    /// The consistency level of transactions, and of single operations on lists. `None` for strict
     /// serializability, which is linearizability for single operations.
     pub level: Option<Level>,
-    /// The state of every register, counter or set, or the total of all accounts, at the beginning. `None` if they start
+    /// The state of every register, counter or set at the beginning. `None` if they start
     /// empty.
     pub initial: Option<InitialValue>,
-    /// Whether the balance of a bank account may be negative. By default, a negative balance is a violation, because the
-    /// clients of most tests do not overdraw accounts.
-    pub allows_negative_balances: bool,
     /// The amount of work after which the verdict is unknown.
     pub budget: Budget,
 }
@@ -86,18 +83,21 @@ pub struct UnfitQuestion(String);
 pub fn judge(mut recording: Recording, question: &Question) -> Result<Assessment, UnfitQuestion> {
     let survey = Survey::of(&recording);
     let model = question.model.unwrap_or_else(|| suggested(&recording, &survey, question));
-    check_question(model, question).map_err(UnfitQuestion)?;
+    let foreign = ForeignWorkload::of(&survey);
+    if foreign.is_none() {
+        check_question(model, question).map_err(UnfitQuestion)?;
+    }
     let is_strict = question.level() == Level::STRICT_SERIALIZABLE;
-    let as_transactions = model == ModelName::Registers
-        || model == ModelName::ListAppend && (!is_strict || survey.has(&["txn"]) || !survey.steps.is_empty());
+    let as_transactions =
+        model == ModelName::ListAppend && (!is_strict || survey.has(&["txn"]) || !survey.steps.is_empty());
     let Converted { history, misfit, mut unchecked } = convert(&recording, &survey, model, as_transactions);
     if model == ModelName::Lock && survey.replies.iter().any(|shape| *shape != Shape::Nil) {
         unchecked.push("the tokens or other values of the operations");
     }
-    let fits = question.model.is_some()
-        || !survey.steps.is_empty()
-        || survey.functions.iter().any(|name| model.knows(name));
-    let has_final = survey.has_final;
+    let fits = foreign.is_none()
+        && (question.model.is_some()
+            || !survey.steps.is_empty()
+            || survey.functions.iter().any(|name| model.knows(name)));
     let (warnings, reported) =
         (std::mem::take(&mut recording.warnings), recording.results.as_ref().and_then(reported::summary));
     // The objects of the harness start empty.
@@ -107,37 +107,29 @@ pub fn judge(mut recording: Recording, question: &Question) -> Result<Assessment
     let mut evidence = Evidence::from(history);
     evidence.expectations.consistency = question.level().into();
     evidence.history.begin_with(question.initial().unwrap_or(&Edn::Nil));
-    let has_level = as_transactions || !is_strict;
     let check = |evidence: &Evidence| {
         let history = &evidence.history;
         let check = || match model {
-            _ if has_level => TRANSACTIONS.check(evidence, question.budget),
-            ModelName::Bank => bank::check(
-                history,
-                question.initial().and_then(Edn::integer),
-                question.allows_negative_balances,
-            ),
-            ModelName::Counter if has_final => eventual_counter(history),
-            ModelName::Log => log::check(history),
-            ModelName::LongFork => long_fork::check(history),
-            ModelName::Monotonic => monotonic::check(history),
+            _ if as_transactions => TRANSACTIONS.check(evidence, question.budget),
             ModelName::SetFull => eventual_set(history),
             ModelName::TotalQueue => DELIVERY.check(evidence, question.budget),
-            ModelName::UniqueIds => unique_ids::check(history),
             ModelName::UnorderedQueue => unordered_queue(history),
             _ => LINEARIZABLE.check(evidence, question.budget),
         };
         checkers::survive(model.name(), &check).unwrap_or_else(|finding| *finding)
     };
     let misfit = misfit.map(|(line, reason)| format!("line {line}: {reason}"));
-    let mut finding =
-        match misfit.or_else(|| has_level.then(|| initial::lacks_written_values(&evidence.history))?) {
-            Some(reason) => Finding::unknown(UnknownReason::CheckerFailed, reason).by(model.name()),
-            None => unchecked::qualified(model, &evidence.history, &unchecked, check(&evidence)),
-        };
+    let mut finding = match foreign.map(|workload| workload.to_string()).or(misfit) {
+        Some(reason) => Finding::unknown(UnknownReason::CheckerFailed, reason).by(if fits {
+            model.name()
+        } else {
+            "model"
+        }),
+        None => unchecked::qualified(model, &evidence.history, &unchecked, check(&evidence)),
+    };
     if finding.verdict() == Verdict::Invalid
         && can_guess
-        && let Some(other) = initial::candidate(model, &evidence.history, is_strict)
+        && let Some(other) = initial::candidate(model, &evidence.history)
     {
         evidence.history.begin_with(&other);
         finding = initial::reconsidered(model, finding, &other, &check(&evidence));
@@ -146,14 +138,14 @@ pub fn judge(mut recording: Recording, question: &Question) -> Result<Assessment
     let findings = checkers::completed(&evidence, vec![finding]);
 
     let mut judged_as = model.to_string();
-    if has_level {
+    if as_transactions {
         judged_as += &format!(", {}", question.level().name().replace('-', " "));
     }
-    if question.initial.is_some() || matches!(model, ModelName::Register | ModelName::Registers) {
+    if question.initial.is_some() || model == ModelName::Register {
         judged_as += &format!(", initially {}", question.initial().unwrap_or(&Edn::Nil).shown());
     }
     let open_options: &[&str] = match (question.model, question.level) {
-        (None, None) if fits && has_level => &["--model", "--consistency"],
+        (None, None) if fits && as_transactions => &["--model", "--consistency"],
         (None, _) if fits => &["--model"],
         _ => &[],
     };
@@ -168,8 +160,7 @@ fn suggested(recording: &Recording, survey: &Survey<'_>, question: &Question) ->
     let has_options = question.level.is_some() || question.initial.is_some();
     match ModelName::of(survey, recording.workload.as_deref()) {
         ModelName::Set if allows_stale() => ModelName::SetFull,
-        // Reads alone also fit registers, which have consistency levels and any initial value.
-        ModelName::LongFork if has_options => ModelName::Registers,
+        // Reads alone also fit registers, which have any initial value.
         ModelName::Counter if has_options && survey.has_only_reads() => ModelName::Register,
         model => model,
     }
@@ -178,25 +169,23 @@ fn suggested(recording: &Recording, survey: &Survey<'_>, question: &Question) ->
 /// Checks that each part of the question has an effect on the model.
 fn check_question(model: ModelName, question: &Question) -> Result<(), String> {
     let no_effect = |option: &str| format!("{option} has no effect on the model {model}");
-    if question.level.is_some()
-        && !matches!(model, ModelName::Register | ModelName::Registers | ModelName::ListAppend)
-    {
+    if question.level.is_some() && !matches!(model, ModelName::Register | ModelName::ListAppend) {
         let stricter = match model {
             ModelName::UnorderedQueue | ModelName::TotalQueue => {
                 "; to check the order, use --model fifo-queue"
             }
             ModelName::SetFull => "; to check for stale reads, use --model set",
-            _ => "; it applies to registers and lists",
+            _ => "; it applies to lists",
         };
         return Err(no_effect("--consistency") + stricter);
     }
-    if question.allows_negative_balances && model != ModelName::Bank {
-        return Err(no_effect("--negative-balances"));
+    if model == ModelName::Register && question.level() != Level::STRICT_SERIALIZABLE {
+        return Err(format!("--consistency: {REGISTER_TRANSACTIONS}"));
     }
     let Some(initial) = question.initial() else { return Ok(()) };
     let (fits, expected) = match model {
-        ModelName::Register | ModelName::Registers => return Ok(()),
-        ModelName::Counter | ModelName::Bank => (initial.integer().is_some(), "an integer"),
+        ModelName::Register => return Ok(()),
+        ModelName::Counter => (initial.integer().is_some(), "an integer"),
         ModelName::Set | ModelName::SetFull => {
             (*initial == Edn::Nil || initial.elements().is_some(), "a set such as '[1 2]'")
         }

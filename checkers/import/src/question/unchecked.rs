@@ -6,7 +6,6 @@ use checkers::text::count;
 use checkers::{Finding, History, Verdict};
 
 use crate::convert::model::ModelName;
-use crate::workloads::monotonic;
 
 /// Adds the parts that were not checked to the summary of a valid finding. If clients tried to read registers or lists
 /// and never succeeded, the check could not fail, and the verdict is unknown.
@@ -22,7 +21,7 @@ pub(super) fn qualified(
     let operations = history.operations();
     let mut parts: Vec<String> = lacking.iter().map(|&part| part.to_owned()).collect();
     parts.extend(match model {
-        ModelName::Register | ModelName::Registers | ModelName::ListAppend => {
+        ModelName::Register  | ModelName::ListAppend => {
             match operations.iter().find(|operation| reads(operation)).map(|read| history.line(read.invoke_event)) {
                 _ if operations.iter().any(shows_state) => None,
                 None => Some("the written values, because no operation read them".to_owned()),
@@ -37,15 +36,7 @@ pub(super) fn qualified(
             let late = by_key(operations).values().map(|operations| late_additions(operations)).sum();
             (late > 0).then(|| format!("the loss of {} that no read followed", count(late, "addition")))
         }
-        ModelName::Counter if operations.iter().any(|operation| operation.is_final) => {
-            Some("stale reads before the final reads".to_owned())
-        }
-        ModelName::Bank => Some("whether the balances agree with the transfers".to_owned()),
         ModelName::UnorderedQueue => Some("the order and the loss of elements".to_owned()),
-        ModelName::Monotonic => {
-            let is_counted = by_key(operations).values().all(|operations| monotonic::is_counted(operations));
-            (!is_counted).then(|| "whether an operation wrote each value".to_owned())
-        }
         _ => None,
     });
     if !parts.is_empty() {

@@ -7,7 +7,7 @@ extern crate checkers as history_checker;
 #[allow(unreachable_pub, dead_code, reason = "shared with the tests of the checkers")]
 mod dice;
 mod imports;
-mod log;
+
 mod models;
 mod random;
 mod recorded;

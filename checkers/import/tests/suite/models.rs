@@ -1,7 +1,7 @@
 //! Small histories for each rule of each model.
 
 use checkers::{Finding, Verdict};
-use history_import::{ModelName, Question, Recording, judge};
+use history_import::{MODELS, ModelName, Question, Recording, judge};
 
 /// Reads a history in which each line is a process, the type of an event, and an operation with its value:
 /// `0 ok read [1 2]`. Several events can share a line if they are separated by `|`.
@@ -271,161 +271,30 @@ mod unordered_queue {
     }
 }
 
-mod bank {
-    use super::*;
-
-    const MODEL: ModelName = ModelName::Bank;
-    const READ: &str = "0 invoke read | 0 ok read {0 10, 1 0} |";
-
-    #[test]
-    fn all_reads_have_the_same_total() {
-        let question = Question { initial: "10".parse().ok(), ..Question::default() };
-        for balances in ["{0 3, 1 7}", "{0 10}", "[4 6]"] {
-            let text = format!("{READ}0 invoke read | 0 ok read {balances}");
-            assert_eq!(judged_with(MODEL, &text, &question).verdict(), Verdict::Valid);
-            assert!(judged(MODEL, &text).summary.ends_with("use --initial 10"));
+/// Each history is correct, or has a part that one of the models would accept.
+#[test]
+fn no_model_judges_a_workload_of_another_tool() {
+    for (text, tool) in [
+        ("0 invoke transfer {:amount 1} | 0 ok transfer | 0 invoke read | 0 ok read {0 4, 1 5}", "Jepsen"),
+        ("0 invoke transfer {:amount 1} | 0 fail transfer | 0 invoke read | 0 ok read []", "Jepsen"),
+        ("0 invoke read | 0 ok read {0 4, 1 5}", "Jepsen"),
+        ("0 invoke generate | 0 ok generate 1", "Maelstrom"),
+        ("0 invoke txn [[:send 1 7]] | 0 ok txn [[:send 1 [0 7]]]", "Kafka"),
+        ("0 invoke inc | 0 ok inc {x 1} | 0 invoke read | 0 ok read {x 1}", "Jepsen"),
+        ("0 invoke add 5 | 0 ok add {:val 1} | 0 invoke read | 0 ok read [{:val 1}]", "Jepsen"),
+        ("0 invoke write [[:w 1 7]] | 0 ok write [[:w 1 7]]", "Elle"),
+        ("0 invoke read [[:r 1 nil]] | 0 ok read [[:r 1 nil]]", "Elle"),
+        ("0 invoke txn [[:w 1 7]] | 0 fail txn | 0 invoke txn [[:r 1 nil]] | 0 ok txn [[:r 1 nil]]", "Elle"),
+        ("0 invoke txn [[:append 1 7] [:w 2 7]] | 0 ok txn [[:append 1 7] [:w 2 7]]", "Elle"),
+    ] {
+        for model in MODELS.iter().map(|&(model, ..)| Some(model)).chain([None]) {
+            let judged = judge(recording(text), &Question { model, ..Question::default() })
+                .expect("the question fits");
+            let summary = &judged.findings[0].summary;
+            assert!(
+                judged.verdict() == Verdict::Unknown && summary.contains(tool),
+                "{model:?}, {text}: {summary}"
+            );
         }
-        has_verdict(MODEL, "0 invoke transfer {:from 0, :to 1, :amount 3}", Verdict::Unknown);
-        has_verdict(MODEL, "0 invoke read | 0 ok read {0 1.5}", Verdict::Unknown);
-        violates(
-            MODEL,
-            &format!("{READ}0 invoke read | 0 ok read {{0 7, 1 0}}"),
-            "wrong total: the balances of p0's read add up to 7 instead of 10",
-        );
-        violates(MODEL, &format!("{READ}0 invoke read | 0 ok read {{0 10, 1 nil}}"), "missing balance");
-    }
-
-    #[test]
-    fn a_concurrent_transfer_explains_the_difference() {
-        let transfer = "1 invoke transfer {:from 0, :to 1, :amount 3} | 0 invoke read | 0 ok read {0 7, 1 0}";
-        let finding = judged(MODEL, &format!("{READ}{READ}{transfer}"));
-        let text = finding.anomalies[0].text.join("\n");
-        assert!(text.contains("saw only the withdrawal of p1's transfer"), "{text}");
-    }
-
-    #[test]
-    fn the_question_determines_the_total_and_allows_negative_balances() {
-        let negative = "0 invoke read | 0 ok read {0 11, 1 -1}";
-        violates(MODEL, negative, "negative balance: p0's read returned the balance -1 of account 1");
-        let verdict = |initial: &str| {
-            let question = Question {
-                initial: initial.parse().ok(),
-                allows_negative_balances: true,
-                ..Question::default()
-            };
-            judged_with(MODEL, negative, &question).verdict()
-        };
-        assert_eq!((verdict("10"), verdict("11")), (Verdict::Valid, Verdict::Invalid));
-    }
-}
-
-mod long_fork {
-    use super::*;
-
-    const MODEL: ModelName = ModelName::LongFork;
-
-    #[test]
-    fn reads_agree_about_the_order_of_the_writes() {
-        let write = "0 invoke write [[:w 1 7]] | 0 ok write [[:w 1 7]] |";
-        let first = "1 invoke read [[:r 1 nil] [:r 2 nil]] | 1 ok read [[:r 1 7] [:r 2 nil]] |";
-        let second = "2 invoke read [[:r 2 nil] [:r 1 nil]] | 2 ok read [[:r 2 8] [:r 1 nil]]";
-        has_verdict(MODEL, &format!("{write}{first}"), Verdict::Valid);
-        has_verdict(MODEL, write, Verdict::Unknown);
-        has_verdict(MODEL, &format!("{write}{write}{first}"), Verdict::Unknown);
-        let fork = "long fork: p1's read saw key 1 without key 2, and p2's read saw key 2 without key 1";
-        violates(MODEL, &format!("{write}0 invoke write [[:w 2 8]] | {first}{second}"), fork);
-        violates(MODEL, &format!("{first}{second}"), fork);
-        violates(
-            MODEL,
-            &format!("{write}1 invoke read [[:r 1 nil]] | 1 ok read [[:r 1 8]]"),
-            "value from nowhere",
-        );
-    }
-
-    #[test]
-    fn three_reads_of_different_keys_can_contradict_each_other() {
-        let read = |process: usize, seen: usize, missed: usize| {
-            let value = format!("[[:r {seen} 1] [:r {missed} nil]]");
-            format!("{process} invoke read {value} | {process} ok read {value} |")
-        };
-        has_verdict(MODEL, &(read(1, 1, 2) + &read(2, 2, 3) + &read(3, 1, 3)), Verdict::Unknown);
-        violates(MODEL, &(read(1, 1, 2) + &read(2, 2, 3) + &read(3, 3, 1)), "3 reads contradict each other");
-    }
-}
-
-mod unique_ids {
-    use super::*;
-
-    #[test]
-    fn identifiers_are_unique() {
-        let text = "0 invoke generate | 0 ok generate \"a\" | 1 invoke generate | 1 ok generate [1 2] |";
-        has_verdict(ModelName::UniqueIds, text, Verdict::Valid);
-        has_verdict(ModelName::UniqueIds, "0 invoke generate | 0 info generate", Verdict::Unknown);
-        let again = "2 invoke generate | 2 ok generate [1 2]";
-        violates(
-            ModelName::UniqueIds,
-            &format!("{text}{again}"),
-            "duplicate identifier: [1 2] was generated 2 times",
-        );
-    }
-}
-
-mod monotonic {
-    use super::*;
-
-    const MODEL: ModelName = ModelName::Monotonic;
-
-    #[test]
-    fn integers_increase_in_real_time() {
-        let text = "0 invoke inc | 0 ok inc 1 | 1 invoke read | 0 invoke inc | 0 ok inc 2 |";
-        has_verdict(MODEL, &format!("{text}1 ok read 1"), Verdict::Valid);
-        has_verdict(MODEL, "0 invoke inc | 0 info inc", Verdict::Unknown);
-        let decreased = "decreasing value: p1's read returned 1, but p0's inc had returned 2 before";
-        violates(MODEL, &format!("{text}1 ok read 1 | 1 invoke read | 1 ok read 1"), decreased);
-    }
-
-    #[test]
-    fn maps_have_a_common_order() {
-        let read =
-            |process: usize, value: &str| format!("{process} invoke read | {process} ok read {value} |");
-        has_verdict(MODEL, &(read(0, "{x 1, y 2}") + &read(1, "{x 0, y 2}")), Verdict::Valid);
-        violates(MODEL, &(read(0, "{x 1, y 2}") + &read(1, "{x 0, y 3}")), "contradicting reads");
-        violates(MODEL, &(read(0, "{x 1, y 2}") + &read(0, "{x 0, y 2}")), "contradicting reads");
-    }
-
-    #[test]
-    fn values_increase_with_their_timestamps() {
-        let read = |process: usize, function: &str, value: &str| {
-            format!("{process} invoke {function} | {process} ok {function} {value} |")
-        };
-        let first = read(0, "inc", r#"["2018-12-05T22:15:09" 4]"#);
-        let past = read(0, "read-at", r#"["2018-12-05T22:15:08.9" 3]"#);
-        has_verdict(MODEL, &format!("{first}{past}"), Verdict::Valid);
-        violates(
-            MODEL,
-            &(first.clone() + &read(1, "read-at", r#"["2018-12-05T22:15:09.1" 3]"#)),
-            "decreasing value",
-        );
-        violates(MODEL, &(first + &read(0, "read", r#"["2018-12-05T22:15:09.1" 3]"#)), "decreasing value");
-    }
-
-    #[test]
-    fn rows_increase_with_their_timestamps() {
-        let add = "0 invoke add 5 | 0 ok add {:val 1, :sts 7} | 1 invoke read |";
-        has_verdict(
-            MODEL,
-            &format!("{add}1 ok read [{{:val 1, :sts 7}} {{:val 2, :sts 7.5}}]"),
-            Verdict::Valid,
-        );
-        for (rows, summary) in [
-            ("{:val 2, :sts 8} {:val 1, :sts 9}", "value 1 has a later timestamp than value 2"),
-            ("{:val 1, :sts 8} {:val 1, :sts 9}", "duplicate row"),
-            ("{:val 2, :sts 9}", "lost row"),
-            ("", "lost row"),
-        ] {
-            violates(MODEL, &format!("{add}1 ok read [{rows}]"), summary);
-        }
-        let rows = "{:val 2, :sts 8, :proc 0} {:val 1, :sts 9, :proc 1}";
-        has_verdict(MODEL, &format!("{add}1 ok read [{rows}]"), Verdict::Valid);
     }
 }

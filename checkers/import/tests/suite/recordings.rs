@@ -102,7 +102,7 @@ fn a_process_continues_after_an_unknown_outcome_with_one_warning() {
 #[test]
 fn the_operations_determine_the_model() {
     type Case<'a> = (&'a str, &'a [(&'a str, &'a str, &'a str)], Verdict);
-    let cases: [Case<'_>; 16] = [
+    let cases: [Case<'_>; 12] = [
         ("counter", &[("add", "2", "2"), ("read", "nil", "2")], Verdict::Valid),
         ("counter", &[("add", "2", "2"), ("read", "nil", "3")], Verdict::Invalid),
         ("set", &[("add", "2", "2"), ("read", "nil", "#{2}")], Verdict::Valid),
@@ -131,22 +131,6 @@ fn the_operations_determine_the_model() {
             &[("txn", "[[:r 1 nil] [:append 1 7]]", "[[:r 1 [7]] [:append 1 7]]")],
             Verdict::Invalid,
         ),
-        (
-            "rw-register",
-            &[("txn", "[[:w 1 7]]", "[[:w 1 7]]"), ("txn", "[[:r 1 nil]]", "[[:r 1 7]]")],
-            Verdict::Valid,
-        ),
-        ("rw-register", &[("txn", "[[:r 1 nil] [:w 1 7]]", "[[:r 1 7] [:w 1 7]]")], Verdict::Unknown),
-        (
-            "bank",
-            &[
-                ("read", "nil", "{0 5, 1 5}"),
-                ("transfer", "{:from 0, :to 1, :amount 2}", "nil"),
-                ("read", "nil", "{0 3, 1 5}"),
-            ],
-            Verdict::Invalid,
-        ),
-        ("unique-ids", &[("generate", "nil", "1"), ("generate", "nil", "1")], Verdict::Invalid),
     ];
     for (model, operations, expected) in cases {
         assert_eq!(verdict(&sequence(operations)), (model, expected), "{operations:?}");
@@ -174,35 +158,22 @@ fn queues_keep_their_order_only_if_the_user_says_so() {
 /// Checks the verdict of a history, and a part of its summary.
 #[track_caller]
 fn says(model: ModelName, text: &str, verdict: Verdict, summary: &str) {
-    let initial = "10".parse().ok().filter(|_| model == ModelName::Bank);
-    let judged = judged(text, &Question { model: Some(model), initial, ..Question::default() });
+    let judged = judged(text, &Question { model: Some(model), ..Question::default() });
     let finding = &judged.findings[0];
     assert!(finding.verdict() == verdict && finding.summary.contains(summary), "{text}{finding:#?}");
 }
 
 #[test]
 fn every_result_is_judged_or_named_as_not_checked() {
-    use ModelName::{Bank, FifoQueue, Lock, Log, Monotonic, Register, SetFull, UnorderedQueue};
+    use ModelName::{FifoQueue, Lock, Register, SetFull, UnorderedQueue};
     use Verdict::{Invalid, Unknown, Valid};
     type Case<'a> = (ModelName, &'a [(&'a str, &'a str, &'a str)], Verdict, &'a str);
-    let (one, two, inc) = (("enqueue", "1", "1"), ("enqueue", "2", "2"), ("inc", "nil", "1"));
-    let (transfer, balances) =
-        (("transfer", "{:from 0, :to 1, :amount 5}", "nil"), ("read", "nil", "{0 5, 1 5}"));
-    let poll = ("poll", "[[:poll]]", "[[:poll {1 [[0 7]]}]]");
+    let (one, two) = (("enqueue", "1", "1"), ("enqueue", "2", "2"));
     let cases: &[Case<'_>] = &[
         (FifoQueue, &[one, two, ("drain", "nil", "[1 2]")], Valid, ""),
         (FifoQueue, &[one, two, ("drain", "nil", "[2 1]")], Invalid, "wrong order"),
         (FifoQueue, &[one, two, ("drain", "nil", "[1]")], Invalid, "queue not empty"),
         (UnorderedQueue, &[one, two, ("dequeue", "nil", "2")], Valid, "not checked: the order and the loss"),
-        (Log, &[("send", "[[:send 1 7]]", "[[:send 1 [0 7]]]"), poll], Valid, ""),
-        (Log, &[("send", "[[:send 1 6]]", "[[:send 1 [0 7]]]"), poll], Unknown, "line 2"),
-        (Log, &[("send", "[:send 2 7]", "[:send 1 [0 7]]"), poll], Unknown, "line 2"),
-        (Monotonic, &[inc, ("inc", "nil", "2"), ("read", "nil", "2")], Valid, ""),
-        (Monotonic, &[inc, inc], Invalid, "lost update"),
-        (Monotonic, &[inc, ("read", "nil", "999")], Unknown, "line 3"),
-        (Monotonic, &[("read", "nil", "999")], Valid, "not checked: whether an operation wrote"),
-        (Bank, &[transfer, balances, ("read", "nil", "{0 5, 7 5}")], Unknown, "line 5"),
-        (Bank, &[balances, transfer, balances], Valid, "not checked: whether the balances agree"),
         (
             SetFull,
             &[("add", "1", "1"), ("read", "nil", "[1]"), ("add", "2", "2")],
@@ -217,8 +188,6 @@ fn every_result_is_judged_or_named_as_not_checked() {
     for &(model, operations, verdict, summary) in cases {
         says(model, &sequence(operations), verdict, summary);
     }
-    let late = sequence(&[("add", "1", "1"), ("read", "nil", "0"), ("read", "nil", "1, :final? true")]);
-    says(ModelName::Counter, &late, Valid, "not checked: stale reads");
 }
 
 #[test]

@@ -21,19 +21,19 @@ fn recording(lines: &[&[(u32, &str)]]) -> String {
     text
 }
 
-fn assess(text: &str, level: Level, initial: &str) -> Assessment {
-    let (model, level, initial) = (Some(ModelName::Registers), Some(level), initial.parse().ok());
+fn assess(text: &str, level: Level) -> Assessment {
+    let (model, level) = (Some(ModelName::ListAppend), Some(level));
     let recording = Recording::parse(text, "history").expect("a history");
-    history_import::judge(recording, &Question { model, level, initial, ..Question::default() })
+    history_import::judge(recording, &Question { model, level, ..Question::default() })
         .expect("the question fits")
 }
 
 fn judge(text: &str, level: &str) -> Finding {
-    assess(text, level.parse().expect("a level"), "nil").findings.remove(0)
+    assess(text, level.parse().expect("a level")).findings.remove(0)
 }
 
 fn levels(text: &str) -> Option<String> {
-    let Assessment { evidence, findings, .. } = assess(text, Level::STRICT_SERIALIZABLE, "nil");
+    let Assessment { evidence, findings, .. } = assess(text, Level::STRICT_SERIALIZABLE);
     boundary(&evidence, &findings, Budget::default()).map(|levels| levels.to_string())
 }
 
@@ -50,33 +50,42 @@ fn is_between(lines: &[&[(u32, &str)]], refuted: &str, satisfied: &str) {
 fn each_anomaly_refutes_its_level() {
     // A write skew.
     is_between(
-        &[&[(0, "[:r a nil] [:w b 1]"), (1, "[:r b nil] [:w a 1]")]],
+        &[&[(0, "[:r a nil] [:append b 1]"), (1, "[:r b nil] [:append a 1]")]],
         "serializable",
         "snapshot-isolation",
     );
-    // Two transactions increase the same value.
+    // Two transactions append to the same empty list.
     is_between(
-        &[&[(0, "[:r a nil] [:w a 1]"), (1, "[:r a nil] [:w a 2]")]],
+        &[&[(0, "[:r a nil] [:append a 1]"), (1, "[:r a nil] [:append a 2]")]],
         "parallel-snapshot-isolation",
         "strong-prefix",
     );
     // Two readers disagree about the order of independent writes.
     is_between(
-        &[&[(0, "[:w a 1]"), (1, "[:w b 1]"), (2, "[:r a 1] [:r b nil]"), (3, "[:r a nil] [:r b 1]")]],
+        &[&[
+            (0, "[:append a 1]"),
+            (1, "[:append b 1]"),
+            (2, "[:r a [1]] [:r b nil]"),
+            (3, "[:r a nil] [:r b [1]]"),
+        ]],
         "snapshot-isolation",
         "strong-session-parallel-snapshot-isolation",
     );
     // A reader sees half of a transaction.
-    is_between(&[&[(0, "[:w a 1] [:w b 1]"), (1, "[:r a 1] [:r b nil]")]], "read-atomic", "read-committed");
+    is_between(
+        &[&[(0, "[:append a 1] [:append b 1]"), (1, "[:r a [1]] [:r b nil]")]],
+        "read-atomic",
+        "read-committed",
+    );
     // The second read goes back to the state before the first one.
     is_between(
-        &[&[(0, "[:w a 1]")], &[(1, "[:r a 1]")], &[(1, "[:r a nil]")]],
+        &[&[(0, "[:append a 1]")], &[(1, "[:r a [1]]")], &[(1, "[:r a nil]")]],
         "monotonic-reads",
         "strong-session-read-committed",
     );
     // A reader sees a reply, but not the message.
     is_between(
-        &[&[(0, "[:w a 1]")], &[(1, "[:r a 1] [:w b 1]")], &[(2, "[:r a nil] [:r b 1]")]],
+        &[&[(0, "[:append a 1]")], &[(1, "[:r a [1]] [:append b 1]")], &[(2, "[:r a nil] [:r b [1]]")]],
         "writes-follow-reads",
         "pram",
     );
@@ -86,16 +95,15 @@ fn each_anomaly_refutes_its_level() {
 
 #[test]
 fn a_transaction_never_reads_its_own_later_write() {
-    for steps in ["[:r a [7]] [:append a 7]", "[:r a 7] [:w a 7]"] {
-        let finding = judge(&recording(&[&[(0, steps)]]), "read-committed");
-        assert_eq!(finding.verdict(), Verdict::Invalid);
-        assert!(finding.summary.starts_with("future read"), "{}", finding.summary);
-    }
+    let steps = "[:r a [7]] [:append a 7]";
+    let finding = judge(&recording(&[&[(0, steps)]]), "read-committed");
+    assert_eq!(finding.verdict(), Verdict::Invalid);
+    assert!(finding.summary.starts_with("future read"), "{}", finding.summary);
 }
 
 #[test]
 fn single_operations_are_transactions_with_one_step() {
-    let text = r#"[{"process":0,"type":"invoke","f":"write","value":1},{"process":0,"type":"ok","f":"write","value":1},
+    let text = r#"[{"process":0,"type":"invoke","f":"append","value":1},{"process":0,"type":"ok","f":"append","value":1},
         {"process":1,"type":"invoke","f":"read","value":null},{"process":1,"type":"ok","f":"read","value":null}]"#;
     let recording = text.to_owned();
     assert_eq!(judge(&recording, "serializable").verdict(), Verdict::Valid);
@@ -103,33 +111,16 @@ fn single_operations_are_transactions_with_one_step() {
 }
 
 #[test]
-fn registers_begin_with_nil_or_the_given_value() {
-    let zero = recording(&[&[(0, "[:r a 0]")], &[(0, "[:w a 1]")], &[(0, "[:r a 1]")]]);
-    assert_eq!(judge(&zero, "strict-serializable").verdict(), Verdict::Invalid);
-    let written_later = recording(&[&[(0, "[:r a 0]")], &[(0, "[:w a 0]")]]);
-    assert_eq!(judge(&written_later, "strict-serializable").verdict(), Verdict::Invalid);
-    assert_eq!(assess(&written_later, Level::STRICT_SERIALIZABLE, "0").verdict(), Verdict::Valid);
-    let two = recording(&[&[(0, "[:r a 5]")], &[(0, "[:r a 6]")]]);
-    assert!(judge(&two, "read-committed").summary.starts_with("value from nowhere"));
-}
-
-#[test]
-fn a_contradiction_in_every_order_of_the_writes_is_explained() {
-    let recording = recording(&[
-        &[(0, "[:w a 1]"), (1, "[:w a 2]")],
-        &[(2, "[:r a 1]")],
-        &[(2, "[:r a 2]")],
-        &[(2, "[:r a 1]")],
-    ]);
-    let finding = judge(&recording, "strict-serializable");
-    assert_eq!(finding.verdict(), Verdict::Invalid);
-    let text = finding.anomalies[0].text.join("\n");
-    assert!(text.contains("contradiction 2: if 2 was written to a after 1: "), "{text}");
+fn a_lost_update_is_found_although_no_read_shows_the_order() {
+    let recording = recording(&[&[(0, "[:r a []] [:append a 1]"), (1, "[:r a []] [:append a 2]")]]);
+    let anomaly = &judge(&recording, "snapshot-isolation").anomalies[0];
+    assert_eq!(anomaly.title, "G-single (lost update)");
+    assert!(anomaly.text.concat().contains("every other order"), "{anomaly:#?}");
 }
 
 #[test]
 fn the_boundary_names_the_strongest_and_the_weakest_levels() {
-    assert_eq!(levels(&recording(&[&[(0, "[:w a 1]")]])), None);
+    assert_eq!(levels(&recording(&[&[(0, "[:append a 1]")]])), None);
     assert_eq!(
         levels(&recording(&[&[(0, "[:r a []] [:append b 1]"), (1, "[:r b []] [:append a 1]")]]))
             .expect("a violation"),
@@ -173,7 +164,7 @@ fn unusual_histories_are_judged() {
     ] {
         let recording = recording(&[&[(0, steps), (1, steps)], &[(0, steps)]]);
         for level in Level::all() {
-            assert!(!assess(&recording, level, "nil").findings[0].summary.contains("panicked"), "{steps}");
+            assert!(!assess(&recording, level).findings[0].summary.contains("panicked"), "{steps}");
         }
         levels(&recording);
     }
@@ -181,19 +172,13 @@ fn unusual_histories_are_judged() {
 
 /// The search for a serial order stops at the stale read, and only the transactions around it are examined.
 #[test]
-fn a_stale_read_in_a_long_history_of_registers_is_found() {
-    let history = |stale: usize| {
-        let step = |at: usize| {
-            format!("[:r {} {}] [:w {} {}]", at % 3, at - if at == stale { 30 } else { 0 }, at % 3, at + 3)
-        };
-        let first = recording(&[&[(0, "[:w 0 33] [:w 1 34] [:w 2 35]")]]);
-        first + &(33..6_000).map(|at| recording(&[&[(0, &step(at))]])).collect::<String>()
+fn a_stale_read_in_a_long_history_is_found() {
+    let transaction = |at: usize| {
+        let seen = if at == 1 || at == 5_000 { "" } else { "1" };
+        recording(&[&[(0, &format!("[:r {} [{seen}]] [:append {at} 1]", at - 1))]])
     };
-    assert_eq!(judge(&history(0), "strict-serializable").verdict(), Verdict::Valid);
-    let finding = judge(&history(5_000), "strict-serializable");
-    assert_eq!(finding.verdict(), Verdict::Invalid);
-    assert!(
-        finding.anomalies[0].events.iter().all(|event| (9_800..10_000).contains(&event.line)),
-        "{finding:#?}"
-    );
+    let finding = judge(&(1..100_100).map(transaction).collect::<String>(), "strict-serializable");
+    let anomaly = &finding.anomalies[0];
+    assert!(anomaly.events.iter().all(|event| (9_997..=10_000).contains(&event.line)), "{finding:#?}");
+    assert!(anomaly.text.concat().contains("around this anomaly"), "{finding:#?}");
 }

@@ -28,7 +28,7 @@ fn operations(model: ModelName, dice: &mut Dice) -> Vec<Operation> {
     let mut store: BTreeMap<u64, VecDeque<u64>> = BTreeMap::new();
     let (keys, repeats) = (1 + dice.below(3), dice.one_in(2));
     let operation = |number: u64| {
-        let key = if model == ModelName::LongFork { dice.below(number + 1) } else { dice.below(keys) };
+        let key = dice.below(keys);
         let read = |function, request: String, reply: &dyn Fn(&[u64]) -> String, values: &[u64]| {
             let wrong = Some(reply(&[values, &[UNWRITTEN]].concat()));
             Operation { function, request, reply: reply(values), wrong }
@@ -56,31 +56,17 @@ fn operations(model: ModelName, dice: &mut Dice) -> Vec<Operation> {
             return match model {
                 ModelName::Register => keyed("read", &last, values),
                 ModelName::Counter => keyed("read", &sum, values),
-                ModelName::Registers | ModelName::LongFork => in_transaction(&last, values),
                 ModelName::ListAppend => in_transaction(&all, values),
-                ModelName::Bank => keyed(
-                    "read",
-                    &|values| {
-                        format!(
-                            "[{} 10]",
-                            90 + values.last().filter(|last| **last == UNWRITTEN).unwrap_or(&0)
-                        )
-                    },
-                    values,
-                ),
                 _ => keyed("read", &all, values),
             };
         }
-        let can_repeat = matches!(model, ModelName::Register | ModelName::Registers | ModelName::Counter);
+        let can_repeat = matches!(model, ModelName::Register | ModelName::Counter);
         let value = if can_repeat && repeats { 1 + dice.below(3) } else { number + 1 };
-        let key = if model == ModelName::LongFork { number } else { key };
         store.entry(key).or_default().push_back(value);
         match model {
             ModelName::Register => update("write", format!("[{key} {value}]")),
-            ModelName::Registers | ModelName::LongFork => update("txn", format!("[[:w {key} {value}]]")),
             ModelName::ListAppend => update("txn", format!("[[:append {key} {value}]]")),
             ModelName::FifoQueue | ModelName::UnorderedQueue => update("enqueue", format!("[{key} {value}]")),
-            ModelName::Bank => update("transfer", format!("[{key} {{:from 0, :to 0, :amount {value}}}]")),
             _ => update("add", format!("[{key} {value}]")),
         }
     };
@@ -109,19 +95,15 @@ fn history(operations: &[Operation], wrong: Option<usize>) -> String {
 fn no_read_of_an_unwritten_value_is_valid() {
     let models = [
         ModelName::Register,
-        ModelName::Registers,
         ModelName::ListAppend,
-        ModelName::LongFork,
         ModelName::Counter,
         ModelName::Set,
         ModelName::SetFull,
         ModelName::FifoQueue,
         ModelName::UnorderedQueue,
-        ModelName::Bank,
     ];
     for model in models {
-        let initial = "100".parse().ok().filter(|_| model == ModelName::Bank);
-        let question = Question { model: Some(model), initial, ..Question::default() };
+        let question = Question { model: Some(model), ..Question::default() };
         let verdict = |text: &str| {
             let recording = Recording::parse(text, "h").expect("a history");
             judge(recording, &question).expect("the question fits the model").verdict()

@@ -125,9 +125,9 @@ impl Stages {
         }
         (1..values.len()).for_each(|block| graph.add(0, block, BlockOrder::Initial));
         let Some(order) = graph.order() else {
-            let component = &graph.components(|_| true)[0];
+            let component = &graph.components()[0];
             let mut work = 4_000_000;
-            let steps = graph.cycle(component, |_| true, &mut work).or_else(|| {
+            let steps = graph.cycle(component, &mut work).or_else(|| {
                 let inside = |node: usize, _| component.binary_search(&node).is_ok();
                 graph.path(component[0], component[0], inside, &mut { u64::MAX })
             });

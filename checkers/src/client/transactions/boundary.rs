@@ -5,9 +5,9 @@ use std::fmt;
 use evidence::level::Level;
 use evidence::text::count;
 
+use super::decision::{Decision, decide};
 use super::observed::Observations;
 use super::rules::LevelRules;
-use super::search::{OrderSearch, search};
 use super::transaction::Transactions;
 use super::work;
 use crate::finding::Budget;
@@ -19,7 +19,7 @@ pub struct Boundary {
     pub satisfied: Vec<Level>,
     /// The weakest levels that the history refutes.
     pub refuted: Vec<Level>,
-    /// The number of levels for which the search used up its share of the budget.
+    /// The number of levels that could not be decided within their share of the budget.
     pub undecided: usize,
 }
 
@@ -80,10 +80,10 @@ fn is_satisfied(transactions: &Transactions, level: Level, budget: Budget, work:
     if !observed.anomalies.is_empty() {
         return Some(false);
     }
-    match search(transactions, &observed, LevelRules::of(level), budget, work) {
-        OrderSearch::Allowed => observed.repeated.is_empty().then_some(true),
-        OrderSearch::Forbidden(_) => Some(false),
-        OrderSearch::OutOfBudget => None,
+    match decide(transactions, &observed, LevelRules::of(level), budget, work) {
+        Decision::Allowed => observed.repeated.is_empty().then_some(true),
+        Decision::Forbidden(_) => Some(false),
+        Decision::Undecided => None,
     }
 }
 

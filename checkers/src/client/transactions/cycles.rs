@@ -1,10 +1,9 @@
-//! Finds cycles of dependencies that a level forbids, in a candidate.
+//! Finds cycles of dependencies that a level forbids.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use super::candidate::Candidate;
-use super::dependencies::{Dependencies, Dependency, Edge};
+use super::dependencies::{Dependencies, Dependency, Edge, VersionPair};
 use super::hidden;
 use super::observed::Observations;
 use super::rules::{LevelRules, Sees};
@@ -23,29 +22,29 @@ pub(super) struct Cycle {
 const COMPONENT_WORK: u64 = 200_000;
 
 /// Returns short cycles that violate the rules; an empty list if there is no such cycle. `work` decreases by the number
-/// of examined edges. If it reaches 0, the list can be incomplete, but not empty by mistake.
+/// of examined edges. If it reaches 0, the list can be incomplete. `pairs` orders unread appends.
 pub(super) fn forbidden(
     transactions: &Transactions,
     observed: &Observations,
-    candidate: &Candidate,
+    pairs: &[VersionPair],
     rules: LevelRules,
     work: &mut u64,
 ) -> Vec<Cycle> {
-    let dependencies = Dependencies::of(transactions, observed, candidate, rules);
+    let dependencies = Dependencies::of(transactions, observed, pairs, rules);
     let cycles = in_graph(&dependencies, work);
     if !cycles.is_empty() || rules.sees == Sees::Nothing {
         return cycles;
     }
-    hidden::find(transactions, observed, candidate, rules, &dependencies, work)
+    hidden::find(transactions, observed, pairs, rules, &dependencies, work)
 }
 
 /// Returns short cycles of each component of the graph, the shortest of each component first.
-pub(super) fn in_graph(dependencies: &Dependencies, work: &mut u64) -> Vec<Cycle> {
+fn in_graph(dependencies: &Dependencies, work: &mut u64) -> Vec<Cycle> {
     let graph = &dependencies.graph;
     *work = work.saturating_sub((graph.len() + graph.edge_count()) as u64);
     let mut paths = PathSearch::new(graph.len());
     let mut found = Vec::new();
-    for nodes in graph.components(|_| true) {
+    for nodes in graph.components() {
         let mut component: Vec<TransactionId> =
             nodes.iter().filter_map(|&node| dependencies.owners[node]).collect();
         component.dedup();

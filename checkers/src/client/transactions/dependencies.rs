@@ -5,11 +5,13 @@
 
 use std::collections::HashMap;
 
-use super::candidate::{Candidate, Sequence};
-use super::observed::{Observations, ReadId, VersionId};
-use super::rules::{LevelRules, RealTimeRule, Sees};
+use super::observed::{Observations, ReadId, VersionId, Versions};
+use super::rules::{LevelRules, Sees};
 use super::transaction::{Key, TransactionId, Transactions};
 use crate::client::graph::{CycleStep, Graph};
+
+/// Two versions of the same key, the earlier one first.
+pub(super) type VersionPair = (VersionId, VersionId);
 
 /// The reason why one transaction must come before another transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,10 +58,11 @@ pub(super) struct Dependencies {
 }
 
 impl Dependencies {
+    /// Builds the graph of a level. `pairs` orders appends that no read returned.
     pub(super) fn of(
         transactions: &Transactions,
         observed: &Observations,
-        candidate: &Candidate,
+        pairs: &[VersionPair],
         rules: LevelRules,
     ) -> Dependencies {
         let count = transactions.list.len();
@@ -71,7 +74,7 @@ impl Dependencies {
             one_point: rules.one_point,
             tested: Vec::new(),
         };
-        let mut builder = Builder { dependencies, transactions, observed, candidate, rules };
+        let mut builder = Builder { dependencies, transactions, observed, rules };
         builder.add_transactions();
         builder.add_versions();
         if rules.reads {
@@ -80,9 +83,11 @@ impl Dependencies {
         if rules.anti_dependencies {
             builder.add_missed();
         }
-        builder.add_decided();
+        for &(earlier, later) in pairs {
+            builder.add_pair(earlier, later);
+        }
         builder.add_sessions();
-        if rules.real_time != RealTimeRule::None {
+        if rules.real_time {
             builder.add_real_time();
         }
         builder.dependencies
@@ -128,7 +133,6 @@ struct Builder<'a> {
     dependencies: Dependencies,
     transactions: &'a Transactions,
     observed: &'a Observations,
-    candidate: &'a Candidate,
     rules: LevelRules,
 }
 
@@ -178,10 +182,10 @@ impl Builder<'_> {
     }
 
     fn add_versions(&mut self) {
-        for Sequence { versions, ordered } in &self.candidate.keys {
-            versions[..*ordered].windows(2).for_each(|pair| self.add_pair(pair[0], pair[1]));
-            if let Some(last) = ordered.checked_sub(1) {
-                versions[*ordered..].iter().for_each(|&later| self.add_pair(versions[last], later));
+        for Versions { ordered, unordered } in &self.observed.keys {
+            ordered.windows(2).for_each(|pair| self.add_pair(pair[0], pair[1]));
+            if let Some(&last) = ordered.last() {
+                unordered.iter().for_each(|&later| self.add_pair(last, later));
             }
         }
     }
@@ -203,7 +207,7 @@ impl Builder<'_> {
                 (start, Some(start))
             };
             self.dependencies.tested.push(tested);
-            let Some(version) = self.candidate.sources[id] else { continue };
+            let Some(version) = read.source else { continue };
             if self.observed.versions[version].writer == read.reader {
                 continue;
             }
@@ -243,21 +247,20 @@ impl Builder<'_> {
         for id in 0..self.observed.reads.len() {
             let reader = self.observed.reads[id].reader;
             let key = self.observed.reads[id].key;
-            let Some(next) = self.candidate.place_after(self.observed, id) else { continue };
             let start = self.dependencies.start(reader);
-            let Sequence { versions, ordered } = &self.candidate.keys[key];
+            let Versions { ordered, unordered: rest } = &self.observed.keys[key];
+            let length = self.observed.reads[id].source.map_or(0, |last| last - ordered[0] + 1);
             let reason = |builder: &mut Self, to, missed| {
                 let reason = Dependency::ReadWrite { read: id, missed };
                 builder.add(start, to, Label::Reason(reason), false);
             };
-            if next < *ordered {
+            if let Some(&next) = ordered.get(length) {
                 // If the reader itself wrote the next version, the order of the versions implies the rest.
-                if self.observed.versions[versions[next]].writer != reader {
-                    reason(self, self.commit(versions[next]), versions[next]);
+                if self.observed.versions[next].writer != reader {
+                    reason(self, self.commit(next), next);
                 }
                 continue;
             }
-            let rest = &versions[*ordered..];
             if rest.is_empty() {
                 continue;
             }
@@ -294,34 +297,13 @@ impl Builder<'_> {
         Unordered { up_to, starting_at, own }
     }
 
-    /// Adds the pairs of versions whose order the search has decided.
-    fn add_decided(&mut self) {
-        let mut overwritten: HashMap<VersionId, Vec<VersionId>> = HashMap::new();
-        for &(earlier, later) in &self.candidate.decided {
-            self.add_pair(earlier, later);
-            overwritten.entry(earlier).or_default().push(later);
-        }
-        if !self.rules.anti_dependencies || overwritten.is_empty() {
-            return;
-        }
-        for (id, source) in self.candidate.sources.iter().enumerate() {
-            let reader = self.observed.reads[id].reader;
-            for &missed in source.and_then(|source| overwritten.get(&source)).into_iter().flatten() {
-                if self.observed.versions[missed].writer != reader {
-                    let reason = Label::Reason(Dependency::ReadWrite { read: id, missed });
-                    self.add(self.dependencies.start(reader), self.commit(missed), reason, false);
-                }
-            }
-        }
-    }
-
     fn add_sessions(&mut self) {
         let sessions = self.rules.sessions;
         // For each process, the node that sees all its transactions, and the node that sees what they saw.
         let (mut made, mut seen): (HashMap<u32, usize>, HashMap<u32, usize>) = Default::default();
         let reason = Label::Reason(Dependency::Process);
         for (index, transaction) in self.transactions.list.iter().enumerate() {
-            if !self.candidate.included[index] {
+            if !self.observed.took_effect[index] {
                 continue;
             }
             let (start, commit) = (self.dependencies.start(index), self.dependencies.commit(index));
@@ -362,8 +344,7 @@ impl Builder<'_> {
         // times are concurrent.
         let mut events = Vec::new();
         for (index, transaction) in self.transactions.list.iter().enumerate() {
-            let is_affected = self.rules.real_time == RealTimeRule::All || transaction.writes();
-            if self.candidate.included[index] && is_affected {
+            if self.observed.took_effect[index] {
                 events.push((transaction.invoked, false, index));
                 events.extend(transaction.returned().map(|returned| (returned, true, index)));
             }

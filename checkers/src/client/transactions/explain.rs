@@ -4,11 +4,11 @@
 use evidence::history::{EventRef, History, Op, Operation, Reply, Time};
 use evidence::text::{count, seconds};
 
+use super::decision::unread_pairs;
 use super::dependencies::Dependency;
 use super::names;
-use super::observed::{Observations, ReadAnomaly, ReadAnomalyKind, ReadId, ReadValue, Version, VersionId};
-use super::search::CycleCase;
-use super::transaction::{NIL, TransactionId, Transactions, TxnStep as Access, Value};
+use super::observed::{Observations, ReadAnomaly, ReadAnomalyKind, VersionId};
+use super::transaction::{TransactionId, Transactions, Value};
 use crate::client::graph::CycleStep;
 use crate::finding::{Anomaly, AnomalyKind};
 
@@ -22,64 +22,46 @@ pub(super) struct Explainer<'a> {
 /// The maximum number of steps of a cycle that a text shows. For a longer cycle, the text shows the first steps and the
 /// last step.
 const STEPS_MAX: usize = 6;
-/// The maximum number of cases that a text shows.
-const CASES_MAX: usize = 3;
 /// The maximum number of characters of a transaction or a list that a text shows.
 const SHOWN_MAX: usize = 120;
 
 impl Explainer<'_> {
     pub(super) fn anomaly(&self, anomaly: &ReadAnomaly) -> Anomaly {
         let key = &self.transactions.keys[anomaly.key];
-        let is_list = matches!(anomaly.seen, ReadValue::List(_));
-        let (write, wrote, written) =
-            if is_list { ("append", "appended", "appended") } else { ("write", "wrote", "written") };
-        let result = match &anomaly.seen {
-            ReadValue::List(list) => self.list(list),
-            ReadValue::Register(value) => self.value(*value),
-        };
-        let seen = format!("{key} = {result}");
+        let seen = format!("{key} = {}", self.list(&anomaly.seen));
         let value = anomaly.value.map(|value| self.value(value)).unwrap_or_default();
-        let expected = match anomaly.expected.as_slice() {
-            [only] if !is_list => self.value(*only),
-            list => self.list(list),
-        };
+        let expected = self.list(&anomaly.expected);
         let (kind, headline) = match anomaly.kind {
             ReadAnomalyKind::FromNowhere => (
                 AnomalyKind::ValueFromNowhere,
-                format!("T1 read {value} in {key}, which no transaction {wrote}"),
+                format!("T1 read {value} in {key}, which no transaction appended"),
             ),
             ReadAnomalyKind::Duplicate => (
                 AnomalyKind::DuplicateElement,
                 format!("T1 read {seen}; {value} was appended once but occurs twice"),
             ),
             ReadAnomalyKind::Internal => {
-                let how = match (anomaly.value, is_list) {
-                    (Some(_), true) => {
+                let how = match anomaly.value {
+                    Some(_) => {
                         format!("which does not end with {expected}, which T1 itself had appended")
                     }
-                    (Some(_), false) => format!("but T1 itself had written {expected}"),
-                    (None, true) => format!("but after T1's own reads and appends it must be {expected}"),
-                    (None, false) => format!("but T1 had read {key} = {expected} before"),
+                    None => format!("but after T1's own reads and appends it must be {expected}"),
                 };
                 (AnomalyKind::InternalInconsistency, format!("T1 read {seen}, {how}"))
             }
-            ReadAnomalyKind::FutureRead => {
-                let to = if is_list { "and appended" } else { "and wrote" };
-                (AnomalyKind::FutureRead, format!("T1 read {seen}, {to} {value} to it only after that read"))
-            }
+            ReadAnomalyKind::FutureRead => (
+                AnomalyKind::FutureRead,
+                format!("T1 read {seen}, and appended {value} to it only after that read"),
+            ),
             ReadAnomalyKind::AbortedRead => (
                 AnomalyKind::AbortedRead,
-                format!("T1 read {value} in {key}, which T2 had {written}, and T2 failed"),
+                format!("T1 read {value} in {key}, which T2 had appended, and T2 failed"),
             ),
-            ReadAnomalyKind::IntermediateRead if is_list => (
+            ReadAnomalyKind::IntermediateRead => (
                 AnomalyKind::IntermediateRead,
                 format!(
                     "T1 read {seen}, which ends with {value}; T2 appended that and then more, in one step"
                 ),
-            ),
-            ReadAnomalyKind::IntermediateRead => (
-                AnomalyKind::IntermediateRead,
-                format!("T1 read {seen}; T2 wrote that and then another value, in one transaction"),
             ),
             ReadAnomalyKind::IncompatibleOrder => (
                 AnomalyKind::IncompatibleOrder,
@@ -87,7 +69,7 @@ impl Explainer<'_> {
             ),
             ReadAnomalyKind::Reordered => (
                 AnomalyKind::ReorderedAppends,
-                format!("T1 read {seen}; T2 {write}ed {expected} to it, in this order and in one step"),
+                format!("T1 read {seen}; T2 appended {expected} to it, in this order and in one step"),
             ),
         };
         let transactions: Vec<TransactionId> = std::iter::once(anomaly.reader).chain(anomaly.other).collect();
@@ -102,7 +84,7 @@ impl Explainer<'_> {
         found
     }
 
-    /// Explains a cycle that every candidate contains.
+    /// Explains a cycle.
     pub(super) fn cycle(&self, steps: &[CycleStep<Dependency>]) -> Anomaly {
         let steps = ending_with_the_most_surprising(steps);
         let last = steps.len() - 1;
@@ -134,60 +116,11 @@ impl Explainer<'_> {
                 format!("T{this} < T{next}, because {reason}")
             });
         }
+        if unread_pairs(self.observed, &steps).next().is_some() {
+            text.push("no read shows the order of these appends, but every other order leads to a contradiction too".to_owned());
+        }
         let transactions: Vec<TransactionId> = shown.iter().map(|&position| steps[position].from).collect();
         names::of_cycle(self.observed, &steps, text, self.events(&transactions))
-    }
-
-    /// Explains why each possible order of the writes leads to a cycle.
-    pub(super) fn cases(&self, cases: &[CycleCase]) -> Anomaly {
-        if cases.is_empty() {
-            let text = vec!["no possible order of the writes explains all reads".to_owned()];
-            return Anomaly::new(AnomalyKind::NoValidOrder, text, Vec::new());
-        }
-        let shown = &cases[..cases.len().min(CASES_MAX)];
-        let mut transactions: Vec<TransactionId> = Vec::new();
-        for step in shown.iter().flat_map(|case| &case.cycle.steps) {
-            if !transactions.contains(&step.from) {
-                transactions.push(step.from);
-            }
-        }
-        let mut text = vec![format!(
-            "no possible order of the writes explains the reads: each leads to one of {}",
-            count(cases.len(), "contradiction")
-        )];
-        text.extend(
-            transactions
-                .iter()
-                .take(2 * STEPS_MAX)
-                .enumerate()
-                .map(|(number, &index)| self.line(number, index)),
-        );
-        let number =
-            |transaction| transactions.iter().position(|&other| other == transaction).unwrap_or_default();
-        for (position, case) in shown.iter().enumerate() {
-            let steps = ending_with_the_most_surprising(&case.cycle.steps);
-            let reason = |step: &CycleStep<Dependency>| {
-                let (from, to) = (number(step.from) + 1, number(step.to) + 1);
-                format!("T{from} < T{to}, because {}", self.reason(step, &number))
-            };
-            let reasons: Vec<String> = steps.iter().take(STEPS_MAX).map(reason).collect();
-            let mut assumptions: Vec<String> =
-                steps.iter().filter_map(|step| self.assumption(step)).take(STEPS_MAX).collect();
-            assumptions.dedup();
-            let assumed = match assumptions.as_slice() {
-                [] => String::new(),
-                assumptions => format!("if {}: ", assumptions.join(" and ")),
-            };
-            text.push(format!("contradiction {}: {assumed}{}", position + 1, reasons.join("; ")));
-        }
-        if shown.len() < cases.len() {
-            text.push(format!("… and {} more", cases.len() - shown.len()));
-        }
-
-        // The system can have installed the versions in any of the orders, so only the mildest anomaly is certain.
-        let mildest =
-            cases.iter().max_by_key(|case| names::severity(&case.cycle.steps)).expect("there are cases");
-        names::of_cycle(self.observed, &mildest.cycle.steps, text, self.events(&transactions))
     }
 
     fn reason(&self, step: &CycleStep<Dependency>, number: &dyn Fn(TransactionId) -> usize) -> String {
@@ -196,11 +129,9 @@ impl Explainer<'_> {
         let value = |version: VersionId| self.value(self.observed.versions[version].value);
         match step.reason {
             Dependency::WriteWrite { earlier, later } => {
-                let (is_list, key) = (self.is_list(later), key(later));
+                let key = key(later);
                 let (earlier_value, later_value) = (value(earlier), value(later));
-                if !is_list {
-                    format!("T{next} wrote {later_value} to {key} after T{this} had written {earlier_value}")
-                } else if self.was_seen(later) || !self.was_seen(earlier) {
+                if self.observed.was_read(later) || !self.observed.was_read(earlier) {
                     format!(
                         "T{next} appended {later_value} to {key} after T{this} had appended {earlier_value}"
                     )
@@ -211,22 +142,11 @@ impl Explainer<'_> {
                     )
                 }
             }
-            Dependency::WriteRead { version, .. } if self.is_list(version) => {
+            Dependency::WriteRead { version, .. } => {
                 format!("T{next} saw T{this}'s append of {} to {}", value(version), key(version))
             }
-            Dependency::WriteRead { version, .. } => {
-                format!("T{next} read {} = {}, which T{this} wrote", key(version), value(version))
-            }
-            Dependency::ReadWrite { missed, .. } if self.is_list(missed) => {
+            Dependency::ReadWrite { missed, .. } => {
                 format!("T{this} did not see T{next}'s append of {} to {}", value(missed), key(missed))
-            }
-            Dependency::ReadWrite { read, missed } => {
-                format!(
-                    "T{this} read {} = {}, and T{next} later wrote {}",
-                    key(missed),
-                    self.result(read),
-                    value(missed)
-                )
             }
             Dependency::Process => {
                 format!("process {} invoked T{this} first", self.transactions.list[step.from].process)
@@ -244,45 +164,6 @@ impl Explainer<'_> {
                 )
             }
         }
-    }
-
-    /// Returns the assumption about the order of two writes that a dependency needs.
-    fn assumption(&self, step: &CycleStep<Dependency>) -> Option<String> {
-        let (earlier, later) = match step.reason {
-            Dependency::WriteWrite { earlier, later } => {
-                (self.value(self.observed.versions[earlier].value), later)
-            }
-            Dependency::ReadWrite { read, missed }
-                if !self.is_list(missed) && self.observed.reads[read].sources != [None] =>
-            {
-                (self.result(read), missed)
-            }
-            _ => return None,
-        };
-        let Version { key, value, .. } = self.observed.versions[later];
-        let (verb, key) =
-            (if self.is_list(later) { "appended" } else { "written" }, &self.transactions.keys[key]);
-        Some(format!("{} was {verb} to {key} after {earlier}", self.value(value)))
-    }
-
-    /// Returns the value that a read of a register returned.
-    fn result(&self, read: ReadId) -> String {
-        let read = &self.observed.reads[read];
-        match self.transactions.list[read.reader].steps.get(read.step) {
-            Some(Access::Read { value: Some(value), .. }) => self.value(*value),
-            _ => self.value(NIL),
-        }
-    }
-
-    fn is_list(&self, version: VersionId) -> bool {
-        let version = self.observed.versions[version];
-        let append = Access::Append { key: version.key, value: version.value };
-        self.transactions.list[version.writer].steps.contains(&append)
-    }
-
-    /// Returns whether a read returned an element of a list.
-    fn was_seen(&self, version: VersionId) -> bool {
-        self.observed.keys[self.observed.versions[version].key].ordered.binary_search(&version).is_ok()
     }
 
     /// Describes a transaction as a table row, for example
@@ -318,7 +199,7 @@ impl Explainer<'_> {
     }
 
     pub(super) fn value(&self, value: Value) -> String {
-        self.history.values().show(Some(value).filter(|value| *value != NIL))
+        self.history.values().show(value)
     }
 
     fn list(&self, values: &[Value]) -> String {

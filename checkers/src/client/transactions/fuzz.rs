@@ -6,12 +6,12 @@
 
 use evidence::level::{Isolation, Level};
 
+use super::decision::{Decision, decide};
 use super::observed::Observations;
 use super::oracle;
-use super::rules::{LevelRules, RealTimeRule, Sees, SessionRule};
-use super::search::{OrderSearch, search};
+use super::rules::{LevelRules, Sees, SessionRule};
 use super::serial::{self, Serial};
-use super::transaction::{CommitOutcome, NIL, Transaction, Transactions, TxnStep, Value};
+use super::transaction::{CommitOutcome, Transaction, Transactions, TxnStep, Value};
 use crate::finding::Budget;
 
 struct Dice(u64);
@@ -30,7 +30,7 @@ impl Dice {
     }
 }
 
-/// The values of both keys. A register has one value, and a list has any number.
+/// The elements of both lists.
 type State = [Vec<Value>; 2];
 
 /// Generates two to five transactions with one to three steps over two keys. Transactions take effect one after the
@@ -38,14 +38,8 @@ type State = [Vec<Value>; 2];
 fn history(seed: u64) -> Transactions {
     let mut dice = Dice(seed.wrapping_mul(0x2545_f491_4f6c_dd1d));
     let mut transactions = Transactions { keys: vec!["x".into(), "y".into()], ..Transactions::default() };
-    let is_list = dice.one_in(2);
-    // Registers whose values repeat are the hardest.
-    let values = if !is_list && dice.one_in(2) { 3 } else { usize::MAX };
-    let initial = if dice.one_in(2) { NIL } else { 0 };
     let mut fresh = 0;
-    transactions.initial = initial;
-    let start = if is_list { Vec::new() } else { vec![initial] };
-    let mut states: Vec<State> = vec![[start.clone(), start]];
+    let mut states = vec![State::default()];
     let (stale, split) = (dice.below(5), dice.below(3));
     let count = 2 + dice.below(4).max(dice.below(4));
     for index in 0..count {
@@ -61,20 +55,9 @@ fn history(seed: u64) -> Transactions {
             let key = dice.below(2);
             if dice.below(5) < 2 {
                 fresh += 1;
-                let number = if values == usize::MAX { fresh } else { dice.below(values) };
-                let value = number as Value;
-                for state in [&mut state, &mut snapshot] {
-                    if is_list {
-                        state[key].push(value);
-                    } else {
-                        state[key] = vec![value];
-                    }
-                }
-                steps.push(if is_list {
-                    TxnStep::Append { key, value }
-                } else {
-                    TxnStep::Write { key, value }
-                });
+                state[key].push(fresh);
+                snapshot[key].push(fresh);
+                steps.push(TxnStep::Append { key, value: fresh });
                 continue;
             }
             let mut seen = snapshot[key].clone();
@@ -86,11 +69,7 @@ fn history(seed: u64) -> Transactions {
                 seen.swap(0, 1);
             }
             let elements = (outcome == CommitOutcome::Committed).then_some(seen);
-            steps.push(if is_list {
-                TxnStep::ReadList { key, elements }
-            } else {
-                TxnStep::Read { key, value: elements.map(|elements| elements[0]) }
-            });
+            steps.push(TxnStep::ReadList { key, elements });
         }
         // An aborted transaction rarely has an effect.
         let takes_effect = match outcome {
@@ -133,15 +112,15 @@ fn assign_processes(transactions: &mut Transactions, dice: &mut Dice) {
 
 /// Returns whether the checker allows the history. Panics if the checker cannot decide.
 fn is_allowed(transactions: &Transactions, observed: &Observations, rules: LevelRules) -> bool {
-    let decided = search(
+    let decided = decide(
         transactions,
         observed,
         rules,
         Budget::default(),
         &mut super::work(Budget::default(), transactions),
     );
-    assert!(!matches!(decided, OrderSearch::OutOfBudget), "undecided: {}", shown(transactions));
-    observed.anomalies.is_empty() && matches!(decided, OrderSearch::Allowed)
+    assert!(!matches!(decided, Decision::Undecided), "undecided: {}", shown(transactions));
+    observed.anomalies.is_empty() && matches!(decided, Decision::Allowed)
 }
 
 fn shown(transactions: &Transactions) -> String {
@@ -172,9 +151,7 @@ fn every_level_agrees_with_the_oracle() {
                 "{level}, seed {seed}: {}",
                 shown(&transactions)
             );
-            if level == Level::STRICT_SERIALIZABLE
-                && observed.reads.iter().all(|read| read.sources.len() == 1)
-            {
+            if level == Level::STRICT_SERIALIZABLE {
                 assert!(is_serial || !expected, "seed {seed}: {}", shown(&transactions));
             }
             forbidden += u64::from(!expected);
@@ -198,21 +175,21 @@ fn a_history_satisfies_all_levels_that_a_satisfied_level_implies() {
     }
 }
 
-/// The reads do not show the order of the writes, so the search has to find an order for 2,000 transactions.
+/// Each list is used only for a short time, so its last appends are often unread.
 #[test]
-fn a_long_history_of_registers_is_decided() {
+fn a_long_history_without_final_reads_is_decided() {
     let mut dice = Dice(1);
-    let mut transactions =
-        Transactions { keys: vec!["x".into(); 12], initial: NIL, ..Transactions::default() };
-    let mut registers = [NIL; 12];
+    let mut transactions = Transactions { keys: vec!["x".into(); 412], ..Transactions::default() };
+    let mut lists = vec![Vec::new(); transactions.keys.len()];
     for index in 0..2_000 {
         let mut step = |_| {
-            let key = dice.below(12);
+            let key = index / 5 + dice.below(12);
             if dice.one_in(2) {
-                registers[key] = index as Value;
-                TxnStep::Write { key, value: registers[key] }
+                let value = lists[key].len() as Value;
+                lists[key].push(value);
+                TxnStep::Append { key, value }
             } else {
-                TxnStep::Read { key, value: Some(registers[key]) }
+                TxnStep::ReadList { key, elements: Some(lists[key].clone()) }
             }
         };
         let steps = (0..3).map(&mut step).collect();
@@ -250,7 +227,7 @@ fn broken_rules_are_detected() {
     };
     type Break = dyn Fn(&mut LevelRules, &mut Isolation, &mut Observations);
     let broken: [(&str, &str, &Break); 10] = [
-        ("real time is ignored", "strict-serializable", &|rules, _, _| rules.real_time = RealTimeRule::None),
+        ("real time is ignored", "strict-serializable", &|rules, _, _| rules.real_time = false),
         ("sessions are ignored", "strong-session-snapshot-isolation", &|rules, _, _| {
             rules.sessions = SessionRule::default();
         }),

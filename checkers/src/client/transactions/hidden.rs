@@ -6,9 +6,8 @@
 use std::collections::HashMap;
 use std::rc::Rc;
 
-use super::candidate::Candidate;
 use super::cycles::{Cycle, PathSearch};
-use super::dependencies::{Dependencies, Dependency, Edge};
+use super::dependencies::{Dependencies, Dependency, Edge, VersionPair};
 use super::observed::{Observations, ReadId, VersionId};
 use super::rules::{LevelRules, Sees, SessionRule};
 use super::transaction::{Key, TransactionId, Transactions};
@@ -22,12 +21,12 @@ const CYCLES_MAX: usize = 500;
 pub(super) fn find(
     transactions: &Transactions,
     observed: &Observations,
-    candidate: &Candidate,
+    pairs: &[VersionPair],
     rules: LevelRules,
     dependencies: &Dependencies,
     work: &mut u64,
 ) -> Vec<Cycle> {
-    let components: Vec<Rc<[TransactionId]>> = suspicious(transactions, observed, candidate, rules);
+    let components: Vec<Rc<[TransactionId]>> = suspicious(transactions, observed, pairs, rules);
     if components.is_empty() {
         return Vec::new();
     }
@@ -53,9 +52,11 @@ pub(super) fn find(
 
     let writer = |version: VersionId| observed.versions[version].writer;
     let is_candidate = |version: &VersionId| component_of[writer(*version)].is_some();
-    let versions: Vec<VersionId> = (candidate.keys.iter().enumerate())
+    let versions: Vec<VersionId> = (observed.keys.iter().enumerate())
         .filter(|(key, _)| reads.contains_key(key))
-        .flat_map(|(_, sequence)| sequence.versions.iter().copied().filter(is_candidate))
+        .flat_map(|(_, versions)| {
+            versions.ordered.iter().chain(&versions.unordered).copied().filter(is_candidate)
+        })
         .collect();
     let mut missed: Vec<(ReadId, VersionId)> = Vec::new();
     let mut seen = vec![0_u64; dependencies.graph.len()];
@@ -76,14 +77,12 @@ pub(super) fn find(
             let first_bit =
                 batch.iter().position(|version| *version == same_key[0]).expect("a part of the batch");
             for &read in &reads[&key] {
-                let (Some(node), Some(after)) =
-                    (dependencies.tested[read], candidate.place_after(observed, read))
-                else {
+                let Some(node) = dependencies.tested[read] else {
                     continue;
                 };
                 let is_missed = |(place, version): &(usize, &VersionId)| {
                     seen[node] >> (first_bit + place) & 1 == 1
-                        && candidate.places[**version] >= Some(after)
+                        && Some(**version) > observed.reads[read].source
                         && writer(**version) != observed.reads[read].reader
                 };
                 if seen[node] != 0
@@ -98,7 +97,7 @@ pub(super) fn find(
     let mut paths = PathSearch::new(dependencies.graph.len());
     let mut cycles = Vec::new();
     for (read, version) in missed {
-        // One cycle is enough to exclude the candidate.
+        // One cycle is enough to refute the level.
         let mut unlimited = u64::MAX;
         let limit = if cycles.is_empty() { &mut unlimited } else { &mut *work };
         let (reader, writer) = (observed.reads[read].reader, writer(version));
@@ -120,7 +119,7 @@ pub(super) fn find(
 fn suspicious(
     transactions: &Transactions,
     observed: &Observations,
-    candidate: &Candidate,
+    pairs: &[VersionPair],
     rules: LevelRules,
 ) -> Vec<Rc<[TransactionId]>> {
     let own_writes = rules.sessions != SessionRule::default();
@@ -131,7 +130,7 @@ fn suspicious(
         sessions: SessionRule { own_writes, ..SessionRule::default() },
         ..rules
     };
-    let dependencies = Dependencies::of(transactions, observed, candidate, serializable);
-    let components = dependencies.graph.components(|_| true).into_iter();
+    let dependencies = Dependencies::of(transactions, observed, pairs, serializable);
+    let components = dependencies.graph.components().into_iter();
     components.map(|nodes| nodes.into_iter().filter_map(|node| dependencies.owners[node]).collect()).collect()
 }

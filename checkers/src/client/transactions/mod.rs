@@ -1,5 +1,7 @@
-//! Checks transactions over lists and registers for every common consistency level, as Elle does (Kingsbury and Alvaro,
+//! Checks transactions over lists of unique elements for every common consistency level, as Elle does (Kingsbury and Alvaro,
 //! VLDB 2020).
+//!
+//! Transactions over registers are out of scope, because their reads do not show the order of the writes.
 //!
 //! [`Level`] defines the levels. The check has these steps:
 //!
@@ -7,13 +9,12 @@
 //! 2. [`observed`] determines which version each read returned, and what the reads show about the order of the versions.
 //! 3. [`serial`] tries to find an order that satisfies all levels, which most correct systems have.
 //! 4. [`dependencies`] builds the graph in which a cycle violates the level, by the [`rules`] of the level.
-//! 5. If the order of some versions is unknown, [`search`] tries all orders, guided by a solver.
+//! 5. [`decision`] looks for such a cycle, and orders the appends that no read returned.
 //! 6. [`explain`] describes the anomalies.
 
 mod boundary;
-mod candidate;
-mod choices;
 mod cycles;
+mod decision;
 mod dependencies;
 mod explain;
 #[cfg(test)]
@@ -25,10 +26,7 @@ mod observed;
 mod oracle;
 mod report;
 mod rules;
-mod schedule;
-mod search;
 mod serial;
-mod solver;
 mod transaction;
 
 use evidence::history::{History, Object, Op};
@@ -42,7 +40,7 @@ pub use boundary::Boundary;
 pub use evidence::level::Level;
 use transaction::Transactions;
 
-/// The checker of transactions. It treats a single operation on a register or a list as a transaction.
+/// The checker of transactions. It treats a single operation on a list as a transaction.
 pub const CHECKER: Checker = Checker {
     name: "transactions",
     about: "transactions satisfy their isolation level, by default strict serializability; likewise single appends and reads",
@@ -114,7 +112,7 @@ pub fn boundary(evidence: &Evidence, findings: &[Finding], budget: Budget) -> Op
     Some(Boundary::of(&Transactions::of(&evidence.history).ok()?, level(evidence), budget))
 }
 
-/// Returns the number of edges that a search may examine. A search examines the whole history for each order of the writes
+/// Returns the number of edges that a search may examine. A search examines the whole history for each order of the appends
 /// that it tries, so long histories get a larger limit.
 fn work(budget: Budget, transactions: &Transactions) -> u64 {
     let steps: usize = transactions.list.iter().map(|transaction| transaction.steps.len()).sum();

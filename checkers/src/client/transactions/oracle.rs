@@ -121,20 +121,11 @@ impl<'a> CommitOrder<'a> {
     fn add_reads(&self, reader: usize, reads: &mut Vec<Vec<OrderedRead>>) -> bool {
         let steps = self.steps(reader);
         steps.iter().enumerate().all(|(position, step)| {
-            let (TxnStep::ReadList { key, .. } | TxnStep::Read { key, .. }) = *step else { return true };
+            let TxnStep::ReadList { key, .. } = *step else { return true };
             let own: Vec<Value> = steps[..position].iter().filter_map(|step| written(step, key)).collect();
             let writers = &self.writers[key];
             let earlier = writers.iter().filter(|writer| **writer < reader).count();
-            let last = |versions: usize| {
-                let writer = writers[versions.checked_sub(1)?];
-                self.steps(writer).iter().rev().find_map(|step| written(step, key))
-            };
             let possible: Vec<usize> = match step {
-                TxnStep::Read { value, .. } if !own.is_empty() => return own.last() == value.as_ref(),
-                TxnStep::Read { value, .. } => {
-                    let initial = self.transactions.initial;
-                    (0..=earlier).filter(|&versions| last(versions).or(Some(initial)) == *value).collect()
-                }
                 TxnStep::ReadList { elements: Some(seen), .. } => {
                     let is_seen =
                         |versions: &usize| *seen == [self.list(key, *versions), own.clone()].concat();
@@ -158,15 +149,9 @@ impl<'a> CommitOrder<'a> {
                 .filter(move |&writer| all[writer].steps.iter().any(|step| written(step, key) == Some(value)))
         };
         steps.iter().enumerate().all(|(position, step)| {
-            let (TxnStep::ReadList { key, .. } | TxnStep::Read { key, .. }) = *step else { return true };
+            let TxnStep::ReadList { key, .. } = *step else { return true };
             let own: Vec<Value> = steps[..position].iter().filter_map(|step| written(step, key)).collect();
             match step {
-                TxnStep::Read { value, .. } if !own.is_empty() => own.last() == value.as_ref(),
-                TxnStep::Read { value, .. } => {
-                    let value = value.expect("the transaction committed");
-                    let is_other = |writer| writer != self.order[reader];
-                    self.transactions.initial == value || writers_of(key, value).any(is_other)
-                }
                 TxnStep::ReadList { elements: Some(seen), .. } => {
                     let is_known = |value: &Value| writers_of(key, *value).next().is_some();
                     let took_effect =
@@ -230,12 +215,7 @@ impl<'a> CommitOrder<'a> {
 
     /// Returns the writers whose writes a read returned. A list contains the elements of all earlier writers.
     fn read_from(&self, read: &OrderedRead) -> Vec<usize> {
-        let writers = &self.writers[read.key][..read.versions];
-        let is_list = self
-            .steps(read.reader)
-            .iter()
-            .any(|step| matches!(step, TxnStep::ReadList { key, .. } if *key == read.key));
-        if is_list { writers.to_vec() } else { writers.last().copied().into_iter().collect() }
+        self.writers[read.key][..read.versions].to_vec()
     }
 
     /// Returns whether a writer installed a later version than the one that was read.
@@ -285,7 +265,7 @@ impl<'a> CommitOrder<'a> {
 
 fn written(step: &TxnStep, key: Key) -> Option<Value> {
     match *step {
-        TxnStep::Append { key: to, value } | TxnStep::Write { key: to, value } if to == key => Some(value),
+        TxnStep::Append { key: to, value } if to == key => Some(value),
         _ => None,
     }
 }

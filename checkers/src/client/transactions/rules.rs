@@ -29,17 +29,8 @@ pub(super) struct LevelRules {
     pub(super) anti_dependencies: bool,
     pub(super) sees: Sees,
     pub(super) sessions: SessionRule,
-    pub(super) real_time: RealTimeRule,
-}
-
-/// The transactions that must respect the real-time order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RealTimeRule {
-    None,
-    /// The transactions that write. Only a search uses this value, see [`super::search`].
-    Writers,
-    /// All transactions. A transaction also sees those that completed before it.
-    All,
+    /// Whether a transaction starts after those that completed before its invocation, and sees them.
+    pub(super) real_time: bool,
 }
 
 /// The transactions that a transaction sees through a read. No read may return an older version than theirs.
@@ -99,7 +90,7 @@ impl LevelRules {
             anti_dependencies: matches!(level.isolation, I::Prefix | I::Snapshot | I::Serializable),
             sees,
             sessions,
-            real_time: if level.order == Order::RealTime { RealTimeRule::All } else { RealTimeRule::None },
+            real_time: level.order == Order::RealTime,
         }
     }
 }

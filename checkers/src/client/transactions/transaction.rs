@@ -1,4 +1,4 @@
-//! Transactions over lists and registers.
+//! Transactions over lists.
 
 use evidence::history::{History, MicroOp, Op, Operation, Reply, Time};
 use rustc_hash::FxHashMap;
@@ -10,16 +10,11 @@ pub(super) type TransactionId = usize;
 /// The position of a key in [`Transactions::keys`].
 pub(super) type Key = usize;
 
-/// The value of a register that is empty.
-pub(super) const NIL: Value = Value::MAX;
-
 /// The transactions of a history, in the order of their invocations.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Transactions {
     pub(super) list: Vec<Transaction>,
     pub(super) keys: Vec<String>,
-    /// The initial value of every register.
-    pub(super) initial: Value,
 }
 
 /// One transaction.
@@ -51,19 +46,10 @@ pub(super) enum TxnStep {
         key: Key,
         value: Value,
     },
-    Write {
-        key: Key,
-        value: Value,
-    },
     /// A read of a list. The elements are `None` if the transaction did not commit.
     ReadList {
         key: Key,
         elements: Option<Vec<Value>>,
-    },
-    /// A read of a register. The value is `None` if the transaction did not commit.
-    Read {
-        key: Key,
-        value: Option<Value>,
     },
 }
 
@@ -73,7 +59,7 @@ impl Transaction {
     }
 
     pub(super) fn writes(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step, TxnStep::Append { .. } | TxnStep::Write { .. }))
+        self.steps.iter().any(|step| matches!(step, TxnStep::Append { .. }))
     }
 
     /// Returns the time after which the transaction has no further effect. `None` if its outcome is unknown, because
@@ -88,10 +74,10 @@ impl Transactions {
     ///
     /// # Errors
     ///
-    /// Fails with the reason if the history is not about lists and registers.
+    /// Fails with the reason if the history is not about lists.
     pub(super) fn of(history: &History) -> Result<Transactions, String> {
         let list = Vec::with_capacity(history.operations().len());
-        let mut found = Transactions { list, keys: Vec::new(), initial: history.initial().unwrap_or(NIL) };
+        let mut found = Transactions { list, keys: Vec::new() };
         let mut numbers: FxHashMap<&str, Key> = FxHashMap::default();
         for operation in history.operations() {
             let mut number = |name| {
@@ -105,8 +91,8 @@ impl Transactions {
                     continue;
                 }
                 return Err(format!(
-                    "line {}: `{}` is neither a transaction nor a single read, write or append; a consistency level \
-                     applies only to these",
+                    "line {}: `{}` is not an operation on lists; for the isolation levels of registers, \
+                     export the history with --export-edn and use Elle (elle-cli)",
                     history.line(operation.invoke_event),
                     history.values().request(&operation.op)
                 ));
@@ -126,53 +112,28 @@ impl Transactions {
                 steps,
             });
         }
-        let mut is_list: Vec<Option<bool>> = vec![None; found.keys.len()];
-        for step in found.list.iter().flat_map(|transaction| &transaction.steps) {
-            let (key, as_list) = match *step {
-                TxnStep::Append { key, .. } | TxnStep::ReadList { key, elements: Some(_) } => (key, true),
-                TxnStep::Write { key, .. } | TxnStep::Read { key, value: Some(_) } => (key, false),
-                TxnStep::ReadList { .. } | TxnStep::Read { .. } => continue,
-            };
-            if *is_list[key].get_or_insert(as_list) != as_list {
-                return Err(format!("{} is both a list and a register", found.keys[key]));
-            }
-        }
         Ok(found)
     }
 }
 
-/// Returns the steps of an operation on lists or registers. A compare-and-set is a read and, unless it was refused, a write.
+/// Returns the steps of an operation on lists; `None` for another operation.
 fn steps<'h>(operation: &'h Operation, number: &mut impl FnMut(&'h str) -> Key) -> Option<Vec<TxnStep>> {
     if let (Op::Txn { .. }, Some(Reply::Txn { ops })) | (Op::Txn { ops }, _) =
         (&operation.op, operation.reply())
     {
         let step = |op: &'h MicroOp| match (number(op.key()), op) {
             (key, &MicroOp::Append { value, .. }) => TxnStep::Append { key, value },
-            (key, &MicroOp::Write { value, .. }) => TxnStep::Write { key, value },
             (key, MicroOp::Read { values, .. }) => TxnStep::ReadList { key, elements: values.clone() },
-            (key, &MicroOp::ReadValue { value, .. }) => TxnStep::Read { key, value: Some(value) },
         };
         return Some(ops.iter().map(step).collect());
     }
     let key = number(operation.op.key()?);
-    let read = |value: Option<Value>| TxnStep::Read { key, value: Some(value.unwrap_or(NIL)) };
     Some(match (&operation.op, operation.reply()) {
         (&Op::Append { value, .. }, _) => vec![TxnStep::Append { key, value }],
-        (&Op::Write { value, .. } | &Op::Cas { to: value, .. }, None | Some(Reply::Write)) => {
-            vec![TxnStep::Write { key, value }]
-        }
-        (Op::Delete { .. }, _) => vec![TxnStep::Write { key, value: NIL }],
-        (&Op::Cas { from, to, .. }, Some(Reply::Swapped)) => {
-            vec![read(Some(from)), TxnStep::Write { key, value: to }]
-        }
-        (
-            Op::Read { .. } | Op::Cas { .. },
-            Some(&(Reply::Read { value } | Reply::NotSwapped { seen: value })),
-        ) => vec![read(value)],
         (Op::Read { .. }, Some(Reply::ReadList { values })) => {
             vec![TxnStep::ReadList { key, elements: Some(values.clone()) }]
         }
-        (Op::Read { .. } | Op::Cas { .. }, _) => Vec::new(),
+        (Op::Read { .. }, None) => Vec::new(),
         _ => return None,
     })
 }

@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 use rustc_hash::FxHashSet;
 
 use super::{
-    Effect, Observations, ReadAnomaly, ReadAnomalyKind, ReadRules, ReadValue, TxnWrite, Version, VersionId,
-    VersionRead, Writes,
+    Observations, ReadAnomaly, ReadAnomalyKind, ReadRules, TxnWrite, Version, VersionId, VersionRead, Writes,
 };
 use crate::client::transactions::transaction::{Key, TransactionId, Transactions, TxnStep, Value};
 
@@ -57,14 +56,10 @@ impl<'a> Lists<'a> {
     /// Returns the lists to which an element was appended more than once.
     fn repeated(&mut self) -> FxHashSet<Key> {
         let mut keys = FxHashSet::default();
-        let is_list = |write: &TxnWrite| {
-            let steps = &self.transactions.list[write.transaction].steps;
-            steps.contains(&TxnStep::Append { key: write.key, value: write.value })
-        };
         for pair in self.writes.0.windows(2) {
             let is_same = (pair[0].key, pair[0].value) == (pair[1].key, pair[1].value);
             // A failed append had no effect, so the element belongs to the other transaction.
-            if is_same && !pair[1].aborted && is_list(&pair[0]) {
+            if is_same && !pair[1].aborted {
                 self.observed.repeated.push((pair[0].key, pair[0].value));
                 keys.insert(pair[0].key);
             }
@@ -101,7 +96,7 @@ impl<'a> Lists<'a> {
                             reader,
                             other: None,
                             key: *key,
-                            seen: ReadValue::List(elements.clone()),
+                            seen: elements.clone(),
                             value,
                             expected,
                         });
@@ -122,7 +117,7 @@ impl<'a> Lists<'a> {
                     *before = Some(seen[..external].to_vec());
                     reads.entry(*key).or_default().push(ListRead { reader, step: position, seen, external });
                 }
-                TxnStep::ReadList { .. } | TxnStep::Write { .. } | TxnStep::Read { .. } => {}
+                TxnStep::ReadList { .. } => {}
             }
         }
     }
@@ -182,12 +177,7 @@ impl<'a> Lists<'a> {
         self.observed.keys[key].ordered = (first..first + elements.len()).collect();
         for read in reads {
             let source = read.external.checked_sub(1).map(|last| first + last);
-            self.observed.reads.push(VersionRead {
-                reader: read.reader,
-                step: read.step,
-                key,
-                sources: vec![source],
-            });
+            self.observed.reads.push(VersionRead { reader: read.reader, step: read.step, key, source });
         }
     }
 
@@ -209,7 +199,7 @@ impl<'a> Lists<'a> {
                     }
                 }
                 Some(writer) if writer.aborted => report(Kind::AbortedRead, Some(writer.transaction)),
-                Some(writer) => self.observed.effects[writer.transaction] = Effect::Yes,
+                Some(writer) => self.observed.took_effect[writer.transaction] = true,
             }
         }
         if let Some(last) = read.external.checked_sub(1).and_then(|last| self.writer(key, read.seen[last])) {
@@ -262,13 +252,13 @@ impl<'a> Lists<'a> {
 
     /// Adds the appends that took effect but whose elements no read returned.
     fn add_unseen(&mut self, judged: &FxHashSet<Key>, repeated: &FxHashSet<Key>) {
-        let Observations { versions, keys, effects, anomalies, .. } = &mut *self.observed;
+        let Observations { versions, keys, took_effect, anomalies, .. } = &mut *self.observed;
         let seen: FxHashSet<(Key, Value)> =
             versions.iter().map(|version| (version.key, version.value)).collect();
         let mut contradictory: FxHashSet<Key> = anomalies.iter().map(|anomaly| anomaly.key).collect();
         contradictory.retain(|key| !judged.contains(key));
         for (writer, transaction) in self.transactions.list.iter().enumerate() {
-            if effects[writer] != Effect::Yes {
+            if !took_effect[writer] {
                 continue;
             }
             for step in &transaction.steps {
@@ -292,7 +282,7 @@ impl<'a> Lists<'a> {
         other: Option<TransactionId>,
         expected: Vec<Value>,
     ) {
-        let seen = ReadValue::List(read.seen.to_vec());
+        let seen = read.seen.to_vec();
         let reader = read.reader;
         self.observed.anomalies.push(ReadAnomaly { kind, reader, other, key, seen, value, expected });
     }

@@ -2,11 +2,10 @@
 //! versions of each key. The module also finds results that no order of the transactions can explain.
 
 mod lists;
-mod registers;
 
 use evidence::level::Isolation;
 
-use super::transaction::{CommitOutcome, Key, TransactionId, Transactions, Value};
+use super::transaction::{CommitOutcome, Key, Transaction, TransactionId, Transactions, Value};
 
 /// The position of a version in [`Observations::versions`].
 pub(super) type VersionId = usize;
@@ -22,8 +21,9 @@ pub(super) struct Observations {
     /// The reads of committed transactions, except reads of the transaction's own writes. The reads of one transaction
     /// follow each other in their order.
     pub(super) reads: Vec<VersionRead>,
-    /// For each transaction, whether it took effect.
-    pub(super) effects: Vec<Effect>,
+    /// For each transaction, whether it committed or a read returned one of its elements. Other transactions with an unknown
+    /// outcome are left out: without them, there are fewer dependencies.
+    pub(super) took_effect: Vec<bool>,
     /// Anomalies that the results of reads prove without a cycle of transactions.
     pub(super) anomalies: Vec<ReadAnomaly>,
     /// Elements that were appended to the same list more than once. The order of a list with repeated elements is
@@ -31,8 +31,7 @@ pub(super) struct Observations {
     pub(super) repeated: Vec<(Key, Value)>,
 }
 
-/// A state of a key that a transaction installed: the last value that it wrote to a register, or an element that it
-/// appended to a list.
+/// A state of a list that a transaction installed by appending an element.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Version {
     pub(super) key: Key,
@@ -43,9 +42,9 @@ pub(super) struct Version {
 /// The versions of one key, except the initial version, which comes before all others.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Versions {
-    /// The versions whose order is certain. They come before all other versions.
+    /// The versions that reads returned, in their order. Their ids are consecutive, and lower than those of the others.
     pub(super) ordered: Vec<VersionId>,
-    /// The versions whose order must be determined. Each transaction has at most one of them.
+    /// The later versions, which no read returned. Each transaction has at most one of them.
     pub(super) unordered: Vec<VersionId>,
 }
 
@@ -56,21 +55,8 @@ pub(super) struct VersionRead {
     /// The position of the read among the steps of its transaction.
     pub(super) step: usize,
     pub(super) key: Key,
-    /// The versions that the read can have returned; `None` is the initial version. There are several if several
-    /// transactions wrote the same value.
-    pub(super) sources: Vec<Option<VersionId>>,
-}
-
-/// Whether a transaction took effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Effect {
-    Yes,
-    /// The transaction failed, or its outcome is unknown and no read can have returned its writes. In the second case,
-    /// the transaction can be left out: without it, there are fewer dependencies.
-    No,
-    /// The outcome of the transaction is unknown, and other transactions wrote the same values. The transaction took
-    /// effect if a read returned its version.
-    IfRead,
+    /// The version that the read returned; `None` is the empty list.
+    pub(super) source: Option<VersionId>,
 }
 
 /// A result of a read that no order of the transactions can explain.
@@ -82,18 +68,11 @@ pub(super) struct ReadAnomaly {
     /// The other transaction that the anomaly concerns, if there is one.
     pub(super) other: Option<TransactionId>,
     pub(super) key: Key,
-    pub(super) seen: ReadValue,
-    /// The wrong value or element, or the first element that differs from the other result.
+    pub(super) seen: Vec<Value>,
+    /// The wrong element, or the first element that differs from the other result.
     pub(super) value: Option<Value>,
     /// The correct result, or the result of the other transaction.
     pub(super) expected: Vec<Value>,
-}
-
-/// The result of a read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum ReadValue {
-    List(Vec<Value>),
-    Register(Value),
 }
 
 /// The kinds of read anomalies, the most obvious first.
@@ -120,19 +99,22 @@ pub(super) enum ReadAnomalyKind {
 
 impl Observations {
     pub(super) fn of(transactions: &Transactions, isolation: Isolation) -> Observations {
-        let effect = |outcome| if outcome == CommitOutcome::Committed { Effect::Yes } else { Effect::No };
         let mut observed = Observations {
             keys: vec![Versions::default(); transactions.keys.len()],
-            effects: transactions.list.iter().map(|transaction| effect(transaction.outcome)).collect(),
+            took_effect: transactions.list.iter().map(Transaction::has_committed).collect(),
             ..Observations::default()
         };
         let writes = Writes::of(transactions);
         let rules = ReadRules::of(isolation);
         lists::observe(&mut observed, transactions, &writes, rules);
-        registers::observe(&mut observed, transactions, &writes, rules);
         observed.reads.sort_by_key(|read| (read.reader, read.step));
         observed.anomalies.sort_by_key(|anomaly| (anomaly.kind, anomaly.reader));
         observed
+    }
+
+    /// Returns whether a read returned the element of a version.
+    pub(super) fn was_read(&self, version: VersionId) -> bool {
+        self.keys[self.versions[version].key].ordered.binary_search(&version).is_ok()
     }
 }
 
@@ -153,7 +135,7 @@ impl ReadRules {
     }
 }
 
-/// One write or append.
+/// One append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct TxnWrite {
     key: Key,
@@ -165,7 +147,7 @@ struct TxnWrite {
     is_last: bool,
 }
 
-/// All writes and appends, sorted by key and value.
+/// All appends, sorted by key and value.
 struct Writes(Vec<TxnWrite>);
 
 impl Writes {
@@ -176,7 +158,7 @@ impl Writes {
             let first = writes.len();
             let aborted = transaction.outcome == CommitOutcome::Aborted;
             for step in &transaction.steps {
-                if let &(TxnStep::Append { key, value } | TxnStep::Write { key, value }) = step {
+                if let &TxnStep::Append { key, value } = step {
                     writes.push(TxnWrite { key, value, aborted, transaction: index, is_last: true });
                 }
             }
