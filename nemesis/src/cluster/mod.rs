@@ -15,7 +15,7 @@ use nix::unistd::Pid;
 use crate::clock::probe::ProbeProcess;
 use crate::clock::{Clock, ClockChange};
 use crate::disk::FaultyDisk;
-use crate::net::{Burst, BurstResult, Link, LinkCounters, Rule, TcpStacks};
+use crate::net::{Link, LinkCounters, Rule, TcpStacks};
 use crate::os::ListPids;
 
 mod active;
@@ -195,13 +195,9 @@ pub trait Links {
     /// arrive within `wait`. The sockets belong to the harness, so the result does not depend on the processes of the
     /// nodes.
     fn probe(&self, link: Link, wait: Duration) -> Result<bool, ClusterError>;
-    /// Sends a burst of numbered datagrams over each of these links at the same time. Returns one result per link, in
-    /// the order of `links`.
-    fn burst(&self, links: &[Link], burst: &Burst) -> Result<Vec<BurstResult>, ClusterError>;
-    /// Like [`burst`](Self::burst), but does not wait for the result.
-    fn begin_burst(&self, links: &[Link], burst: &Burst) -> Answer<Vec<BurstResult>> {
-        Answer::known(self.burst(links, burst))
-    }
+    /// Like [`probe`](Self::probe), but sends `count` datagrams over each of these links at once. Returns for each link
+    /// whether one of them has arrived.
+    fn burst(&self, links: &[Link], count: u32, wait: Duration) -> Result<Vec<bool>, ClusterError>;
     /// The TCP implementations of the nodes, if their parameters can be changed.
     fn tcp(&self) -> Option<&dyn TcpStacks> {
         None

@@ -9,7 +9,6 @@ use evidence::history::{Observation, Outcome, Receipt};
 use super::Needs;
 use super::error::FaultResult;
 use crate::cluster::{ActiveFault, Answer, Cluster, ClusterError};
-use crate::net::{Burst, BurstResult, Link};
 
 /// The state of one injection or heal.
 pub(super) struct FaultContext<'a> {
@@ -112,18 +111,6 @@ impl<'a> FaultContext<'a> {
         self.answer(&mut answer)
             .ok_or("no answer before the end of the step")?
             .map_err(|error| error.to_string())
-    }
-
-    /// Sends a burst over each link. A long measurement does not block the other steps of the schedule. A short
-    /// measurement blocks them, because a fault that begins during a measurement may falsify the result.
-    pub(super) fn burst(&mut self, links: &[Link], burst: &Burst) -> FaultResult<Vec<BurstResult>> {
-        const LONG: Duration = Duration::from_millis(500);
-        let switch = self.cluster.links().ok_or(Needs::Links)?;
-        if burst.gap * burst.count + burst.delay + burst.quiet < LONG {
-            return Ok(switch.burst(links, burst)?);
-        }
-        let mut answer = switch.begin_burst(links, burst);
-        Ok(self.answer(&mut answer).unwrap_or_else(|| answer.wait())?)
     }
 }
 

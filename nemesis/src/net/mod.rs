@@ -13,7 +13,6 @@
 //! Where namespaces or TUN devices are refused, the nodes get loopback addresses, and a relay of TCP connections applies
 //! the same rules. [`SandboxKind`] lists the alternatives.
 
-mod burst;
 mod capture;
 pub mod doctor;
 mod held;
@@ -34,7 +33,6 @@ mod switch;
 mod switched;
 mod tcp;
 
-pub use burst::{Arrival, Burst, BurstResult};
 pub use capture::CaptureState;
 pub use held::{LATENCY, Waiting};
 pub(crate) use namespace::become_root_of;

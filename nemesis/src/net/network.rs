@@ -4,8 +4,9 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io;
+use std::io::{self, Read};
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, TcpStream};
+use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
@@ -15,11 +16,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use evidence::history::NodeId;
+use nix::poll::{PollFd, PollFlags, ppoll};
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
 use socket2::Socket;
 
-use super::burst::{self, Burst, BurstResult};
 use super::capture::CaptureState;
 use super::relay::{AddressKind, Relay};
 use super::rule::Rule;
@@ -263,22 +264,21 @@ impl Network {
         to: impl Into<Endpoint>,
         wait: Duration,
     ) -> io::Result<bool> {
-        let token = self.inner.probes.fetch_add(1, Ordering::Relaxed).to_ne_bytes();
-        let (sender, receiver) = self.probe_path(Link::new(from, to))?;
-        sender.send(&token)?;
-        arrives(&receiver, &token, wait)
+        Ok(self.burst(&[Link::new(from, to)], 1, wait)?[0])
     }
 
-    /// Sends a burst of numbered datagrams over each of these links at the same time, and records which datagrams
-    /// arrive, and when. As with [`probe`](Self::probe), the processes of the nodes are not involved. Returns one
-    /// result per link, in the same order.
-    ///
-    /// # Errors
-    ///
-    /// The sockets could not be opened or used.
-    pub fn burst(&self, links: &[Link], burst: &Burst) -> io::Result<Vec<BurstResult>> {
-        let paths = links.iter().map(|&link| self.probe_path(link));
-        burst::send(&paths.collect::<io::Result<Vec<_>>>()?, burst)
+    /// Like [`probe`](Self::probe), but sends `count` datagrams over each of these links at once. Returns for each link
+    /// whether one of them has arrived.
+    pub fn burst(&self, links: &[Link], count: u32, wait: Duration) -> io::Result<Vec<bool>> {
+        let token = self.inner.probes.fetch_add(1, Ordering::Relaxed).to_ne_bytes();
+        let paths = links.iter().map(|&link| self.probe_path(link)).collect::<io::Result<Vec<_>>>()?;
+        for (sender, _) in &paths {
+            for _ in 0..count {
+                sender.send(&token)?;
+            }
+        }
+        let deadline = Instant::now() + wait;
+        paths.iter().map(|(_, receiver)| arrives(receiver, token, deadline)).collect()
     }
 
     /// The endpoints whose network interface has dropped packets, each with the number of these packets. These drops
@@ -487,20 +487,21 @@ fn host_of(node: NodeId) -> Result<u8, NetworkError> {
     if (1..=NODE_MAX).contains(&node.0) { Ok(node.0 as u8) } else { Err(NetworkError::Node(node)) }
 }
 
-fn arrives(receiver: &Socket, token: &[u8], wait: Duration) -> io::Result<bool> {
-    let deadline = Instant::now() + wait;
-    let mut buffer = [0; 64];
+fn arrives(mut receiver: &Socket, token: [u8; 8], deadline: Instant) -> io::Result<bool> {
+    receiver.set_nonblocking(true)?;
+    let mut buffer = [0; 8];
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
+        // The timeout of a socket would not follow the time of a stepped run.
+        let polled = ppoll(&mut [PollFd::new(receiver.as_fd(), PollFlags::POLLIN)], Some(left.into()), None);
+        match polled.map_err(io::Error::from).and_then(|_| receiver.read(&mut buffer)) {
+            Ok(length) if buffer[..length] == token => return Ok(true),
+            Ok(_) => {}
+            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
+            Err(error) => return Err(error),
+        }
         if left.is_zero() {
             return Ok(false);
-        }
-        match burst::read_within(receiver, &mut buffer, left) {
-            Ok(length) if buffer[..length] == *token => return Ok(true),
-            Ok(_) => {}
-            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {}
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
         }
     }
 }

@@ -65,8 +65,7 @@ impl fmt::Display for Link {
     }
 }
 
-/// The counters of one directed link since the network was created, in packets unless another unit is
-/// specified.
+/// The counters of one directed link since the network was created, in packets.
 ///
 /// `seen + duplicated + redelivered` is the sum of `delivered`, `blocked`, `lost`, `overflowed`, `write_errors`
 /// and the number of packets that are currently delayed.
@@ -76,10 +75,10 @@ pub struct LinkCounters {
     pub seen: u64,
     /// Packets that the switch wrote to the network device of the receiver.
     pub delivered: u64,
-    /// The size of all delivered packets in bytes, including IP headers.
-    pub delivered_bytes: u64,
     /// Packets that were dropped because of `block`, or because `flap` had taken the link down.
     pub blocked: u64,
+    /// The part of `blocked` that the switch received while `flap` had taken the link down.
+    pub flapped: u64,
     /// Packets that were dropped because of `loss`.
     pub lost: u64,
     /// Copies that were created because of `duplicate`.

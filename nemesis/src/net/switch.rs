@@ -234,7 +234,10 @@ impl Switch {
         }
         let fate = self.links[number].link.decide(&rules[number], now, packet.len());
         match fate {
-            Fate::Blocked => counted.blocked += 1,
+            Fate::Blocked => {
+                counted.blocked += 1;
+                counted.flapped += u64::from(!rules[number].block);
+            }
             Fate::Lost => counted.lost += 1,
             Fate::Sent(first, second) => {
                 self.links[number].kept.passed(packet);
@@ -333,10 +336,7 @@ impl Switch {
 
 pub(super) fn deliver(tun: &OwnedFd, counted: &mut LinkCounters, packet: &[u8]) {
     match write(tun, packet) {
-        Ok(bytes) => {
-            counted.delivered_bytes += bytes as u64;
-            counted.delivered += 1;
-        }
+        Ok(_) => counted.delivered += 1,
         Err(_) => counted.write_errors += 1,
     }
 }

@@ -18,7 +18,7 @@ use nemesis::cluster::{
     Processes, Suffrage,
 };
 use nemesis::disk::FaultyDisk;
-use nemesis::net::{Arrival, Burst, BurstResult, Endpoint, Link, LinkCounters, Rule};
+use nemesis::net::{Endpoint, Link, LinkCounters, Rule};
 use nemesis::os::proc;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -553,26 +553,12 @@ impl Links for TestCluster {
         Ok(arrived)
     }
 
-    /// The in-memory links use only the field `block` of a rule. Each packet that is not blocked arrives 1 µs after it
-    /// was sent.
-    fn burst(&self, links: &[Link], burst: &Burst) -> Result<Vec<BurstResult>, ClusterError> {
+    /// The in-memory links use only the field `block` of a rule.
+    fn burst(&self, links: &[Link], count: u32, _wait: Duration) -> Result<Vec<bool>, ClusterError> {
         if self.flaw == Flaw::CutLeaksWhileProbed {
             let leak = Link::new(NodeId(3), NodeId(2));
             self.counters.borrow_mut().entry(leak).or_default().delivered += 1;
         }
-        let sight = |&link: &Link| {
-            let passed = (0..burst.count).filter(|_| self.traffic(link));
-            let arrivals = passed.map(|sequence| {
-                let sent = burst.gap * sequence;
-                Arrival { sequence, sent, at: sent + Duration::from_micros(1) }
-            });
-            BurstResult {
-                sent: burst.count,
-                bytes: burst.bytes,
-                arrivals: arrivals.collect(),
-                ..BurstResult::default()
-            }
-        };
-        Ok(links.iter().map(sight).collect())
+        Ok(links.iter().map(|&link| (0..count).filter(|_| self.traffic(link)).count() > 0).collect())
     }
 }

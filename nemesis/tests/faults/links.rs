@@ -181,7 +181,7 @@ fn impairment_that_does_nothing_is_indeterminate() {
     in_parallel(impairment(), |fault| {
         let mut cluster = TestCluster::new(3);
         let (receipt, active) = injected(&mut cluster, fault.name, &[1]);
-        assert_outcome(&receipt, Outcome::Indeterminate, "probe n");
+        assert_outcome(&receipt, Outcome::Indeterminate, " 0 of ");
         assert!(!active.impairment.is_empty(), "{}", fault.name);
     });
 }
@@ -212,7 +212,7 @@ fn two_impairments_on_a_link_combine_and_heal_independently() {
     healed_with_others(&mut cluster, &mut second, &third);
     assert_eq!(cluster.rule(link(1, 2)).delay, Duration::ZERO);
     let receipt = healed(&mut cluster, &mut third);
-    assert_outcome(&receipt, Outcome::Installed, "probe n1→n2, must be unaffected: lost 0 of 200");
+    assert_outcome(&receipt, Outcome::Installed, "probe n1→n2, must be unaffected: the switch lost 0 of 100");
     assert_eq!(cluster.cuts(), "");
 }
 

@@ -13,7 +13,7 @@ use nemesis::cluster::{Answer, Clocks, ClusterError, Disks, Links, Processes};
 use nemesis::disk::{self, Disk, FaultyDisk};
 use nemesis::faults::Needs;
 use nemesis::mutant;
-use nemesis::net::{Burst, BurstResult, Link, LinkCounters, Rule, TcpStacks};
+use nemesis::net::{Link, LinkCounters, Rule, TcpStacks};
 use nemesis::os::proc::{self, Stat};
 use nix::unistd::Pid;
 use systems::{NodeSpec, System};
@@ -60,21 +60,18 @@ impl Links for RunningCluster {
         arrived.map_err(|source| ClusterError::Link { link, source })
     }
 
-    fn burst(&self, links: &[Link], burst: &Burst) -> std::result::Result<Vec<BurstResult>, ClusterError> {
+    fn burst(
+        &self,
+        links: &[Link],
+        count: u32,
+        wait: Duration,
+    ) -> std::result::Result<Vec<bool>, ClusterError> {
         let Some(&link) = links.first() else { return Ok(Vec::new()) };
-        self.shared.network.burst(links, burst).map_err(|source| ClusterError::Link { link, source })
+        self.shared.network.burst(links, count, wait).map_err(|source| ClusterError::Link { link, source })
     }
 
     fn tcp(&self) -> Option<&dyn TcpStacks> {
         Some(&self.shared.network)
-    }
-
-    fn begin_burst(&self, links: &[Link], burst: &Burst) -> Answer<Vec<BurstResult>> {
-        let Some(&link) = links.first() else { return Answer::known(Ok(Vec::new())) };
-        let (network, links, burst) = (self.shared.network.clone(), links.to_vec(), *burst);
-        Answer::of(move || {
-            network.burst(&links, &burst).map_err(|source| ClusterError::Link { link, source })
-        })
     }
 }
 

@@ -158,7 +158,6 @@ pub(crate) const BANDWIDTH: Fault = Fault {
     about: "limit the bandwidth of the links of the target nodes; packets are queued, and dropped if the queue is full",
     params: &[
         Param::number("kbit_s", [64, 20_000], &[1000, 4000, 16_000])
-            // If the bandwidth were higher, a limited link could not be distinguished from a busy machine.
             .about("the bandwidth of each link in each direction, including IP headers"),
         DIRECTION,
     ],

@@ -1,14 +1,12 @@
 //! The faults of the group `packets`. These faults drop, delay, duplicate, reorder or corrupt the packets on a link.
 //!
 //! Each packet fault creates a rule for the switch from its settings. If several faults affect the same link, their
-//! rules are combined ([`Rule::and`]), and each heal removes only the rule of its own fault. The effect of the rule is
-//! measured at both ends of the links, during and after the fault. The module [`measure`]
-//! compares the measurements and the switch counters with the rule. Packet faults do not affect the links to clients.
+//! rules are combined ([`Rule::and`]), and each heal removes only the rule of its own fault. The [`counters`] of the switch
+//! prove the injection and the heal. Packet faults do not affect the links to clients.
 
 use std::collections::BTreeSet;
 use std::mem::take;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use evidence::history::NodeId;
 use evidence::history::Source::{LinkProbe, Nemesis, SwitchRules};
@@ -19,9 +17,10 @@ use super::partitions::{all_links, controls, is_among, require_no_bypass, sample
 use super::{FaultModel, InjectionParams, Needs, Param, Params, Range};
 use crate::cluster::ActiveFault;
 use crate::net::{Link, Rule};
+use counters::{require_clear, require_impaired};
 
+mod counters;
 pub(super) mod impairments;
-mod measure;
 pub(super) mod slow_tcp;
 
 /// The maximum number of affected links that are measured. If more links are affected, only an evenly spaced sample of
@@ -30,14 +29,6 @@ const MEASURED_MAX: usize = 4;
 
 /// The maximum number of unaffected links that are measured for comparison.
 const CONTROLS_MAX: usize = 2;
-
-/// The maximum number of measurements after an injection. A busy machine also delays packets, so the measurement is
-/// repeated until the result agrees with the rule. If no result agrees with the rule, the outcome of the injection is
-/// indeterminate.
-const ATTEMPTS_MAX: u32 = 3;
-
-/// The time limit within which the measurement of an unaffected or healed link must show no impairment.
-const HEALED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The parameter that selects the direction of the affected links.
 const DIRECTION: Param = Param::word("direction", &["both", "out", "in"])
@@ -67,8 +58,7 @@ pub(super) fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>,
     }
     // Links that another fault has cut are left out, because they cannot be measured.
     let open = affected.iter().copied().filter(|&link| !links.rule(link).block).collect();
-    let before =
-        sample(open, MEASURED_MAX).into_iter().map(|link| (link, links.counters(link))).collect::<Vec<_>>();
+    let before = counters::read(cx, &sample(open, MEASURED_MAX))?;
     apply(cx, &affected, own, ramp(injection.params))?;
     cx.proof.note(SwitchRules.saw(show(&affected)));
     if before.is_empty() {
@@ -76,13 +66,7 @@ pub(super) fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>,
             LinkProbe.saw("another fault has cut all of these links, so they cannot be measured");
         cx.proof.require(false, observation);
     }
-    for attempt in 1..=ATTEMPTS_MAX {
-        let measured = measure::impaired(cx, &own, &before)?;
-        if !measured.is_missing() || attempt == ATTEMPTS_MAX {
-            cx.proof.append(measured);
-            break;
-        }
-    }
+    require_impaired(cx, &before, &own)?;
     let controls = controls(cx.cluster.links().ok_or(Needs::Links)?, &all, &affected, CONTROLS_MAX);
     if controls.is_empty() {
         cx.proof.note(Nemesis.saw("there is no unaffected link to compare with"));
@@ -152,20 +136,6 @@ fn affected_links(all: &[Link], targets: &[NodeId], direction: &str) -> BTreeSet
     let is_affected =
         |link: &Link| (out && is_among(targets, link.from)) || (into && is_among(targets, link.to));
     all.iter().copied().filter(is_affected).collect()
-}
-
-/// Verifies that these links are not impaired. The measurement is repeated until it shows no impairment, or until the
-/// time limit.
-fn require_clear(cx: &mut FaultContext<'_>, clear: &[Link], own: &Rule) -> FaultResult {
-    let deadline = Instant::now() + HEALED_WITHIN;
-    loop {
-        let measured = measure::clear(cx, own, clear)?;
-        if !measured.is_missing() || Instant::now() >= deadline {
-            cx.proof.append(measured);
-            return Ok(());
-        }
-        thread::sleep(Duration::from_millis(10));
-    }
 }
 
 fn show(links: &BTreeSet<Link>) -> String {

@@ -17,7 +17,7 @@ use super::error::FaultResult;
 use super::{InjectionParams, Needs};
 use crate::Rng;
 use crate::cluster::{ActiveFault, Links};
-use crate::net::{Burst, Endpoint, Link, Rule};
+use crate::net::{Endpoint, Link, Rule};
 
 pub(super) mod constrained_election;
 pub(super) mod shapes;
@@ -29,13 +29,8 @@ mod tests;
 const SILENT_PROBES_MAX: usize = 8;
 
 /// How long to wait for a probe that must not arrive. A link that is not cut delivers a probe in far less than 1 ms.
+/// The wait delays the next step of the schedule, which may have to kill a leader before it notices the partition.
 const SILENCE: Duration = Duration::from_millis(30);
-
-/// The probe of a cut link: a single datagram. All cut links are probed at the same time. The probes must be short,
-/// because they delay the next step of the schedule. For instance, the next step may have to kill a leader before the
-/// leader notices the partition.
-const PROBE: Burst =
-    Burst { count: 1, gap: Duration::ZERO, bytes: 60, delay: Duration::ZERO, quiet: SILENCE };
 
 /// The maximum number of uncut links that are probed for comparison.
 const CONTROL_PROBES_MAX: usize = 4;
@@ -106,8 +101,7 @@ fn cut(cx: &mut FaultContext<'_>, cuts: &BTreeSet<Link>) -> FaultResult {
     }
 
     let probed = sample(cuts.iter().copied().collect(), SILENT_PROBES_MAX);
-    for (link, seen) in probed.iter().zip(links.burst(&probed, &PROBE)?) {
-        let arrived = seen.lost() == 0;
+    for (link, arrived) in probed.iter().zip(links.burst(&probed, 1, SILENCE)?) {
         cx.proof.require(!arrived, LinkProbe.saw(outcome(arrived, SILENCE)).of(link));
     }
     let controls = controls(links, &everything, cuts, CONTROL_PROBES_MAX);
@@ -185,7 +179,7 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
         opened.into_iter().partition(|&link| latency(links, link) > ARRIVAL / 2);
     require_open(links, &prompt, &mut cx.proof)?;
     require_no_bypass(cx)?;
-    require_open_despite_delay(cx, delayed)
+    require_open_despite_delay(cx, &delayed)
 }
 
 /// The time within which most packets pass the link.
@@ -195,28 +189,33 @@ fn latency(links: &dyn Links, link: Link) -> Duration {
 }
 
 /// Like [`require_open`], for links with a long delay. They are probed together, and other steps run in the meantime.
-fn require_open_despite_delay(cx: &mut FaultContext<'_>, mut silent: Vec<Link>) -> FaultResult {
-    const BURSTS_MAX: usize = 5;
-    for _ in 0..BURSTS_MAX {
+fn require_open_despite_delay(cx: &mut FaultContext<'_>, opened: &[Link]) -> FaultResult {
+    let links = cx.cluster.links().ok_or(Needs::Links)?;
+    let Some(delay) = opened.iter().map(|&link| latency(links, link)).max() else { return Ok(()) };
+    let mut silent: Vec<_> = opened.iter().map(|&link| (link, links.counters(link).delivered)).collect();
+    let rounds = HEALED_PROBES + delay.div_duration_f64(ARRIVAL) as usize;
+    for _ in 0..rounds {
+        cx.cluster.links().ok_or(Needs::Links)?.burst(opened, 1, Duration::ZERO)?;
+        if !cx.wait(ARRIVAL) {
+            thread::sleep(ARRIVAL);
+        }
         let links = cx.cluster.links().ok_or(Needs::Links)?;
-        let Some(delay) = silent.iter().map(|&link| latency(links, link)).max() else { break };
-        let burst = Burst { count: 20, gap: Duration::from_millis(10), delay, quiet: ARRIVAL, ..PROBE };
-        let seen = cx.burst(&silent, &burst)?;
-        let links = cx.cluster.links().ok_or(Needs::Links)?;
-        for (link, seen) in std::mem::take(&mut silent).into_iter().zip(seen) {
-            match seen.travel_median() {
-                Some(travel) => {
-                    cx.proof.note(LinkProbe.saw(format!("arrived after {} ms", travel.as_millis())).of(link));
-                }
-                None if links.rule(link).block => {
-                    cx.proof.note(Nemesis.saw(format!("another fault has cut {link} again")));
-                }
-                None => silent.push(link),
+        for (link, before) in std::mem::take(&mut silent) {
+            let delivered = links.counters(link).delivered - before;
+            if delivered > 0 {
+                cx.proof.note(SwitchCounters.saw(format!("delivered {delivered} after the heal")).of(link));
+            } else if links.rule(link).block {
+                cx.proof.note(Nemesis.saw(format!("another fault has cut {link} again")));
+            } else {
+                silent.push((link, before));
             }
         }
+        if silent.is_empty() {
+            break;
+        }
     }
-    for link in silent {
-        cx.proof.require(false, LinkProbe.saw(format!("no probe arrived, bursts: {BURSTS_MAX}")).of(link));
+    for (link, _) in silent {
+        cx.proof.require(false, LinkProbe.saw(format!("no probe arrived, attempts: {rounds}")).of(link));
     }
     Ok(())
 }

@@ -101,9 +101,7 @@ impl RelayState {
                 written => written?,
             };
             rest = &rest[bytes..];
-            let mut counted = self.table.counted(link);
-            counted.delivered += 1;
-            counted.delivered_bytes += bytes as u64;
+            self.table.counted(link).delivered += 1;
         }
         Ok(())
     }

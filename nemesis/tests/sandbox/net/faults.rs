@@ -13,8 +13,7 @@ use evidence::history::{NodeId, Outcome};
 use nemesis::cluster::{ActiveFault, Cluster, ClusterError, Links, Processes};
 use nemesis::faults::FAULTS;
 use nemesis::net::{
-    Burst, BurstResult, Endpoint, Link, LinkCounters, Network, NetworkOptions, Rule, Sandbox, Tcp, TcpStacks,
-    TcpState,
+    Endpoint, Link, LinkCounters, Network, NetworkOptions, Rule, Sandbox, Tcp, TcpStacks, TcpState,
 };
 
 use crate::common::{assert_outcome, eventually, healed, healed_with_others, injected};
@@ -48,7 +47,6 @@ tests!(
     slow_tcp_is_installed_only_if_the_kernel_shows_it,
     a_partition_heals_over_a_link_with_a_ramped_delay,
     two_impairments_on_a_link_take_effect_together,
-    impairment_deviates_by_at_most_a_tenth_from_its_parameters,
     connections_continue_after_a_partition,
     connections_continue_after_a_one_way_partition,
     connections_continue_after_total_loss,
@@ -245,9 +243,9 @@ impl Links for Nodes {
         arrived.map_err(|source| ClusterError::Link { link, source })
     }
 
-    fn burst(&self, links: &[Link], burst: &Burst) -> Result<Vec<BurstResult>, ClusterError> {
+    fn burst(&self, links: &[Link], count: u32, wait: Duration) -> Result<Vec<bool>, ClusterError> {
         let Some(&link) = links.first() else { return Ok(Vec::new()) };
-        self.network.burst(links, burst).map_err(|source| ClusterError::Link { link, source })
+        self.network.burst(links, count, wait).map_err(|source| ClusterError::Link { link, source })
     }
 }
 
@@ -368,9 +366,9 @@ fn a_partition_heals_over_a_link_with_a_ramped_delay(sandbox: &Sandbox) {
     let mut nodes = Nodes::new(sandbox, 2);
     let (receipt, delay) =
         injected(&mut nodes, "delay:delay_ms=300:jitter_ms=0:ramp_ms=100:direction=out", &[1]);
-    assert_outcome(&receipt, Outcome::Installed, "expected 300 ± 0 ms");
+    assert_outcome(&receipt, Outcome::Installed, "n1→n2: delayed");
     let (_, mut cut) = injected(&mut nodes, "partition", &[1]);
-    assert_outcome(&healed_with_others(&mut nodes, &mut cut, &delay), Outcome::Installed, "arrived after");
+    assert_outcome(&healed_with_others(&mut nodes, &mut cut, &delay), Outcome::Installed, "after the heal");
 }
 
 fn every_impairment_is_tested(_: &Sandbox) {
@@ -439,39 +437,6 @@ fn two_impairments_on_a_link_take_effect_together(sandbox: &Sandbox) {
     let receipt = healed(&mut nodes, &mut delay);
     assert_outcome(&receipt, Outcome::Installed, "");
     assert_eq!(nodes.changed_links(), "");
-}
-
-fn impairment_deviates_by_at_most_a_tenth_from_its_parameters(sandbox: &Sandbox) {
-    const COUNT: u32 = 5_000;
-    let nodes = Nodes::new(sandbox, 2);
-    let see = |rule: Rule| {
-        nodes.network.set(N1, N2, rule);
-        let burst = Burst {
-            count: COUNT,
-            gap: Duration::from_micros(200),
-            bytes: 60,
-            delay: Duration::ZERO,
-            quiet: Duration::from_millis(300),
-        };
-        let seen = nodes.network.burst(&[Link::new(N1, N2)], &burst).expect("sockets open");
-        nodes.network.set(N1, N2, Rule::OPEN);
-        seen.into_iter().next().expect("one link")
-    };
-    let near = |what: &str, seen: f64, asked: f64| {
-        println!("  {what}: requested {asked}, measured {seen:.2}");
-        assert!((seen / asked - 1.0).abs() < 0.1, "{what}: requested {asked}, measured {seen}");
-    };
-    let percent = |count: u32, of: u32| f64::from(count) * 100.0 / f64::from(of);
-
-    near("loss, %", percent(see(Rule { loss: 0.2, ..Rule::OPEN }).lost(), COUNT), 20.0);
-    near("duplicates, %", percent(see(Rule { duplicate: 0.2, ..Rule::OPEN }).copies(), COUNT), 20.0);
-    let (overtaken, judged) = see(Rule { reorder: 0.2, ..Rule::OPEN }).overtaken(Duration::from_millis(10));
-    near("reordering, %", percent(overtaken, judged), 20.0);
-    // The machine adds its own latency to the delay, so check only the lower bound here.
-    // `every_impairment_takes_effect_and_heals` takes the latency of the machine into account.
-    let ms = Duration::from_millis;
-    let seen = see(Rule { delay: ms(100), jitter: ms(50), ..Rule::OPEN });
-    assert!(seen.arrivals.iter().all(|arrival| arrival.travel() >= ms(50)), "a packet arrived too early");
 }
 
 /// The total number of TCP segments that the two nodes have retransmitted so far.

@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use evidence::history::NodeId;
-use nemesis::net::{Endpoint, LinkCounters, Network, NetworkOptions, Rule, Sandbox};
+use nemesis::net::{Endpoint, Flap, LinkCounters, Network, NetworkOptions, Rule, Sandbox};
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, sendto, socket,
 };
@@ -38,6 +38,7 @@ tests!(
     the_harness_can_be_cut_from_a_node,
     clear_heals_everything_any_number_of_times,
     loss_drops_the_requested_share,
+    the_receiver_confirms_the_counters_and_the_requested_shares,
     the_same_seed_loses_the_same_packets,
     delay_holds_every_packet,
     jitter_reorders_unless_fifo,
@@ -253,6 +254,36 @@ fn loss_drops_the_requested_share(sandbox: &Sandbox) {
     // away from the mean.
     assert!((150..=250).contains(&arrivals.len()), "{} of 400 arrived", arrivals.len());
     assert_eq!(network.counters(N2, N1).lost, 0);
+}
+
+/// Receipts rely on the counters. The seed determines the fate of each datagram, and each flow fits into the buffer of the
+/// receiver, so the load of the machine changes nothing.
+fn the_receiver_confirms_the_counters_and_the_requested_shares(sandbox: &Sandbox) {
+    const SENT: u64 = 2000;
+    let measure = |rule: Rule| {
+        let network = network(sandbox);
+        network.set(N1, N2, rule);
+        let arrivals: Vec<_> =
+            (0..SENT / 100).flat_map(|_| flow(&network, 100, Duration::ZERO, 32)).collect();
+        (arrivals, network.counters(N1, N2))
+    };
+    for rule in [
+        Rule { loss: 0.2, ..Rule::OPEN },
+        Rule { loss: 0.2, loss_burst: 4, ..Rule::OPEN },
+        Rule { duplicate: 0.2, ..Rule::OPEN },
+        Rule { corrupt: 0.2, ..Rule::OPEN },
+        Rule { reorder: 0.2, ..Rule::OPEN },
+    ] {
+        let (arrivals, LinkCounters { lost, duplicated, corrupted, reordered, .. }) = measure(rule);
+        assert_eq!(arrivals.len() as u64, SENT + duplicated - lost - corrupted, "{rule:?}");
+        let late = arrivals.iter().filter(|arrival| arrival.travel >= rule.reorder_gap).count();
+        assert!(late as u64 >= reordered, "{late} of {reordered} were late");
+        let affected = lost + duplicated + corrupted + reordered;
+        assert!((340..=460).contains(&affected), "{affected} of {SENT}: {rule:?}");
+    }
+    let hour = Duration::from_secs(3600);
+    let (arrivals, counters) = measure(Rule { flap: Some(Flap { down: hour, up: hour }), ..Rule::OPEN });
+    assert_eq!((arrivals.len(), counters.flapped), (0, SENT));
 }
 
 fn the_same_seed_loses_the_same_packets(sandbox: &Sandbox) {
