@@ -34,7 +34,6 @@ mod locations;
 mod replay;
 mod report;
 mod series;
-mod serve;
 mod shrink;
 mod suite;
 mod test;
@@ -67,7 +66,7 @@ enum Command {
     Explain(explain::ExplainArgs),
     /// Check recorded runs or history files again; starts no nodes
     Check(check::Args),
-    /// Write or serve the reports of runs, merge the shards of a series, or save a failure
+    /// Write the reports of runs, merge the shards of a series, or save a failure
     Report(report::ReportArgs),
     /// Run a cluster without faults until Ctrl-C, for example to send requests with curl
     Up(Box<up::UpArgs>),

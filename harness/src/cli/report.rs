@@ -1,4 +1,4 @@
-//! `harness report`: writes or serves reports, merges the shards of a series, or saves a failure. Starts no nodes.
+//! `harness report`: writes reports, merges the shards of a series, or saves a failure. Starts no nodes.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -16,12 +16,6 @@ pub(super) struct ReportArgs {
     /// directory, for an index of its runs
     #[arg(default_value = "results", value_name = "DIR")]
     directories: Vec<PathBuf>,
-    /// Show the directory in a browser until Ctrl-C
-    #[arg(long, conflicts_with_all = ["save", "results"])]
-    serve: bool,
-    /// Port of the server on 127.0.0.1; 0 selects a free one [default: 8000]
-    #[arg(long, value_name = "N", requires = "serve")]
-    port: Option<u16>,
     /// Save the failed run under this name in RESULTS/saved, so that later versions check it again
     #[arg(long, value_name = "NAME")]
     save: Option<String>,
@@ -38,7 +32,7 @@ pub(super) struct ReportArgs {
 pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
     let results = &args.results.clone().unwrap_or_else(|| "results".into());
     let is_series = args.directories.iter().any(|path| path.join(JOURNAL).exists());
-    if is_series && !args.serve && args.save.is_none() {
+    if is_series && args.save.is_none() {
         let merged = series::write_report(&args.directories, None, results, &args.judging)?;
         return super::series::print(&merged, args.json);
     }
@@ -50,16 +44,15 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
         ("--results", args.results.is_some() && args.save.is_none()),
     ];
     super::refuse_unused("here, because no directory is a shard with a journal", &unused)?;
-    match (&args.directories[..], &args.save, args.serve) {
-        ([directory], _, true) => return super::serve::run(directory, args.port.unwrap_or(8000)),
-        ([run], Some(name), _) => {
+    match (&args.directories[..], &args.save) {
+        ([run], Some(name)) => {
             let saved = super::path_argument(&saved::save(&RunDir::open(run)?, results, name)?);
             super::print(&format!("  saved    {saved}\n  check    {} check {saved}\n", super::program()))?;
         }
-        (paths, None, false) => paths
+        (paths, None) => paths
             .iter()
             .try_for_each(|path| super::print(&format!("{}\n", super::short_path(&write(path)?))))?,
-        _ => return Err(Error::usage("--serve and --save take one directory")),
+        _ => return Err(Error::usage("--save takes one directory")),
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -1,6 +1,6 @@
 //! The index of a results directory: all its runs, newest first, as one web page with filters.
 //!
-//! The page is static. It opens from disk without a network, and `harness report --serve` serves the same page.
+//! The page is static. It opens from disk without a network.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -114,7 +114,7 @@ pub(crate) fn write(results: &Path) -> Result<PathBuf> {
 }
 
 /// The runs as a web page. Its links are relative to the results directory.
-pub(crate) fn to_html(results: &Path) -> Result<String> {
+fn to_html(results: &Path) -> Result<String> {
     let entries = &entries(results)?;
     let mut series = directories(results, 2).unwrap_or_default();
     series.retain(|path| path.join("summary.json").exists());
@@ -179,24 +179,6 @@ fn row(results: &Path, entry: &IndexedRun) -> Markup {
             td.cause { span data-name="cause" { (one_line(&entry.cause)) } p.note { (one_line(entry.summary.trim_start_matches(&format!("{}: ", entry.cause)))) } }
         }
     }
-}
-
-/// The files of a directory inside the results directory, as a web page.
-///
-/// # Errors
-///
-/// Fails if the directory cannot be read.
-pub(crate) fn files(results: &Path, directory: &Path) -> Result<String> {
-    let files = fs::read_dir(directory).map_err(|error| Error::io("read", directory, &error))?.flatten();
-    let slash = |file: &fs::DirEntry| if file.path().is_dir() { "/" } else { "" };
-    let files = files.map(|file| format!("{}{}", file.file_name().display(), slash(&file)));
-    let name = directory.strip_prefix(results).unwrap_or(directory).display().to_string();
-    let body = html! {
-        p { a href="/" { "All runs" } }
-        h1 { (one_line(&name)) }
-        ul { @for file in files.collect::<BTreeSet<_>>() { li { a href={ "./" (utf8_percent_encode(&file, ENCODED)) } { (one_line(&file)) } } } }
-    };
-    Ok(page(&name, "", "", &body))
 }
 
 /// The link to a file in a directory, whose path is relative to the page.

@@ -1,12 +1,9 @@
-//! Tests the commands that show many runs: the index of a results directory, `report --serve` and `clean`. Also tests that the text of a
+//! Tests the commands that show many runs: the index of a results directory and `clean`. Also tests that the text of a
 //! run never becomes markup.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
-use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 
 use crate::common::{Scratch, decompress_history, shown};
 
@@ -60,52 +57,6 @@ fn clean_keeps_the_newest_runs_and_those_without_a_verdict() {
     assert!(old.exists());
     assert!(clean(&[]).contains("1 run deleted"));
     assert_eq!([&old, &new, &not_judged].map(|run| run.exists()), [false, true, true]);
-}
-
-/// Sends a request to a server on this machine, and returns the response.
-fn request(port: &str, request: &str) -> String {
-    let mut stream = TcpStream::connect(format!("127.0.0.1:{port}")).expect("the server listens");
-    write!(stream, "{request}\r\nConnection: close\r\n\r\n").expect("the server reads");
-    let mut response = Vec::new();
-    stream.read_to_end(&mut response).expect("the server responds");
-    String::from_utf8_lossy(&response).into_owned()
-}
-
-#[apply(case)]
-fn the_server_serves_the_directory_and_nothing_else() {
-    let scratch = Scratch::new("serve");
-    let results = scratch.path().join("results");
-    add_run(&results, "forget-vote", "20261201T080000");
-    fs::write(scratch.path().join("secret"), "secret").expect("the directory is ours");
-    symlink("../secret", results.join("link")).expect("the directory is ours");
-    let mut server = Command::new(env!("CARGO_BIN_EXE_harness"))
-        .args(["report", "--serve", "--port", "0", text(&results)])
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("the harness starts");
-    let mut line = String::new();
-    BufReader::new(server.stdout.take().expect("it is piped"))
-        .read_line(&mut line)
-        .expect("it prints its address");
-    let port = line.rsplit_once(':').expect("the address has a port").1.split('/').next().expect("a port");
-    let get = |path: &str| request(port, &format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1"));
-
-    assert!(get("/").contains("vote lost at a restart"));
-    assert!(get("/raft-kv-register/20261201T080000-1/plan.json").starts_with("HTTP/1.1 200"));
-    assert!(get("/raft-kv-register/20261201T080000-1/").contains("history.jsonl"));
-    for outside in
-        ["/../secret", "/%2e%2e/secret", "/..%2fsecret", "/link", "//etc/passwd", "/%2fetc%2fpasswd", "/%00"]
-    {
-        let response = get(outside);
-        assert!(
-            response.starts_with("HTTP/1.1 404") && !response.contains("secret"),
-            "{outside}: {response}"
-        );
-    }
-    assert!(request(port, "DELETE / HTTP/1.1\r\nHost: 127.0.0.1").starts_with("HTTP/1.1 405"));
-    assert!(request(port, "GET / HTTP/1.1\r\nHost: example.com").starts_with("HTTP/1.1 403"));
-    server.kill().expect("it runs");
-    server.wait().expect("it was started here");
 }
 
 /// Keys and log lines come from the tested system. They must appear as text in the report, the picture and the terminal.

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use axum::Router;
-use axum::http::StatusCode;
 use evidence::history::Object;
 use evidence::history::{Completion, NodeId, Op, Reply};
 use evidence::trace::{Role, TraceEvent};
@@ -335,12 +333,12 @@ async fn perform(client: &str, answers: Answers, ops: &[Op]) -> (String, String)
     let (nodes, requests) = (nodes([127, 0, 0]), std::sync::Arc::new(parking_lot::Mutex::new(Vec::new())));
     let first = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let (port, seen) = (first.local_addr().expect("its address").port(), requests.clone());
-    let respond = move |head: axum::http::request::Parts, body: String| async move {
+    let respond = move |head: hyper::http::request::Parts, body: String| {
         let node = head.headers["host"].to_str().expect("an address")[8..9].to_owned();
         let request = format!("n{node} {} {} {body}", head.method, head.uri).trim().to_owned();
         let (status, location, body) = answers(&request);
         seen.lock().push(request);
-        (StatusCode::from_u16(status).expect("a status"), [("location", location)], body)
+        hyper::Response::builder().status(status).header("location", location).body(body.to_owned())
     };
     let mut listeners = vec![first];
     for node in &nodes[1..] {
@@ -349,7 +347,7 @@ async fn perform(client: &str, answers: Answers, ops: &[Op]) -> (String, String)
         );
     }
     for listener in listeners {
-        tokio::spawn(axum::serve(listener, Router::new().fallback(respond.clone())).into_future());
+        tokio::spawn(crate::protocol::http_stub::serve(listener, respond.clone()));
     }
     let file =
         read(&GOOD.replace("port = 8080", &format!("port = {port}\n{client}"))).expect("the client is valid");

@@ -17,6 +17,8 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 pub(crate) mod etcd;
 pub(crate) mod grpc;
 pub(crate) mod http;
+#[cfg(test)]
+pub(crate) mod http_stub;
 pub(crate) mod redis;
 pub(crate) mod zookeeper;
 

@@ -3,9 +3,6 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use axum::Router;
-use axum::extract::State;
-use axum::http::{StatusCode, Uri};
 use base64::Engine;
 
 use super::*;
@@ -41,17 +38,17 @@ pub(super) fn client(address: SocketAddr, object: Object, reads: Reads) -> EtcdG
 pub(super) async fn gateway(responses: &[(u16, Json)]) -> (SocketAddr, Script) {
     let script = Script::default();
     script.responses.lock().expect("no other thread has panicked").extend(responses.iter().rev().cloned());
-    let answer = async |State(script): State<Script>, uri: Uri, body: axum::body::Bytes| {
-        let body = serde_json::from_slice(&body).expect("the client sends JSON");
-        script.requests.lock().expect("no handler panics").push((uri.path().to_owned(), body));
-        let next = script.responses.lock().expect("no handler panics").pop();
+    let shared = script.clone();
+    let answer = move |head: hyper::http::request::Parts, body: String| {
+        let body = serde_json::from_str(&body).expect("the client sends JSON");
+        shared.requests.lock().expect("no handler panics").push((head.uri.path().to_owned(), body));
+        let next = shared.responses.lock().expect("no handler panics").pop();
         let (status, body) = next.unwrap_or((500, json!({})));
-        (StatusCode::from_u16(status).expect("a status"), axum::Json(body))
+        hyper::Response::builder().status(status).body(body.to_string())
     };
-    let router = Router::new().fallback(answer).with_state(script.clone());
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("its address");
-    tokio::spawn(async move { axum::serve(listener, router).await });
+    tokio::spawn(crate::protocol::http_stub::serve(listener, answer));
     (address, script)
 }
 
