@@ -49,11 +49,10 @@ pub const CHECKERS: &[&Checker] = &[
     &client::staleness::CHECKER,
     &client::transactions::CHECKER,
     &client::watch::CHECKER,
-    // Needless or missing elections and messages, which can interrupt the service.
+    // Needless or missing elections, which can interrupt the service.
     &raft::read_quorum::CHECKER,
     &raft::pre_vote::CHECKER,
     &raft::check_quorum::CHECKER,
-    &raft::message_storm::CHECKER,
     &raft::stable_leader::CHECKER,
     &raft::replication::CHECKER,
     // Crashes, service to clients, and what the run exercised.

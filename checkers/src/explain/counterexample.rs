@@ -176,7 +176,6 @@ pub(crate) fn describe(evidence: &Evidence, event: &TraceEvent) -> String {
             TransferPhase::Abandoned => format!("abandons the transfer to {to}"),
         },
         TraceEvent::VoteStored { term } => format!("has stored its vote of term {term}"),
-        TraceEvent::Messages { to, count } => format!("has sent {count} more messages to {to}"),
         TraceEvent::State { index, state } => format!("has state {state} at index {index}"),
         TraceEvent::UnsettledState { index, state } => format!("may have state {state} at index {index}"),
         TraceEvent::Configuration(_) => "reports its members and settings".to_owned(),

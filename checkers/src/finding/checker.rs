@@ -53,7 +53,6 @@ pub enum Symptom {
     WrongEvents,
     DifferenceAtTheEnd,
     NeedlessElection,
-    NeedlessMessages,
     OutOfBounds,
     Crash,
     NoRecovery,

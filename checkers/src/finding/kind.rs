@@ -71,7 +71,6 @@ pub enum AnomalyKind {
     ElectionTimeoutWithoutACause,
     CampaignAgainstAWorkingLeader,
     LeaderWithoutACommittedEntry,
-    EndlessExchange,
     DifferentMembers,
     WrongMembers,
     DifferentSettings,

@@ -23,7 +23,6 @@ mod lineage;
 pub mod log_matching;
 pub(crate) mod log_view;
 pub(crate) mod membership;
-pub(crate) mod message_storm;
 pub mod monotone;
 pub(crate) mod pre_vote;
 pub(crate) mod read_quorum;

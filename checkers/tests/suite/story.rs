@@ -557,7 +557,6 @@ impl<'a> StoryLine<'a> {
             "pre-vote" => TraceEvent::PreVote { term: self.number() },
             "vote-stored" => TraceEvent::VoteStored { term: self.number() },
             "lost" => TraceEvent::CampaignLost { term: self.number(), votes: 1, voters: 3 },
-            "messages" => TraceEvent::Messages { to: self.node(), count: self.number() },
             "matched" => TraceEvent::Matched { term: self.number(), follower: self.node() },
             "chunk" => TraceEvent::SnapshotChunk { index: self.number(), offset: self.number() },
             "snapshot-sent" => TraceEvent::SnapshotSent { index: self.number(), to: self.node() },

@@ -43,7 +43,6 @@ fn an_event_is_read_as_it_was_written() {
         TraceEvent::MembersCommitted { index },
         TraceEvent::SnapshotSent { index, to: candidate },
         TraceEvent::Transfer { term, to: candidate, phase: TransferPhase::Done },
-        TraceEvent::Messages { to: candidate, count: 100 },
         TraceEvent::State { index, state },
         TraceEvent::GroupRole { group: "g2".into(), role: Role::Leader, term },
         TraceEvent::Failpoint { name: "here".into() },

@@ -30,7 +30,7 @@ pub(super) const CLUSTER: u64 = 1;
 const RETRANSMISSION: Time = 200 * MILLISECOND;
 /// The number of datagrams that a cut link delivers at its heal, however old they are.
 const STRAGGLERS: usize = 3;
-/// The number of messages on one link within a second at which the run ends. The checker `message-storm` reports it.
+/// The number of messages on one link within a second at which the run ends. It is then incomplete, and never valid.
 const FLOOD_MESSAGES: u32 = 20_000;
 
 pub(super) struct SimNetwork {

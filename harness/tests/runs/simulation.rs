@@ -181,10 +181,11 @@ fn an_option_without_effect_is_refused_or_named() {
 }
 
 #[apply(case)]
-fn a_message_storm_ends_the_run_with_a_finding() {
+fn a_message_storm_ends_the_run_without_a_valid_verdict() {
     let plan = plan("--bug retry-without-backing-up --faults kill:follower", 1);
     let instant = harness::plan::Environment { latency_us: 0, step_us: 0, ..Default::default() };
-    assert!(findings(&plan.in_environment(Some(instant)))[0].summary.contains("message storm between n"));
+    let findings = findings(&plan.in_environment(Some(instant)));
+    assert_eq!(checkers::verdict(&findings), Verdict::Unknown);
 }
 
 #[apply(case)]

@@ -310,13 +310,6 @@ pub enum TraceEvent {
         /// The progress of the transfer.
         phase: TransferPhase,
     },
-    /// The node has sent more messages to a peer.
-    Messages {
-        /// The receiver.
-        to: NodeId,
-        /// The number of messages since the previous event for this receiver.
-        count: u64,
-    },
     /// The storage has reported that a vote is durable.
     VoteStored {
         /// The term of the vote.
@@ -740,7 +733,6 @@ fn read_event(line: &Line<'_>) -> Result<TraceEvent, Malformed> {
             phase: line.field("phase")?,
         },
         "vote_stored" => TraceEvent::VoteStored { term: number(line, "term")? },
-        "messages" => TraceEvent::Messages { to: line.field("to")?, count: line.field("count")? },
         "state" => TraceEvent::State { index: number(line, "index")?, state: line.field("state")? },
         "unsettled_state" => {
             TraceEvent::UnsettledState { index: number(line, "index")?, state: line.field("state")? }

@@ -49,7 +49,6 @@ pub enum Exception {
     RestoredVote,
     ResumedLeader,
     TermAfterReset,
-    MessagesUnderFault,
 }
 
 impl Exception {
@@ -136,9 +135,6 @@ impl Exception {
             Self::ResumedLeader => "a restarted leader leads its own term again without a campaign",
             Self::TermAfterReset => {
                 "a node that has discarded its state (`leader.reset`, or a wiped disk) leads a term whose earlier leader no longer leads"
-            }
-            Self::MessagesUnderFault => {
-                "a link has up to 8 times the usual messages while one of its nodes is impaired, or 100 times the heartbeats under a skewed clock"
             }
             Self::LeaseUnderSkewedClock => {
                 "a lease ends early, and a clock was skewed since its last renewal"

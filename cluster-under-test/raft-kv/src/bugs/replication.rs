@@ -149,8 +149,8 @@ pub(super) const BUGS: &[Bug] = &[
         name: "retry-without-backing-up",
         about: "a leader repeats a rejected Append at once and unchanged (Raft §5.3)",
         source: "Raft §5.3",
-        breaks: &["message-storm"],
-        exposed_by: "--faults kill:follower --nodes 3 --time-limit 5 --recovery-limit 8",
+        breaks: &["replication"],
+        exposed_by: "--scenario node-misses-an-event",
         rules: Rules { backs_up_after_rejection: false, ..BASE },
     },
 ];

@@ -41,8 +41,6 @@ pub const TICK: Duration = Duration::from_millis(10);
 pub const STEP_INPUTS_MAX: usize = 256;
 /// The interval, in ticks, at which the node discards requests that have timed out or whose client has disconnected.
 const SWEEP_TICKS: u64 = 100;
-/// The number of messages to one peer for which the trace gets one event.
-const MESSAGES_PER_EVENT: u64 = 100;
 
 /// The environment of a node: its trace, connections, disk and clocks. No method waits for a sync or for another node.
 pub trait Host {
@@ -112,8 +110,6 @@ pub struct Node {
     ticks: u64,
     /// The tick at which abandoned requests are next discarded.
     sweep_at: u64,
-    /// The number of messages to each peer that the trace does not contain yet.
-    untraced_messages: BTreeMap<NodeId, u64>,
     /// The last index of the log when the node started.
     recovered_index: Index,
     /// The request of this node that was appended at each index. Only a planted bug fills this map.
@@ -180,7 +176,6 @@ impl Node {
             acknowledged: 0,
             ticks: 0,
             sweep_at: SWEEP_TICKS,
-            untraced_messages: BTreeMap::new(),
             appended: BTreeMap::new(),
             unstored_votes: VecDeque::new(),
             effects: Vec::new(),
@@ -309,17 +304,7 @@ impl Node {
         match output {
             Output::Trace(event) => host.trace(event),
             Output::Log(line) => host.log(&line),
-            Output::Send(envelope) => {
-                let count = self.untraced_messages.entry(envelope.to).or_default();
-                *count += 1;
-                if *count == MESSAGES_PER_EVENT {
-                    host.trace(TraceEvent::Messages {
-                        to: traced(envelope.to),
-                        count: std::mem::take(count),
-                    });
-                }
-                self.effects.push(NodeEffect::Send(envelope));
-            }
+            Output::Send(envelope) => self.effects.push(NodeEffect::Send(envelope)),
             Output::Write(write) => self.effects.push(NodeEffect::Write(write)),
             Output::Apply(entries) => {
                 for entry in entries {
