@@ -9,9 +9,9 @@ use super::{ANOMALIES_MAX, Anomaly, AnomalyKind, Finding, Opportunities, Unknown
 const LISTED_MAX: usize = 8;
 
 /// The results of a checker so far.
-pub struct FindingBuilder<'a> {
+pub(crate) struct FindingBuilder<'a> {
     /// The history that is judged.
-    pub history: &'a History,
+    pub(crate) history: &'a History,
     /// The first anomalies, and the first one of each kind.
     anomalies: Vec<Anomaly>,
     /// The number of anomalies, including those that are not in the list.
@@ -25,7 +25,7 @@ pub struct FindingBuilder<'a> {
 
 impl<'a> FindingBuilder<'a> {
     /// Starts without anomalies.
-    pub fn new(history: &'a History) -> FindingBuilder<'a> {
+    pub(crate) fn new(history: &'a History) -> FindingBuilder<'a> {
         FindingBuilder {
             history,
             anomalies: Vec::new(),
@@ -38,7 +38,12 @@ impl<'a> FindingBuilder<'a> {
 
     /// Adds an anomaly that the operations in `proof` prove. `text` is called only if the anomaly is listed. It returns a
     /// headline that is understandable on its own, and after it any further lines.
-    pub fn anomaly(&mut self, kind: AnomalyKind, proof: &[&Operation], text: &dyn Fn() -> Vec<String>) {
+    pub(crate) fn anomaly(
+        &mut self,
+        kind: AnomalyKind,
+        proof: &[&Operation],
+        text: &dyn Fn() -> Vec<String>,
+    ) {
         self.total += 1;
         if self.anomalies.len() >= ANOMALIES_MAX && self.anomalies.iter().any(|listed| listed.kind == kind) {
             return;
@@ -77,28 +82,28 @@ impl<'a> FindingBuilder<'a> {
     }
 
     /// Records that a part of the history cannot be judged. The reason becomes the summary if there is no anomaly.
-    pub fn undecided(&mut self, reason: &str) {
+    pub(crate) fn undecided(&mut self, reason: &str) {
         self.undecided.get_or_insert_with(|| reason.to_owned());
     }
 
     /// Like [`FindingBuilder::undecided`], and names the line of the operation that is the cause.
-    pub fn undecided_at(&mut self, operation: &Operation, reason: &str) {
+    pub(crate) fn undecided_at(&mut self, operation: &Operation, reason: &str) {
         self.undecided(&format!("line {}: {reason}", self.history.line(operation.invoke_event)));
     }
 
     /// Returns the number of anomalies.
-    pub fn total(&self) -> usize {
+    pub(crate) fn total(&self) -> usize {
         self.total
     }
 
     /// Adds to the number of checked items of one kind.
-    pub fn checked(&mut self, what: &'static str, number: usize) {
+    pub(crate) fn checked(&mut self, what: &'static str, number: usize) {
         self.checked.push((what, number));
     }
 
     /// Returns the finding. `valid` is the summary if everything was judged and there is no anomaly. Judging these
     /// operations is the purpose of a history, so one without an opportunity has missed its aim.
-    pub fn finish(mut self, checker: &str, opportunities: Opportunities<'_>, valid: &str) -> Finding {
+    pub(crate) fn finish(mut self, checker: &str, opportunities: Opportunities<'_>, valid: &str) -> Finding {
         let mut finding = if self.total > 0 {
             Finding::new(opportunities, self.anomalies, valid).of_total(self.total)
         } else if let Some(reason) = self.undecided {

@@ -113,7 +113,6 @@ pub enum AnomalyKind {
     ValueTooHigh,
     LostAddition,
     ImpossibleValue,
-    WrongSum,
     DequeueFromTheFuture,
     FailedEnqueue,
     WrongOrder,

@@ -20,7 +20,7 @@ use evidence::history::{EventRef, NodeId, Time};
 use evidence::text::plain::message;
 use serde::{Deserialize, Serialize};
 
-pub use builder::FindingBuilder;
+pub(crate) use builder::FindingBuilder;
 pub(crate) use checker::Clusters;
 pub use checker::{Checker, Suspect, Symptom};
 pub use kind::AnomalyKind;

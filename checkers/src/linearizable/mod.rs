@@ -11,7 +11,7 @@
 //! the second search contradicts the first result, the checker panics instead of reporting a wrong verdict.
 
 mod breadth_first;
-pub(crate) mod counter;
+mod counter;
 mod decide;
 mod delayed;
 mod dense;
@@ -38,7 +38,6 @@ mod zones;
 
 pub use crate::model::{Call, ObjectJudgement};
 pub use decide::{has_order, judge};
-pub(crate) use hash::scatter;
 pub use live::LiveCheck;
 
 use evidence::history::keys::for_each_key;

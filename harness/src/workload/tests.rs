@@ -74,7 +74,7 @@ fn written(op: &Op) -> Vec<(String, Value)> {
             .iter()
             .filter_map(|op| match op {
                 MicroOp::Append { key, value } => Some((key.clone(), *value)),
-                _ => None,
+                MicroOp::Read { .. } => None,
             })
             .collect(),
         Op::Read { .. }

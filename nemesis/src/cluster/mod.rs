@@ -150,11 +150,6 @@ impl<T: Send + 'static> Answer<T> {
         Self(answered)
     }
 
-    /// Waits for the answer.
-    pub(crate) fn wait(self) -> Result<T, ClusterError> {
-        self.0.recv().expect("a request does not panic, and its answer is taken only once")
-    }
-
     /// Returns the answer if it has arrived. An answer can be taken only once.
     pub(crate) fn take(&mut self) -> Option<Result<T, ClusterError>> {
         match self.0.try_recv() {

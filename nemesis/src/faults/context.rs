@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use evidence::history::{Observation, Outcome, Receipt};
 
-use super::Needs;
 use super::error::FaultResult;
 use crate::cluster::{ActiveFault, Answer, Cluster, ClusterError};
 

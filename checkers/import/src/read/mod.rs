@@ -12,7 +12,7 @@ use checkers::history::Edn;
 
 use edn::{EdnReader, Notation};
 pub use recording::Recording;
-pub(crate) use recording::{RecordedOperation, RecordedOutcome, steps};
+pub(crate) use recording::{RecordedOperation, RecordedOutcome};
 use rows::RowList;
 
 /// A file format for histories.

@@ -22,7 +22,6 @@ use tokio::sync::oneshot;
 use crate::api::{Done, KnownMembers};
 use crate::failpoint::{self, ArmedFailpoints};
 use crate::kv::{Kv, Txn};
-use crate::raft::events::traced;
 use crate::raft::rules::{LeaseClock, Rules};
 use crate::raft::{
     AppendOutcome, Entry, Envelope, Index, Input, Members, Message, NodeId, Output, Payload, Raft, Recovered,

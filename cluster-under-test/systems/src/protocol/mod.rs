@@ -141,7 +141,9 @@ fn apply(op: &MicroOp, lists: &mut HashMap<&str, Vec<Value>>) -> MicroOp {
             list.push(*value);
             op.clone()
         }
-        read => MicroOp::Read { key: read.key().to_owned(), values: Some(list.clone()) },
+        read @ MicroOp::Read { .. } => {
+            MicroOp::Read { key: read.key().to_owned(), values: Some(list.clone()) }
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use checkers::history::NodeId;
 use nemesis::clock::probe::ProbeProcess;
 use nemesis::clock::{Clock, ClockChange, ClockLevel, ClusterTime, NodeClock};
-use nemesis::cluster::{Answer, Clocks, ClusterError, Disks, Links, Processes};
+use nemesis::cluster::{Clocks, ClusterError, Disks, Links, Processes};
 use nemesis::disk::{self, Disk, FaultyDisk};
 use nemesis::faults::Needs;
 use nemesis::mutant;
