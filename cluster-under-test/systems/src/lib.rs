@@ -31,5 +31,5 @@ pub use node::version::VersionChanges;
 pub use node::{NodeSpec, parameters, program};
 pub use protocol::etcd::{Posted, simulated_client};
 
-pub use protocol::{BoxFuture, Client, ClientOptions, Guard, Lease, Padding, RequestError, SESSION};
+pub use protocol::{BoxFuture, Client, ClientOptions, Guard, Lease, Padding, RequestError};
 pub use system::{System, all, find, find_version, of, rules};

@@ -115,8 +115,9 @@ impl Plan {
             within("--value-bytes", bytes.into(), 64 << 20)?;
             if self.client_options().object != Object::Register || !self.system().client.takes_large_values()
             {
-                return Err(Error::usage("--value-bytes: these clients cannot make values large")
-                    .help("choose --workload register; [client.http-kv] needs `large_values = true`"));
+                return Err(Error::usage("--value-bytes: these clients cannot make values large").help(
+                    "choose --workload register; the table of the client needs `large_values = true`",
+                ));
             }
         }
         time_within("--tcp rto_min_ms", self.tcp.rto_min_ms.into(), TCP_RTO_MIN_MAX_MS)?;

@@ -216,7 +216,8 @@ fn a_candidate_stays_in_its_election_until_it_has_been_leader() {
         assert_eq!(generator.next(slot, &mut rng), campaign);
         assert_eq!(generator.silence(slot), Duration::ZERO, "only leaders become silent");
         generator.completed(slot, &campaign, &Completion::Ok(Reply::Elected { token: 7 }));
-        silent += u32::from(generator.silence(slot) > systems::SESSION);
+        // The sessions of candidates expire after 2 s.
+        silent += u32::from(generator.silence(slot).as_secs() > 2);
         let resign = generator.next(slot, &mut rng);
         assert!(matches!(resign, Op::Resign { .. }) && resign.key() == campaign.key());
         generator.completed(slot, &resign, &fail());

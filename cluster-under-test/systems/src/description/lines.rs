@@ -51,6 +51,12 @@ pub struct LinesOptions {
     /// The environment variables of the client program, in addition to those of the harness.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
+    /// Whether the client program pads the value of a write to the size in the field `bytes`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub large_values: bool,
+    /// Whether each update of a list or a counter has a condition, so that the unguarded workloads would show nothing new.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub guards_updates: bool,
     /// The client port of each node, to which `harness up` forwards connections.
     pub port: Option<u16>,
     /// The shell commands that `harness up` suggests.
@@ -101,6 +107,9 @@ struct RequestLine<'a> {
     object: &'static str,
     #[serde(flatten)]
     op: &'a Op,
+    /// The size of the value of a write, in a run with large values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bytes: Option<usize>,
 }
 
 /// A line that the client program may write before any completion.
@@ -222,11 +231,15 @@ impl Running {
     /// the error explains why.
     async fn ask(
         &mut self,
-        ClientOptions { object, .. }: ClientOptions,
+        ClientOptions { object, padding, .. }: ClientOptions,
         op: &Op,
         second_responses: &mut Vec<SecondResponse>,
     ) -> Result<Completion, FailureReason> {
-        let request = RequestLine { object: object.name(), op };
+        let bytes = match op {
+            Op::Write { key, value } if padding.bytes > 0 => Some(padding.text(key, *value).len()),
+            _ => None,
+        };
+        let request = RequestLine { object: object.name(), op, bytes };
         let line = serde_json::to_string(&request).expect("an operation has only string keys") + "\n";
         self.input.write_all(line.as_bytes()).await.map_err(|error| failed(&error))?;
         let response = self.response(second_responses).await?;
@@ -344,12 +357,15 @@ mod tests {
             while read -r line; do
                 case $line in
                     '{"object":"register","f":"write","key":"k","value":7}') echo '{"type":"ok","reply":"write"}' ;;
+                    '{"object":"register","f":"write","key":"k","value":7,"bytes":99}') echo '{"type":"fail","reason":"large"}' ;;
                     '{"object":"register","f":"read","key":"k"}') echo '{"type":"ok","reply":"read","value":7}' ;;
                 esac
             done"#;
         let mut client = client(script, MINUTE);
         assert_eq!(client.invoke(&write()).await, Completion::Ok(Reply::Write));
         assert_eq!(client.invoke(&read()).await, Completion::Ok(Reply::Read { value: Some(7) }));
+        client.options.padding = crate::Padding { bytes: 99, one_in: 1 };
+        assert_eq!(client.invoke(&write()).await, Completion::Fail { reason: "large".into() });
     }
 
     #[tokio::test]

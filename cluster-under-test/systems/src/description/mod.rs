@@ -335,15 +335,6 @@ pub enum Protocol {
         #[serde(default)]
         keys_only: bool,
     },
-    /// ZooKeeper's client protocol.
-    #[serde(rename = "zookeeper")]
-    ZooKeeper {
-        /// The client port of each node.
-        port: u16,
-        /// The shell commands that `harness up` suggests.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        examples: Vec<String>,
-    },
     /// One HTTP request for each read and each write of a key.
     HttpKv(Box<HttpKvOptions>),
     /// The same with unary calls of gRPC.
@@ -370,9 +361,9 @@ impl Protocol {
     pub(crate) fn examples(&self) -> &[String] {
         match self {
             Self::EtcdV3 { .. } | Self::HttpKv(_) | Self::Grpc(_) => &[],
-            Self::ZooKeeper { examples, .. }
-            | Self::Redis(RedisOptions { examples, .. })
-            | Self::Lines(LinesOptions { examples, .. }) => examples,
+            Self::Redis(RedisOptions { examples, .. }) | Self::Lines(LinesOptions { examples, .. }) => {
+                examples
+            }
         }
     }
 
@@ -383,12 +374,16 @@ impl Protocol {
 
     /// Whether the clients can make values large.
     pub fn takes_large_values(&self) -> bool {
-        self.store().map_or(!self.is_program(), |store| store.large_values)
+        match self {
+            Self::EtcdV3 { .. } | Self::Redis(_) => true,
+            Self::HttpKv(store) | Self::Grpc(store) => store.large_values,
+            Self::Lines(options) => options.large_values,
+        }
     }
 
     /// Whether clients can update a list or a counter with one request that has no condition.
     pub fn has_unguarded_updates(&self) -> bool {
-        !matches!(self, Self::ZooKeeper { .. })
+        !matches!(self, Self::Lines(LinesOptions { guards_updates: true, .. }))
     }
 
     /// Whether each client is a process, which a timeout may restart.
@@ -404,9 +399,7 @@ impl Protocol {
     /// The client port of each node, if it is known.
     pub fn port(&self) -> Option<u16> {
         match self {
-            Self::EtcdV3 { port, .. }
-            | Self::ZooKeeper { port, .. }
-            | Self::Redis(RedisOptions { port, .. }) => Some(*port),
+            Self::EtcdV3 { port, .. } | Self::Redis(RedisOptions { port, .. }) => Some(*port),
             Self::HttpKv(options) | Self::Grpc(options) => Some(options.port),
             Self::Lines(options) => options.port,
         }

@@ -167,7 +167,7 @@ impl Description {
             all.extend(step.r#if.iter().map(|condition| Template::condition(&field, condition, &own)));
         }
         match &self.client {
-            Protocol::EtcdV3 { .. } | Protocol::ZooKeeper { .. } => {}
+            Protocol::EtcdV3 { .. } => {}
             Protocol::Redis(options) => all.extend(
                 options
                     .wait_replicas

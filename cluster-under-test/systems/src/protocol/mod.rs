@@ -18,11 +18,6 @@ pub(crate) mod etcd;
 pub(crate) mod grpc;
 pub(crate) mod http;
 pub(crate) mod redis;
-pub(crate) mod zookeeper;
-
-/// The session timeout of a client that takes part in an election: the session expires after this time without a
-/// request.
-pub const SESSION: Duration = Duration::from_secs(2);
 
 /// A logical client that performs one operation at a time. The client reports a failed operation as a completion, never
 /// as a Rust error.

@@ -9,7 +9,6 @@ use crate::node::program::Program;
 use crate::node::write_file;
 use crate::protocol::etcd::{self as gateway, EtcdGateway};
 use crate::protocol::redis::{self as redis, RedisClient};
-use crate::protocol::zookeeper::{self as zookeeper, ZooKeeperClient};
 use crate::{Client, ClientOptions, NodeSpec, System};
 use evidence::history::OpKind;
 use std::fs::File;
@@ -69,9 +68,6 @@ impl System {
             Protocol::EtcdV3 { port, .. } => {
                 Box::new(EtcdGateway::new((node.address, *port).into(), options))
             }
-            Protocol::ZooKeeper { port, .. } => {
-                Box::new(ZooKeeperClient::new((node.address, *port).into(), options))
-            }
             Protocol::HttpKv(store) | Protocol::Grpc(store) => {
                 Box::new(HttpKv::new(&self.file, node, store, options))
             }
@@ -99,7 +95,6 @@ impl System {
             Protocol::EtcdV3 { keys_only, .. } => {
                 (!keys_only && matches!(kind, OpKind::Watch | OpKind::Renew)) || gateway::supports(kind)
             }
-            Protocol::ZooKeeper { .. } => !matches!(kind, OpKind::Watch | OpKind::Renew),
             Protocol::HttpKv(store) | Protocol::Grpc(store) => store.supports(kind),
             Protocol::Redis(options) => {
                 redis::OPERATIONS.contains(&kind)
@@ -124,7 +119,6 @@ impl System {
         match &self.client {
             Protocol::EtcdV3 { .. } => gateway::examples(address),
             Protocol::HttpKv(store) | Protocol::Grpc(store) => store.examples(address),
-            Protocol::ZooKeeper { examples, .. } if examples.is_empty() => zookeeper::examples(address),
             Protocol::Redis(options) if options.examples.is_empty() => redis::examples(address),
             client => client.examples().iter().map(|text| fill(text, &value)).collect(),
         }

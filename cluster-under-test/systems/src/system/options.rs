@@ -16,8 +16,6 @@ impl System {
     fn check_settings(&self, requested: &Settings) -> Result<()> {
         let defaults = &self.default_settings;
         let client = &self.client;
-        // A client of ZooKeeper chooses how it reads.
-        let needs_leases = requested.reads == Reads::Lease && !matches!(client, Protocol::ZooKeeper { .. });
         let options = [
             ("--heartbeat", "heartbeat_ms", requested.heartbeat_ms != defaults.heartbeat_ms),
             ("--election-timeout", "election_ms", requested.election_ms != defaults.election_ms),
@@ -29,7 +27,7 @@ impl System {
             ("--pre-vote", "pre_vote", requested.pre_vote != defaults.pre_vote),
             ("--check-quorum", "check_quorum", requested.check_quorum != defaults.check_quorum),
             ("--unsafe-no-fsync", "unsafe_no_fsync", requested.unsafe_no_fsync),
-            ("--reads lease", "lease_reads", needs_leases),
+            ("--reads lease", "lease_reads", requested.reads == Reads::Lease),
         ];
         let system = &self.name;
         let file = self.file.path.display();
