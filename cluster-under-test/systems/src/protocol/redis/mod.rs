@@ -35,13 +35,14 @@ use std::time::Duration;
 
 use evidence::history::Object;
 use evidence::history::{Completion, FailureReason, Op, OpKind, Reply, Value};
+use resp_rs::resp2::Frame;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::node::settings::Reads;
 use crate::protocol::{BoxFuture, Client, ClientOptions, OpResult, fail, info};
-use connection::{RedisConnection, RedisReply};
+use connection::RedisConnection;
 
 mod connection;
 
@@ -201,7 +202,7 @@ impl RedisClient {
             Object::List | Object::Queue => self.ask(&["LRANGE", key, "0", "-1"]).await?,
         };
         let reply = match &answer {
-            RedisReply::List(items) => {
+            Frame::Array(Some(items)) => {
                 let values = items.iter().map(|item| number(item).flatten()).collect::<Option<_>>();
                 values.map(|values| Reply::ReadList { values })
             }
@@ -211,7 +212,7 @@ impl RedisClient {
     }
 
     /// Sends a command that does not change any key.
-    async fn ask(&mut self, words: &[&str]) -> OpResult<RedisReply> {
+    async fn ask(&mut self, words: &[&str]) -> OpResult<Frame> {
         let mut connection = match self.options.reads {
             Reads::Serializable => match self.local.take().filter(RedisConnection::is_quiet) {
                 Some(local) => local,
@@ -220,7 +221,7 @@ impl RedisClient {
             Reads::ReadIndex | Reads::Lease => self.master().await?,
         };
         match connection.ask(words, self.deadline).await {
-            Ok(RedisReply::Refused(reason)) => fail(reason),
+            Ok(Frame::Error(reason)) => fail(String::from_utf8_lossy(&reason)),
             Ok(answer) => {
                 let kept = if self.options.reads == Reads::Serializable {
                     &mut self.local
@@ -239,11 +240,12 @@ impl RedisClient {
     async fn update(
         &mut self,
         words: &[&str],
-        read: impl FnOnce(&RedisReply) -> Option<Reply>,
+        read: impl FnOnce(&Frame) -> Option<Reply>,
     ) -> OpResult<Reply> {
         let mut connection = self.master().await?;
         let reply = match connection.ask(words, self.deadline).await {
-            Ok(RedisReply::Refused(reason)) => {
+            Ok(Frame::Error(reason)) => {
+                let reason = String::from_utf8_lossy(&reason);
                 let was_rejected = REJECTIONS.contains(&reason.split(' ').next().unwrap_or_default());
                 return if was_rejected { fail(reason) } else { info(reason) };
             }
@@ -294,7 +296,7 @@ impl RedisClient {
         let Some(address) = address else { return fail("the sentinel does not report a master") };
         let mut master = RedisConnection::open(address, self.deadline).await.or_else(fail)?;
         match master.ask(&["ROLE"], self.deadline).await {
-            Ok(RedisReply::List(role)) if role.first() == Some(&RedisReply::Text("master".to_owned())) => {
+            Ok(Frame::Array(Some(role))) if role.first().and_then(Frame::as_str) == Some("master") => {
                 Ok(master)
             }
             Ok(_) => fail(format!("{address} is not a master")),
@@ -307,7 +309,7 @@ impl RedisClient {
         let Some(Sentinel { port, master: name }) = self.sentinel.clone() else { return Ok(()) };
         let mut sentinel = self.connect(port).await?;
         let replicas = match sentinel.ask(&["SENTINEL", "REPLICAS", &name], self.deadline).await {
-            Ok(RedisReply::List(replicas)) => replicas.len(),
+            Ok(Frame::Array(Some(replicas))) => replicas.len(),
             other => return fail(format!("request to the sentinel failed: {other:?}")),
         };
         let mut master = self.master().await?;
@@ -326,8 +328,8 @@ async fn wait(connection: &mut RedisConnection, replicas: i64, deadline: Instant
     // A timeout of 0 ms would mean that `WAIT` never times out.
     let left_ms = left.as_millis().max(1).to_string();
     match connection.ask(&["WAIT", &replicas.to_string(), &left_ms], deadline).await {
-        Ok(RedisReply::Number(acknowledged)) if acknowledged >= replicas => Ok(()),
-        Ok(RedisReply::Number(acknowledged)) => {
+        Ok(Frame::Integer(acknowledged)) if acknowledged >= replicas => Ok(()),
+        Ok(Frame::Integer(acknowledged)) => {
             info(format!("{acknowledged} of {replicas} replicas acknowledged the write in time"))
         }
         Ok(other) => info(format!("unexpected reply to WAIT: {other:?}")),
@@ -336,31 +338,21 @@ async fn wait(connection: &mut RedisConnection, replicas: i64, deadline: Instant
 }
 
 /// Parses the value of a key. Returns `None` if the value is not a number, and `Some(None)` if the key does not exist.
-fn number(answer: &RedisReply) -> Option<Option<Value>> {
-    match answer {
-        RedisReply::Nil => Some(None),
-        RedisReply::Text(text) => text.parse().ok().map(Some),
-        RedisReply::Number(_) | RedisReply::List(_) | RedisReply::Refused(_) => None,
-    }
+fn number(answer: &Frame) -> Option<Option<Value>> {
+    if answer.is_null() { Some(None) } else { answer.as_str()?.parse().ok().map(Some) }
 }
 
-fn swapped(answer: &RedisReply) -> Option<Reply> {
-    let RedisReply::List(items) = answer else { return None };
-    match &items[..] {
+fn swapped(answer: &Frame) -> Option<Reply> {
+    match answer.as_array()? {
         [_] => Some(Reply::Swapped),
         [_, seen] => Some(Reply::NotSwapped { seen: number(seen)? }),
         _ => None,
     }
 }
 
-fn address(answer: &RedisReply) -> Option<SocketAddr> {
-    let RedisReply::List(items) = answer else { return None };
-    match &items[..] {
-        [RedisReply::Text(ip), RedisReply::Text(port)] => {
-            Some((ip.parse::<Ipv4Addr>().ok()?, port.parse().ok()?).into())
-        }
-        _ => None,
-    }
+fn address(answer: &Frame) -> Option<SocketAddr> {
+    let [ip, port] = answer.as_array()? else { return None };
+    Some((ip.as_str()?.parse::<Ipv4Addr>().ok()?, port.as_str()?.parse().ok()?).into())
 }
 
 impl Client for RedisClient {
