@@ -29,15 +29,12 @@ fn main() -> ExitCode {
     if std::env::args().nth(1).as_deref() == Some("raft-kv") {
         return raft_kv::cli::main_from(std::env::args_os().skip(1));
     }
-    let directory =
-        Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("beside-etcd-{}", std::process::id()));
-    let measured = measure_all(&directory);
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
+    let measured = measure_all(directory.path());
     if let Err(error) = &measured {
-        eprintln!("error: {error}\n  help: the nodes' logs are below {}", directory.display());
+        eprintln!("error: {error}\n  help: the nodes' logs are below {}", directory.keep().display());
         return ExitCode::FAILURE;
     }
-    // An error is ignored: a directory that cannot be removed does no harm.
-    let _ = std::fs::remove_dir_all(directory);
     ExitCode::SUCCESS
 }
 

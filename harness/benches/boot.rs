@@ -10,7 +10,6 @@
 //! takes most of the boot time.
 //! `cargo bench -p nemesis --bench round_trip` measures the overhead of the network switch per round trip.
 
-use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -55,14 +54,13 @@ fn main() -> ExitCode {
 }
 
 fn measure(sandbox: &Sandbox) -> Result<(), Failure> {
-    let directory = std::env::temp_dir().join(format!("sandbox-bench-{}", std::process::id()));
+    let directory = tempfile::tempdir()?;
     let (mut sandbox_times, mut loopback_times) = (Vec::new(), Vec::new());
     for seed in 1..=BOOTS {
-        sandbox_times.push(boot_in_sandbox(sandbox, &directory, seed)?);
-        loopback_times.push(boot_on_loopback(&directory, seed)?);
+        sandbox_times.push(boot_in_sandbox(sandbox, directory.path(), seed)?);
+        loopback_times.push(boot_on_loopback(directory.path(), seed)?);
     }
     report(&mut sandbox_times, &mut loopback_times);
-    fs::remove_dir_all(directory)?;
     Ok(())
 }
 

@@ -50,10 +50,8 @@ const VARIANTS: [(&str, Option<&str>); 3] =
     [("without hook", None), ("with hook", Some("clock-strobe")), ("traced waits", Some("clock-freeze"))];
 
 fn measure(sandbox: &Sandbox) -> Result<(), Failure> {
-    let directory = std::env::temp_dir().join(format!("clock-bench-{}", std::process::id()));
-    let times = all_puts(sandbox, &directory);
-    std::fs::remove_dir_all(directory)?;
-    let mut times = times?;
+    let directory = tempfile::tempdir()?;
+    let mut times = all_puts(sandbox, directory.path())?;
     let median = |times: &mut Vec<Duration>| {
         times.sort_unstable();
         times[times.len() / 2].as_secs_f64() * 1e6

@@ -31,9 +31,8 @@ fn main() -> io::Result<()> {
         println!("skipped: {error}; {}", error.help());
         return Ok(());
     }
-    let base = std::env::temp_dir()
-        .join(format!("disk-bench-{:?}", Instant::now()).replace(['{', '}', ' ', ':'], ""));
-    let [native, memory, faulty] = ["native", "tmpfs", "faulty"].map(|name| base.join(name));
+    let base = tempfile::tempdir()?;
+    let [native, memory, faulty] = ["native", "tmpfs", "faulty"].map(|name| base.path().join(name));
     for directory in [&native, &memory, &faulty] {
         std::fs::create_dir_all(directory)?;
     }
@@ -65,7 +64,7 @@ fn main() -> io::Result<()> {
     println!("{:>14.2} {:>14.2}  of tmpfs", ratio(1, 0), ratio(1, 1));
     drop(disk);
     umount2(&memory, MntFlags::MNT_DETACH)?;
-    std::fs::remove_dir_all(&base)
+    base.close()
 }
 
 /// Runs the measurement in a child process, because the benchmark process serves the faulty disk and must not access

@@ -276,7 +276,8 @@ mod tests {
 
     #[test]
     fn points_that_are_not_armed_are_passed() {
-        let path = std::env::temp_dir().join(format!("raft-kv-failpoints-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let path = scratch.path().join("failpoints");
         ArmedFailpoints::default().hit(BEFORE_APPLY);
         let failpoints = ArmedFailpoints::watch(&path, TraceWriter::none(1));
         failpoints.hit(BEFORE_APPLY);

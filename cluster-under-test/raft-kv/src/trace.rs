@@ -134,13 +134,13 @@ mod tests {
 
     #[test]
     fn a_line_without_its_end_is_cut_when_the_trace_is_continued() {
-        let path = std::env::temp_dir().join(format!("raft-kv-trace-{}.jsonl", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let path = scratch.path().join("trace.jsonl");
         std::fs::write(&path, "{\"whole\":1}\n{\"half").unwrap();
         let mut trace = TraceWriter::open(&path, 1).unwrap();
         trace.push(boot(&Recovered::default(), 0));
         trace.flush().unwrap();
         let text = std::fs::read_to_string(&path).unwrap();
-        std::fs::remove_file(&path).unwrap();
         assert!(text.starts_with("{\"whole\":1}\n{\"format\":1,\"node\":\"n1\","), "{text}");
         assert!(text.ends_with("}\n"));
     }

@@ -3,11 +3,10 @@
 //! Reads have a size limit, because a path may name an endless device. Writes rename a new file, so they leave no partial
 //! file, and replace a symbolic link instead of its target.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use nix::unistd::geteuid;
 
@@ -40,30 +39,12 @@ pub fn read(path: &Path) -> Result<String> {
 ///
 /// Fails if the new file cannot be written or renamed. An existing file at `path` is then unchanged.
 pub fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
-    let (temporary, mut file) = create_temporary(path)?;
-    let written = file.write_all(text).and_then(|()| fs::rename(&temporary, path));
-    if written.is_err() {
-        let _ = fs::remove_file(&temporary);
-    }
-    written
-}
-
-/// Creates a hidden file in the same directory as `path`.
-fn create_temporary(path: &Path) -> io::Result<(PathBuf, File)> {
-    static NUMBER: AtomicU32 = AtomicU32::new(0);
-    let name = path.file_name().ok_or_else(|| io::Error::from(ErrorKind::IsADirectory))?;
-    loop {
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let mut hidden = std::ffi::OsString::from(".");
-        hidden.push(name);
-        hidden.push(format!(".{}-{number}.new", std::process::id()));
-        let temporary = path.with_file_name(hidden);
-        match OpenOptions::new().write(true).create_new(true).open(&temporary) {
-            // A killed process has left this file, or another user has created it.
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => (),
-            opened => return opened.map(|file| (temporary, file)),
-        }
-    }
+    let directory = path.parent().ok_or(ErrorKind::IsADirectory)?;
+    // The file gets the usual permissions. By default, only its owner could read it.
+    let temporary = tempfile::Builder::new().make_in(directory, |name| File::create_new(name))?;
+    temporary.as_file().write_all(text)?;
+    temporary.persist(path)?;
+    Ok(())
 }
 
 /// Returns the cache directory: the value of `HARNESS_CACHE`, or `harness` in the user's cache directory.
@@ -101,34 +82,17 @@ mod tests {
 
     use super::*;
 
-    /// A directory that is removed at the end of the test.
-    struct Scratch(PathBuf);
-
-    impl Scratch {
-        fn new(name: &str) -> Self {
-            let path = std::env::temp_dir().join(format!("harness-file-{name}-{}", std::process::id()));
-            fs::create_dir(&path).expect("a temporary directory");
-            Self(path)
-        }
-    }
-
-    impl Drop for Scratch {
-        fn drop(&mut self) {
-            let _ = fs::remove_dir_all(&self.0);
-        }
-    }
-
     #[test]
     fn a_symbolic_link_is_replaced_and_not_followed() {
-        let scratch = Scratch::new("link");
-        let (victim, link) = (scratch.0.join("victim"), scratch.0.join("findings.json"));
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let (victim, link) = (scratch.path().join("victim"), scratch.path().join("findings.json"));
         fs::write(&victim, "precious").expect("a file");
         symlink(&victim, &link).expect("a link");
         replace(&link, b"found").expect("the directory is writable");
         assert_eq!(fs::read_to_string(&victim).expect("the file exists"), "precious");
         assert_eq!(fs::read_to_string(&link).expect("the file exists"), "found");
         assert_eq!(
-            fs::read_dir(&scratch.0).expect("the directory is readable").count(),
+            fs::read_dir(scratch.path()).expect("the directory is readable").count(),
             2,
             "no temporary file remains"
         );

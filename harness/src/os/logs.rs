@@ -190,14 +190,14 @@ mod tests {
 
     /// A log in a temporary file, to which the test appends lines of 64 bytes.
     struct TestLog {
-        path: PathBuf,
+        path: tempfile::TempPath,
         file: File,
         lines: u64,
     }
 
     impl TestLog {
-        fn new(name: &str) -> Self {
-            let path = std::env::temp_dir().join(format!("{name}-{}.log", std::process::id()));
+        fn new() -> Self {
+            let path = tempfile::NamedTempFile::new().expect("a temporary file").into_temp_path();
             let file = File::options().append(true).create(true).open(&path).expect("a temporary file");
             Self { path, file, lines: 0 }
         }
@@ -209,16 +209,10 @@ mod tests {
         }
     }
 
-    impl Drop for TestLog {
-        fn drop(&mut self) {
-            let _ = fs::remove_file(&self.path);
-        }
-    }
-
     #[test]
     fn only_the_middle_of_a_long_log_is_deleted() {
-        let mut test_log = TestLog::new("long");
-        let mut log = BoundedLog::new(test_log.path.clone());
+        let mut test_log = TestLog::new();
+        let mut log = BoundedLog::new(test_log.path.to_path_buf());
         for _ in 0..12 {
             test_log.append(4 << 20);
             log.trim();
@@ -239,9 +233,9 @@ mod tests {
 
     #[test]
     fn a_short_log_is_not_changed() {
-        let mut test_log = TestLog::new("short");
+        let mut test_log = TestLog::new();
         test_log.append(1 << 20);
-        let mut log = BoundedLog::new(test_log.path.clone());
+        let mut log = BoundedLog::new(test_log.path.to_path_buf());
         log.trim();
         log.trim();
         log.finish();
@@ -250,7 +244,7 @@ mod tests {
 
     #[test]
     fn last_lines_ignores_text_after_the_given_length() {
-        let mut test_log = TestLog::new("last");
+        let mut test_log = TestLog::new();
         test_log.append(1 << 20);
         let length = 1 << 20;
         test_log.append(64);

@@ -63,31 +63,13 @@ fn check_replaceable(option: &str, path: &Path, is_ours: impl Fn(&[u8]) -> bool)
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::symlink;
-    use std::path::PathBuf;
 
     use super::*;
 
-    /// A directory that is removed at the end of the test.
-    struct Scratch(PathBuf);
-
-    impl Scratch {
-        fn new(name: &str) -> Self {
-            let path = std::env::temp_dir().join(format!("harness-file-{name}-{}", std::process::id()));
-            fs::create_dir(&path).expect("a temporary directory");
-            Self(path)
-        }
-    }
-
-    impl Drop for Scratch {
-        fn drop(&mut self) {
-            let _ = fs::remove_dir_all(&self.0);
-        }
-    }
-
     #[test]
     fn only_earlier_results_are_replaced() {
-        let scratch = Scratch::new("named");
-        let path = scratch.0.join("out.svg");
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let path = scratch.path().join("out.svg");
         let write = |text: &str| write_named("--picture", &path, text, |old| old.starts_with(b"<svg"));
         for text in ["<svg>1</svg>", "<svg>2</svg>"] {
             write(text).expect("the file is new or an earlier picture");
@@ -97,7 +79,7 @@ mod tests {
         assert!(error.message.contains("--picture") && error.message.contains("out.svg"), "{error}");
         assert_eq!(fs::read_to_string(&path).expect("the file exists"), "a history");
         write("a history").expect("the file already has this text");
-        let link = scratch.0.join("link.svg");
+        let link = scratch.path().join("link.svg");
         symlink(&path, &link).expect("a link");
         assert!(write_named("--picture", &link, "<svg/>", |_| true).is_err());
         write_named("--picture", Path::new("/dev/null"), "<svg/>", |_| false).expect("/dev/null is writable");

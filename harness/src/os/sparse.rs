@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn a_file_keeps_its_contents_and_needs_less_space() {
-        let path = std::env::temp_dir().join(format!("sparse-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let path = scratch.path().join("sparse");
         let mut contents = vec![0; 64 * BLOCK_BYTES + 5];
         for offset in [BLOCK_BYTES - 1, 9 * BLOCK_BYTES, 64 * BLOCK_BYTES + 4] {
             contents[offset] = 1;
@@ -74,6 +75,5 @@ mod tests {
         punch_holes(&path);
         assert!(fs::read(&path).expect("the file exists") == contents);
         assert!(fs::metadata(&path).expect("the file exists").blocks() * 512 <= 4 * BLOCK_BYTES as u64);
-        fs::remove_file(path).expect("the test created the file");
     }
 }

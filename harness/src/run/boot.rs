@@ -315,7 +315,8 @@ mod tests {
 
     #[test]
     fn both_streams_of_every_node_that_logged_an_error_are_shown() {
-        let run = std::env::temp_dir().join(format!("boot-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let run = scratch.path();
         let node = |id: u16, stdout: &str, stderr: &str| {
             let spec = NodeSpec::new(NodeId(id), Vec::new(), &run.join(format!("n{id}")));
             std::fs::create_dir_all(run.join(format!("n{id}"))).expect("a temporary directory");
@@ -329,7 +330,6 @@ mod tests {
             node(3, "starting\n", "{error_logger, enospc}\nbye\n"),
         ];
         let shown = log_excerpts(nodes.iter(), NodeId(2)).replace(&run.display().to_string(), "RUN");
-        std::fs::remove_dir_all(&run).expect("it is ours");
         let expected = "n2 RUN/n2/stdout.log is empty\nn2 RUN/n2/stderr.log\n  joining n3\n\
                         n3 RUN/n3/stdout.log\n  starting\nn3 RUN/n3/stderr.log\n  {error_logger, enospc}\n  bye\n";
         assert_eq!(shown, expected);

@@ -223,7 +223,8 @@ fn require(status: u8, (finished, directory): &(Finished, PathBuf), context: &st
 
 #[test]
 fn no_series_stays_green_after_one_more_violation_or_death() {
-    let results = std::env::temp_dir().join(format!("harness-generated-series-{}", std::process::id()));
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let results = scratch.path().join("results");
     let rng = &mut Pcg64Mcg::seed_from_u64(1);
     let reasons = UnknownReason::ALL.iter().copied().filter(|reason| *reason != UnknownReason::MissedAim);
     let reasons = Vec::from_iter(reasons).repeat(4).into_iter().chain([UnknownReason::Death; 30]);

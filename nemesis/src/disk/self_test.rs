@@ -4,13 +4,12 @@
 //! The test uses the same code as a run, in a child process with its own mount namespace. The child process has a time
 //! limit. If the FUSE server does not work, the mount blocks every process that accesses the disk.
 
-use std::fs::{self};
 use std::path::Path;
 use std::time::Duration;
 
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
-use nix::unistd::{geteuid, mkdtemp};
+use nix::unistd::geteuid;
 
 use super::mount::Disk;
 use super::rules::Pattern;
@@ -31,11 +30,9 @@ const CAPACITY_BYTES: u64 = 1 << 20;
 /// A step of the test failed. The error contains the step and a possible solution.
 pub fn self_test() -> Result<(), TrialError> {
     may_fork()?;
-    let directory = mkdtemp(&std::env::temp_dir().join("faulty-disk-XXXXXX"))
-        .map_err(|errno| missing(format!("failed to create a temporary directory: {errno}")))?;
-    let outcome = in_child(|| try_in_own_namespace(&directory));
-    // The kernel removed the mount when the child process ended.
-    let _ = fs::remove_dir(&directory);
+    let directory = tempfile::tempdir()
+        .map_err(|error| missing(format!("failed to create a temporary directory: {error}")))?;
+    let outcome = in_child(|| try_in_own_namespace(directory.path()));
     let outcome = outcome.map_err(|error| missing(format!("failed to test the disk: {error}")))?;
     outcome.ok_or_else(|| Defect("the test of the disk ended without a result".to_owned()))?
 }

@@ -3,12 +3,12 @@
 //! A child process creates the sandbox with the same code as a run. It sends a packet that must be delivered and a packet
 //! that a rule must block. If a step fails, the child process reports this step.
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use evidence::history::NodeId;
 use nix::sys::utsname::uname;
-use nix::unistd::mkdtemp;
 use serde::{Deserialize, Serialize};
 
 use super::NetworkError;
@@ -126,11 +126,10 @@ fn use_sandbox(kind: SandboxKind, tun: &Path) -> Outcome {
         sandbox::enter_as(kind, &request).map_err(|error| MissingCapability::new(&error, error.help()))?;
     // The capture is written to a private directory. In the shared temporary directory, another user could have created
     // a symbolic link with the same name.
-    let own = mkdtemp(&std::env::temp_dir().join("harness-doctor-XXXXXX"));
-    let no_capture = exchange(&sandbox, own.as_ref().ok().map(|own| own.join("network.pcap")));
-    let no_directory = own.map(std::fs::remove_dir_all).err();
+    let own = tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o700)).tempdir();
+    let no_capture = exchange(&sandbox, own.as_ref().ok().map(|own| own.path().join("network.pcap")));
     let no_capture =
-        no_capture?.or(no_directory.map(|errno| format!("failed to create a temporary directory: {errno}")));
+        no_capture?.or(own.err().map(|error| format!("failed to create a temporary directory: {error}")));
     Ok(CheckResult { no_capture, warnings: sandbox.warnings })
 }
 

@@ -11,8 +11,6 @@
 #[path = "../common/mod.rs"]
 mod common;
 
-mod support;
-
 mod clock {
     pub(crate) mod faults;
     pub(crate) mod hooked;

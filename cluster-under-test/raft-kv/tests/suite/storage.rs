@@ -8,23 +8,24 @@ use raft_kv::storage::{
     Files, Opened, OsDirectory, SEGMENT_BYTES, Storage, StorageError, Writer, write_taken,
 };
 
-/// The data directory of one test, which is removed if the test passes.
-struct Dir(PathBuf);
+/// The data directory of one test. It does not exist until the storage is opened.
+struct Dir {
+    path: PathBuf,
+    _parent: tempfile::TempDir,
+}
 
 impl Dir {
-    fn new(name: &str) -> Self {
-        let path =
-            Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("storage-{name}-{}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&path);
-        Self(path)
+    fn new() -> Self {
+        let parent = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
+        Self { path: parent.path().join("data"), _parent: parent }
     }
 
     fn open(&self) -> Result<Opened, StorageError> {
-        open(&self.0, SEGMENT_BYTES)
+        open(&self.path, SEGMENT_BYTES)
     }
 
     fn files(&self, suffix: &str) -> Vec<PathBuf> {
-        let mut files: Vec<PathBuf> = std::fs::read_dir(&self.0)
+        let mut files: Vec<PathBuf> = std::fs::read_dir(&self.path)
             .unwrap()
             .map(|file| file.unwrap().path())
             .filter(|path| path.to_str().unwrap().ends_with(suffix))
@@ -43,14 +44,6 @@ impl Dir {
         let mut bytes = std::fs::read(self.log()).unwrap();
         bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
         bytes
-    }
-}
-
-impl Drop for Dir {
-    fn drop(&mut self) {
-        if !std::thread::panicking() {
-            let _ = std::fs::remove_dir_all(&self.0);
-        }
     }
 }
 
@@ -81,13 +74,13 @@ fn log(opened: &Opened) -> Vec<(Index, Term)> {
     opened.recovered.entries.iter().map(|entry| (entry.index, entry.term)).collect()
 }
 
-fn open(dir: &std::path::Path, segment_bytes: u64) -> Result<Opened, StorageError> {
+fn open(dir: &Path, segment_bytes: u64) -> Result<Opened, StorageError> {
     Storage::open(Files::new(std::sync::Arc::new(OsDirectory::lock(dir)?), &PAPER), segment_bytes)
 }
 
 #[test]
 fn a_new_directory_is_empty_and_what_is_written_comes_back() {
-    let dir = Dir::new("round-trip");
+    let dir = Dir::new();
     let mut opened = dir.open().unwrap();
     assert_eq!(opened.recovered, Default::default());
     let write = Write { hard_state: Some(HardState { term: 2, vote: Some(3) }), ..entries(1..=3, 2) };
@@ -101,7 +94,7 @@ fn a_new_directory_is_empty_and_what_is_written_comes_back() {
 
 #[test]
 fn a_tail_torn_at_any_byte_is_cut_and_reported() {
-    let dir = Dir::new("torn");
+    let dir = Dir::new();
     let mut storage = dir.open().unwrap().storage;
     storage.write(vec![entries(1..=2, 1)]).unwrap();
     let whole = dir.written();
@@ -126,7 +119,7 @@ fn a_tail_torn_at_any_byte_is_cut_and_reported() {
 
 #[test]
 fn a_batch_whose_pages_reached_the_disk_out_of_order_is_a_torn_tail() {
-    let dir = Dir::new("torn-batch");
+    let dir = Dir::new();
     let mut storage = dir.open().unwrap().storage;
     storage.write(vec![entries(1..=2, 1)]).unwrap();
     let begin = dir.written().len();
@@ -142,7 +135,7 @@ fn a_batch_whose_pages_reached_the_disk_out_of_order_is_a_torn_tail() {
 
 #[test]
 fn a_flipped_bit_in_what_was_synced_is_refused() {
-    let dir = Dir::new("flip");
+    let dir = Dir::new();
     let mut storage = dir.open().unwrap().storage;
     storage.write(vec![entries(1..=1, 1)]).unwrap();
     let begin = dir.written().len();
@@ -169,8 +162,8 @@ fn a_flipped_bit_in_what_was_synced_is_refused() {
 
 #[test]
 fn a_bad_record_in_an_earlier_segment_is_refused_even_at_its_end() {
-    let dir = Dir::new("flip-earlier");
-    let mut storage = open(&dir.0, 1).unwrap().storage;
+    let dir = Dir::new();
+    let mut storage = open(&dir.path, 1).unwrap().storage;
     storage.write(vec![entries(1..=1, 1)]).unwrap();
     storage.write(vec![entries(2..=2, 1)]).unwrap();
     drop(storage);
@@ -184,7 +177,7 @@ fn a_bad_record_in_an_earlier_segment_is_refused_even_at_its_end() {
 
 #[test]
 fn truncated_entries_do_not_return_after_a_restart() {
-    let dir = Dir::new("truncate");
+    let dir = Dir::new();
     let mut storage = dir.open().unwrap().storage;
     storage.write(vec![entries(1..=5, 1)]).unwrap();
     let conflict = Write { truncate_from: Some(3), ..entries(3..=4, 2) };
@@ -199,8 +192,8 @@ fn truncated_entries_do_not_return_after_a_restart() {
 
 #[test]
 fn segments_are_deleted_after_a_snapshot_and_the_vote_is_kept() {
-    let dir = Dir::new("rotate");
-    let mut storage = open(&dir.0, 400).unwrap().storage;
+    let dir = Dir::new();
+    let mut storage = open(&dir.path, 400).unwrap().storage;
     storage.write(vec![vote(7, 2)]).unwrap();
     for index in 1..=60 {
         storage.write(vec![entries(index..=index, 7)]).unwrap();
@@ -211,7 +204,7 @@ fn segments_are_deleted_after_a_snapshot_and_the_vote_is_kept() {
     let after = dir.files(".log").len();
     assert!(after < before && after > 1, "{after} of {before} segments are left");
     drop(storage);
-    let mut opened = open(&dir.0, 400).unwrap();
+    let mut opened = open(&dir.path, 400).unwrap();
     assert_eq!(opened.recovered.hard_state, HardState { term: 7, vote: Some(2) });
     assert_eq!(opened.recovered.snapshot.as_ref().map(|snapshot| snapshot.index), Some(50));
     assert_eq!(log(&opened), (51..=60).map(|index| (index, 7)).collect::<Vec<_>>());
@@ -219,15 +212,15 @@ fn segments_are_deleted_after_a_snapshot_and_the_vote_is_kept() {
     assert_eq!(dir.files(".snap").len(), 1, "older snapshots are removed");
     assert_eq!(dir.files(".log").len(), 1);
     drop(opened);
-    let opened = open(&dir.0, 400).unwrap();
+    let opened = open(&dir.path, 400).unwrap();
     assert_eq!(opened.recovered.hard_state, HardState { term: 7, vote: Some(2) });
     assert_eq!(log(&opened), []);
 }
 
 #[test]
 fn only_the_last_segment_has_zeros_after_its_records() {
-    let dir = Dir::new("room");
-    let mut storage = open(&dir.0, 10_000).unwrap().storage;
+    let dir = Dir::new();
+    let mut storage = open(&dir.path, 10_000).unwrap().storage;
     let length = || std::fs::metadata(dir.log()).unwrap().len() as usize;
     storage.write(vec![entries(1..=1, 1)]).unwrap();
     let first = length();
@@ -239,7 +232,7 @@ fn only_the_last_segment_has_zeros_after_its_records() {
     }
     drop(storage);
     assert!(dir.files(".log").len() > 2);
-    let mut opened = open(&dir.0, 10_000).unwrap();
+    let mut opened = open(&dir.path, 10_000).unwrap();
     assert_eq!((log(&opened).len(), opened.torn_bytes), (600, 0));
     opened.storage.write(vec![entries(601..=601, 1)]).unwrap();
     drop(opened);
@@ -248,7 +241,7 @@ fn only_the_last_segment_has_zeros_after_its_records() {
 
 #[test]
 fn a_snapshot_that_was_written_before_is_used_when_it_is_recorded() {
-    let dir = Dir::new("taken");
+    let dir = Dir::new();
     let mut storage = dir.open().unwrap().storage;
     storage.write(vec![entries(1..=9, 1)]).unwrap();
     let taken = snapshot(5, 1).snapshot.unwrap();
@@ -264,8 +257,8 @@ fn a_snapshot_that_was_written_before_is_used_when_it_is_recorded() {
 
 #[test]
 fn a_missing_segment_is_refused() {
-    let dir = Dir::new("missing");
-    let mut storage = open(&dir.0, 1).unwrap().storage;
+    let dir = Dir::new();
+    let mut storage = open(&dir.path, 1).unwrap().storage;
     for index in 1..=4 {
         storage.write(vec![entries(index..=index, 1)]).unwrap();
     }
@@ -284,8 +277,8 @@ fn a_missing_segment_is_refused() {
 
 #[test]
 fn a_deleted_segment_may_reappear_after_a_crash() {
-    let dir = Dir::new("undeleted");
-    let mut storage = open(&dir.0, 1).unwrap().storage;
+    let dir = Dir::new();
+    let mut storage = open(&dir.path, 1).unwrap().storage;
     for index in 1..=4 {
         storage.write(vec![entries(index..=index, 1)]).unwrap();
     }
@@ -301,7 +294,7 @@ fn a_deleted_segment_may_reappear_after_a_crash() {
 
 #[test]
 fn an_installed_snapshot_replaces_the_log() {
-    let dir = Dir::new("install");
+    let dir = Dir::new();
     let mut storage = dir.open().unwrap().storage;
     storage.write(vec![entries(1..=9, 1)]).unwrap();
     storage.write(vec![installed(20, 3), entries(21..=22, 3)]).unwrap();
@@ -314,7 +307,7 @@ fn a_crash_before_a_snapshot_is_recorded_leaves_a_matching_log() {
     for (name, logged, left) in
         [("short", 1..=5, vec![]), ("matching", 1..=9, vec![(8, 1), (9, 1)]), ("conflicting", 1..=9, vec![])]
     {
-        let dir = Dir::new(&format!("no-note-{name}"));
+        let dir = Dir::new();
         let mut storage = dir.open().unwrap().storage;
         storage.write(vec![entries(logged, 1)]).unwrap();
         let without_note = std::fs::read(dir.log()).unwrap();
@@ -335,9 +328,9 @@ fn a_crash_before_a_snapshot_is_recorded_leaves_a_matching_log() {
 
 #[test]
 fn temporary_files_of_a_crash_are_removed() {
-    let dir = Dir::new("tmp");
+    let dir = Dir::new();
     drop(dir.open().unwrap());
-    let half = dir.0.join("snap-0000000000000009-0000000000000001.tmp");
+    let half = dir.path.join("snap-0000000000000009-0000000000000001.tmp");
     std::fs::write(&half, b"half").unwrap();
     drop(dir.open().unwrap());
     assert!(!half.exists());
@@ -350,7 +343,7 @@ fn temporary_files_of_a_crash_are_removed() {
 
 #[test]
 fn a_damaged_or_lost_snapshot_is_refused() {
-    let dir = Dir::new("bad-snapshot");
+    let dir = Dir::new();
     let mut storage = dir.open().unwrap().storage;
     storage.write(vec![entries(1..=9, 1), snapshot(5, 1)]).unwrap();
     drop(storage);
@@ -370,8 +363,8 @@ fn a_damaged_or_lost_snapshot_is_refused() {
 
 #[test]
 fn an_incomplete_new_segment_is_created_again_with_the_vote() {
-    let dir = Dir::new("torn-segment");
-    let mut storage = open(&dir.0, 1).unwrap().storage;
+    let dir = Dir::new();
+    let mut storage = open(&dir.path, 1).unwrap().storage;
     storage.write(vec![vote(5, 3), entries(1..=1, 5)]).unwrap();
     storage.write(vec![snapshot(1, 5)]).unwrap();
     storage.write(vec![entries(2..=2, 5)]).unwrap();
@@ -379,7 +372,7 @@ fn an_incomplete_new_segment_is_created_again_with_the_vote() {
     let last = dir.log();
     let whole = std::fs::read(&last).unwrap();
     let sequence = u64::from_str_radix(&last.file_stem().unwrap().to_str().unwrap()[4..], 16).unwrap();
-    let next = dir.0.join(format!("wal-{:016x}.log", sequence + 1));
+    let next = dir.path.join(format!("wal-{:016x}.log", sequence + 1));
     for cut in 0..24 {
         std::fs::write(&next, &whole[..cut]).unwrap();
         let opened = dir.open().unwrap();
@@ -399,7 +392,7 @@ fn an_incomplete_new_segment_is_created_again_with_the_vote() {
 
 #[test]
 fn two_nodes_cannot_share_a_directory() {
-    let dir = Dir::new("lock");
+    let dir = Dir::new();
     let opened = dir.open().unwrap();
     let error = dir.open().map(drop).expect_err("the first one still runs");
     assert!(matches!(error, StorageError::Locked { .. }), "{error}");
@@ -409,7 +402,7 @@ fn two_nodes_cannot_share_a_directory() {
 
 #[test]
 fn waiting_writes_share_a_sync_and_the_last_one_is_reported() {
-    let dir = Dir::new("group");
+    let dir = Dir::new();
     let (report, reports) = std::sync::mpsc::channel();
     let writer = Writer::start(dir.open().unwrap().storage, move |outcome| {
         report.send(outcome.unwrap()).unwrap();

@@ -12,6 +12,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use evidence::history::NodeId;
 use evidence::history::trace::{Trace, TraceLine};
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 /// A timeout that no passing test reaches.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
@@ -50,7 +51,7 @@ pub(crate) struct Node {
 
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
-    dir: PathBuf,
+    dir: TempDir,
 }
 
 impl Cluster {
@@ -63,12 +64,11 @@ impl Cluster {
 
     /// Starts a cluster without waiting for a leader.
     pub(crate) fn start(name: &str, nodes: u64, more: &[&str]) -> Self {
-        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&dir);
+        let dir = TempDir::with_prefix_in(name, env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
         let peers: Vec<String> = (1..=nodes).map(|id| format!("{id}={}", free_address())).collect();
         let nodes = (1..=nodes)
             .map(|id| {
-                let node_dir = dir.join(format!("n{id}"));
+                let node_dir = dir.path().join(format!("n{id}"));
                 std::fs::create_dir_all(&node_dir).unwrap();
                 let client = free_address();
                 let trace = node_dir.join("trace.jsonl");
@@ -130,9 +130,8 @@ impl Drop for Cluster {
             node.kill();
         }
         if std::thread::panicking() {
-            eprintln!("the nodes' files are in {}", self.dir.display());
-        } else {
-            let _ = std::fs::remove_dir_all(&self.dir);
+            eprintln!("the nodes' files are in {}", self.dir.path().display());
+            self.dir.disable_cleanup(true);
         }
     }
 }

@@ -370,7 +370,8 @@ mod tests {
 
     #[tokio::test]
     async fn children_of_a_client_program_are_killed_with_it() {
-        let path = std::env::temp_dir().join(format!("lines-children-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let path = scratch.path().join("output");
         let script = format!("sleep 60 & echo $! > {}; echo '{READY}'; wait", path.display());
         let mut client = client(&script, Duration::from_millis(10));
         assert!(matches!(client.invoke(&write()).await, Completion::Info { .. }));
@@ -385,7 +386,6 @@ mod tests {
             assert!(std::time::Instant::now() < deadline, "the child still runs");
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        std::fs::remove_file(path).expect("the test created the file");
     }
 
     #[tokio::test]
@@ -451,7 +451,8 @@ mod tests {
     async fn a_new_program_is_started_after_a_timeout() {
         // Each client program appends a line to the same file when it starts. If the file then contains only one line,
         // the client program is the first one, and never responds.
-        let starts = std::env::temp_dir().join(format!("lines-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let starts = scratch.path().join("output");
         let script = format!(
             r#"echo '{READY}'; echo >> {0}; [ "$(wc -l < {0})" = 1 ] && exec sleep 60
                read -r line; echo '{{"type":"ok","reply":"write"}}'; sleep 60"#,
@@ -460,6 +461,5 @@ mod tests {
         let mut client = client(&script, Duration::from_secs(2));
         assert!(matches!(client.invoke(&write()).await, Completion::Info { .. }));
         assert_eq!(client.invoke(&write()).await, Completion::Ok(Reply::Write));
-        std::fs::remove_file(starts).expect("the test created the file");
     }
 }

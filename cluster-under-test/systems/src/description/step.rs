@@ -6,13 +6,13 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use evidence::text::log_lines::printable;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
+use tempfile::NamedTempFile;
 
 use super::calculation::Condition;
 use super::pattern::{Pattern, Subject};
@@ -161,13 +161,12 @@ impl Step {
 type Attempt = Result<(bool, String, String), String>;
 
 fn run(values: Placeholders<'_>, field: &str, command: &[CommandArgument], limit: Duration) -> Attempt {
-    static CALLS: AtomicU64 = AtomicU64::new(0);
-    let call = CALLS.fetch_add(1, Ordering::Relaxed);
     // With files instead of pipes, neither a long output nor a child in the background can block.
-    let paths =
-        ["out", "err"].map(|stream| values.node.trace.with_file_name(format!("step-{call}.{stream}")));
+    let create =
+        || NamedTempFile::new_in(values.node.trace.with_file_name("")).map_err(|error| error.to_string());
+    let files = [create()?, create()?];
     let wait = |mut command: Command| {
-        command.stdin(Stdio::null()).stdout(File::create(&paths[0])?).stderr(File::create(&paths[1])?);
+        command.stdin(Stdio::null()).stdout(files[0].reopen()?).stderr(files[1].reopen()?);
         let mut child = command.process_group(0).spawn()?;
         let deadline = Instant::now() + limit;
         while child.try_wait()?.is_none() {
@@ -181,10 +180,8 @@ fn run(values: Placeholders<'_>, field: &str, command: &[CommandArgument], limit
         child.wait()
     };
     let status = values.command(field, command).and_then(wait);
-    let [output, errors] = paths.map(|path| {
-        let bytes = fs::read(&path).and_then(|bytes| fs::remove_file(&path).map(|()| bytes));
-        String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
-    });
+    let [output, errors] =
+        files.map(|file| String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).into_owned());
     match status {
         Ok(status) if status.success() => Ok((true, output, errors)),
         Ok(status) => Ok((false, output, format!("{} ({status})", errors.trim()))),

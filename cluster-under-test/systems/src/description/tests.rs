@@ -26,13 +26,10 @@ const GOOD: &str = r#"
     "#;
 
 fn read(text: &str) -> Result<DescriptionFile> {
-    static NEXT: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
-    let number = NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-    let path = std::env::temp_dir().join(format!("description-{}-{number}.toml", std::process::id()));
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let path = scratch.path().join("description.toml");
     std::fs::write(&path, text).expect("a temporary file");
-    let read = DescriptionFile::read(&path);
-    std::fs::remove_file(path).expect("the test created it");
-    read
+    DescriptionFile::read(&path)
 }
 
 #[test]
@@ -68,7 +65,7 @@ fn errors_name_the_file_and_the_field() {
     let check = |from: &str, to: &str, expected: &[&str]| {
         assert!(GOOD.contains(from), "{from}");
         let error = read(&GOOD.replace(from, to)).expect_err(to);
-        for text in expected.iter().chain(&["description-"]) {
+        for text in expected.iter().chain(&["description.toml"]) {
             assert!(error.message.contains(text), "missing `{text}` in {error}");
         }
         assert!(error.help.is_some_and(|help| help.contains("docs/description.md")));

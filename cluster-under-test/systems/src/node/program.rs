@@ -94,7 +94,8 @@ mod tests {
 
     #[test]
     fn a_changed_program_is_detected() {
-        let path = std::env::temp_dir().join(format!("program-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let path = scratch.path().join("program");
         std::fs::write(&path, "abc").expect("a temporary file");
         let program = Program {
             sha256: sha256(&path).expect("the file exists"),
@@ -114,6 +115,5 @@ mod tests {
         assert_eq!(own.version, own.sha256[..8]);
         assert!(!own.renew().expect("the file exists"));
         own.verify().expect("the hash was updated");
-        std::fs::remove_file(path).expect("the test created the file");
     }
 }

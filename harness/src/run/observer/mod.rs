@@ -272,7 +272,8 @@ mod tests {
 
     #[test]
     fn leadership_is_read_from_the_traces_as_they_grow() {
-        let path = std::env::temp_dir().join(format!("observer-{}.jsonl", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let path = scratch.path().join("trace.jsonl");
         let mut trace = File::create(&path).expect("a temporary file");
         let observe = Observe::Trace(path.clone());
         let observed =
@@ -298,6 +299,5 @@ mod tests {
         trace.write_all(&line(Role::Leader, 5)).expect("write");
         wait(Some((NodeId(2), 5)));
         assert_eq!(observer.counts().get("leader_changes", Some(NodeId(2))), 1);
-        std::fs::remove_file(path).expect("the temporary file is ours");
     }
 }

@@ -211,8 +211,8 @@ mod tests {
 
     #[test]
     fn a_log_is_translated_and_timestamps_outside_the_read_interval_are_replaced() {
-        let dir = std::env::temp_dir().join(format!("source-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).expect("a temporary directory");
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let dir = scratch.path();
         let (log, trace) = (dir.join("stderr.log"), dir.join("trace.jsonl"));
         let observe = Observe::Log { logs: vec![log.clone()], translator: Box::new(LeaderTerms) };
         let mut source =
@@ -237,14 +237,13 @@ mod tests {
         // The conversion reads the two clocks one after the other, so the converted timestamp is slightly late. But the
         // timestamp is still before the end of the read.
         assert!(stamps[0] >= before_ns && stamps[0] < stamps[1], "{stamps:?} after {before_ns}");
-        std::fs::remove_dir_all(dir).expect("the directory is ours");
     }
 
     /// If a node is restarted at once, the next read returns lines from before and after the restart.
     #[test]
     fn the_exit_event_is_between_the_lines_before_and_after_a_restart() {
-        let dir = std::env::temp_dir().join(format!("source-exit-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).expect("a temporary directory");
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let dir = scratch.path();
         let (log, trace) = (dir.join("stderr.log"), dir.join("trace.jsonl"));
         let append = |path: &PathBuf, text: &str| {
             let mut file = File::options().append(true).create(true).open(path).expect("a file");
@@ -285,6 +284,5 @@ mod tests {
         append(&trace, &line(23));
         source.exit().expect("the trace");
         assert_eq!(events(), expected);
-        std::fs::remove_dir_all(dir).expect("the directory is ours");
     }
 }

@@ -131,7 +131,8 @@ mod tests {
 
     #[test]
     fn a_last_line_is_read_once_and_without_colours_unless_a_buffer_has_cut_it() {
-        let path = std::env::temp_dir().join(format!("harness-last-line-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let path = scratch.path().join("log");
         let mut file = File::create(&path).expect("a log");
         let mut tail = Tail::new(path.clone());
         let mut read_after = |text: &str| {
@@ -145,12 +146,12 @@ mod tests {
         assert_eq!(read_after("\nterm"), "term\n");
         assert_eq!(read_after("=5\n"), "term=5\n");
         assert_eq!(read_after(&"1".repeat(BUFFER_BYTES)), "");
-        std::fs::remove_file(path).expect("the file is ours");
     }
 
     #[test]
     fn an_endless_line_does_not_exhaust_the_memory() {
-        let path = std::env::temp_dir().join(format!("harness-endless-line-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let path = scratch.path().join("log");
         let mut file = File::options().create(true).append(true).open(&path).expect("a log");
         let mut tail = GrowingFile::new(path.clone());
         for _ in 0..8 {
@@ -160,6 +161,5 @@ mod tests {
         }
         file.write_all(b"\nnext\n").expect("there is room");
         assert!(tail.read().expect("the log").ends_with(b"x\nnext\n"));
-        std::fs::remove_file(path).expect("the file is ours");
     }
 }

@@ -8,8 +8,6 @@ use std::process::{Command, Stdio};
 use nemesis::clock::{Clock, ClockChange, ClockLevel, NodeClock};
 use test_runner::{ignore, require_program, tests};
 
-use crate::support::Directory;
-
 tests!(Clocks, OnHost: jvm, c_dynamic, c_static, rust_static, go_static, python);
 
 fn c_dynamic() {
@@ -45,8 +43,8 @@ fn source(name: &str) -> PathBuf {
 }
 
 fn compiled(name: &str, compiler: &str, arguments: &[&str]) {
-    let directory = Directory::new();
-    let program = directory.0.join("clocks");
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let program = directory.path().join("clocks");
     let mut command = Command::new(compiler);
     command.args(arguments).arg(&program).arg(source(name)).env("CGO_ENABLED", "0");
     match command.stdin(Stdio::null()).output() {

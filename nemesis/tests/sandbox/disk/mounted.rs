@@ -15,7 +15,6 @@ use test_runner::{again, tests};
 
 use super::program::{HOUR, KILLED_HARNESS, Mounted, rule};
 use crate::common::eventually;
-use crate::support::Directory;
 
 tests!(
     Disks, InSandbox:
@@ -255,10 +254,10 @@ fn a_write_beyond_the_capacity_fails_and_is_counted(_: &Sandbox) {
 fn a_dump_contains_the_files_that_programs_see(_: &Sandbox) {
     let mounted = Mounted::new();
     mounted.run("mkdir d; write d/a 0 1; write b 0 2; sync b");
-    let to = Directory::new();
-    mounted.disk.dump_to(&to.0).expect("it can be written");
-    assert_eq!(fs::read_to_string(to.0.join("d/a")).expect("it is there"), "1");
-    assert_eq!(fs::read_to_string(to.0.join("b")).expect("it is there"), "2");
+    let to = tempfile::tempdir().expect("a temporary directory");
+    mounted.disk.dump_to(to.path()).expect("it can be written");
+    assert_eq!(fs::read_to_string(to.path().join("d/a")).expect("it is there"), "1");
+    assert_eq!(fs::read_to_string(to.path().join("b")).expect("it is there"), "2");
     assert!(
         mounted.disk.journal().contains("data/b: writes 1, written bytes 1, syncs 1,"),
         "{}",
@@ -269,7 +268,7 @@ fn a_dump_contains_the_files_that_programs_see(_: &Sandbox) {
 fn a_dropped_disk_leaves_no_mount(_: &Sandbox) {
     let mounts = || fs::read_to_string("/proc/self/mountinfo").expect("it is readable");
     let mounted = Mounted::new();
-    let at = mounted.at.0.display().to_string();
+    let at = mounted.at.path().display().to_string();
     assert!(mounts().contains(&at));
     // The mount is removed even if a process still has a file open on the disk. The kernel keeps the detached file
     // system for this process.

@@ -12,7 +12,6 @@ use nemesis::net::{Request, enter};
 use test_runner::{again, tun};
 
 use crate::common::eventually;
-use crate::support::Directory;
 
 pub(crate) const ROLE: &str = "disk-program";
 
@@ -23,7 +22,7 @@ const STOPPED: i32 = 74;
 pub(crate) struct Mounted {
     // `disk` must be dropped before `at`, because a directory cannot be removed while a disk is mounted on it.
     pub(crate) disk: Disk,
-    pub(crate) at: Directory,
+    pub(crate) at: tempfile::TempDir,
 }
 
 impl Mounted {
@@ -32,8 +31,8 @@ impl Mounted {
     }
 
     pub(crate) fn with_capacity(bytes: u64) -> Self {
-        let at = Directory::new();
-        let disk = Disk::mount(Path::new(DEVICE), &at.0, bytes).unwrap_or_else(|error| panic!("{error}"));
+        let at = tempfile::tempdir().expect("a temporary directory");
+        let disk = Disk::mount(Path::new(DEVICE), at.path(), bytes).unwrap_or_else(|error| panic!("{error}"));
         Self { disk, at }
     }
 
@@ -79,7 +78,7 @@ pub(crate) fn killed_harness(end: &str) -> ExitCode {
     let request = Request { tun: tun(), host_listeners: Vec::new() };
     let _sandbox = enter(&request).unwrap_or_else(|error| panic!("{error}; {}", error.help()));
     let mounted = Mounted::new();
-    println!("{}", mounted.at.0.display());
+    println!("{}", mounted.at.path().display());
     let id = mounted.disk.arm(rule(DiskOperation::Fsync, "*", DiskAction::Delay(HOUR)));
     // This child keeps the pipe to the test open until the child exits.
     let mut child = program(&mounted.disk.data(), "write log 0 x; sync log").spawn().expect("its own binary");

@@ -18,7 +18,6 @@ use nix::sys::socket::{
 use test_runner::tests;
 
 use crate::common::eventually;
-use crate::support::Directory;
 
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
@@ -437,8 +436,8 @@ fn a_node_process_runs_in_its_own_network(sandbox: &Sandbox) {
 }
 
 fn a_capture_contains_the_sent_packets(sandbox: &Sandbox) {
-    let directory = Directory::new();
-    let path = directory.0.join("network.pcap");
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = directory.path().join("network.pcap");
     let options = NetworkOptions { pcap: Some(path.clone()), ..NetworkOptions::default() };
     let network = sandbox.network(&[N1, N2], options).expect("the temporary directory is writable");
     network.set(N1, N2, Rule::BLOCK);
