@@ -8,11 +8,12 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{fs, thread};
 
 use checkers::Budget;
 use checkers::finding::Stop;
+use nemesis::os::proc::resident_bytes;
 
 use crate::spec::Span;
 
@@ -71,7 +72,7 @@ impl CheckLimits {
         let started = Instant::now();
         let mut reached: Option<(String, Instant)> = None;
         loop {
-            let used = memory().unwrap_or(0);
+            let used = resident_bytes().unwrap_or(0);
             if let Some((limit, since)) = &reached {
                 if since.elapsed() >= GRACE
                     || self.memory.is_some_and(|limit| used >= limit.saturating_add(limit / 10))
@@ -94,13 +95,6 @@ impl CheckLimits {
         }
         reached.map(|(limit, _)| limit)
     }
-}
-
-/// Returns the memory of this process in bytes (`VmRSS` in proc_pid_status(5)).
-fn memory() -> Option<u64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok().map(|kilobytes| kilobytes << 10)
 }
 
 /// Parses `500M` or `4G`.

@@ -58,6 +58,8 @@
 use std::fmt;
 use std::io;
 
+use nix::sys::time::TimeValLike;
+
 mod child;
 #[cfg_attr(not(target_arch = "x86_64"), path = "elsewhere.rs")]
 mod node;
@@ -205,10 +207,5 @@ fn now_ns(id: i32) -> io::Result<i64> {
     if let Some(ns) = stepped::now_ns(id) {
         return Ok(ns);
     }
-    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the kernel writes only to `time`.
-    match unsafe { libc::clock_gettime(id, &raw mut time) } {
-        0 => Ok(time.tv_sec * 1_000_000_000 + time.tv_nsec),
-        _ => Err(io::Error::last_os_error()),
-    }
+    Ok(nix::time::ClockId::from_raw(id).now()?.num_nanoseconds())
 }

@@ -13,6 +13,8 @@ use std::path::Path;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::net::if_::if_nametoindex;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
+use procfs_core::FromRead;
+use procfs_core::net::InterfaceDeviceStatus;
 
 use super::netlink;
 use super::step::{InStep, SetupStep, StepError};
@@ -58,8 +60,12 @@ pub(super) fn create(tun: &Path, address: Ipv4Addr, mtu: u16) -> Result<OwnedFd,
 /// Returns the number of packets that `tun0` has dropped because its queue was full. Reads the counter of the `tun0` in
 /// the network namespace of the current thread.
 pub(super) fn dropped() -> io::Result<u64> {
-    let table = fs::read_to_string("/proc/thread-self/net/dev")?;
-    transmit_drops(&table).ok_or_else(|| io::Error::other(format!("no {NAME} in /proc/net/dev")))
+    let devices = InterfaceDeviceStatus::from_file("/proc/thread-self/net/dev").map_err(io::Error::other)?;
+    devices
+        .0
+        .get(NAME)
+        .map(|tun| tun.sent_drop)
+        .ok_or_else(|| io::Error::other(format!("no {NAME} in /proc/net/dev")))
 }
 
 /// Disables IPv6, so that the kernel does not send IPv6 router solicitations to the switch. An error is ignored,
@@ -120,26 +126,4 @@ fn set_queue_length() -> nix::Result<()> {
     let link = [[0; 4], index.to_ne_bytes(), [0; 4], [0; 4]].concat();
     let length = netlink::attribute(libc::IFLA_TXQLEN, &QUEUE_PACKETS.to_ne_bytes());
     netlink::request(libc::RTM_NEWLINK, 0, &[link, length].concat())
-}
-
-/// Reads the number of dropped packets from `/proc/net/dev`. The number of dropped packets is the twelfth number in the
-/// line of `tun0`, after eight receive counters and the numbers of transmitted bytes, packets and errors.
-fn transmit_drops(table: &str) -> Option<u64> {
-    let line = table.lines().find_map(|line| line.trim_start().strip_prefix(NAME)?.strip_prefix(':'))?;
-    line.split_whitespace().nth(11)?.parse().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn drops_are_read_from_the_right_column() {
-        let table = "Inter-|   Receive                                                |  Transmit\n \
-             face |bytes    packets errs drop fifo frame compressed multicast|bytes    packets errs drop fifo colls\n    \
-             lo:       1       2    3    4    5     6          7         8        9       10   11   12   13    14\n  \
-             tun0:     21      22   23   24   25    26         27        28       29       30   31   32   33    34\n";
-        assert_eq!(transmit_drops(table), Some(32));
-        assert_eq!(transmit_drops("lo: 1 2 3 4 5 6 7 8 9 10 11 12\n"), None);
-    }
 }

@@ -27,6 +27,7 @@ use nix::sys::prctl::{set_child_subreaper, set_name, set_pdeathsig};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::waitpid;
 use nix::unistd::{ForkResult, Pid, fork, geteuid, pipe2, setpgid};
+use procfs_core::process::Stat;
 
 use super::network::{Network, NetworkError, NetworkOptions};
 use super::step::{InStep, SetupStep, StepError};
@@ -311,12 +312,9 @@ fn become_guardian(parent_alive: &OwnedFd, mark: ProcessMark) -> io::Result<()> 
 
 /// Removes the command line of this process from `/proc`, where `pkill -f` reads it.
 fn erase_arguments() -> io::Result<()> {
-    let stat = std::fs::read_to_string("/proc/self/stat")?;
-    // These are the fields 48 and 49 of proc_pid_stat(5). The name in field 2 has no space.
-    let mut bounds = stat.split(' ').skip(47).map(str::parse::<u64>);
-    let (Some(Ok(start)), Some(Ok(end))) = (bounds.next(), bounds.next()) else {
-        return Err(io::ErrorKind::InvalidData.into());
-    };
+    let stat = crate::os::proc::parse::<Stat>("/proc/self/stat")?;
+    let (start, end) =
+        stat.and_then(|stat| stat.arg_start.zip(stat.arg_end)).ok_or(io::ErrorKind::InvalidData)?;
     let memory = std::fs::File::options().write(true).open("/proc/self/mem")?;
     memory.write_all_at(&vec![0; (end - start) as usize], start)
 }

@@ -6,7 +6,7 @@
 
 use std::fs;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpStream};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
@@ -15,6 +15,8 @@ use evidence::history::NodeId;
 use nix::errno::Errno;
 use nix::net::if_::if_nametoindex;
 use nix::sys::socket::{getsockopt, sockopt};
+use procfs_core::net::TcpNetEntries;
+use procfs_core::{ExplicitSystemInfo, FromReadSI};
 use serde::{Deserialize, Serialize};
 
 use super::Link;
@@ -202,21 +204,28 @@ pub struct Resets {
 }
 
 /// Returns the local and remote addresses of the connections over IPv4 in the namespace of the current thread that can
-/// still send data or a FIN. The format is described in the kernel's `Documentation/networking/proc_net_tcp.rst`.
+/// still send data or a FIN.
 pub(super) fn connections() -> io::Result<Vec<(SocketAddrV4, SocketAddrV4)>> {
-    /// `ESTABLISHED`, `FIN_WAIT1`, `CLOSE_WAIT`, `LAST_ACK` and `CLOSING`.
-    const OPEN: [&str; 5] = ["01", "04", "08", "09", "0B"];
-    let address = |text: &str| {
-        let (host, port) = text.split_once(':')?;
-        let host =
-            u32::from_str_radix(host.strip_prefix("0000000000000000FFFF0000").unwrap_or(host), 16).ok()?;
-        Some(SocketAddrV4::new(host.to_ne_bytes().into(), u16::from_str_radix(port, 16).ok()?))
+    use procfs_core::net::TcpState::{CloseWait, Closing, Established, FinWait1, LastAck};
+    // The parser uses only the byte order.
+    let machine = ExplicitSystemInfo {
+        is_little_endian: cfg!(target_endian = "little"),
+        boot_time_secs: 0,
+        ticks_per_second: 0,
+        page_size: 0,
     };
-    let read = |name| fs::read_to_string(format!("/proc/thread-self/net/{name}"));
-    let table = read("tcp")? + &read("tcp6").unwrap_or_default();
-    let connection = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        [_, local, remote, state, ..] if OPEN.contains(&state) => address(local).zip(address(remote)),
-        _ => None,
+    let read = |name| {
+        TcpNetEntries::from_file(format!("/proc/thread-self/net/{name}"), &machine).map(|table| table.0)
     };
-    Ok(table.lines().filter_map(connection).collect())
+    let mut sockets = read("tcp").map_err(io::Error::other)?;
+    sockets.extend(read("tcp6").unwrap_or_default());
+    sockets.retain(|socket| matches!(socket.state, Established | FinWait1 | CloseWait | LastAck | Closing));
+    let ipv4 = |address| match address {
+        SocketAddr::V4(address) => Some(address),
+        SocketAddr::V6(address) => Some(SocketAddrV4::new(address.ip().to_ipv4_mapped()?, address.port())),
+    };
+    Ok(sockets
+        .iter()
+        .filter_map(|socket| ipv4(socket.local_address).zip(ipv4(socket.remote_address)))
+        .collect())
 }

@@ -13,6 +13,8 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::Pid;
+use procfs_core::FromRead;
+use procfs_core::process::{self, MMapPath, MemoryMap, MemoryMaps, Status};
 
 use crate::os::Pidfd;
 
@@ -54,11 +56,28 @@ impl Stat {
     }
 }
 
-/// The end of a thread's `status` file, with its numbers of context switches; `None` unless the thread is stopped.
-pub(crate) fn switches_if_stopped(thread: u32) -> Option<String> {
-    let status = fs::read_to_string(format!("/proc/{thread}/status")).ok()?;
-    let (head, switches) = status.split_once("voluntary_ctxt_switches")?;
-    head.to_lowercase().contains("state:\tt").then(|| switches.to_owned())
+/// The numbers of voluntary and other context switches of a thread; `None` unless the thread is stopped.
+pub(crate) fn switches_if_stopped(thread: u32) -> Option<(u64, u64)> {
+    let status: Status = parse(format!("/proc/{thread}/status")).ok()??;
+    let switches = status.voluntary_ctxt_switches.zip(status.nonvoluntary_ctxt_switches);
+    switches.filter(|_| status.state.starts_with(['T', 't']))
+}
+
+/// The resident memory of this process, in bytes.
+pub fn resident_bytes() -> Option<u64> {
+    Some(parse::<Status>("/proc/self/status").ok()??.vmrss? << 10)
+}
+
+/// The mappings of a process whose path contains `name`; empty if there is no such process.
+///
+/// # Errors
+///
+/// As for [`stat`].
+pub fn mappings(pid: Pid, name: &str) -> io::Result<Vec<MemoryMap>> {
+    let Some(number) = in_proc(pid)? else { return Ok(Vec::new()) };
+    let all = parse::<MemoryMaps>(format!("/proc/{number}/maps"))?.into_iter().flatten();
+    let has_name = |map: &MemoryMap| matches!(&map.pathname, MMapPath::Path(path) if path.to_string_lossy().contains(name));
+    Ok(all.filter(has_name).collect())
 }
 
 /// The path of the `stat` file of a process, for receipts and messages.
@@ -138,9 +157,8 @@ pub(crate) fn pid_of(number: i32) -> io::Result<Option<Pid>> {
     // `NSpid` lists one pid of the process for each nested pid namespace, beginning with the namespace of the mounted
     // `/proc`. The last pid of the harness itself shows which position in `NSpid` belongs to the harness's namespace.
     let pids = |process: &str| -> io::Result<Vec<i32>> {
-        let text = read_text(Path::new(&format!("/proc/{process}/status")))?.unwrap_or_default();
-        let pids = text.lines().find_map(|line| line.strip_prefix("NSpid:")).unwrap_or_default();
-        Ok(pids.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect())
+        let status = parse::<Status>(format!("/proc/{process}/status"))?;
+        Ok(status.and_then(|status| status.nspid).unwrap_or_default())
     };
     let our_level = pids("self")?.len().saturating_sub(1);
     Ok(pids(&number.to_string())?.get(our_level).copied().map(Pid::from_raw))
@@ -163,8 +181,20 @@ fn in_proc(pid: Pid) -> io::Result<Option<Pid>> {
 }
 
 fn read(path: &Path) -> io::Result<Option<Stat>> {
-    let invalid = || within(path, &io::Error::other("the line does not have the format of proc_pid_stat(5)"));
-    read_text(path)?.map(|line| parse(line.as_bytes()).ok_or_else(invalid)).transpose()
+    Ok(parse(path)?.map(|stat: process::Stat| Stat {
+        id: stat.pid.cast_unsigned(),
+        state: stat.state,
+        start_ticks: stat.starttime,
+        cpu_ticks: stat.utime + stat.stime,
+    }))
+}
+
+/// Parses a file of the mounted `/proc`; `None` if its process has ended. Unlike [`FromRead::from_file`], this function
+/// accepts names of programs and files that are not UTF-8.
+pub(crate) fn parse<T: FromRead>(path: impl AsRef<Path>) -> io::Result<Option<T>> {
+    let path = path.as_ref();
+    let parsed = read_text(path)?.map(|text| T::from_read(text.as_bytes()));
+    parsed.transpose().map_err(|error| within(path, &io::Error::other(error)))
 }
 
 /// Reads a file; `None` if its process has ended.
@@ -186,37 +216,16 @@ fn within(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("read {}: {error}", path.display()))
 }
 
-/// Parses the fields 1 (pid), 3 (state), 14 (utime), 15 (stime) and 22 (starttime), as numbered in proc_pid_stat(5).
-fn parse(line: &[u8]) -> Option<Stat> {
-    // The second field is the program's name in parentheses, and this name may contain spaces and parentheses. So the
-    // later fields are counted from the last closing parenthesis.
-    let name_end = line.iter().rposition(|&byte| byte == b')')?;
-    let rest = std::str::from_utf8(line.get(name_end + 1..)?).ok()?;
-    let fields = rest.split_ascii_whitespace().collect::<Vec<_>>();
-    let field = |number: usize| fields.get(number - 3).copied();
-    let ticks = |number: usize| field(number)?.parse::<u64>().ok();
-    Some(Stat {
-        id: std::str::from_utf8(line.split(|&byte| byte == b' ').next()?).ok()?.parse().ok()?,
-        state: field(3)?.chars().next()?,
-        start_ticks: ticks(22)?,
-        cpu_ticks: ticks(14)? + ticks(15)?,
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_name_with_parentheses_and_spaces_does_not_shift_the_fields() {
-        let line = b"77 (a) R 1 (b) T 1 77 77 0 -1 4194304 100 0 0 0 12 5 0 0 20 0 1 0 98765 1000 50 0\n";
-        assert_eq!(parse(line), Some(Stat { id: 77, state: 'T', start_ticks: 98_765, cpu_ticks: 17 }));
-    }
-
-    #[test]
-    fn a_short_line_is_rejected() {
-        assert_eq!(parse(b"77 (sh) S 1 77"), None);
-        assert_eq!(parse(b""), None);
+    fn the_name_of_a_thread_may_contain_any_bytes() {
+        nix::sys::prctl::set_name(c"a) T 1 (b:\xff").expect("a thread may rename itself");
+        let stat = read(Path::new("/proc/thread-self/stat")).expect("it is valid").expect("it exists");
+        assert_eq!(stat.state, 'R');
+        assert!(parse::<Status>("/proc/thread-self/status").expect("it is valid").is_some());
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use procfs_core::process::Status;
 
 nix::ioctl_readwrite!(receive_call, b'!', 0, libc::seccomp_notif);
 nix::ioctl_readwrite!(send_result, b'!', 1, libc::seccomp_notif_resp);
@@ -146,8 +147,8 @@ impl CallListener {
 impl SystemCall {
     /// The link in `/proc` to a descriptor of the caller's process. It outlasts the calling thread.
     pub(crate) fn descriptor(&self, number: i32) -> PathBuf {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.thread)).unwrap_or_default();
-        let process = status.lines().find_map(|line| line.strip_prefix("Tgid:")?.trim().parse().ok());
+        let status = super::proc::parse::<Status>(format!("/proc/{}/status", self.thread));
+        let process = status.ok().flatten().map(|status| status.tgid.cast_unsigned());
         format!("/proc/{}/fd/{number}", process.unwrap_or(self.thread)).into()
     }
 

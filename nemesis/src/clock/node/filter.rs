@@ -13,6 +13,8 @@
 
 use std::io;
 
+use nix::errno::Errno;
+
 use super::waits;
 
 /// The condition under which a system call is a wait with a timeout.
@@ -119,12 +121,12 @@ fn if_pointer(nth: u32) -> Vec<libc::sock_filter> {
 pub(super) fn install(program: &mut [libc::sock_filter]) -> io::Result<()> {
     let length = program.len() as libc::c_ushort;
     let program = libc::sock_fprog { len: length, filter: program.as_mut_ptr() };
-    // SAFETY: the filter program exists until both calls have returned, and the calls change only this process.
-    let done = unsafe {
-        libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0
-            && libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &raw const program, 0, 0) == 0
-    };
-    if done { Ok(()) } else { Err(io::Error::last_os_error()) }
+    nix::sys::prctl::set_no_new_privs()?;
+    // SAFETY: the filter program exists until the call has returned, and the call changes only this process.
+    Errno::result(unsafe {
+        libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &raw const program, 0, 0)
+    })?;
+    Ok(())
 }
 
 #[cfg(test)]

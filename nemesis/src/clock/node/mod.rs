@@ -191,15 +191,8 @@ impl NodeClock {
     ///
     /// `/proc` cannot be read.
     pub fn is_mapped_by(&self, pid: Pid) -> io::Result<bool> {
-        let inode = self.page.inode()?.to_string();
-        let maps = proc::text(pid, "maps")?.unwrap_or_default();
-        // In each line of `/proc/PID/maps`, the fifth field is the inode, and the sixth field is the path: see
-        // proc_pid_maps(5).
-        Ok(maps.lines().any(|line| {
-            let fields = line.split_ascii_whitespace().collect::<Vec<_>>();
-            fields.get(4) == Some(&inode.as_str())
-                && fields.get(5).is_some_and(|path| path.starts_with("/memfd:clock"))
-        }))
+        let inode = self.page.inode()?;
+        Ok(proc::mappings(pid, "/memfd:clock")?.iter().any(|map| map.inode == inode))
     }
 
     /// Describes the programs and timers that have not followed the speed of the cluster. `processes` are those of the node.

@@ -5,11 +5,12 @@
 //! instruction in the vDSO. The process then executes only this instruction. The code of the process is not modified.
 //! If signals arrive during the system call, the harness sends them again afterwards.
 
-use std::io;
+use std::io::{self, IoSlice, IoSliceMut};
 
 use nix::errno::Errno;
 use nix::sys::ptrace;
 use nix::sys::signal::Signal;
+use nix::sys::uio::{RemoteIoVec, process_vm_readv, process_vm_writev};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
@@ -22,23 +23,14 @@ pub(super) struct Tracee(pub(super) Pid);
 
 impl Tracee {
     pub(super) fn read(self, address: u64, bytes: &mut [u8]) -> io::Result<()> {
-        let local = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
-        let remote = libc::iovec { iov_base: address as *mut libc::c_void, iov_len: bytes.len() };
-        // SAFETY: the kernel writes at most `bytes.len()` bytes to `bytes`. The remote address belongs to the traced
-        // process.
-        let done =
-            unsafe { libc::process_vm_readv(self.0.as_raw(), &raw const local, 1, &raw const remote, 1, 0) };
-        complete(done, bytes.len())
+        let remote = RemoteIoVec { base: address as usize, len: bytes.len() };
+        complete(process_vm_readv(self.0, &mut [IoSliceMut::new(bytes)], &[remote])?, remote.len)
     }
 
     /// Writes to memory that the process itself can write.
     pub(super) fn write(self, address: u64, bytes: &[u8]) -> io::Result<()> {
-        let local = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
-        let remote = libc::iovec { iov_base: address as *mut libc::c_void, iov_len: bytes.len() };
-        // SAFETY: the kernel only reads from `bytes`. The remote address belongs to the traced process.
-        let done =
-            unsafe { libc::process_vm_writev(self.0.as_raw(), &raw const local, 1, &raw const remote, 1, 0) };
-        complete(done, bytes.len())
+        let remote = RemoteIoVec { base: address as usize, len: bytes.len() };
+        complete(process_vm_writev(self.0, &[IoSlice::new(bytes)], &[remote])?, remote.len)
     }
 
     pub(super) fn read_u64(self, address: u64) -> io::Result<u64> {
@@ -107,12 +99,9 @@ impl Tracee {
     }
 }
 
-fn complete(done: isize, wanted: usize) -> io::Result<()> {
-    match usize::try_from(done) {
-        Ok(done) if done == wanted => Ok(()),
-        Ok(done) => {
-            Err(io::Error::other(format!("only {done} of {wanted} bytes of the process's memory are mapped")))
-        }
-        Err(_) => Err(io::Error::last_os_error()),
+fn complete(done: usize, wanted: usize) -> io::Result<()> {
+    if done == wanted {
+        return Ok(());
     }
+    Err(io::Error::other(format!("only {done} of {wanted} bytes of the process's memory are mapped")))
 }

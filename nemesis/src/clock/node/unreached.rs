@@ -9,7 +9,7 @@ use super::tracee::Tracee;
 use crate::os::proc;
 
 /// The offset at which a process maps the requests of an io_uring, as `/proc/PID/maps` shows it.
-const RING_REQUESTS_OFFSET: &str = "10000000";
+const RING_REQUESTS_OFFSET: u64 = 0x1000_0000;
 const RING_REQUEST_BYTES: usize = 64;
 /// `IORING_OP_TIMEOUT` and `IORING_OP_LINK_TIMEOUT`. The operation is the first byte of a request.
 const RING_TIMEOUTS: [u8; 2] = [11, 15];
@@ -65,8 +65,9 @@ pub(super) fn name(process: Pid) -> String {
 
 /// Requests reach an io_uring through shared memory, where the latest ones remain. Requests that cannot be read may be timeouts.
 fn has_ring_timeouts(process: Pid) -> bool {
-    let maps = proc::text(process, "maps").ok().flatten().unwrap_or_default();
-    for (start, end) in maps.lines().filter_map(ring_requests) {
+    let rings = proc::mappings(process, "[io_uring]").unwrap_or_default();
+    for ring in rings.iter().filter(|ring| ring.offset == RING_REQUESTS_OFFSET) {
+        let (start, end) = ring.address;
         let mut requests = vec![0; (end - start) as usize];
         if let Err(error) = Tracee(process).read(start, &mut requests) {
             return error.raw_os_error() != Some(libc::ESRCH);
@@ -76,14 +77,4 @@ fn has_ring_timeouts(process: Pid) -> bool {
         }
     }
     false
-}
-
-/// Returns the addresses in a line of `/proc/PID/maps`, if it shows the requests of an io_uring.
-fn ring_requests(line: &str) -> Option<(u64, u64)> {
-    let mut fields = line.strip_suffix("[io_uring]")?.split(' ');
-    let (start, end) = fields.next()?.split_once('-')?;
-    if fields.nth(1)? != RING_REQUESTS_OFFSET {
-        return None;
-    }
-    Some((u64::from_str_radix(start, 16).ok()?, u64::from_str_radix(end, 16).ok()?))
 }

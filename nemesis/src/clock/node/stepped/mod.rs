@@ -25,6 +25,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
+use nix::sys::personality::{self, Persona};
 use nix::sys::signal::{Signal, raise};
 use nix::unistd::{ForkResult, Pid, fork};
 
@@ -91,8 +92,7 @@ fn prepare(pages: Vec<Arc<Page>>, has_disks: bool) -> io::Result<()> {
     }
 
     // Some programs order things by their addresses. A container may refuse this.
-    // SAFETY: the call takes only an integer.
-    unsafe { libc::personality(libc::ADDR_NO_RANDOMIZE as libc::c_ulong) };
+    let _ = personality::set(Persona::ADDR_NO_RANDOMIZE);
     filter::install(&mut filter::program(&calls))?;
     for page in PAGES.get_or_init(|| pages) {
         fcntl(page.descriptor(), FcntlArg::F_SETFD(FdFlag::empty()))?;
