@@ -23,7 +23,6 @@
 //! ```
 
 pub mod cli;
-pub mod error;
 pub mod os;
 pub mod plan;
 pub mod report;
@@ -34,3 +33,5 @@ mod series;
 pub mod simulation;
 pub mod spec;
 pub mod workload;
+
+pub use systems::error;

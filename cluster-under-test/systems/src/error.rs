@@ -1,8 +1,12 @@
-//! The errors of descriptions, settings and downloads.
+//! Errors that end a command of the harness. Each error has a message, an exit status and optional advice for the user.
+//!
+//! An error is not a verdict on the system under test. If a cluster behaves incorrectly, the checkers report an
+//! anomaly, never an [`Error`].
 
-use std::fmt::Display;
-use std::io;
 use std::path::Path;
+use std::{fmt, io};
+
+use evidence::text::plain::one_line;
 
 /// What has caused an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -19,10 +23,9 @@ pub enum ErrorOrigin {
 }
 
 /// An error with advice for the user.
-#[derive(Debug, thiserror::Error)]
-#[error("{message}")]
+#[derive(Debug)]
 pub struct Error {
-    /// What has caused the error.
+    /// The origin of the error.
     pub origin: ErrorOrigin,
     /// What went wrong, as a fragment that begins with a lowercase letter.
     pub message: String,
@@ -30,22 +33,71 @@ pub struct Error {
     pub help: Option<String>,
 }
 
-pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
+/// The result of a command.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
-    pub(crate) fn usage(message: impl Display) -> Self {
+    /// Creates an error for an invalid command line or an invalid file.
+    pub fn usage(message: impl fmt::Display) -> Self {
         Self { origin: ErrorOrigin::Usage, message: message.to_string(), help: None }
     }
 
-    pub(crate) fn machine(message: impl Display) -> Self {
+    /// Creates an error for a failure of the harness or the machine.
+    pub fn harness(message: impl fmt::Display) -> Self {
         Self { origin: ErrorOrigin::Machine, message: message.to_string(), help: None }
     }
 
-    pub(crate) fn io(action: &str, path: &Path, source: &io::Error) -> Self {
-        Self::machine(format!("failed to {action} {}: {source}", path.display()))
+    /// Adds advice for the user to the error.
+    #[must_use]
+    pub fn help(mut self, help: impl fmt::Display) -> Self {
+        self.help = Some(help.to_string());
+        self
     }
 
-    pub(crate) fn help(self, help: impl Display) -> Self {
-        Self { help: Some(help.to_string()), ..self }
+    /// Puts the place of the error, such as a file, before its message.
+    #[must_use]
+    pub fn within(self, place: impl fmt::Display) -> Self {
+        Self { message: format!("{place}: {}", self.message), ..self }
+    }
+
+    /// Creates an error for a failed operation on a file or directory.
+    pub(crate) fn file(action: &str, path: &Path, source: &io::Error) -> Self {
+        Self::harness(format!("failed to {action} {}: {source}", path.display()))
+    }
+
+    /// Creates an error for a failed operation on a file or directory of the results, with advice for common causes.
+    pub fn io(action: &str, path: &Path, source: &io::Error) -> Self {
+        let error = Self::file(action, path, source);
+        match source.kind() {
+            io::ErrorKind::StorageFull => {
+                error.help("the disk is full: free some space, or write results to another directory with --results DIR")
+            }
+            io::ErrorKind::PermissionDenied => {
+                error.help("check the owner and the permissions, or write results to another directory with --results DIR")
+            }
+            _ => error,
+        }
+    }
+
+    /// Returns the exit status of a command that ends with this error.
+    pub fn exit_status(&self) -> u8 {
+        match self.origin {
+            ErrorOrigin::Usage => 254,
+            ErrorOrigin::Machine | ErrorOrigin::SlowBoot | ErrorOrigin::ExitAtBoot => 255,
+        }
     }
 }
+
+/// Every line of a displayed error has a prefix, and control characters are escaped. So a file name or an excerpt of a
+/// log in the error can neither control the terminal nor imitate a verdict.
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut lines = self.message.lines().map(one_line);
+        write!(f, "error: {}", lines.next().unwrap_or_default())?;
+        lines.try_for_each(|line| write!(f, "\n       | {line}"))?;
+        let mut help = self.help.iter().flat_map(|help| help.lines().map(one_line));
+        help.try_for_each(|line| write!(f, "\n  help: {line}"))
+    }
+}
+
+impl std::error::Error for Error {}

@@ -67,7 +67,7 @@ pub fn cache() -> Result<PathBuf> {
                 format!("other users can write to {}, which contains the programs to run", cache.display());
             Err(Error::usage(message).help("set HARNESS_CACHE to a directory of your own"))
         }
-        Ok(_) | Err(_) => std::path::absolute(&cache).map_err(|error| Error::io("find", &cache, &error)),
+        Ok(_) | Err(_) => std::path::absolute(&cache).map_err(|error| Error::file("find", &cache, &error)),
     }
 }
 

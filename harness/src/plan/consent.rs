@@ -97,7 +97,7 @@ impl Admitted<RunSpec> {
             ))
             .help(HELP));
         }
-        fetch::program(system, Some(version)).map_err(|error| Error::from(error).help(HELP))
+        fetch::program(system, Some(version)).map_err(|error| error.help(HELP))
     }
 }
 

@@ -101,7 +101,7 @@ pub(crate) fn localize(
             Some(own(find_program(&program.path, record)?))
         }
         (None, _, Some(file)) if system.download.is_empty() => {
-            Some(own(file.program_path().map_err(|error| Error::from(error).help(HELP))?))
+            Some(own(file.program_path().map_err(|error| error.help(HELP))?))
         }
         (None, Some(program), _) if keeps_version && named.system.is_none() => Some(program.clone()),
         (None, Some(program), _) if keeps_version => fetch::program(system, Some(&program.version))?,
@@ -163,7 +163,7 @@ pub(super) fn was_given(plan: &Plan, program: &Program) -> bool {
 
 fn find_system(recorded: &Plan, record: &Path) -> Result<&'static System> {
     let Some(file) = recorded.described.as_ref().filter(|file| file.path.is_absolute()) else {
-        return Ok(systems::find(&recorded.system)?);
+        return systems::find(&recorded.system);
     };
     let typed = recorded.spec.as_ref().and_then(|spec| spec.cluster.system.as_ref()).map(PathBuf::from);
     let typed = typed.filter(|path| path.is_relative() && path.is_file());
@@ -183,7 +183,7 @@ fn find_system(recorded: &Plan, record: &Path) -> Result<&'static System> {
         );
         return Err(Error::usage(message).help(HELP));
     }
-    Ok(systems::of(&recorded.system, Some(file))?)
+    systems::of(&recorded.system, Some(file))
 }
 
 fn find_program(recorded: &Path, record: &Path) -> Result<PathBuf> {

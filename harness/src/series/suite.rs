@@ -168,7 +168,7 @@ impl Suite {
         } else if let Some((_, toml)) = FILES.iter().find(|(name, _)| *name == text) {
             return Self::parse(text, toml).map(built_in);
         } else if !text.contains(['.', '/']) {
-            return Err(names::unknown("suite", text, Self::names(), "harness list suites").into());
+            return Err(names::unknown("suite", text, Self::names(), "harness list suites"));
         }
         let name = Path::new(text).file_stem().unwrap_or_default().to_string_lossy();
         let name = if names::is_plain_name(&name) { &name } else { "suite" };
@@ -199,7 +199,7 @@ impl Suite {
         if let Some(name) = wanted.iter().find(|name| !self.entries.iter().any(|entry| matches(entry, name)))
         {
             let known = self.entries.iter().map(|entry| &*entry.name);
-            return Err(names::unknown("entry", name, known, "--list").into());
+            return Err(names::unknown("entry", name, known, "--list"));
         }
         self.entries.retain(|entry| wanted.is_empty() || wanted.iter().any(|name| matches(entry, name)));
         self.is_changed |= !wanted.is_empty();
@@ -293,8 +293,7 @@ impl SuiteEntry {
                     name,
                     FINDS.iter().map(|find| &*find.name),
                     "harness suite finds --list",
-                )
-                .into());
+                ));
             }
         }
         let is_higher = self.expect.as_ref().is_some_and(|expect| expect.higher);

@@ -226,7 +226,7 @@ impl ClusterSpec {
     ///
     /// Fails if the system does not exist, or if its description is invalid.
     pub fn system(&self) -> Result<(&'static System, Option<&str>)> {
-        Ok(systems::find_version(self.system.as_deref().unwrap_or(SYSTEM))?)
+        systems::find_version(self.system.as_deref().unwrap_or(SYSTEM))
     }
 
     /// Number of nodes.

@@ -90,7 +90,7 @@ impl RunSpec {
         if let Some(name) = fields.keys().find(|name| !known.contains(name)) {
             let known = known.iter().map(|known| format!("--{known}")).collect::<Vec<_>>();
             let known = known.iter().map(String::as_str);
-            return Err(names::unknown("option", &format!("--{name}"), known, "harness test --help").into());
+            return Err(names::unknown("option", &format!("--{name}"), known, "harness test --help"));
         }
         let spec = Self::from_fields(fields.clone()).map_err(|error| {
             // Serde does not name the invalid field. An invalid field is also invalid by itself, so parse each field

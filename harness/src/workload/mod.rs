@@ -48,7 +48,7 @@ pub const WORKLOADS: &[&Workload] = &[
 
 /// Finds a workload by its name. The error suggests the most similar name.
 pub fn find(name: &str) -> Result<&'static Workload> {
-    Ok(names::find("workload", name, WORKLOADS.iter().copied(), |workload| workload.name)?)
+    names::find("workload", name, WORKLOADS.iter().copied(), |workload| workload.name)
 }
 
 /// A workload: the operations that clients send.

@@ -53,7 +53,7 @@ pub(crate) fn write() -> Result<()> {
         if !fs::read(&path).is_ok_and(|found| found == text.as_bytes()) {
             fs::create_dir_all(path.parent().expect("the file is in the cache"))
                 .and_then(|()| file::replace(&path, text.as_bytes()))
-                .map_err(|error| Error::io("write", &path, &error))?;
+                .map_err(|error| Error::file("write", &path, &error))?;
         }
     }
     Ok(())

@@ -436,7 +436,7 @@ impl DescriptionFile {
     pub(crate) fn read(path: &Path) -> Result<Self> {
         let text = crate::file::read(path)?;
         // The path of the description file must be absolute, because nodes are started in other directories.
-        let absolute = path.canonicalize().map_err(|error| Error::io("find", path, &error))?;
+        let absolute = path.canonicalize().map_err(|error| Error::file("find", path, &error))?;
         let file = Self { path: absolute, ..Self::parse(path, &text)? };
         file.check_calls().map_err(|problem| problem.in_file(path, &text))?;
         Ok(file)

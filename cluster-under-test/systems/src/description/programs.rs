@@ -27,7 +27,7 @@ impl DescriptionFile {
         let description = &self.description;
         let named = |field, name: &str| self.find(field, &[CommandArgument::One(name.to_owned())], None);
         let path = match given {
-            Some(path) => std::path::absolute(path).map_err(|error| Error::io("find", path, &error))?,
+            Some(path) => std::path::absolute(path).map_err(|error| Error::file("find", path, &error))?,
             None => self.program_path()?,
         };
         // Do not resolve symbolic links: the behavior of some programs depends on the name under which they are called.
@@ -63,7 +63,7 @@ impl DescriptionFile {
             Some(name) => self.find("program", &[CommandArgument::One(name.clone())], None)?,
             None => self.find("node.command", &self.description.node.command, None)?,
         };
-        std::path::absolute(&path).map_err(|error| Error::io("find", &path, &error))
+        std::path::absolute(&path).map_err(|error| Error::file("find", &path, &error))
     }
 
     /// Returns the first version number that `version_command` prints; `None` if there is no such command.

@@ -40,7 +40,7 @@ pub(super) fn unpack(wanted: &Debian, version: &str, download: &Download<'_>) ->
     let first = &packages[0];
     let full = apt.version(first)?;
     if upstream(&full) != version {
-        return Err(Error::machine(format!(
+        return Err(Error::harness(format!(
             "this version has left the mirror, or has not arrived there: Debian {suite} has {first} {}",
             upstream(&full)
         )));
@@ -64,15 +64,16 @@ impl Apt {
     fn update(suite: &str, state: &Path) -> Result<Self> {
         let keyring = variable(KEYRING_VARIABLE).map_or(KEYRING.into(), PathBuf::from);
         let keyring = keyring.canonicalize().map_err(|error| {
-            Error::machine(format!("cannot read Debian's signing keys in {}: {error}", keyring.display())).help(
+            Error::harness(format!("cannot read Debian's signing keys in {}: {error}", keyring.display())).help(
                 format!("install the package debian-archive-keyring, or set {KEYRING_VARIABLE} to a file with the keys"),
             )
         })?;
         for directory in ["lists/partial", "archives/partial", "empty"] {
             create_directory(&state.join(directory))?;
         }
-        let write =
-            |path: &Path, text: &str| fs::write(path, text).map_err(|error| Error::io("write", path, &error));
+        let write = |path: &Path, text: &str| {
+            fs::write(path, text).map_err(|error| Error::file("write", path, &error))
+        };
         let apt = Self { configuration: state.join("apt.conf") };
         write(&apt.configuration, &configuration(state))?;
         let mut first_error = None;
@@ -86,7 +87,7 @@ impl Apt {
             }
         }
         let message = first_error.unwrap_or_else(|| "apt knows no Debian mirror on this machine".to_owned());
-        Err(Error::machine(message)
+        Err(Error::harness(message)
             .help(format!("set {MIRROR_VARIABLE} to the URL of a Debian mirror that has {suite}\nthe keys that sign {suite} must be in {}, or in {KEYRING_VARIABLE}", keyring.display())))
     }
 
@@ -101,7 +102,7 @@ impl Apt {
         let candidate = policy.lines().find_map(|line| line.trim().strip_prefix("Candidate: "));
         let candidate = candidate.filter(|&version| version != "(none)").map(str::to_owned);
         candidate.ok_or_else(|| {
-            Error::machine(format!("the package {name} has left the mirror, or never existed"))
+            Error::harness(format!("the package {name} has left the mirror, or never existed"))
         })
     }
 

@@ -52,7 +52,7 @@ impl<'a> Download<'a> {
     pub(super) fn run(&self, command: &mut Command) -> Result<()> {
         let path = self.state.join("output.log");
         let log = || File::create(&path).and_then(|log| Ok((log.try_clone()?, log)));
-        let (stdout, stderr) = log().map_err(|error| Error::io("create", &path, &error))?;
+        let (stdout, stderr) = log().map_err(|error| Error::file("create", &path, &error))?;
         let output = || {
             fs::read(&path).map(|text| String::from_utf8_lossy(&text).replace('\r', "\n")).unwrap_or_default()
         };
@@ -113,7 +113,7 @@ pub(super) fn compare(found: &Checksums, pins: &Checksums) -> Result<()> {
             }
             _ => return Ok(()),
         };
-        Err(Error::machine(message)
+        Err(Error::harness(message)
             .help("if you trust this file, correct `archive.sha256`, or SHA256SUMS beside the description"))
     })
 }

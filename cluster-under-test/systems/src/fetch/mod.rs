@@ -53,9 +53,7 @@ pub fn from_file(system: &System, version: Option<&str>, option: &str, path: &Pa
     let Some(file) = system.recorded() else {
         return Err(Error::usage(format!("{option}: {} is built into harness", system.name)));
     };
-    let program = file
-        .program(Some(path))
-        .map_err(|error| Error { message: format!("{option}: {}", error.message), ..error })?;
+    let program = file.program(Some(path)).map_err(|error| error.within(option))?;
     match version.filter(|_| file.description.version_command.is_some()) {
         Some(version) if version != program.version => Err(Error::usage(format!(
             "{} is {} {}, not {version}",

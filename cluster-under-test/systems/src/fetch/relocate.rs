@@ -18,10 +18,10 @@ use crate::error::{Error, Result};
 pub(super) fn relocate(root: &Path) -> Result<()> {
     let (links, files): (Vec<_>, Vec<_>) = files(root)?.into_iter().partition(|path| path.is_symlink());
     for link in &links {
-        relink(root, link).map_err(|error| Error::io("change the link", link, &error))?;
+        relink(root, link).map_err(|error| Error::file("change the link", link, &error))?;
     }
     let loader = files.iter().find(|path| name(path).starts_with("ld-linux"));
-    let loader = loader.ok_or_else(|| Error::machine("the packages do not contain a dynamic loader"))?;
+    let loader = loader.ok_or_else(|| Error::harness("the packages do not contain a dynamic loader"))?;
     let architecture = name(loader.parent().expect("the loader is inside the root"));
     let libraries = format!("{0}/usr/lib/{architecture}:{0}/lib/{architecture}:{0}/usr/lib", root.display());
     let tool = root.join("usr/bin/patchelf");

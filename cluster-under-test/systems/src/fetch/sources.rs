@@ -36,11 +36,11 @@ impl Download<'_> {
             let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
             if exact(&name).is_some() && !is_unpacked(&file) {
                 fs::hard_link(&file, self.packages.join(name))
-                    .map_err(|error| Error::io("link", &file, &error))?;
+                    .map_err(|error| Error::file("link", &file, &error))?;
             }
         }
         if entries(&self.packages)?.is_empty() {
-            return Err(Error::machine("CONDA_PKGS_DIRS was ignored, so the files cannot be verified"));
+            return Err(Error::harness("CONDA_PKGS_DIRS was ignored, so the files cannot be verified"));
         }
         self.verify()?;
         create("--offline")
@@ -56,7 +56,7 @@ impl Download<'_> {
         let (all, pom) = (artifacts.iter().map(dependency).collect::<String>(), self.state.join("pom.xml"));
         let project = "<modelVersion>4.0.0</modelVersion><groupId>a</groupId><artifactId>a</artifactId><version>1</version>";
         fs::write(&pom, format!("<project>{project}<dependencies>{all}</dependencies></project>"))
-            .map_err(|error| Error::io("write", &pom, &error))?;
+            .map_err(|error| Error::file("write", &pom, &error))?;
         let goal = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
         let options = ["--batch-mode", "--strict-checksums", "-DoutputDirectory=../packages"];
         self.run(Command::new("mvn").args(options).arg(goal))?;
@@ -85,7 +85,7 @@ impl Download<'_> {
         let built = run(go().args(["version", "-m"]).arg(&program))?;
         let modules = built.split_inclusive('\n').filter(|line| line.contains("\th1:")).collect::<String>();
         let list = self.packages.join(format!("{name}.modules"));
-        fs::write(&list, modules).map_err(|error| Error::io("write", &list, &error))
+        fs::write(&list, modules).map_err(|error| Error::file("write", &list, &error))
     }
 
     /// Installs packages of Python in `root`.

@@ -23,7 +23,7 @@ pub(super) fn run(command: &mut Command) -> Result<String> {
 
 pub(super) fn cannot_run(command: &Command, error: &std::io::Error) -> Error {
     let name = command.get_program().display();
-    Error::machine(format!("cannot run {name}: {error}"))
+    Error::harness(format!("cannot run {name}: {error}"))
         .help(format!("install {name}, and put it on the PATH"))
 }
 
@@ -35,7 +35,7 @@ pub(super) fn failure(command: &Command, status: ExitStatus, output: &str) -> Er
         .position(|line| line.starts_with("[ERROR]"))
         .unwrap_or(lines.len().saturating_sub(QUOTED_LINES));
     let quoted = lines[first..].iter().take(QUOTED_LINES).map(|line| format!("\n{}", printable(line, 400)));
-    Error::machine(format!(
+    Error::harness(format!(
         "{} failed with {status}{}",
         command.get_program().display(),
         quoted.collect::<String>()
@@ -50,7 +50,7 @@ pub(super) fn variable(name: &str) -> Option<OsString> {
 /// Returns the paths in a directory, sorted.
 pub(super) fn entries(directory: &Path) -> Result<Vec<PathBuf>> {
     let paths = fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
-    let mut paths: Vec<_> = paths.map_err(|error| Error::io("read", directory, &error))?;
+    let mut paths: Vec<_> = paths.map_err(|error| Error::file("read", directory, &error))?;
     paths.sort();
     Ok(paths)
 }
@@ -63,5 +63,5 @@ pub(super) fn files(directory: &Path) -> Result<Vec<PathBuf>> {
 }
 
 pub(super) fn create_directory(path: &Path) -> Result<()> {
-    fs::create_dir_all(path).map_err(|error| Error::io("create", path, &error))
+    fs::create_dir_all(path).map_err(|error| Error::file("create", path, &error))
 }

@@ -152,7 +152,7 @@ mod tests {
         let error = |system, text: &str| {
             let set = text.parse::<Assignments>().expect("it has a value");
             let error = set.check(crate::find(system).expect("it exists"), 3).expect_err(text);
-            format!("{error}\n{}", error.help.as_deref().unwrap_or_default())
+            format!("{}\n{}", error.message, error.help.as_deref().unwrap_or_default())
         };
         assert!(error("quorum", "w=4").contains("--param w=4: choose majority, all, or 1 to"));
         assert!(error("quorum", "read-repair=on").contains("did you mean `read_repair`?"));

@@ -66,7 +66,7 @@ impl Program {
             "{path} is not the expected program of version {}: its SHA-256 is {found}, not {}",
             self.version, self.sha256
         );
-        Err(Error::machine(message)
+        Err(Error::harness(message)
             .help("remove its directory and download it again with `harness doctor --fetch SYSTEM`"))
     }
 }
@@ -77,7 +77,7 @@ impl Program {
 ///
 /// Fails if the file cannot be read.
 pub fn sha256(path: &Path) -> Result<String> {
-    let failed = |error| Error::io("read", path, &error);
+    let failed = |error| Error::file("read", path, &error);
     let mut hasher = Sha256::new();
     io::copy(&mut File::open(path).map_err(failed)?, &mut hasher).map_err(failed)?;
     Ok(format!("{:x}", hasher.finalize()))

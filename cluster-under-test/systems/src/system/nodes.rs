@@ -135,7 +135,7 @@ fn client_command(
         .flat_map(CommandArgument::texts)
         .chain(env.values())
         .try_for_each(|text| values.require(text))
-        .map_err(Error::machine)?;
+        .map_err(Error::harness)?;
     let mut client = Command::new(values.program("client.lines.command", command)?);
     let log = File::options().append(true).create(true).open(values.node.client_log());
     client
@@ -143,7 +143,7 @@ fn client_command(
         .envs(env.iter().map(|(name, text)| (name, values.fill(text))));
     client
         .current_dir(values.existing_directory())
-        .stderr(log.map_err(|error| Error::io("open", &values.node.client_log(), &error))?);
+        .stderr(log.map_err(|error| Error::file("open", &values.node.client_log(), &error))?);
     Ok(client)
 }
 

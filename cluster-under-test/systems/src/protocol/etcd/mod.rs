@@ -359,7 +359,7 @@ impl Client for EtcdGateway {
                 self.deadline = Instant::now() + self.options.timeout;
                 let made = self.guarded(Vec::new(), guards).await;
                 made.map_err(|completion| {
-                    Error::machine(format!("failed to create the guard keys: {completion:?}"))
+                    Error::harness(format!("failed to create the guard keys: {completion:?}"))
                 })?;
             }
             Ok(())

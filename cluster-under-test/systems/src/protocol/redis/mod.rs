@@ -362,7 +362,7 @@ impl Client for RedisClient {
         Box::pin(async move {
             self.deadline = Instant::now() + COPY_MAX;
             self.wait_for_all_replicas().await.map_err(|completion| {
-                Error::machine(format!("the replicas have not synchronised with the master: {completion:?}"))
+                Error::harness(format!("the replicas have not synchronised with the master: {completion:?}"))
             })
         })
     }
