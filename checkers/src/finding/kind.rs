@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use evidence::text::ParseError;
 use serde::de::IntoDeserializer;
 use serde::{Deserialize, Serialize};
 
@@ -215,11 +216,11 @@ impl fmt::Display for AnomalyKind {
 }
 
 impl FromStr for AnomalyKind {
-    type Err = String;
+    type Err = ParseError;
 
-    fn from_str(name: &str) -> Result<Self, String> {
+    fn from_str(name: &str) -> Result<Self, ParseError> {
         Self::deserialize(name.into_deserializer()).map_err(|_: serde::de::value::Error| {
-            format!("there is no kind of anomaly `{name}`; the field `kind` in findings.json names it, for example stale-read")
+            ParseError(format!("there is no kind of anomaly `{name}`; the field `kind` in findings.json names it, for example stale-read"))
         })
     }
 }

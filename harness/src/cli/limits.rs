@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use checkers::Budget;
 use checkers::finding::Stop;
+use checkers::text::ParseError;
 use nemesis::os::proc::resident_bytes;
 
 use crate::spec::Span;
@@ -98,15 +99,15 @@ impl CheckLimits {
 }
 
 /// Parses `500M` or `4G`.
-pub(crate) fn bytes(text: &str) -> Result<u64, &'static str> {
-    const EXPECTED: &str = "write a whole number with a unit, such as 500M or 4G";
+pub(crate) fn bytes(text: &str) -> Result<u64, ParseError> {
+    let invalid = || ParseError("write a whole number with a unit, such as 500M or 4G".to_owned());
     let shift = match text.chars().last() {
         Some('M') => 20,
         Some('G') => 30,
-        _ => return Err(EXPECTED),
+        _ => return Err(invalid()),
     };
-    let number = text[..text.len() - 1].parse::<u64>().map_err(|_| EXPECTED)?;
-    number.checked_mul(1 << shift).filter(|bytes| *bytes > 0).ok_or(EXPECTED)
+    let number = text[..text.len() - 1].parse::<u64>().map_err(|_| invalid())?;
+    number.checked_mul(1 << shift).filter(|bytes| *bytes > 0).ok_or_else(invalid)
 }
 
 #[cfg(test)]

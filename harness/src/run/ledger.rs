@@ -10,6 +10,7 @@ use checkers::History;
 use checkers::history::{Completion, NodeId, Op, ProcessId};
 use parking_lot::Mutex;
 
+use crate::error::{Error, Result};
 use crate::os::clock::monotonic_ns;
 
 /// The invocations and completions of each process, in order.
@@ -42,7 +43,7 @@ impl Ledger {
     }
 
     /// Verifies that the history contains exactly the noted events. The error describes the first difference.
-    pub(crate) fn compare(&self, history: &History) -> Result<(), String> {
+    pub(crate) fn compare(&self, history: &History) -> Result<()> {
         let noted = self.0.lock();
         let mut remaining: BTreeMap<_, _> =
             noted.iter().map(|(process, entries)| (process, entries.iter())).collect();
@@ -60,7 +61,10 @@ impl Ledger {
                     }
                     Some(_) => return Ok(()),
                 };
-                Err(format!("the {event} of `{}` by p{} {difference}", operation.op, operation.process.0))
+                Err(Error::harness(format!(
+                    "the {event} of `{}` by p{} {difference}",
+                    operation.op, operation.process.0
+                )))
             };
             compare("invocation", digest((operation.node, &operation.op)), operation.invoked_at)?;
             if let (Some(completion), Some(time)) = (&operation.completion, operation.completed_at) {
@@ -69,7 +73,9 @@ impl Ledger {
         }
         match remaining.values().map(ExactSizeIterator::len).sum::<usize>() {
             0 => Ok(()),
-            missing => Err(format!("it lacks {missing} of the clients' invocations and completions")),
+            missing => {
+                Err(Error::harness(format!("it lacks {missing} of the clients' invocations and completions")))
+            }
         }
     }
 }
@@ -102,7 +108,9 @@ mod tests {
         let header = Header { origin_ns: 0, system: "test".into(), workload: "register".into(), seed: 0 };
         let text =
             events.iter().fold(header.to_line() + "\n", |text, event| text + &write_line(event) + "\n");
-        ledger.compare(&History::parse(&text, "history.jsonl").expect("well-formed").0)
+        ledger
+            .compare(&History::parse(&text, "history.jsonl").expect("well-formed").0)
+            .map_err(|error| error.message)
     }
 
     #[test]

@@ -276,10 +276,10 @@ fn remove_unneeded_files(run: &RunDir, plan: &Plan, keep_pcap: bool) -> Result<(
 /// Like [`crate::report::files::judge_run`], for the run that this process has just recorded. If the history is damaged or differs from the
 /// ledger of the clients, the harness is at fault, and the run is not judged.
 fn judge_new_run(run: &RunDir, ledger: Option<&Ledger>, always_reports: bool) -> Result<Judgement> {
-    let wrong = |what: String| {
-        Error::harness(format!("the harness recorded a wrong history: {what}")).help(DEFECT_HELP)
+    let wrong = |error: Error| {
+        Error::harness(format!("the harness recorded a wrong history: {}", error.message)).help(DEFECT_HELP)
     };
-    let (plan, history, warnings) = read_plan_and_history(run).map_err(|error| wrong(error.message))?;
+    let (plan, history, warnings) = read_plan_and_history(run).map_err(wrong)?;
     ledger.map_or(Ok(()), |ledger| ledger.compare(&history)).map_err(wrong)?;
     report(run, with_traces(run, plan, history, warnings)?, always_reports)
 }

@@ -10,6 +10,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
+use checkers::text::ParseError;
 use serde::{Deserialize, Serialize};
 use systems::names::is_plain_name;
 
@@ -316,13 +317,13 @@ impl Shard {
     pub(crate) const WHOLE: Self = Self { number: 1, of: 1 };
 
     /// Parses `2/8`.
-    pub(crate) fn parse(text: &str) -> std::result::Result<Self, &'static str> {
+    pub(crate) fn parse(text: &str) -> std::result::Result<Self, ParseError> {
         let shard = text
             .split_once('/')
             .and_then(|(number, of)| Some(Self { number: number.parse().ok()?, of: of.parse().ok()? }));
-        shard
-            .filter(|shard| shard.is_valid())
-            .ok_or("write the number of the shard and the number of shards, such as 2/8")
+        shard.filter(|shard| shard.is_valid()).ok_or_else(|| {
+            ParseError("write the number of the shard and the number of shards, such as 2/8".to_owned())
+        })
     }
 
     fn is_valid(self) -> bool {

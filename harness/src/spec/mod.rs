@@ -4,6 +4,7 @@
 //! names of the options of `harness test`. Fields that the user does not set get their value from the scenario, the
 //! workload, the system or a general default. The module `plan` sets these fields and checks the result.
 
+use checkers::text::ParseError;
 use clap::ValueEnum;
 use clap::builder::NonEmptyStringValueParser;
 use serde::{Deserialize, Serialize};
@@ -197,9 +198,9 @@ const VERDICT: &str = "Limits and promises";
 /// # Errors
 ///
 /// Fails if an item is empty.
-pub fn list(text: &str) -> std::result::Result<String, String> {
+pub fn list(text: &str) -> std::result::Result<String, ParseError> {
     if text.split(',').any(|item| item.trim().is_empty()) {
-        return Err("an item of the list is empty; is a shell variable not set?".to_owned());
+        return Err(ParseError("an item of the list is empty; is a shell variable not set?".to_owned()));
     }
     Ok(text.to_owned())
 }

@@ -39,5 +39,11 @@ pub struct VersionChange {
     pub location: PathBuf,
 }
 
-/// The last response of a node that has accepted a compaction; an error if it contradicts the compaction.
-pub type Compacted = Result<String, String>;
+/// The last response of a node that has accepted a compaction.
+#[derive(Debug)]
+pub enum Compacted {
+    /// The response confirms the compaction.
+    Confirmed(String),
+    /// The response contradicts the compaction.
+    Contradicted(String),
+}

@@ -321,6 +321,9 @@ pub enum ClusterError {
         /// The answer of the system, or a note that it did not answer.
         reason: String,
     },
+    /// The step ended while a request was pending.
+    #[error("no answer before the end of the step")]
+    Unanswered,
     /// The operating system refused the action.
     #[error("failed to {action} {node}: {source}")]
     Os {

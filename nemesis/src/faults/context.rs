@@ -108,10 +108,8 @@ impl<'a> FaultContext<'a> {
     }
 
     /// Waits for the answer to a request that has its own time limit. The error explains why there is no positive answer.
-    pub(super) fn answered<T: Send + 'static>(&mut self, mut answer: Answer<T>) -> Result<T, String> {
-        self.answer(&mut answer)
-            .ok_or("no answer before the end of the step")?
-            .map_err(|error| error.to_string())
+    pub(super) fn answered<T: Send + 'static>(&mut self, mut answer: Answer<T>) -> Result<T, ClusterError> {
+        self.answer(&mut answer).ok_or(ClusterError::Unanswered)?
     }
 
     /// Sends a burst over each link. A long measurement does not block the other steps of the schedule. A short

@@ -15,7 +15,7 @@ use super::process::kill::{kill, start};
 use super::process::running_target;
 use super::{Fault, InjectionParams, Mechanism, Needs, Param};
 use crate::Rng;
-use crate::cluster::{ActiveFault, Cluster, Maintenance, VersionChange};
+use crate::cluster::{ActiveFault, Cluster, Compacted, Maintenance, VersionChange};
 use crate::target::Target;
 
 /// Discards the old revisions of all keys, again and again.
@@ -90,7 +90,7 @@ fn compact(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mu
         let response = match cx.answered(request) {
             Ok(response) => response,
             Err(reason) => {
-                cx.proof.note(Response.saw(reason).on(node));
+                cx.proof.note(Response.saw(reason.to_string()).on(node));
                 if cx.wait(RETRY_DELAY) {
                     continue;
                 }
@@ -98,8 +98,9 @@ fn compact(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mu
             }
         };
         cx.active.compacting.insert(node);
-        let (Ok(seen) | Err(seen)) = &response;
-        cx.proof.require(response.is_ok(), Response.saw(seen).of("to the compaction").on(node));
+        let is_confirmed = matches!(response, Compacted::Confirmed(_));
+        let (Compacted::Confirmed(seen) | Compacted::Contradicted(seen)) = response;
+        cx.proof.require(is_confirmed, Response.saw(seen).of("to the compaction").on(node));
         return Ok(());
     }
     Ok(())
@@ -118,7 +119,7 @@ fn replace(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mu
         let Some(_) = running_target(cx, node)? else { continue };
         let prepared = maintenance(cx.cluster)?.prepare_version(node);
         if let Err(reason) = cx.answered(prepared) {
-            cx.proof.note(Response.saw(reason).on(node));
+            cx.proof.note(Response.saw(reason.to_string()).on(node));
             continue;
         }
         match maintenance(cx.cluster)?.change_version(node) {
@@ -178,7 +179,7 @@ fn lose(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut R
     let backup = match cx.answered(request) {
         Ok(backup) => backup,
         Err(reason) => {
-            cx.proof.note(Response.saw(reason).of("to the backup").on(asked));
+            cx.proof.note(Response.saw(reason.to_string()).of("to the backup").on(asked));
             return Ok(());
         }
     };
@@ -200,7 +201,7 @@ pub(super) fn restore_backup(cx: &mut FaultContext<'_>, backup: Backup) -> Fault
     let procedures = maintenance(cx.cluster)?;
     let requests = nodes.iter().map(|&node| (node, procedures.restore(node, backup))).collect::<Vec<_>>();
     for (node, request) in requests {
-        let failure = cx.answered(request).err();
+        let failure = cx.answered(request).err().map(|error| error.to_string());
         let observation =
             Response.saw(failure.as_deref().unwrap_or("complete")).of("to the restoration").on(node);
         cx.proof.require(failure.is_none(), observation);

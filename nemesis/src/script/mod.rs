@@ -17,6 +17,7 @@ mod parse;
 use std::fmt;
 
 use evidence::history::NodeId;
+use evidence::text::ParseError;
 use serde::{Deserialize, Serialize};
 
 pub use line::{Condition, Expectation, Injection, Line, Move, Step, Switch};
@@ -240,10 +241,10 @@ impl<'de> Deserialize<'de> for Step {
 }
 
 impl std::str::FromStr for Step {
-    type Err = String;
+    type Err = ParseError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let refuse = |reason: &dyn fmt::Display| format!("`{text}`: {reason}");
+    fn from_str(text: &str) -> Result<Self, ParseError> {
+        let refuse = |reason: &dyn fmt::Display| ParseError(format!("`{text}`: {reason}"));
         let line = parse::line(text).map_err(|error| refuse(&error))?;
         let draw = |election_ms| line.draw(election_ms, &mut Rng::new(0, 0));
         match draw(1) {

@@ -21,9 +21,9 @@ impl TestCluster {
 impl Maintenance for TestCluster {
     fn compact(&mut self, asked: NodeId) -> Answer<Compacted> {
         let response = if self.flaw == Flaw::MaintenanceIgnored {
-            Err("still possible".into())
+            Compacted::Contradicted("still possible".into())
         } else {
-            Ok("compacted".into())
+            Compacted::Confirmed("compacted".into())
         };
         Answer::known(self.unless_refused(asked, response))
     }

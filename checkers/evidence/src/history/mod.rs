@@ -19,6 +19,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::text::ParseError;
+
 pub use edn::Edn;
 pub use effect::{Backup, FaultEffect};
 pub use event_ref::EventRef;
@@ -56,14 +58,14 @@ impl fmt::Display for NodeId {
 }
 
 impl std::str::FromStr for NodeId {
-    type Err = String;
+    type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         text.strip_prefix('n')
             .and_then(|digits| digits.parse().ok())
             .filter(|&number| number > 0)
             .map(NodeId)
-            .ok_or_else(|| format!("`{text}` is not a node; nodes are named n1, n2, …"))
+            .ok_or_else(|| ParseError(format!("`{text}` is not a node; nodes are named n1, n2, …")))
     }
 }
 
@@ -328,20 +330,20 @@ impl From<MicroOp> for RawMicroOp {
 }
 
 impl TryFrom<RawMicroOp> for MicroOp {
-    type Error = String;
+    type Error = ParseError;
 
-    fn try_from((function, key, argument): RawMicroOp) -> Result<MicroOp, String> {
+    fn try_from((function, key, argument): RawMicroOp) -> Result<MicroOp, ParseError> {
         match (function.as_str(), argument) {
             ("append", Some(Argument::One(value))) => Ok(MicroOp::Append { key, value }),
             ("r", None) => Ok(MicroOp::Read { key, values: None }),
             ("r", Some(Argument::Many(values))) => Ok(MicroOp::Read { key, values: Some(values) }),
-            ("append", _) => Err("an append in a transaction needs one value".to_owned()),
+            ("append", _) => Err(ParseError("an append in a transaction needs one value".to_owned())),
             ("r", Some(Argument::One(_))) => {
-                Err("a read in a transaction has null or a list of values".to_owned())
+                Err(ParseError("a read in a transaction has null or a list of values".to_owned()))
             }
-            (unknown, _) => {
-                Err(format!("`{unknown}` is not an operation of a transaction; expected append or r"))
-            }
+            (unknown, _) => Err(ParseError(format!(
+                "`{unknown}` is not an operation of a transaction; expected append or r"
+            ))),
         }
     }
 }

@@ -53,6 +53,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::text::ParseError;
+
 /// A consistency level: an isolation level, and the order of transactions that it must respect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
@@ -312,9 +314,9 @@ impl fmt::Display for Level {
 }
 
 impl FromStr for Level {
-    type Err = String;
+    type Err = ParseError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ParseError> {
         let is = |name: &str| name.eq_ignore_ascii_case(text);
         let named = |level: &Level| {
             let aliases = level.isolation.entry().2.iter();
@@ -325,11 +327,11 @@ impl FromStr for Level {
         let alias = ALIASES.iter().find(|(name, _)| is(name)).map(|&(_, level)| level);
         alias.or_else(|| Level::all().find(named)).ok_or_else(|| {
             let names: Vec<&str> = ISOLATIONS.iter().map(|&(_, name, ..)| name).collect();
-            format!(
+            ParseError(format!(
                 "`{text}` is not a consistency level; expected strict-serializable, {}; some levels also exist with the \
                  prefix strong-session- or strong-, for example strong-session-serializable",
                 names.join(", ")
-            )
+            ))
         })
     }
 }
@@ -341,9 +343,9 @@ impl From<Level> for String {
 }
 
 impl TryFrom<String> for Level {
-    type Error = String;
+    type Error = ParseError;
 
-    fn try_from(name: String) -> Result<Level, String> {
+    fn try_from(name: String) -> Result<Level, ParseError> {
         name.parse()
     }
 }

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::trace::{Place, Trace, TraceEvent};
 use crate::history::{History, NodeId, OpKind, Time};
+use crate::text::ParseError;
 pub use exception::Exception;
 use level::Level;
 pub use limit::TimeLimit;
@@ -342,20 +343,21 @@ impl fmt::Display for Consistency {
 }
 
 impl FromStr for Consistency {
-    type Err = String;
+    type Err = ParseError;
 
-    fn from_str(text: &str) -> Result<Consistency, String> {
+    fn from_str(text: &str) -> Result<Consistency, ParseError> {
         if let Some(bound) = text.strip_prefix("stale-ms=") {
-            let bound_ms =
-                bound.parse().map_err(|_| format!("`{bound}` is not a whole number of milliseconds"));
+            let bound_ms = bound
+                .parse()
+                .map_err(|_| ParseError(format!("`{bound}` is not a whole number of milliseconds")));
             return bound_ms.map(Consistency::StaleWithinMs);
         }
         let named = [Self::Linearizable, Self::Sequential, Self::Exclusive, Self::AtLeastOnce];
         let found = named.into_iter().find(|named| named.to_string() == text);
         found.or_else(|| text.parse::<Level>().ok().map(Consistency::from)).ok_or_else(|| {
-            "choose linearizable, sequential, stale-ms=N, exclusive, at-least-once, or an isolation level such as \
+            ParseError("choose linearizable, sequential, stale-ms=N, exclusive, at-least-once, or an isolation level such as \
              snapshot-isolation"
-                .to_owned()
+                .to_owned())
         })
     }
 }

@@ -6,6 +6,11 @@ pub mod plain;
 
 pub use identity::identity;
 
+/// A text from an option or a file is not a valid value. The message says what to write instead, and the caller adds the place.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ParseError(pub String);
+
 /// Formats nanoseconds as seconds.
 pub fn seconds(time: u64) -> String {
     format!("{}.{:03} s", time / 1_000_000_000, time / 1_000_000 % 1_000)

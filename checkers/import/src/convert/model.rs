@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use checkers::history::Object;
+use checkers::text::ParseError;
 
 use super::survey::{Shape, Survey};
 
@@ -219,13 +220,13 @@ impl fmt::Display for ModelName {
 }
 
 impl FromStr for ModelName {
-    type Err = String;
+    type Err = ParseError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ParseError> {
         let found = MODELS.iter().find(|(_, name, others, _)| *name == text || others.contains(&text));
         found.map(|(model, ..)| *model).ok_or_else(|| {
             let names: Vec<&str> = MODELS.iter().map(|(_, name, ..)| *name).collect();
-            format!("`{text}` is not a model; expected {}", names.join(", "))
+            ParseError(format!("`{text}` is not a model; expected {}", names.join(", ")))
         })
     }
 }

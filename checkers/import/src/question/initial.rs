@@ -10,6 +10,7 @@ use std::str::FromStr;
 
 use checkers::finding::UnknownReason;
 use checkers::history::{Edn, EventIndex, MicroOp, Op, Operation, Reply, Value};
+use checkers::text::ParseError;
 use checkers::{Finding, History, Verdict};
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -21,12 +22,12 @@ use crate::read::one_form;
 pub struct InitialValue(pub(crate) Edn);
 
 impl FromStr for InitialValue {
-    type Err = String;
+    type Err = ParseError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ParseError> {
         let form = if text == "null" { Some(Edn::Nil) } else { one_form(text) };
         form.map(InitialValue)
-            .ok_or_else(|| "write one value in EDN, such as 0, '\"a\"' or '[1 2]'".to_owned())
+            .ok_or_else(|| ParseError("write one value in EDN, such as 0, '\"a\"' or '[1 2]'".to_owned()))
     }
 }
 

@@ -147,7 +147,7 @@ fn every_level_has_a_name_that_can_be_parsed() {
     {
         assert!(alias.parse::<Level>().is_ok(), "{alias}");
     }
-    let error = "chaos".parse::<Level>().expect_err("not a level");
+    let error = "chaos".parse::<Level>().expect_err("not a level").to_string();
     assert!(
         error.starts_with("`chaos` is not a consistency level; expected strict-serializable, "),
         "{error}"

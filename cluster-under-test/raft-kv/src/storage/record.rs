@@ -76,12 +76,27 @@ pub(super) struct DecodedRecord {
     pub(super) end: usize,
 }
 
-/// Reads the record at `offset`. The error describes the damage.
-pub(super) fn decode(bytes: &[u8], offset: usize) -> Result<DecodedRecord, String> {
+/// Why some bytes are not a record.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Damage {
+    #[error("{0} bytes where a record begins")]
+    ShortFrame(usize),
+    #[error("impossible record length {0}")]
+    Length(usize),
+    #[error("a record of {length} bytes with {left} bytes left")]
+    ShortPayload { length: usize, left: usize },
+    #[error("checksum {actual:08x} instead of {stored:08x}")]
+    Checksum { actual: u32, stored: u32 },
+    #[error("unreadable record: {0}")]
+    Unreadable(postcard::Error),
+}
+
+/// Reads the record at `offset`.
+pub(super) fn decode(bytes: &[u8], offset: usize) -> Result<DecodedRecord, Damage> {
     let (payload, end) = frame(bytes, offset)?;
     let (batch_start, changes) =
         payload.split_first_chunk::<BATCH_START_BYTES>().expect("frame() checked the length");
-    let changes = postcard::from_bytes(changes).map_err(|error| format!("unreadable record: {error}"))?;
+    let changes = postcard::from_bytes(changes).map_err(Damage::Unreadable)?;
     Ok(DecodedRecord { batch_start: u64::from_le_bytes(*batch_start), changes, end })
 }
 
@@ -100,24 +115,24 @@ pub(super) fn damage_is_proven(bytes: &[u8], bad: usize) -> bool {
 }
 
 /// Returns the payload at `offset` and the offset after it.
-fn frame(bytes: &[u8], offset: usize) -> Result<(&[u8], usize), String> {
+fn frame(bytes: &[u8], offset: usize) -> Result<(&[u8], usize), Damage> {
     let rest = &bytes[offset..];
     if rest.len() < FRAME_BYTES {
-        return Err(format!("{} bytes where a record begins", rest.len()));
+        return Err(Damage::ShortFrame(rest.len()));
     }
     let length = u32_at(rest, 0) as usize;
     let checksum = u32_at(rest, 4);
     // Reject short payloads. The checksum of an empty payload is 0, so a series of zeros would otherwise be a series of
     // valid records.
     if length < BATCH_START_BYTES {
-        return Err(format!("impossible record length {length}"));
+        return Err(Damage::Length(length));
     }
     let Some(payload) = rest[FRAME_BYTES..].get(..length) else {
-        return Err(format!("a record of {length} bytes with {} bytes left", rest.len() - FRAME_BYTES));
+        return Err(Damage::ShortPayload { length, left: rest.len() - FRAME_BYTES });
     };
     let actual = crc32fast::hash(payload);
     if actual != checksum {
-        return Err(format!("checksum {actual:08x} instead of {checksum:08x}"));
+        return Err(Damage::Checksum { actual, stored: checksum });
     }
     Ok((payload, offset + FRAME_BYTES + length))
 }

@@ -85,7 +85,7 @@ pub(super) fn scan(files: &Files, sequence: u64, position: SegmentPosition) -> R
                         good = found.end;
                         records.push(found);
                     }
-                    Err(what) => break Some(what),
+                    Err(damage) => break Some(damage.to_string()),
                 }
             }
         }

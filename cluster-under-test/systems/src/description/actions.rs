@@ -224,7 +224,10 @@ impl DescriptionFile {
         } else {
             Ok(output)
         };
-        Ok(last.map(|output| printable(output.text.trim(), QUOTED_CHARS)).map_err(|error| error.to_string()))
+        Ok(match last {
+            Ok(output) => Compacted::Confirmed(printable(output.text.trim(), QUOTED_CHARS)),
+            Err(error) => Compacted::Contradicted(error.to_string()),
+        })
     }
 
     /// Performs an action that has no result: a backup to `file`, a restoration from it, or what precedes a change of version.

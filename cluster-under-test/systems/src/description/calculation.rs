@@ -12,6 +12,7 @@
 use std::cmp::Ordering;
 use std::sync::LazyLock;
 
+use evidence::text::ParseError;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 use winnow::Parser;
@@ -79,14 +80,14 @@ fn apply(left: Option<String>, operator: char, right: Option<String>) -> Option<
 pub struct Condition(pub(crate) String);
 
 impl TryFrom<String> for Condition {
-    type Error = String;
+    type Error = ParseError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, ParseError> {
         match evaluate(&text, &|_| None) {
             Some(_) => Ok(Self(text)),
-            None => Err(format!(
+            None => Err(ParseError(format!(
                 "`{text}` is not a condition; write for example `version >= 3.5 and not joins`, or `mode == 'sync'`"
-            )),
+            ))),
         }
     }
 }

@@ -1,23 +1,25 @@
 //! Checks the gRPC calls of a description against its `.proto` files, so that a wrong name is an error before the boot.
 
+use evidence::text::joined;
+
 use super::http_kv::HttpKvOptions;
 use super::pattern::Pattern;
 use super::request::RequestLine;
 use super::validate::{Checked, Problem};
 use super::{DescriptionFile, fill};
-use crate::protocol::grpc::{Call, Schema};
+use crate::protocol::grpc::{Call, GrpcError, Schema};
 
 impl DescriptionFile {
-    fn schema(&self) -> Result<Schema, String> {
+    fn schema(&self) -> Result<Schema, GrpcError> {
         let Some(names) = self.description.client.store().and_then(|store| store.proto.as_ref()) else {
-            return Err("write an HTTP method and a path, such as `GET /status`; gRPC needs `proto` in the table of the client".to_owned());
+            return Err(GrpcError::Schema("write an HTTP method and a path, such as `GET /status`; gRPC needs `proto` in the table of the client".to_owned()));
         };
-        let directory = self.directory().map_err(|error| error.message)?;
+        let directory = self.directory().map_err(|error| GrpcError::Schema(error.message))?;
         Schema::of(names.all().iter().map(|name| directory.join(fill(name, &|name| self.value(name, None)))))
     }
 
     /// Returns the method that a request calls; `None` for a plain HTTP request.
-    pub(super) fn call(&self, line: &RequestLine) -> Result<Option<Call>, String> {
+    pub(super) fn call(&self, line: &RequestLine) -> Result<Option<Call>, GrpcError> {
         line.grpc_method().map(|name| self.schema()?.call(name)).transpose()
     }
 
@@ -67,8 +69,8 @@ impl DescriptionFile {
         checked(["local_read", "local_read_body"], store.local_read.as_ref(), local_body)?;
         let has_refusal = store.not_leader.is_some() || store.refused != HttpKvOptions::default().refused;
         if write.is_some() && !has_refusal && store.redirect.iter().flat_map(Pattern::pointers).count() > 0 {
-            return Err(at("redirect")(
-                "a response with the status OK counts as a success; add `not_leader`".to_owned(),
+            return Err(Problem::at(&self.description.client.field("redirect"))(
+                "a response with the status OK counts as a success; add `not_leader`",
             ));
         }
         let calls = [read, write, cas];
@@ -94,11 +96,11 @@ fn example(body: &str) -> String {
 }
 
 /// Each pointer must fit the response to one of the calls.
-fn check_pointers(pattern: &Pattern, calls: &[&Call]) -> Result<(), String> {
+fn check_pointers(pattern: &Pattern, calls: &[&Call]) -> Result<(), GrpcError> {
     for pointer in pattern.pointers() {
         let errors = Vec::from_iter(calls.iter().filter_map(|call| call.check_pointer(pointer).err()));
         if !errors.is_empty() && errors.len() == calls.len() {
-            return Err(errors.join(". "));
+            return Err(GrpcError::Name(joined(&errors, ". ")));
         }
     }
     Ok(())

@@ -10,6 +10,7 @@
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
+use evidence::text::ParseError;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -199,11 +200,13 @@ impl Alternative {
     }
 }
 
-fn alternatives(written: &WrittenPattern) -> Result<Vec<Alternative>, String> {
-    let compile = |text: &str| Regex::new(text).map_err(|error| error.to_string());
+fn alternatives(written: &WrittenPattern) -> Result<Vec<Alternative>, ParseError> {
+    let compile = |text: &str| Regex::new(text).map_err(|error| ParseError(error.to_string()));
     let mut alternative = Alternative::default();
     match written {
-        WrittenPattern::Any(all) if all.is_empty() => return Err("the list of patterns is empty".to_owned()),
+        WrittenPattern::Any(all) if all.is_empty() => {
+            return Err(ParseError("the list of patterns is empty".to_owned()));
+        }
         WrittenPattern::Any(all) => {
             return Ok(all.iter().map(alternatives).collect::<Result<Vec<_>, _>>()?.concat());
         }
@@ -223,9 +226,9 @@ fn alternatives(written: &WrittenPattern) -> Result<Vec<Alternative>, String> {
                     "text" => alternative.parts.push((None, compile(text)?)),
                     _ if key.starts_with('/') => alternative.parts.push((Some(key.clone()), compile(text)?)),
                     _ => {
-                        return Err(format!(
+                        return Err(ParseError(format!(
                             "`{key}` is not `text`, `if`, `where`, or a JSON pointer such as \"/{key}\""
-                        ));
+                        )));
                     }
                 }
             }
@@ -238,18 +241,20 @@ fn alternatives(written: &WrittenPattern) -> Result<Vec<Alternative>, String> {
         .flat_map(|filter| calculation::names(&filter.0))
         .find(|name| !is_group(name))
     {
-        return Err(format!("where: `{name}` is neither `own_id` nor a group such as (?<{name}>…)"));
+        return Err(ParseError(format!(
+            "where: `{name}` is neither `own_id` nor a group such as (?<{name}>…)"
+        )));
     }
     if alternative.parts.is_empty() {
-        return Err("the table needs `text`, or a JSON pointer such as \"/msg\"".to_owned());
+        return Err(ParseError("the table needs `text`, or a JSON pointer such as \"/msg\"".to_owned()));
     }
     Ok(vec![alternative])
 }
 
 impl TryFrom<WrittenPattern> for Pattern {
-    type Error = String;
+    type Error = ParseError;
 
-    fn try_from(written: WrittenPattern) -> Result<Self, String> {
+    fn try_from(written: WrittenPattern) -> Result<Self, ParseError> {
         Ok(Self { alternatives: alternatives(&written)?, written })
     }
 }

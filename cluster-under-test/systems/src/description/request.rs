@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use evidence::text::ParseError;
 use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::{Method, Request, Uri, Version};
@@ -44,9 +45,9 @@ impl RequestLine {
 }
 
 impl TryFrom<String> for RequestLine {
-    type Error = String;
+    type Error = ParseError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, ParseError> {
         let line = Self(text);
         let is_path = |path: &str| {
             path.starts_with('/') && fill(path, &|_| Some("1".to_owned())).parse::<Uri>().is_ok()
@@ -54,10 +55,10 @@ impl TryFrom<String> for RequestLine {
         match line.parts() {
             Some((Some(_), _, path)) if is_path(path) => Ok(line),
             Some((None, _, name)) if !name.contains('{') => Ok(line),
-            _ => Err(format!(
+            _ => Err(ParseError(format!(
                 "`{}` is not an HTTP method and a path; write for example `GET /{{key}}` or `GET :8080/status`, or for gRPC `KV/Get`",
                 line.0
-            )),
+            ))),
         }
     }
 }
@@ -92,7 +93,7 @@ impl FilledRequest {
         line: &RequestLine,
         body: &str,
         headers: &BTreeMap<String, String>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, grpc::GrpcError> {
         let client = &values.file.description.client;
         let (method, port, path) = line.parts().expect("the line was checked");
         // A step may precede the one that saves the token of the clients.

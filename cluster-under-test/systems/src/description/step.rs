@@ -144,7 +144,8 @@ impl Step {
             session.follows_redirects = follows_redirects;
             let sent = session.send(
                 values,
-                FilledRequest::new(values, request, &self.body, &self.headers)?,
+                FilledRequest::new(values, request, &self.body, &self.headers)
+                    .map_err(|error| error.to_string())?,
                 None,
                 true,
             );

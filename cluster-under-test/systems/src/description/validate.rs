@@ -50,10 +50,10 @@ impl fmt::Display for Problem {
 }
 
 impl Problem {
-    /// Returns a function that attaches a message to this field.
-    pub(super) fn at(field: &str) -> impl FnOnce(String) -> Self + use<> {
+    /// Returns a function that attaches an error to this field.
+    pub(super) fn at<E: fmt::Display>(field: &str) -> impl FnOnce(E) -> Self + use<E> {
         let field = field.to_owned();
-        |text| Self { field, text }
+        |error| Self { field, text: error.to_string() }
     }
 
     /// Returns the error for a file with this text.
@@ -227,7 +227,9 @@ impl Description {
             )?;
         }
         for (index, package) in self.download.iter().enumerate() {
-            package.check().or_else(|problem| require(false, &format!("download.{}", index + 1), problem))?;
+            package
+                .check()
+                .or_else(|problem| require(false, &format!("download.{}", index + 1), problem.message))?;
         }
         let range = format!("use 1 to {LIMIT_MAX_S} seconds");
         require((1..=LIMIT_MAX_S).contains(&self.node.boot_limit_s), "node.boot_limit_s", &range)?;

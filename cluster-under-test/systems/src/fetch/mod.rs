@@ -105,7 +105,7 @@ mod tests {
                 packages.iter().rev().is_sorted_by_key(|package| numbers(&package.version)),
                 "{packages:?}"
             );
-            assert_eq!(packages.iter().try_for_each(Package::check), Ok(()));
+            packages.iter().try_for_each(Package::check).expect("the packages are valid");
         }
     }
 

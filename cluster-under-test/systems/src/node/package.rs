@@ -5,6 +5,7 @@ use std::path::{Component, Path};
 
 use serde::{Deserialize, Serialize};
 
+use crate::error::{Error, Result};
 use crate::names::is_plain_name;
 
 /// A version of a system, and the packages that contain it. All packages are unpacked into one directory, the *root*.
@@ -117,32 +118,34 @@ impl Package {
 
     /// Checks the fields, which become paths and arguments of the package clients. An error message begins with the
     /// name of the invalid field.
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<()> {
         let Self { version, program, debian, archive, .. } = self;
         if !is_plain_name(version) {
-            return Err(format!("version: `{version}` is not a version; write it like 2.15.1"));
+            return Err(Error::usage(format!("version: `{version}` is not a version; write it like 2.15.1")));
         }
         let mut components = Path::new(program).components();
         if program.is_empty() || !components.all(|part| matches!(part, Component::Normal(_))) {
-            return Err(format!(
+            return Err(Error::usage(format!(
                 "program: `{program}` must be a path inside the packages, like usr/bin/server"
-            ));
+            )));
         }
         if self.sources().next().is_none() || debian.as_ref().is_some_and(|debian| debian.packages.is_empty())
         {
-            return Err("debian: no package is named; use `conda`, `maven`, `go`, `pypi`, `npm`, `archive` or `debian`".to_owned());
+            return Err(Error::usage(
+                "debian: no package is named; use `conda`, `maven`, `go`, `pypi`, `npm`, `archive` or `debian`",
+            ));
         }
         if archive.as_ref().is_some_and(|it| {
             it.sha256.len() != 64 || !it.sha256.bytes().all(|byte| byte.is_ascii_hexdigit())
         }) {
-            return Err("archive.sha256: write the 64 digits that `sha256sum` prints".to_owned());
+            return Err(Error::usage("archive.sha256: write the 64 digits that `sha256sum` prints"));
         }
         if let Some(name) = self.go.keys().find(|name| !is_plain_name(name)) {
-            return Err(format!("go: `{name}` is not the name of a program"));
+            return Err(Error::usage(format!("go: `{name}` is not the name of a program")));
         }
         let mut names = debian.iter().flat_map(|debian| debian.packages.iter().chain([&debian.suite]));
         if let Some(name) = names.find(|name| !is_plain_name(name)) {
-            return Err(format!("debian: `{name}` is not the name of a suite or a package"));
+            return Err(Error::usage(format!("debian: `{name}` is not the name of a suite or a package")));
         }
         for (field, _, names) in self.sources() {
             let (form, pattern) = match field {
@@ -156,7 +159,7 @@ impl Package {
             let pattern = regex::Regex::new(&format!("^{}$", pattern.replace('N', r"\w[\w.+-]*")))
                 .expect("it is valid");
             if let Some(name) = names.iter().find(|name| !pattern.is_match(name)) {
-                return Err(format!("{field}: write `{name}` as {form}"));
+                return Err(Error::usage(format!("{field}: write `{name}` as {form}")));
             }
         }
         Ok(())
@@ -187,7 +190,7 @@ mod tests {
     fn options_and_paths_are_not_accepted_as_packages() {
         let invalid_field = |text: &str| {
             let package: Package = toml::from_str(&format!("version = '1.0'\n{text}")).expect("valid TOML");
-            package.check().err().and_then(|problem| Some(problem.split_once(':')?.0.to_owned()))
+            package.check().err().and_then(|problem| Some(problem.message.split_once(':')?.0.to_owned()))
         };
         assert_eq!(invalid_field("program = 'a'\nnpm = ['@a/b@{version}']\npypi = ['a==2']"), None);
         for (field, text) in [

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use evidence::text::ParseError;
 use serde::{Deserialize, Serialize};
 
 /// The parameters of a system, by name.
@@ -117,12 +118,12 @@ impl Assignments {
 }
 
 impl std::str::FromStr for Assignments {
-    type Err = String;
+    type Err = ParseError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ParseError> {
         let assignment = |item: &str| match item.split_once('=') {
             Some((name, value)) => Ok((name.trim().to_owned(), Value(value.trim().to_owned()))),
-            None => Err(format!("`{item}` has no value; write NAME=VALUE, for example w=2,r=2")),
+            None => Err(ParseError(format!("`{item}` has no value; write NAME=VALUE, for example w=2,r=2"))),
         };
         text.split(',').map(assignment).collect::<Result<_, _>>().map(Self)
     }

@@ -84,7 +84,7 @@ pub(super) fn find_auxiliary(tracee: Tracee, kind: u64) -> io::Result<(u64, u64)
 }
 
 pub(super) fn read_vdso(tracee: Tracee, address: u64) -> io::Result<Vdso> {
-    let damaged = |what: &str| io::Error::other(format!("failed to parse the kernel's vDSO: {what}"));
+    let damaged = |what| io::Error::other(format!("failed to parse the kernel's vDSO: {what}"));
     let mut header = vec![0; HEADER_BYTES];
     tracee.read(address, &mut header).in_step("read the vDSO of the process")?;
     let mut image = vec![0; length(&header).map_err(damaged)?];

@@ -39,22 +39,35 @@ pub(super) struct Symbol {
     value_at: usize,
 }
 
+/// Why an image cannot be used as a vDSO.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(super) enum InvalidImage {
+    #[error("it is not a library for x86-64")]
+    OtherMachine,
+    #[error("it ends too early")]
+    Truncated,
+    #[error("it has no {0}")]
+    Missing(&'static str),
+}
+
 /// The number of bytes that [`length`] needs from the beginning of the image.
 pub(super) const HEADER_BYTES: usize = 1024;
 
 /// The length in bytes of the image that begins with `header`.
-pub(super) fn length(header: &[u8]) -> Result<usize, &'static str> {
+pub(super) fn length(header: &[u8]) -> Result<usize, InvalidImage> {
     let loads = headers(header)?.filter(|load| load.kind == PT_LOAD);
-    let end = loads.map(|load| load.offset + load.length).max().ok_or("it has no PT_LOAD")?;
+    let end = loads.map(|load| load.offset + load.length).max().ok_or(InvalidImage::Missing("PT_LOAD"))?;
     Ok(end.next_multiple_of(4096))
 }
 
 impl Vdso {
-    pub(super) fn parse(image: Vec<u8>) -> Result<Self, &'static str> {
-        let short = "it ends too early";
-        let load = headers(&image)?.find(|header| header.kind == PT_LOAD).ok_or("it has no PT_LOAD")?;
-        let dynamic =
-            headers(&image)?.find(|header| header.kind == PT_DYNAMIC).ok_or("it has no PT_DYNAMIC")?;
+    pub(super) fn parse(image: Vec<u8>) -> Result<Self, InvalidImage> {
+        let short = InvalidImage::Truncated;
+        let load =
+            headers(&image)?.find(|header| header.kind == PT_LOAD).ok_or(InvalidImage::Missing("PT_LOAD"))?;
+        let dynamic = headers(&image)?
+            .find(|header| header.kind == PT_DYNAMIC)
+            .ok_or(InvalidImage::Missing("PT_DYNAMIC"))?;
         let bias = load.address.wrapping_sub(load.offset as u64);
         let (mut names, mut table, mut count) = (None, None, None);
         for at in (dynamic.offset..).step_by(16) {
@@ -68,8 +81,8 @@ impl Vdso {
                 _ => {}
             }
         }
-        let names = names.ok_or("it has no names")?;
-        let table = table.ok_or("it has no symbols")?;
+        let names = names.ok_or(InvalidImage::Missing("names"))?;
+        let table = table.ok_or(InvalidImage::Missing("symbols"))?;
         let count = count.unwrap_or_else(|| names.saturating_sub(table) / SYMBOL_BYTES);
         let mut symbols = Vec::new();
         for at in (table..).step_by(SYMBOL_BYTES).take(count.min(SYMBOLS_MAX)) {
@@ -110,12 +123,12 @@ struct ElfHeader {
     length: usize,
 }
 
-fn headers(image: &[u8]) -> Result<impl Iterator<Item = ElfHeader> + '_, &'static str> {
+fn headers(image: &[u8]) -> Result<impl Iterator<Item = ElfHeader> + '_, InvalidImage> {
     let machine = bytes_at(image, 18).map(u16::from_le_bytes);
     if !image.starts_with(&ELF_MAGIC_64) || machine != Some(MACHINE_X86_64) {
-        return Err("it is not a library for x86-64");
+        return Err(InvalidImage::OtherMachine);
     }
-    let short = "it ends too early";
+    let short = InvalidImage::Truncated;
     let start = u64_at(image, 32).ok_or(short)? as usize;
     let count = bytes_at(image, 56).map(u16::from_le_bytes).ok_or(short)?;
     let starts: Range<usize> = 0..usize::from(count);

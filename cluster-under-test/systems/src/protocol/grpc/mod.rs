@@ -23,7 +23,24 @@ pub(crate) const HEADERS: [(&str, &str); 2] = [("content-type", "application/grp
 const STATUSES: &str = "OK CANCELLED UNKNOWN INVALID_ARGUMENT DEADLINE_EXCEEDED NOT_FOUND ALREADY_EXISTS PERMISSION_DENIED \
     RESOURCE_EXHAUSTED FAILED_PRECONDITION ABORTED OUT_OF_RANGE UNIMPLEMENTED INTERNAL UNAVAILABLE DATA_LOSS UNAUTHENTICATED";
 
-/// A unary method. All errors are messages for the user.
+/// What prevents a call, or the use of its response.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum GrpcError {
+    /// The `.proto` files are missing or invalid.
+    #[error("{0}")]
+    Schema(String),
+    /// A method, a field or a pointer does not fit the `.proto` files.
+    #[error("{0}")]
+    Name(String),
+    /// The body of a request is not a message of its type.
+    #[error("{0}")]
+    Request(String),
+    /// The response cannot be decoded.
+    #[error("{0}")]
+    Response(String),
+}
+
+/// A unary method.
 pub(crate) struct Call(MethodDescriptor);
 
 impl Call {
@@ -33,31 +50,36 @@ impl Call {
     }
 
     /// Parses the body of a request, and checks the names of its fields. An empty text is an empty message.
-    pub(crate) fn parse(&self, body: &str) -> Result<Json, String> {
+    pub(crate) fn parse(&self, body: &str) -> Result<Json, GrpcError> {
         let body = if body.is_empty() { "{}" } else { body };
-        let mut json =
-            serde_json::from_str(body).map_err(|error| format!("`{body}` is not JSON: {error}"))?;
+        let mut json = serde_json::from_str(body)
+            .map_err(|error| GrpcError::Request(format!("`{body}` is not JSON: {error}")))?;
         convert_bytes(&mut json, &Kind::Message(self.0.input()), |text| Some(STANDARD.encode(text)))?;
         Ok(wrapped(&self.0.input()).and(json.get("value").cloned()).unwrap_or(json))
     }
 
     /// Returns the body of a request as it is sent.
-    pub(crate) fn encode(&self, body: &str) -> Result<Vec<u8>, String> {
+    pub(crate) fn encode(&self, body: &str) -> Result<Vec<u8>, GrpcError> {
         let input = self.0.input();
         let message = DynamicMessage::deserialize(input.clone(), self.parse(body)?)
-            .map_err(|error| format!("`{body}` is no {}: {error}", input.name()))?
+            .map_err(|error| GrpcError::Request(format!("`{body}` is no {}: {error}", input.name())))?
             .encode_to_vec();
         Ok([&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat())
     }
 
     /// Returns `OK` and the message as JSON, or the name of another status, its text and the metadata. The headers must include the
     /// trailers. The flag is `true` for `OK`.
-    pub(crate) fn decode(&self, head: &Parts, body: &[u8]) -> Result<(bool, String), String> {
+    pub(crate) fn decode(&self, head: &Parts, body: &[u8]) -> Result<(bool, String), GrpcError> {
         let header =
             |name: &str| Some(percent_decode(head.headers.get(name)?.as_bytes()).decode_utf8_lossy());
         let status = header("grpc-status")
             .and_then(|code| STATUSES.split(' ').nth(code.parse().ok()?))
-            .ok_or_else(|| format!("the response has the HTTP status {}, but none of gRPC", head.status))?;
+            .ok_or_else(|| {
+                GrpcError::Response(format!(
+                    "the response has the HTTP status {}, but none of gRPC",
+                    head.status
+                ))
+            })?;
         if status != "OK" {
             let mut text = format!("{status} {}", header("grpc-message").unwrap_or_default());
             for name in head.headers.keys().map(hyper::header::HeaderName::as_str) {
@@ -69,13 +91,13 @@ impl Call {
         }
         let output = self.0.output();
         let [0, _, _, _, _, message @ ..] = body else {
-            return Err("the response is empty or compressed".to_owned());
+            return Err(GrpcError::Response("the response is empty or compressed".to_owned()));
         };
         let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(false);
         let mut json = DynamicMessage::decode(output.clone(), message)
-            .map_err(|error| format!("the response is no {}: {error}", output.name()))?
+            .map_err(|error| GrpcError::Response(format!("the response is no {}: {error}", output.name())))?
             .serialize_with_options(serde_json::value::Serializer, &options)
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| GrpcError::Response(error.to_string()))?;
         if wrapped(&output).is_some() {
             json = serde_json::json!({ "value": json });
         }
@@ -86,12 +108,12 @@ impl Call {
     }
 
     /// Checks that a response can have a field at this JSON pointer.
-    pub(crate) fn check_pointer(&self, pointer: &str) -> Result<(), String> {
+    pub(crate) fn check_pointer(&self, pointer: &str) -> Result<(), GrpcError> {
         let mut kind = Kind::Message(self.0.output());
         let mut parts = pointer.split('/').skip(1);
         while let Some(part) = parts.next() {
             let Kind::Message(message) = &kind else {
-                return Err(format!("{pointer}: the field before `{part}` is no message"));
+                return Err(GrpcError::Name(format!("{pointer}: the field before `{part}` is no message")));
             };
             if is_well_known(message) {
                 break;
@@ -102,7 +124,9 @@ impl Call {
             } else if field.is_list()
                 && parts.next().is_some_and(|position| position.parse::<usize>().is_err())
             {
-                return Err(format!("{pointer}: `{part}` is a list; write /{part}/0 for its first item"));
+                return Err(GrpcError::Name(format!(
+                    "{pointer}: `{part}` is a list; write /{part}/0 for its first item"
+                )));
             }
             kind = item_kind(&field);
         }
@@ -130,17 +154,17 @@ fn item_kind(field: &FieldDescriptor) -> Kind {
     }
 }
 
-fn unknown_field(message: &MessageDescriptor, name: &str) -> String {
+fn unknown_field(message: &MessageDescriptor, name: &str) -> GrpcError {
     let known = Vec::from_iter(message.fields().map(|field| field.name().to_owned())).join(", ");
-    format!(
+    GrpcError::Name(format!(
         "{} has no field `{name}`; it has {}",
         message.name(),
         if known.is_empty() { "none" } else { &known }
-    )
+    ))
 }
 
 /// Converts the texts of the type `bytes` in a value, as far as `convert` can. Fails at a field that the type lacks.
-fn convert_bytes(json: &mut Json, kind: &Kind, convert: fn(&str) -> Option<String>) -> Result<(), String> {
+fn convert_bytes(json: &mut Json, kind: &Kind, convert: fn(&str) -> Option<String>) -> Result<(), GrpcError> {
     match (json, kind) {
         (Json::Array(items), _) => {
             items.iter_mut().try_for_each(|item| convert_bytes(item, kind, convert))?;

@@ -12,14 +12,14 @@ use prost_reflect::{DescriptorPool, MethodDescriptor};
 use protox::Compiler;
 use protox::file::{File, FileResolver, GoogleFileResolver};
 
-use super::Call;
+use super::{Call, GrpcError};
 
 /// The methods of some `.proto` files.
 pub(crate) struct Schema(Vec<MethodDescriptor>);
 
 impl Schema {
-    /// Compiles each file once per process. An error is a message for the user.
-    pub(crate) fn of(paths: impl Iterator<Item = PathBuf>) -> Result<Self, String> {
+    /// Compiles each file once per process.
+    pub(crate) fn of(paths: impl Iterator<Item = PathBuf>) -> Result<Self, GrpcError> {
         static COMPILED: Mutex<BTreeMap<PathBuf, DescriptorPool>> = Mutex::new(BTreeMap::new());
         let mut compiled = COMPILED.lock();
         let mut methods = Vec::new();
@@ -35,7 +35,7 @@ impl Schema {
     }
 
     /// Finds `Service/Method` or `package.Service/Method`. An error lists the methods that exist.
-    pub(crate) fn call(&self, name: &str) -> Result<Call, String> {
+    pub(crate) fn call(&self, name: &str) -> Result<Call, GrpcError> {
         let is_unary =
             |method: &&MethodDescriptor| !method.is_client_streaming() && !method.is_server_streaming();
         let calls = self.0.iter().filter(is_unary).cloned().map(Call);
@@ -48,21 +48,26 @@ impl Schema {
             0 => "there is no unary method",
             _ => "several packages have",
         };
-        Err(format!(
+        Err(GrpcError::Name(format!(
             "{problem} `{name}`; choose one of {}",
             Vec::from_iter(calls.map(|call| call.name())).join(", ")
-        ))
+        )))
     }
 }
 
-fn compile(path: &Path) -> Result<DescriptorPool, String> {
-    let path = path.canonicalize().map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+fn compile(path: &Path) -> Result<DescriptorPool, GrpcError> {
+    let path = path
+        .canonicalize()
+        .map_err(|error| GrpcError::Schema(format!("cannot read {}: {error}", path.display())))?;
     let mut compiler = Compiler::with_file_resolver(Imports(path.clone()));
     match compiler.open_file(path.file_name().unwrap_or_default()) {
         Ok(compiler) => Ok(compiler.descriptor_pool()),
         // This form has the line and the column.
-        Err(error) if error.is_parse() => Err(format!("{error:?}")),
-        Err(error) => Err(format!("{error:?}; imports are searched beside {} and above it", path.display())),
+        Err(error) if error.is_parse() => Err(GrpcError::Schema(format!("{error:?}"))),
+        Err(error) => Err(GrpcError::Schema(format!(
+            "{error:?}; imports are searched beside {} and above it",
+            path.display()
+        ))),
     }
 }
 
