@@ -8,11 +8,13 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{fs, thread};
 
 use checkers::Budget;
 use checkers::finding::Stop;
+use checkers::text::ParseError;
+use nemesis::os::proc::resident_bytes;
 
 use crate::spec::Span;
 
@@ -71,7 +73,7 @@ impl CheckLimits {
         let started = Instant::now();
         let mut reached: Option<(String, Instant)> = None;
         loop {
-            let used = memory().unwrap_or(0);
+            let used = resident_bytes().unwrap_or(0);
             if let Some((limit, since)) = &reached {
                 if since.elapsed() >= GRACE
                     || self.memory.is_some_and(|limit| used >= limit.saturating_add(limit / 10))
@@ -96,23 +98,16 @@ impl CheckLimits {
     }
 }
 
-/// Returns the memory of this process in bytes (`VmRSS` in proc_pid_status(5)).
-fn memory() -> Option<u64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok().map(|kilobytes| kilobytes << 10)
-}
-
 /// Parses `500M` or `4G`.
-pub(crate) fn bytes(text: &str) -> Result<u64, &'static str> {
-    const EXPECTED: &str = "write a whole number with a unit, such as 500M or 4G";
+pub(crate) fn bytes(text: &str) -> Result<u64, ParseError> {
+    let invalid = || ParseError("write a whole number with a unit, such as 500M or 4G".to_owned());
     let shift = match text.chars().last() {
         Some('M') => 20,
         Some('G') => 30,
-        _ => return Err(EXPECTED),
+        _ => return Err(invalid()),
     };
-    let number = text[..text.len() - 1].parse::<u64>().map_err(|_| EXPECTED)?;
-    number.checked_mul(1 << shift).filter(|bytes| *bytes > 0).ok_or(EXPECTED)
+    let number = text[..text.len() - 1].parse::<u64>().map_err(|_| invalid())?;
+    number.checked_mul(1 << shift).filter(|bytes| *bytes > 0).ok_or_else(invalid)
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use checkers::history::Object;
+use checkers::text::ParseError;
 
 use super::foreign::ForeignWorkload;
 use super::survey::{Shape, Survey};
@@ -153,16 +154,16 @@ impl fmt::Display for ModelName {
 }
 
 impl FromStr for ModelName {
-    type Err = String;
+    type Err = ParseError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ParseError> {
         if let Some(workload) = ForeignWorkload::named(text) {
-            return Err(workload.to_string());
+            return Err(ParseError(workload.to_string()));
         }
         let found = MODELS.iter().find(|(_, name, others, _)| *name == text || others.contains(&text));
         found.map(|(model, ..)| *model).ok_or_else(|| {
             let names: Vec<&str> = MODELS.iter().map(|(_, name, ..)| *name).collect();
-            format!("`{text}` is not a model; expected {}", names.join(", "))
+            ParseError(format!("`{text}` is not a model; expected {}", names.join(", ")))
         })
     }
 }

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use evidence::text::ParseError;
 use serde::{Deserialize, Serialize};
 
 /// The parameters of a system, by name.
@@ -117,12 +118,12 @@ impl Assignments {
 }
 
 impl std::str::FromStr for Assignments {
-    type Err = String;
+    type Err = ParseError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ParseError> {
         let assignment = |item: &str| match item.split_once('=') {
             Some((name, value)) => Ok((name.trim().to_owned(), Value(value.trim().to_owned()))),
-            None => Err(format!("`{item}` has no value; write NAME=VALUE, for example w=2,r=2")),
+            None => Err(ParseError(format!("`{item}` has no value; write NAME=VALUE, for example w=2,r=2"))),
         };
         text.split(',').map(assignment).collect::<Result<_, _>>().map(Self)
     }
@@ -152,7 +153,7 @@ mod tests {
         let error = |system, text: &str| {
             let set = text.parse::<Assignments>().expect("it has a value");
             let error = set.check(crate::find(system).expect("it exists"), 3).expect_err(text);
-            format!("{error}\n{}", error.help.as_deref().unwrap_or_default())
+            format!("{}\n{}", error.message, error.help.as_deref().unwrap_or_default())
         };
         assert!(error("quorum", "w=4").contains("--param w=4: choose majority, all, or 1 to"));
         assert!(error("quorum", "read-repair=on").contains("did you mean `read_repair`?"));

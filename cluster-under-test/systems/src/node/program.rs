@@ -66,7 +66,7 @@ impl Program {
             "{path} is not the expected program of version {}: its SHA-256 is {found}, not {}",
             self.version, self.sha256
         );
-        Err(Error::machine(message)
+        Err(Error::harness(message)
             .help("remove its directory and download it again with `harness doctor --fetch SYSTEM`"))
     }
 }
@@ -77,7 +77,7 @@ impl Program {
 ///
 /// Fails if the file cannot be read.
 pub fn sha256(path: &Path) -> Result<String> {
-    let failed = |error| Error::io("read", path, &error);
+    let failed = |error| Error::file("read", path, &error);
     let mut hasher = Sha256::new();
     io::copy(&mut File::open(path).map_err(failed)?, &mut hasher).map_err(failed)?;
     Ok(format!("{:x}", hasher.finalize()))
@@ -94,7 +94,8 @@ mod tests {
 
     #[test]
     fn a_changed_program_is_detected() {
-        let path = std::env::temp_dir().join(format!("program-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let path = scratch.path().join("program");
         std::fs::write(&path, "abc").expect("a temporary file");
         let program = Program {
             sha256: sha256(&path).expect("the file exists"),
@@ -114,6 +115,5 @@ mod tests {
         assert_eq!(own.version, own.sha256[..8]);
         assert!(!own.renew().expect("the file exists"));
         own.verify().expect("the hash was updated");
-        std::fs::remove_file(path).expect("the test created the file");
     }
 }
