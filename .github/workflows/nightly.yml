@@ -22,7 +22,9 @@ jobs:
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: harness
-          path: target/release/harness
+          path: |
+            target/release/harness
+            target/release/self-test
           if-no-files-found: error
 
   runs:
@@ -100,10 +102,10 @@ jobs:
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: harness
-      - run: chmod +x harness
-      - run: ./harness suite bugs --mode simulated
+      - run: chmod +x self-test
+      - run: ./self-test matrix
       - if: ${{ !cancelled() }}
-        run: ./harness test --mode simulated --seed "${GITHUB_RUN_NUMBER}000000" --runs 200000
+        run: ./self-test simulate --seed "${GITHUB_RUN_NUMBER}000000" --runs 200000
 
   real-bugs:
     needs: build
@@ -112,7 +114,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        evidence: [traced, black-box]
+        search: [exposing, black-box]
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -121,8 +123,8 @@ jobs:
         with:
           name: harness
           path: target/release
-      - run: chmod +x target/release/harness
-      - run: sudo bash .ci/nightly-bugs target/release/harness ${{ matrix.evidence }}
+      - run: chmod +x target/release/*
+      - run: sudo env "PATH=$PWD/target/release:$PATH" bash .ci/nightly-bugs ${{ matrix.search }}
 
   # The reports of the saved failures, in a browser.
   browser:
@@ -138,13 +140,13 @@ jobs:
           name: harness
           path: target/release
       - run: |
-          chmod +x target/release/harness
+          chmod +x target/release/*
           target/release/harness report results/saved/*/
           # The planted bugs leave examples of most kinds of violations.
           for bug in $(target/release/harness list bugs | awk '/^  [a-z]/ { print $1 }'); do
-            target/release/harness test --bug "$bug" --mode simulated --runs 30 || [ $? -le 2 ]
+            target/release/self-test simulate --bug "$bug" --runs 30 || [ $? -le 2 ]
           done
-          python3 harness/tests/browser/report.py results/saved/*/report.html results/test/*/examples/*/report.html
+          python3 harness/tests/browser/report.py results/saved/*/report.html results/simulated/*/report.html
 
   checkers:
     runs-on: ubuntu-24.04

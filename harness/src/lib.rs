@@ -4,21 +4,19 @@
 //!
 //! 1. [`spec`] contains the options that the user sets, and the scenarios.
 //! 2. [`plan`] draws all random choices before the first process starts.
-//! 3. [`run`] boots the cluster, drives it with a [`workload`] and the nemesis, and records the history. The
-//!    [`simulation`] does the same in virtual time.
+//! 3. [`run`] boots the cluster, drives it with a [`workload`] and the nemesis, and records the history.
 //! 4. [`results`] reads the evidence from the run directory, and returns findings and a verdict.
 //! 5. [`report`] formats the outcome.
 //!
 //! [`reproduce`] repeats and shrinks a failed run, and `series` performs many runs.
 //!
-//! This example simulates a cluster with a planted bug, in which all nodes are killed and restarted:
+//! This example draws the plan of a run in which all nodes are killed and restarted:
 //!
 //! ```
-//! use harness::{plan::Planner, simulation::simulate};
-//!
-//! let planner = Planner::from_words("--mode simulated --bug forget-vote --faults kill:all --nodes 3 --time-limit 5 --rate 30")?;
-//! let findings = simulate(&planner.plan(1)?)?.judge();
-//! assert_eq!(checkers::verdict(&findings), checkers::Verdict::Invalid);
+//! let planner = harness::plan::Planner::from_words("--faults kill:all --nodes 3 --time-limit 5")?;
+//! let plan = planner.plan(1)?;
+//! assert_eq!(plan.schedule.injections().next().map(|injection| injection.fault.name), Some("kill"));
+//! assert_eq!(plan, planner.plan(1)?);
 //! # Ok::<(), harness::error::Error>(())
 //! ```
 
@@ -30,7 +28,6 @@ pub mod reproduce;
 pub mod results;
 pub mod run;
 mod series;
-pub mod simulation;
 pub mod spec;
 pub mod workload;
 

@@ -21,8 +21,7 @@ fn commands(page: &str) -> Vec<Vec<&str>> {
         .flat_map(|line| line.split('`').skip(1).step_by(2));
     let commands = shells.chain(inline).filter_map(|command| {
         let command = command.split(" #").next()?.split(" | ").next()?;
-        let arguments =
-            ["harness ", "cargo run --release -- "].iter().find_map(|start| command.strip_prefix(start))?;
+        let arguments = ["harness ", "cargo run -- "].iter().find_map(|start| command.strip_prefix(start))?;
         let words = arguments.split_whitespace().map(|word| word.trim_matches('\'')).collect::<Vec<_>>();
         let is_placeholder = |word: &&str| {
             word.contains('…') || word.chars().all(|c| c.is_ascii_uppercase() || "_@|".contains(c))
@@ -127,11 +126,11 @@ fn wrong_names_and_values_are_noticed() {
         "test --system etcd@1.2.3",
         "test --system etcd --workload nonsense",
         "test --system redis --param nonsense=1",
-        "test --mode simulated --bug nonsense",
+        "test --bug nonsense",
         "compare --a pre-vote=maybe --b pre-vote=on",
         "suite finds nonsense",
         "suite nonsense",
-        "simulate",
+        "test --mode simulated",
     ] {
         assert!(check(&command.split(' ').collect::<Vec<_>>()).is_err(), "{command}");
     }

@@ -7,7 +7,6 @@ use checkers::transactions::Level;
 use clap::ValueEnum;
 use clap::builder::NonEmptyStringValueParser;
 use history_import::MODELS;
-use nemesis::capability::Capabilities;
 use nemesis::faults::FAULTS;
 use nemesis::faults::selection::GROUPS;
 use systems::System;
@@ -15,7 +14,7 @@ use systems::parameters::Parameter;
 
 use crate::error::{Error, Result};
 use crate::series::suite::Suite;
-use crate::spec::faults::{check_support, machine, opt_in_reason};
+use crate::spec::faults::{check_machine, check_support, machine, opt_in_reason};
 use crate::spec::scenario::{self};
 use crate::workload::WORKLOADS;
 
@@ -56,7 +55,9 @@ pub(super) fn run(args: &ListArgs) -> Result<ExitCode> {
     let rows = match args.kind {
         Some(ListKind::Faults) => {
             super::print(FAULTS_HELP)?;
-            faults(machine()?, system)
+            // A defect of the probe is an error, and no missing capability.
+            machine()?;
+            faults(system)
         }
 
         Some(kind) => items(kind, system),
@@ -82,12 +83,12 @@ fn table(rows: &[(String, String)]) -> String {
 
 /// Lists each fault with its group, its targets and its settings, and shows which faults this machine or this system does
 /// not support.
-fn faults(machine: &Capabilities, system: &System) -> Vec<(String, String)> {
+fn faults(system: &System) -> Vec<(String, String)> {
     let mut rows = Vec::new();
     for fault in FAULTS {
         let mut line = |name: &str, value: &str| rows.push((name.to_owned(), value.to_owned()));
         line(fault.name, fault.about);
-        if let Err(Error { message: reason, .. }) = check_support(fault, Some(machine), system) {
+        if let Err(Error { message: reason, .. }) = check_support(fault, system).and(check_machine(fault)) {
             line("", &format!("NOT SUPPORTED HERE: {reason}"));
         }
         match opt_in_reason(fault, system) {
@@ -140,9 +141,9 @@ fn items(kind: ListKind, system: &System) -> Vec<(String, String)> {
             };
             packages.map(version).collect()
         }
-        ListKind::Suites => Suite::names()
-            .filter_map(|name| Some(item(name, &Suite::find(name, false).ok()?.about)))
-            .collect(),
+        ListKind::Suites => {
+            Suite::names().filter_map(|name| Some(item(name, &Suite::find(name).ok()?.about))).collect()
+        }
 
         ListKind::Parameters if system.parameters.is_empty() => {
             vec![item(&system.name, "has no parameters; choose a system with --system")]

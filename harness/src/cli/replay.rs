@@ -9,14 +9,13 @@ use crate::error::{Error, Result};
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
-use crate::report::{ProgressView, files::judge_run, print_progress};
+use crate::report::{ProgressView, print_progress};
 use crate::reproduce::local::{Replacements, localize};
 use crate::reproduce::replay::replay;
 use crate::results::run_dir::{Purpose, RunDir};
 use crate::results::steps;
 use crate::run::RunOptions;
 use crate::run::child::Runner;
-use crate::simulation;
 use crate::spec::Mode;
 
 #[derive(clap::Args)]
@@ -71,17 +70,6 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
         "except in real time",
         &[("--speed", args.speed.is_some() && mode != Mode::RealTime)],
     )?;
-    if mode == Mode::Simulated {
-        let options = [
-            ("--system or --binary", args.replacements != Replacements::default()),
-            ("--jobs", args.jobs.is_some()),
-            ("--keep-going", args.keep_going),
-        ];
-        super::refuse_unused("in the simulation", &options)?;
-        if plan.simulation.is_some() {
-            return simulated(&recorded, &plan, args);
-        }
-    }
     if mode != plan.mode() {
         plan = plan.in_mode(mode);
         plan.check_system()?;
@@ -138,18 +126,4 @@ fn stand(
             .help("`harness replay` shows where it differs"));
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// Simulates a recorded run again and checks that it has the same events.
-fn simulated(recorded: &RunDir, plan: &Plan, args: &ReplayArgs) -> Result<ExitCode> {
-    let options = [("--runs", args.runs.is_some()), ("--as-planned", args.as_planned)];
-    super::refuse_unused("without --real, because a simulated run repeats exactly", &options)?;
-    if !simulation::is_same(recorded, plan)? {
-        let message = "the simulation differs from the saved run, because this version of harness simulates differently";
-        return Err(Error::harness(message).help("use the version that saved the run; plan.json contains it"));
-    }
-    let verdict = judge_run(recorded)?.verdict;
-    let object = serde_json::json!({ "format": 1, "verdict": verdict, "reproduced": 1 });
-    let text = format!("  the simulated run is identical, byte for byte; it is {verdict}\n");
-    super::conclude(verdict, super::print_report(args.json, object, &text, &plan.left_out))
 }

@@ -72,11 +72,6 @@ impl SeriesArgs {
             entry.runs = self.runs.or(entry.runs);
         }
         let cases = cases(&suite.entries)?;
-        let is_simulated = cases.iter().all(|case| case.spec.is_simulated());
-        super::refuse_unused(
-            "in the simulation, whose seeds repeat their runs",
-            &[("--keep-files", self.keep_files && is_simulated)],
-        )?;
         if !self.print_spec {
             return print(&series::run(&suite, options)?, self.json);
         }

@@ -5,7 +5,6 @@ use std::process::ExitCode;
 
 use super::locations::Locations;
 use crate::error::{Error, Result};
-use crate::plan::consent::Admitted;
 use crate::report::print_progress;
 use crate::reproduce::local::{Replacements, localize};
 use crate::reproduce::shrink::{Effort, shrink};
@@ -39,21 +38,10 @@ pub(super) struct ShrinkArgs {
 pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     let failed = RunDir::open(&args.run)?;
     let plan = failed.read_plan()?;
-    let plan = if plan.simulation.is_some() {
-        let options = [
-            ("--system or --binary", args.replacements != Replacements::default()),
-            ("--runs", args.runs.is_some()),
-            ("--jobs", args.jobs.is_some()),
-        ];
-        super::refuse_unused("for a simulated run", &options)?;
-        Admitted::plan(plan, args.allow_programs)?
-    } else {
-        let (plan, local) = localize(&plan, &args.run, &args.replacements, args.allow_programs)?;
-        plan.check_machine()?;
-        super::print_wrapped(&local.to_text())?;
-        plan.commands().iter().for_each(|command| print_progress(command));
-        plan
-    };
+    let (plan, local) = localize(&plan, &args.run, &args.replacements, args.allow_programs)?;
+    plan.check_machine()?;
+    super::print_wrapped(&local.to_text())?;
+    plan.commands().iter().for_each(|command| print_progress(command));
     let name =
         failed.path().file_name().ok_or_else(|| Error::usage("the root directory is not a run directory"))?;
     let directory = args.locations.results.join("shrink").join(name);

@@ -32,9 +32,6 @@ pub(super) struct SuiteArgs {
     /// Run all entries in this mode
     #[arg(long)]
     mode: Option<Mode>,
-    /// For the suite `bugs`: search as in any other system, through a description, without a trace or knowledge of the bug
-    #[arg(long)]
-    black_box: bool,
     /// Allow the file to start programs that you have not run before
     #[arg(long)]
     allow_programs: bool,
@@ -63,15 +60,7 @@ pub(super) struct Init {
 impl SuiteArgs {
     pub(super) fn suite(&self) -> Result<Suite> {
         let default = if Path::new(FILE).exists() { FILE } else { FILES[0].0 };
-        let is_simulated = self.mode == Some(Mode::Simulated);
-        let mut suite = Suite::find(self.suite.as_deref().unwrap_or(default), is_simulated)?;
-        if self.black_box {
-            super::refuse_unused(
-                "except in the suite bugs",
-                &[("--black-box", self.suite.as_deref() != Some("bugs"))],
-            )?;
-            suite = Suite::black_box(is_simulated)?;
-        }
+        let mut suite = Suite::find(self.suite.as_deref().unwrap_or(default))?;
         suite.select(&self.entries)?;
         suite.vary(&self.vary);
         suite.is_changed |= self.mode.is_some() || self.series.seed.is_some();

@@ -11,14 +11,12 @@ use crate::error::Result;
 use crate::os::stop::StopRequest;
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, Planner};
-use crate::report::files::judge_run;
 use crate::report::{self, JudgedRun, ProgressView};
 use crate::reproduce::local::{Replacements, localize};
 use crate::results::judgement::Judgement;
 use crate::results::run_dir::{Purpose, RunDir};
 use crate::run::{self, RunOptions};
 use crate::series::suite::{Suite, SuiteEntry};
-use crate::simulation;
 use crate::spec::RunSpec;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -67,18 +65,6 @@ impl TestArgs {
         };
         super::conclude(judgement.verdict, super::print(&text))
     }
-
-    fn simulate(&self, plan: &Plan) -> Result<ExitCode> {
-        super::refuse_unused(
-            "in the simulation",
-            &[("--keep-going", self.keep_going), ("--keep-files", self.series.keep_files)],
-        )?;
-        let (results, progress) = (&self.series.locations.results, ProgressView::new("drive", 0));
-        progress.phase("plan", &describe(plan));
-        let run = simulation::save_in(&results.join("simulated"), plan)?;
-        run.make_latest(results).unwrap_or_else(|error| progress.warn(&error.message));
-        self.conclude(&judge_run(&run)?, &run, plan)
-    }
 }
 
 pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
@@ -106,11 +92,7 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
                 &[(&options, !options.is_empty()), ("--seed", series.seed.is_some())],
             )?;
             let recorded = Plan::read(path)?;
-            let plan = if args.localized || recorded.simulation.is_some() {
-                super::refuse_unused(
-                    "in the simulation",
-                    &[("--system or --binary", named != Replacements::default())],
-                )?;
+            let plan = if args.localized {
                 Admitted::plan(recorded, args.allow_programs)?
             } else {
                 let (plan, local) = localize(&recorded, path, &named, args.allow_programs)?;
@@ -120,20 +102,14 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
                 plan
             };
             plan.check_system()?;
-            if plan.simulation.is_some() {
-                return args.simulate(&plan);
-            }
             // The settings may have been edited, so derive the expectations that depend on them again.
-            plan.admit(Plan::clone(&plan).in_environment(None))?
+            plan.admit(Plan::clone(&plan).with_raft_settings())?
         }
         None => {
             let planner = Planner::new(&Admitted::spec(args.spec.clone().or_tour(), true)?, false)?;
             let plan = planner.plan(seed)?;
             if series.print_spec {
                 return super::print(&planner.to_toml()).map(|()| ExitCode::SUCCESS);
-            }
-            if plan.simulation.is_some() {
-                return args.simulate(&plan);
             }
             planner.base.admit(plan)?
         }

@@ -5,7 +5,7 @@ pub(crate) mod forward;
 pub(crate) mod logs;
 pub mod output;
 pub(crate) mod periodic;
-pub(crate) mod pool;
+pub mod pool;
 pub(crate) mod sparse;
 pub mod stop;
 pub(crate) mod wrap;
@@ -37,7 +37,7 @@ pub(crate) fn allow_more_files() {
 }
 
 /// Replaces a file atomically, and without following a link. Creates its directory if necessary.
-pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
+pub fn write(path: &Path, text: &str) -> Result<()> {
     let created = path.parent().map_or(Ok(()), std::fs::create_dir_all);
     let written = created.and_then(|()| systems::file::replace(path, text.as_bytes()));
     written.map_err(|error| Error::io("write", path, &error))

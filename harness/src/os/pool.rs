@@ -1,4 +1,4 @@
-//! The pool of threads on which all runs are performed, real and simulated.
+//! The pool of threads on which all runs are performed.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

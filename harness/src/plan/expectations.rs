@@ -57,11 +57,6 @@ impl Plan {
                 self.expectations.successor = true;
                 self.expectations.ok_operations_min = self.ok_operations_min();
             }
-            // The faults may leave no quorum until the recovery phase.
-            FaultSource::Dense => {
-                self.expectations.operation_kinds.clear();
-                self.expectations.ok_operations_min = 1;
-            }
         }
         self.expect_service(source);
     }
@@ -164,17 +159,15 @@ impl Plan {
         // A named scenario exists to show the effect of these settings. Drawn faults meet it by chance.
         let is_weakened = [settings.pre_vote, settings.check_quorum].contains(&Some(false))
             && !matches!(source, FaultSource::Named(_));
-        let weakness =
-            "without PreVote or CheckQuorum, a partial partition may prevent every election".to_owned();
         if is_weakened {
-            expected.exceptions.entry(Exception::PartialPartition).or_insert(weakness.clone());
+            let weakness = "without PreVote or CheckQuorum, a partial partition may prevent every election";
+            expected.exceptions.entry(Exception::PartialPartition).or_insert(weakness.to_owned());
         }
         let is_disrupted = is_weakened && settings.pre_vote == Some(false);
         let planned = system
             .failover_ms(settings.election_ms)
             .map(|ms| TimeLimit::planned(ms, is_disrupted, self.operation_timeout_ms));
         let reason = match expected.unavailable_max_ms.map(TimeLimit::stated).or(planned) {
-            _ if is_weakened && matches!(source, FaultSource::Dense) => weakness,
             _ if has_leases => {
                 format!("updates of {} fail without a lease, also in a healthy cluster", self.workload)
             }

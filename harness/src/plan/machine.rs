@@ -12,9 +12,6 @@ use crate::spec::faults::machine;
 impl Plan {
     /// Fails with the first thing that the plan needs and the machine lacks.
     pub(crate) fn check_machine(&self) -> Result<()> {
-        if self.simulation.is_some() {
-            return Ok(());
-        }
         let machine = machine()?;
         let require = |action: &str, missing: Option<&MissingCapability>| match missing {
             Some(missing) => {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! options ─ consent ─▶ Planner ─ seed ─▶ options: layers of defaults, and those that a search draws
-//!                                        schedule: scenarios, random faults, or dense ones        ─▶ Plan
+//!                                        schedule: scenarios or random faults                     ─▶ Plan
 //!                                        expectations of the checkers
 //! ```
 //!
@@ -11,7 +11,6 @@
 mod agenda;
 pub mod consent;
 mod crash_points;
-mod dense;
 mod endings;
 mod expectations;
 mod machine;
@@ -22,7 +21,7 @@ mod random;
 mod rounds;
 mod scenarios;
 mod search;
-mod stage;
+pub mod stage;
 #[cfg(test)]
 mod tests;
 mod validate;
@@ -39,10 +38,8 @@ pub use planner::Planner;
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 pub(crate) use search::STEPPED;
-pub use search::{Covered, Dimension};
-pub(crate) use validate::BLACK_BOX;
+pub use search::{Covered, Dimension, Variations, draw_options};
 
-pub use crate::spec::scenario::Environment;
 use nemesis::actor::{Execution, Failover};
 use nemesis::faults::Needs;
 use nemesis::net::Tcp;
@@ -52,6 +49,7 @@ use systems::program::Program;
 use systems::{ClientOptions, DescriptionFile, Padding, Settings, System, file, shell};
 
 use crate::error::{Error, Result};
+use crate::spec::faults::this_machine;
 use crate::spec::left_out::{LeftOut, Omitted};
 use crate::spec::{Mode, RunSpec, scenario};
 use crate::workload::{self};
@@ -126,12 +124,9 @@ pub struct Plan {
     /// What was requested, but is not part of this run.
     #[serde(default, skip_serializing_if = "LeftOut::is_empty")]
     pub left_out: LeftOut,
-    /// Whether a run on real processes is [stepped](nemesis::clock::stepped).
+    /// Whether the run is [stepped](nemesis::clock::stepped).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stepped: bool,
-    /// The environment of a simulated run; `None` for a run on real processes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub simulation: Option<Environment>,
 }
 
 /// The purposes of random numbers. Each has its own stream, so that a further fault does not change the operations.
@@ -187,23 +182,15 @@ impl Plan {
         Ok(plan)
     }
 
-    /// The same plan for this simulated environment, or for real processes, with the settings for the checkers of timers.
+    /// The same plan, whose checkers of timers get its current settings and mode.
     #[must_use]
-    pub fn in_environment(mut self, simulation: Option<Environment>) -> Self {
-        self.simulation = simulation;
-        if simulation.is_some() {
-            self.expectations.speed = None;
-            // The simulation sends status requests only to nodes without a trace.
-            if self.expectations.trace_coverage.is_everything() {
-                self.expectations.observables.clear();
-            }
-        }
+    pub(crate) fn with_raft_settings(mut self) -> Self {
         self.expectations.raft = Some(RaftSettings {
             heartbeat_ms: self.settings.heartbeat_ms,
             election_ms: self.settings.election_ms,
             pre_vote: self.settings.has_pre_vote(),
             check_quorum: self.settings.has_check_quorum(),
-            simulated: simulation.is_some(),
+            simulated: false,
             stepped: self.stepped,
             approximate: !self.system().settings.exact_timers,
         });
@@ -212,11 +199,7 @@ impl Plan {
 
     /// How the time of the run passes.
     pub fn mode(&self) -> Mode {
-        match self.simulation {
-            Some(_) => Mode::Simulated,
-            None if self.stepped => Mode::Stepped,
-            None => Mode::RealTime,
-        }
+        if self.stepped { Mode::Stepped } else { Mode::RealTime }
     }
 
     /// The same plan in another mode, which may not [allow](Self::check_system) its faults.
@@ -227,7 +210,7 @@ impl Plan {
             self.rate = self.rate.div_ceil(self.speed());
             self.expectations.speed = None;
         }
-        self.in_environment((mode == Mode::Simulated).then(Environment::default))
+        self.with_raft_settings()
     }
 
     /// The plan that replaces a stepped one if the system cannot be stepped. Drawn scripts that conduct are left out.
@@ -246,24 +229,17 @@ impl Plan {
             plan.schedule.0.retain(|script| !script.conducts());
             plan.expectations.bounds.clear();
             if plan.schedule.0.is_empty() {
-                plan.schedule =
-                    stage::Stage::new(std::slice::from_ref(&plan)).by_weight(&scenario::select("all")?)?;
+                plan.schedule = stage::Stage::new(std::slice::from_ref(&plan), this_machine)
+                    .by_weight(&scenario::select("all")?)?;
             }
             plan.expect_drawn_scripts();
         }
         Ok(plan)
     }
 
-    /// The same plan with other operations, election timeouts and latencies. Number 0 is this plan itself.
-    #[must_use]
-    pub fn interleaving(&self, number: u64) -> Self {
-        Self { seed: self.seed.wrapping_add(number), ..self.clone() }
-    }
-
     /// The system with its version, in the format of `--system`, for example `etcd@3.4.23`.
     pub fn system_label(&self) -> String {
         match &self.program {
-            _ if self.simulation.is_some() => format!("{} (simulated)", self.system),
             Some(program) => format!("{}@{}", self.system, program.version),
             None => self.system.clone(),
         }
@@ -316,7 +292,7 @@ impl Plan {
     }
 
     /// What the nemesis needs of a plan in real time whose boot took `boot`.
-    pub(crate) fn execution(&self, boot: Duration) -> Execution<'_> {
+    pub fn execution(&self, boot: Duration) -> Execution<'_> {
         Execution {
             schedule: &self.schedule,
             seed: self.seed_of(RandomStream::Targets),

@@ -1,7 +1,7 @@
 //! Resolves the options of a run, once. Each option gets its value from the first of these layers that has one:
 //!
 //! 1. the command line, or the entry of a suite;
-//! 2. what the seed draws in a search or a simulation;
+//! 2. what the seed draws in a search;
 //! 3. `prefers` and `nodes` of the named scenarios;
 //! 4. `[defaults]` and `[settings]` of the description;
 //! 5. the workload;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use checkers::Expectations;
 use serde_json::json;
 
-use super::{Environment, FORMAT, Plan};
+use super::{FORMAT, Plan};
 use crate::error::{Error, Result};
 use crate::spec::faults::machine;
 use crate::spec::scenario::{self, Scenario};
@@ -50,8 +50,6 @@ pub(crate) enum FaultSource {
     Drawn(Vec<Arc<Scenario>>),
     /// These faults, one or two at a time.
     Random(Vec<Choice>),
-    /// Many faults at once, in the simulation.
-    Dense,
 }
 
 impl FaultSource {
@@ -67,7 +65,6 @@ impl FaultSource {
             (None, None) if is_search || (!system.is_built_in && spec.draws_scenarios(system)) => {
                 scenario::select("all").map(Self::Drawn)
             }
-            (None, None) if spec.is_simulated() => Ok(Self::Dense),
             (None, None) => random(&BASIC_FAULTS.join(",")),
         }
     }
@@ -76,8 +73,7 @@ impl FaultSource {
 impl RunSpec {
     /// Selects the scenario `tour` for a run of raft-kv, unless an option shapes its faults, its clients or its timing.
     pub(crate) fn or_tour(mut self) -> Self {
-        let mut rest = self.clone();
-        rest.mode.take_if(|mode| *mode != Mode::Simulated);
+        let mut rest = Self { mode: None, ..self.clone() };
         rest.cluster = ClusterSpec { bug: None, pre_vote: None, check_quorum: None, ..rest.cluster };
         rest.cluster.system.take_if(|system| system == SYSTEM);
         rest.cluster.nodes.take_if(|nodes| (3..=9).contains(nodes));
@@ -155,7 +151,6 @@ pub(super) fn resolve(
             ..system.evidence()
         },
         stepped: spec.mode == Some(Mode::Stepped),
-        simulation: spec.is_simulated().then(Environment::default),
         ..Plan::default()
     };
     plan.settings.check()?;
@@ -178,9 +173,6 @@ pub(super) fn resolve(
 }
 
 fn speed(plan: &Plan, spec: &RunSpec, source: &FaultSource) -> Result<u32> {
-    if spec.is_simulated() {
-        return Ok(1);
-    }
     if plan.stepped {
         refuse_unused("in a stepped run", &[("--speed", spec.speed.is_some_and(|speed| speed != 1))])?;
         return Ok(1);

@@ -15,13 +15,14 @@ use super::agenda::{Agenda, Batch, Setup, Turn, repetitions_per_turn};
 use super::consent::Admitted;
 use super::options::{FaultSource, resolve};
 use super::search::{self, Covered};
-use super::stage::{ChosenBy, Stage};
-use super::validate::{check_script, check_simulated};
-use super::{Environment, Plan, maintenance};
+use super::stage::{ChosenBy, FaultSupport, Stage};
+use super::validate::check_script;
+use super::{Plan, maintenance};
 use crate::error::{Error, Result};
+use crate::spec::faults::this_machine;
 use crate::spec::left_out::{LeftOut, Omitted};
-use crate::spec::scenario::{self, Scenario};
-use crate::spec::{Mode, RunSpec, Span, refuse_unused};
+use crate::spec::scenario::Scenario;
+use crate::spec::{Mode, RunSpec, Span};
 
 /// The length of a run in a search, in election timeouts. Short runs have more combinations of settings, and shrink sooner.
 const SEARCH_TIMEOUTS: u64 = 60;
@@ -32,12 +33,6 @@ const STEPPING: &str = "mode=stepped,speed=1";
 /// messages of such a run, and no load delays them.
 const STEPPED_HEARTBEATS: u64 = 5;
 
-/// The length of a simulated run with dense faults, in election timeouts.
-const DENSE_TIMEOUTS: u64 = 20;
-
-/// One in this number of simulated runs has scenarios instead. Independent faults almost never hit a short-lived state.
-const SEEDS_PER_SCENARIO: u64 = 4;
-
 /// Draws the plans for one set of options.
 pub struct Planner {
     /// The plan that has only the user's options and their defaults, and no faults. It admits the drawn plans.
@@ -46,6 +41,7 @@ pub struct Planner {
     given: RunSpec,
     is_search: bool,
     agenda: Agenda,
+    support: FaultSupport,
 }
 
 impl Planner {
@@ -56,20 +52,25 @@ impl Planner {
     ///
     /// Fails if an option is invalid or the system is not available. A usage error names the invalid option.
     pub fn new(given: &Admitted<RunSpec>, is_search: bool) -> Result<Self> {
+        Self::with_support(given, is_search, this_machine)
+    }
+
+    /// Like [`new`](Self::new), but `support` decides which faults can be injected, instead of a probe of this machine.
+    ///
+    /// # Errors
+    ///
+    /// As for [`new`](Self::new).
+    pub fn with_support(given: &Admitted<RunSpec>, is_search: bool, support: FaultSupport) -> Result<Self> {
         let (system, _) = given.cluster.system()?;
-        if given.is_simulated() {
-            check_simulated(system)?;
-            refuse_unused("in the simulation", &[("--speed", given.speed.is_some())])?;
-        }
         let source = FaultSource::of(given, system, is_search)?;
-        let mut planner = Self::with_programs(&given.programs()?, given, source)?;
+        let mut planner = Self { support, ..Self::with_programs(&given.programs()?, given, source)? };
         if is_search {
             planner.prepare_search()?;
         }
         Ok(planner)
     }
 
-    /// Like [`new`](Self::new), for options of `harness test` such as `--mode simulated --bug stale-read`.
+    /// Like [`new`](Self::new), for options of `harness test` such as `--nodes 3 --bug stale-read`.
     ///
     /// # Errors
     ///
@@ -85,7 +86,14 @@ impl Planner {
         source: FaultSource,
     ) -> Result<Self> {
         let base = programs.admit(resolve(programs, given, &RunSpec::default(), &source)?)?;
-        Ok(Self { base, source, given: given.clone(), is_search: false, agenda: Agenda::default() })
+        Ok(Self {
+            base,
+            source,
+            given: given.clone(),
+            is_search: false,
+            agenda: Agenda::default(),
+            support: this_machine,
+        })
     }
 
     fn prepare_search(&mut self) -> Result<()> {
@@ -142,7 +150,11 @@ impl Planner {
         let plan = attempt(&wanted, mode == Some(true))?;
         let can_step = attempt(&wanted, true).is_ok_and(|plan| plan.stepped);
         let is_stepped = mode.or((!can_step).then_some(false));
-        let drawn = Stage::new(&[plan]).scripts(scenario, ChosenBy::Seed, repetitions_per_turn(scenario))?;
+        let drawn = Stage::new(&[plan], self.support).scripts(
+            scenario,
+            ChosenBy::Seed,
+            repetitions_per_turn(scenario),
+        )?;
         let length_ms = drawn.length_ms(self.base.settings.election_ms);
         Ok(Batch {
             setup: Setup { nodes, wanted, is_stepped, is_fallback: scenario.fallback },
@@ -207,7 +219,7 @@ impl Planner {
         if sides.len() > 1 {
             plans = sides.iter().map(|side| side.draw_options(seed, covered)).collect();
         }
-        let mut stage = Stage::new(&plans);
+        let mut stage = Stage::new(&plans, self.support);
         let schedule = match &self.source {
             FaultSource::Named(scenarios) => stage.in_order(scenarios)?,
             FaultSource::Drawn(scenarios) => match self.agenda.turn(seed, covered) {
@@ -218,10 +230,6 @@ impl Planner {
                 None => stage.by_weight(scenarios)?,
             },
             FaultSource::Random(choices) => stage.random(choices)?,
-            FaultSource::Dense if seed.is_multiple_of(SEEDS_PER_SCENARIO) && plan.nodes >= 3 => {
-                stage.by_weight(&scenario::select("all")?)?
-            }
-            FaultSource::Dense => stage.dense(),
         };
         self.check(&plan, &schedule)?;
         plan.left_out = stage.left_out;
@@ -307,14 +315,10 @@ impl Planner {
     /// Returns the plan of a seed without its faults.
     fn draw_options(&self, seed: u64, covered: &Covered) -> Plan {
         let rng = &mut Pcg64Mcg::seed_from_u64(seed);
-        let environment = self.given.is_simulated().then(|| self.environment(rng));
         let turn = self.agenda.turn(seed, covered);
         let mut options = Vec::new();
         if let Some(turn) = turn {
             options = self.search_options(turn, covered, rng);
-        } else if let FaultSource::Dense = self.source {
-            options = search::draw_options(search::FOR_SIMULATION, rng);
-            options.push(format!("time-limit={}ms", DENSE_TIMEOUTS * self.base.settings.election_ms));
         } else if self.is_search {
             options = search::draw_options(search::FOR_FAULTS, rng);
         }
@@ -324,27 +328,7 @@ impl Planner {
             plan.scenario =
                 Some(joined(&Vec::from_iter(scenarios.iter().map(|scenario| &scenario.name)), ","));
         }
-        plan.in_environment(environment)
-    }
-
-    /// Slow links and disks keep a cluster for longer in the states between two messages.
-    fn environment(&self, rng: &mut Pcg64Mcg) -> Environment {
-        let per_mille = match &self.source {
-            FaultSource::Named(scenarios) if scenarios[0].simulation.is_some() => {
-                return scenarios[0].simulation.unwrap_or_default();
-            }
-            _ if self.is_search => return Environment::default(),
-            FaultSource::Dense => 40,
-            _ => 2,
-        };
-        let slowest_us = self.base.settings.election_ms as u32 * per_mille;
-        let mut time_us = || slowest_us / [1, 1, 4, 20][rng.random_range(0..4)];
-        Environment {
-            latency_us: time_us(),
-            sync_us: time_us(),
-            step_us: time_us() / 8,
-            datagrams: rng.random(),
-        }
+        plan.with_raft_settings()
     }
 
     /// Draws the options of a turn. The first item is all that its scenarios need.
@@ -410,7 +394,7 @@ impl Planner {
         let plan =
             resolve(&self.base, &self.given, &RunSpec::from_settings(&options.join(","))?, &self.source)?;
         for scenario in scenarios {
-            Stage::new(std::slice::from_ref(&plan)).scripts(
+            Stage::new(std::slice::from_ref(&plan), self.support).scripts(
                 scenario,
                 ChosenBy::Seed,
                 scenario.repetitions(),

@@ -56,7 +56,7 @@ impl Stage<'_> {
     }
 
     /// Draws scenarios by their weights, each once per round, until the time limit is used. The first one need not fit.
-    pub(super) fn by_weight(&mut self, scenarios: &[Arc<Scenario>]) -> Result<Schedule> {
+    pub fn by_weight(&mut self, scenarios: &[Arc<Scenario>]) -> Result<Schedule> {
         // Sorting by these keys draws without replacement (Efraimidis and Spirakis, 2006).
         let mut order = Vec::new();
         for scenario in scenarios.iter().filter(|scenario| !scenario.fallback) {

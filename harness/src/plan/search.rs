@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use systems::System;
 
 /// Options that a seed draws: the name, the probability that it is set, and the values. Later rows replace earlier ones.
-type Variations = &'static [(&'static str, f64, &'static str)];
+pub type Variations = &'static [(&'static str, f64, &'static str)];
 
 /// For scenarios. Queues are missing: with as many unknown outcomes as these cause, their check takes longer than ten runs.
 pub(super) const FOR_SCENARIOS: Variations = &[
@@ -36,26 +36,6 @@ pub(super) const FOR_FAULTS: Variations = &[
     ("operation-timeout", 0.5, "1s 5s 10s"),
 ];
 
-/// For the simulation of raft-kv. With small sizes, rare events such as a new segment happen often.
-pub(super) const FOR_SIMULATION: Variations = &[
-    ("nodes", 1.0, "3 3 3 4 5 5"),
-    ("pre-vote", 0.2, "off"),
-    ("check-quorum", 0.2, "off"),
-    ("reads", 0.25, "lease"),
-    ("heartbeat", 0.75, "250ms 250ms 200ms"),
-    ("snapshot-entries", 0.8, "2 5 10 20"),
-    ("param.segment_bytes", 1.0, "200 500 2000 5000"),
-    ("param.snapshot_chunk_bytes", 0.67, "64 500"),
-    ("param.append_entries_max", 0.67, "1 2"),
-    ("param.pipeline_max", 0.67, "2 4"),
-    ("param.request_timeout_ms", 0.25, "500"),
-    ("param.retry_writes", 0.25, "on"),
-    ("workload", 0.5, "unguarded-append unguarded-append unguarded-counter set append txn"),
-    ("concurrency", 1.0, "5 6 10"),
-    ("rate", 1.0, "1 1 2 2 2 3 3 5 8 16"),
-    ("operation-timeout", 1.0, "1s 2s 5s"),
-];
-
 /// The probability of each option that the description lists in `defaults.vary`.
 pub(super) const DESCRIBED: f64 = 0.35;
 
@@ -63,7 +43,7 @@ pub(super) const DESCRIBED: f64 = 0.35;
 pub(crate) const STEPPED: &str = "stepped";
 
 /// Draws options such as `nodes=5`.
-pub(super) fn draw_options(variations: Variations, rng: &mut Pcg64Mcg) -> Vec<String> {
+pub fn draw_options(variations: Variations, rng: &mut Pcg64Mcg) -> Vec<String> {
     let mut options = Vec::new();
     for (name, probability, values) in variations {
         let values: Vec<_> = values.split(' ').collect();

@@ -10,37 +10,47 @@ use systems::{Reads, System};
 
 use super::{Plan, RandomStream};
 use crate::error::{Error, Result};
-use crate::spec::faults::{check_support, machine, opt_in_reason};
+use crate::spec::faults::{check_support, opt_in_reason};
 use crate::spec::left_out::LeftOut;
 
+/// Fails with the reason why the machine that will execute a plan cannot inject a fault with these settings.
+pub type FaultSupport = fn(&Fault, &Params) -> Result<()>;
+
 /// The plans that get one schedule: that of a single run, or those of the sides of a comparison.
-pub(super) struct Stage<'a> {
+pub struct Stage<'a> {
     /// The first plan gives the number of nodes and the times.
     pub plan: &'a Plan,
     sides: Vec<(&'a Plan, &'static System)>,
-    pub shows_leader: bool,
+    support: FaultSupport,
+    pub(super) shows_leader: bool,
+    /// The random numbers of the schedule.
     pub rng: nemesis::Rng,
     /// How often the next scenario counts as drawn before. Its choices and crash points take turns.
-    pub turn: u64,
+    pub(super) turn: u64,
     /// What the user has asked for, but the schedule does not contain.
-    pub left_out: LeftOut,
+    pub(super) left_out: LeftOut,
 }
 
 /// Who has chosen a fault. The less the user has said, the more certain it must be that a correct system tolerates it.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum ChosenBy {
+pub enum ChosenBy {
+    /// The user has named the fault, or a scenario that contains it.
     Name,
+    /// The user has named a group, such as `disk`.
     Group,
+    /// The user has left the faults open.
     Seed,
 }
 
 impl<'a> Stage<'a> {
-    pub(super) fn new(plans: &'a [Plan]) -> Self {
+    /// Begins to draw a schedule for these plans, of which there must be at least one.
+    pub fn new(plans: &'a [Plan], support: FaultSupport) -> Self {
         let sides: Vec<_> = plans.iter().map(|plan| (plan, plan.system())).collect();
         Self {
             plan: &plans[0],
             shows_leader: sides.iter().all(|(_, system)| system.shows_leader),
             sides,
+            support,
             rng: nemesis::Rng::new(plans[0].seed_of(RandomStream::Faults), 0),
             left_out: LeftOut::default(),
             turn: plans[0].seed.wrapping_sub(1),
@@ -48,12 +58,10 @@ impl<'a> Stage<'a> {
     }
 
     /// Fails with the reason why some side does not allow the fault.
-    pub(super) fn allows(&self, fault: &Fault, params: &Params, chosen: ChosenBy) -> Result<()> {
+    pub fn allows(&self, fault: &Fault, params: &Params, chosen: ChosenBy) -> Result<()> {
         for &(plan, system) in &self.sides {
-            // No run starts without processes and links, and the other faults depend only on the system.
-            let needs_probe = plan.simulation.is_none()
-                && matches!(fault.needs, Needs::Packets | Needs::Clocks | Needs::Disks | Needs::Steps);
-            check_support(fault, needs_probe.then(machine).transpose()?, system)?;
+            check_support(fault, system)?;
+            (self.support)(fault, params)?;
             plan.check_injection(fault, params)?;
             if plan.nodes < fault.nodes_min {
                 let message = format!(
@@ -70,7 +78,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Returns the useful targets of a fault that are possible, beginning with the one that exposes the most bugs.
-    pub(super) fn targets(&self, fault: &Fault) -> Vec<Target> {
+    pub fn targets(&self, fault: &Fault) -> Vec<Target> {
         let is_possible = |target: &&Target| {
             target.check(self.plan.nodes.into()).is_ok() && (self.shows_leader || !target.needs_leader())
         };
@@ -78,7 +86,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Returns the step that injects a fault, and draws the settings that are missing.
-    pub(super) fn inject(&mut self, fault: &'static Fault, params: &Params, target: Target) -> Step {
+    pub fn inject(&mut self, fault: &'static Fault, params: &Params, target: Target) -> Step {
         Step::Inject(Injection { fault, params: params.complete(fault.params, &mut self.rng), target })
     }
 
@@ -94,12 +102,13 @@ impl<'a> Stage<'a> {
         }
     }
 
-    pub(super) fn pick<T: Clone>(&mut self, values: &[T]) -> T {
+    /// Draws one of the values, of which there must be at least one.
+    pub fn pick<T: Clone>(&mut self, values: &[T]) -> T {
         values.choose(&mut self.rng).expect("the list is not empty").clone()
     }
 
     /// Draws a time between two numbers of election timeouts, in milliseconds.
-    pub(super) fn timeouts(&mut self, min: f64, max: f64) -> u64 {
+    pub fn timeouts(&mut self, min: f64, max: f64) -> u64 {
         (self.rng.random_range(min..=max) * self.plan.settings.election_ms as f64) as u64
     }
 }
@@ -147,7 +156,7 @@ fn risk(
 }
 
 /// Gives the target of the last injection a role, so that a further fault can hit the same nodes. Returns that role.
-pub(super) fn same_nodes(script: &mut Script) -> Option<Target> {
+pub fn same_nodes(script: &mut Script) -> Option<Target> {
     let Step::Inject(last) = script.steps.iter_mut().rfind(|step| matches!(step, Step::Inject(_)))? else {
         return None;
     };

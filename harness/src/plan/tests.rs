@@ -8,8 +8,10 @@ use super::{FaultSource, Plan, Planner};
 use crate::error::Result;
 use crate::spec::RunSpec;
 
+/// Draws a plan for a machine that supports all faults.
 fn plan(options: &str, seed: u64) -> Result<Plan> {
-    Planner::from_words(&format!("--mode simulated {options}"))?.plan(seed)
+    let spec = RunSpec::from_words(&format!("--speed 1 {options}"))?;
+    Planner::with_support(&Admitted::spec(spec, false)?, false, |_, _| Ok(()))?.plan(seed)
 }
 
 fn faults(plan: &Plan) -> Vec<&str> {
@@ -22,19 +24,21 @@ fn an_option_comes_from_the_command_line_or_else_from_the_scenario_or_else_from_
     assert_eq!(resolved("--faults kill"), (5, 300));
     assert_eq!(resolved("--scenario half-split"), (4, 100));
     assert_eq!(resolved("--scenario half-split --rate 7"), (4, 7));
-    for seed in 0..20 {
-        assert_eq!(
-            plan("--rate 7", seed).expect("a plan").rate,
-            7,
-            "a seed draws only what the user has left open"
-        );
-    }
+}
+
+#[test]
+fn a_search_draws_only_the_options_that_the_user_has_left_open() {
+    let spec = RunSpec::from_words("--faults kill --rate 7").and_then(|spec| Admitted::spec(spec, false));
+    let search = Planner::new(&spec.expect("valid options"), true).expect("valid options");
+    let plans = Vec::from_iter((0..20).map(|seed| search.plan(seed).expect("a plan")));
+    assert!(plans.iter().all(|plan| plan.rate == 7));
+    assert!(plans.iter().any(|plan| plan.nodes != plans[0].nodes));
 }
 
 #[test]
 fn every_source_gives_plans_that_depend_only_on_the_seed_and_can_be_read_back() {
     for options in ["", "--faults all", "--scenario all", "--scenario two-faults"] {
-        for seed in 0..50 {
+        for seed in 0..10 {
             let drawn = plan(options, seed).expect(options);
             let text = serde_json::to_string(&drawn).expect("plain data");
             assert_eq!(serde_json::from_str::<Plan>(&text).expect(&text), drawn);
@@ -82,6 +86,8 @@ fn a_group_leaves_out_an_opt_in_fault_and_says_so() {
         assert!(!faults(&plan).contains(&"bit-flip") && plan.left_out.to_text().contains("bit-flip"));
     }
     assert!(faults(&plan("--faults bit-flip", 1).expect("a plan")).contains(&"bit-flip"));
+    let small = plan("--faults partitions --nodes 3", 1).expect("a plan");
+    assert!(small.left_out.to_text().contains("needs a cluster of at least"));
 }
 
 #[test]

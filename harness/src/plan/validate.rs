@@ -8,15 +8,13 @@ use checkers::model::Object;
 use nemesis::faults::{BEFORE, Fault, NAMED_PROCESS, Needs, Params};
 use nemesis::script::{Injection, Script, Step};
 use systems::names::is_plain_name;
-use systems::{Action, Guard, MAIN_PROCESS, System, TIMEOUT_MAX_MS};
+use systems::{Action, Guard, MAIN_PROCESS, TIMEOUT_MAX_MS};
 
 use super::{Plan, maintenance};
 use crate::error::{Error, Result};
-use crate::spec::{SYSTEM, Span, refuse_unused};
+use crate::spec::{Span, refuse_unused};
 use crate::workload::{self, Workload};
 
-/// The bundled description of raft-kv without its trace. In the simulation too, the checkers then get only its log and its status.
-pub(crate) const BLACK_BOX: &str = "black-box";
 /// Maximum number of nodes. The sandbox has no IP addresses for more nodes.
 const NODES_MAX: u16 = 99;
 /// Maximum number of clients. Each client needs its own ports at the IP address of harness.
@@ -33,7 +31,7 @@ const TCP_NAME_BYTES_MAX: usize = 15;
 impl Plan {
     /// Checks the values of the plan like options of the command line, because a plan may have been edited. Does not
     /// check whether this machine and the system can run the plan, because some commands read a plan without starting
-    /// nodes (see [`System::check`]).
+    /// nodes (see [`systems::System::check`]).
     ///
     /// # Errors
     ///
@@ -159,14 +157,6 @@ impl Plan {
     /// if the system does not support the settings or the workload.
     pub(super) fn supported_operations(&self) -> Result<Vec<OpKind>> {
         let system = self.system();
-        if self.simulation.is_some() {
-            check_simulated(system)?;
-            if !self.tcp.is_default() {
-                return Err(
-                    Error::usage("--tcp: TCP parameters cannot be simulated").help("remove --mode simulated")
-                );
-            }
-        }
         refuse_unused(
             "in a stepped run",
             &[
@@ -242,9 +232,6 @@ impl Plan {
     pub(super) fn check_injection(&self, fault: &Fault, params: &Params) -> Result<()> {
         let name = &self.system;
         let is_late = is_before_boot(params);
-        if self.simulation.is_some() && (!fault.is_simulated() || params.has_word("ask", "once") || is_late) {
-            return Err(Error::usage("it cannot be simulated").help("remove --mode simulated"));
-        }
         if self.stepped && fault.needs == Needs::Packets {
             return Err(Error::usage("it acts through the timers of TCP, which cannot be stepped")
                 .help("choose --mode real-time"));
@@ -293,14 +280,6 @@ impl Plan {
         }
         Ok(())
     }
-}
-
-pub(super) fn check_simulated(system: &System) -> Result<()> {
-    if [SYSTEM, BLACK_BOX].contains(&&*system.name) {
-        return Ok(());
-    }
-    Err(Error::usage(format!("{} cannot be simulated", system.name))
-        .help("only raft-kv runs in the simulation"))
 }
 
 /// Checks each step of a script for a cluster of this size.

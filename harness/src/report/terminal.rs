@@ -117,8 +117,10 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
         (Verdict::Valid, _) => {
             held(text, &judgement.findings);
             if let Some(bug) = next.bug.as_deref().and_then(raft_kv::bugs::find) {
-                let shown_by =
-                    format!("this command searches for it: {} suite bugs {}", next.program, bug.name);
+                let shown_by = format!(
+                    "this command searches for it: {} test --bug {} {} --runs 5",
+                    next.program, bug.name, bug.exposed_by
+                );
                 line(
                     text,
                     "but",

@@ -294,7 +294,7 @@ pub(crate) fn date_of(run: &Path) -> String {
 }
 
 /// Creates a new directory for a run in `parent`, whose name has the current time and the seed.
-pub(crate) fn dated_directory(parent: &Path, seed: u64) -> Result<PathBuf> {
+pub fn dated_directory(parent: &Path, seed: u64) -> Result<PathBuf> {
     fresh_directory(parent, &format!("{}-{seed}", timestamp(SystemTime::now())))
 }
 

@@ -43,9 +43,9 @@ use crate::workload::{ClientSlot, Generator, Patience, has_written};
 
 /// Delay of a client after a failed operation. If a node is down, operations fail at once. Without the delay, the
 /// clients of this node would then retry in a busy loop.
-pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
+pub const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Time between two operations that check whether a node has recovered.
-pub(crate) const PROBE_PERIOD: Duration = Duration::from_millis(50);
+pub const PROBE_PERIOD: Duration = Duration::from_millis(50);
 /// Maximum number of attempts for a final read.
 const FINAL_READ_ATTEMPTS: u32 = 5;
 /// Maximum duration of the reads after a violation has ended the run.

@@ -18,7 +18,7 @@ const OVERHEAD_S: f64 = 3.0;
 const STEPPED_SPEED: f64 = 5.0;
 
 pub(super) struct Prepared {
-    /// The expected time of a run on real processes, in seconds.
+    /// The expected time of a run, in seconds.
     pub run_s: f64,
     pub case: SuiteCase,
     /// The error says why this machine cannot run the case.
@@ -46,10 +46,8 @@ impl Prepared {
             Admitted::spec(case.spec.clone(), options.allows_programs).map_err(|error| named(case, error))
         };
         let specs = cases.iter().map(admit).collect::<Result<Vec<_>>>()?;
-        if cases.iter().any(|case| !case.spec.is_simulated()) {
-            // A defect of the probe must end the series, and not only the cases that need it.
-            crate::spec::faults::machine()?;
-        }
+        // A defect of the probe must end the series, and not only the cases that need it.
+        crate::spec::faults::machine()?;
         if cases.iter().filter(|case| case.is_guided).count() > 1 {
             print_progress("planning the searches, which takes up to a second for each");
         }
@@ -60,12 +58,10 @@ impl Prepared {
             let planner = Planner::new(&spec, case.is_guided).and_then(|planner| {
                 let plan = planner.plan(seed)?;
                 plan.check_machine()?;
-                if plan.simulation.is_none() {
-                    // A stepped run is usually several times shorter than its time, but a search may have runs in real time too.
-                    let is_short = planner.base.stepped || (plan.stepped && spec.time_limit.is_none());
-                    run_s = OVERHEAD_S
-                        + plan.duration().as_secs_f64() / if is_short { STEPPED_SPEED } else { 1.0 };
-                }
+                // A stepped run is usually several times shorter than its time, but a search may have runs in real time too.
+                let is_short = planner.base.stepped || (plan.stepped && spec.time_limit.is_none());
+                run_s =
+                    OVERHEAD_S + plan.duration().as_secs_f64() / if is_short { STEPPED_SPEED } else { 1.0 };
                 Ok(planner)
             });
             let planner = match planner {
@@ -89,10 +85,9 @@ impl Prepared {
         self.planner.as_ref().map_err(|error| Error::harness(&error.message))
     }
 
-    /// The resolved options of a case that runs on real processes.
+    /// The resolved options; `None` if this machine cannot run the case.
     pub(super) fn config(&self) -> Option<&Admitted<Plan>> {
-        let base = &self.planner.as_ref().ok()?.base;
-        base.simulation.is_none().then_some(base)
+        Some(&self.planner.as_ref().ok()?.base)
     }
 
     /// A digest of the programs, the description and the scenarios. It contains no paths, so that it is the same for shards

@@ -84,8 +84,8 @@ impl Expect {
         self.violations.iter().chain(&self.allowed).any(|kind| kind == "any")
     }
 
-    /// Whether a run meets the conditions of the expected violation. Only a run with a directory has logs.
-    pub(super) fn fits(&self, findings: &[Finding], evidence: &Evidence, run: Option<&RunDir>) -> bool {
+    /// Whether a run meets the conditions of the expected violation.
+    pub(super) fn fits(&self, findings: &[Finding], evidence: &Evidence, run: &RunDir) -> bool {
         self.fits_before(&|problem| problem.is_of_kind(&self.violations), findings, evidence, run)
     }
 
@@ -95,7 +95,7 @@ impl Expect {
         is_meant: &dyn Fn(&Problem) -> bool,
         findings: &[Finding],
         evidence: &Evidence,
-        run: Option<&RunDir>,
+        run: &RunDir,
     ) -> bool {
         // A fault after the violation, such as the final power loss of a search, has not caused it.
         let mut shown_at = Time::MAX;
@@ -115,7 +115,7 @@ impl Expect {
         });
         let has_logged = |text: &String| {
             let nodes = evidence.expectations.nodes.iter();
-            let mut logs = nodes.filter_map(|&node| std::fs::read(run?.node(node).join("stderr.log")).ok());
+            let mut logs = nodes.filter_map(|&node| std::fs::read(run.node(node).join("stderr.log")).ok());
             logs.any(|log| String::from_utf8_lossy(&log).contains(text))
         };
         let is_listed = |fault: &String| self.faults.iter().any(|start| fault.starts_with(start));

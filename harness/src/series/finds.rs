@@ -31,8 +31,8 @@ pub(super) fn known_find(
         // The problem follows from the first violation of its run, or is that of a second bug.
         problem.is_of_kind(&related.cloned().collect::<Vec<_>>())
             && all.iter().any(|(other, _)| other.is_of_kind(&expect.violations))
-            && (expect.fits(findings, evidence, Some(run))
-                || expect.fits_before(&|other| other == problem, findings, evidence, Some(run)))
+            && (expect.fits(findings, evidence, run)
+                || expect.fits_before(&|other| other == problem, findings, evidence, run))
     };
     let mut possible = FINDS.iter().filter(is_possible);
     possible.find(|find| find.expect.as_ref().is_some_and(explains)).map(|find| &*find.name)

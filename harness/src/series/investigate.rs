@@ -77,28 +77,25 @@ fn repeat(
     let plan = cases[case].planner()?.base.admit(failed.read_plan()?)?;
     let runner = child::Runner::new(results.to_owned(), options.jobs);
     let mut remarks = Vec::new();
-    let mut run_time = Duration::ZERO;
-    if plan.simulation.is_none() {
-        run_time = plan.duration() + Duration::from_secs(5);
-        if plan.stepped {
-            // Its plan is in stepped time, which says nothing about its cost.
-            let tally = &series.state().tallies[case];
-            run_time = Duration::from_secs_f64(tally.seconds / tally.runs.max(1) as f64);
-        }
-        let normal_time = if plan.speed() > 1 { plan.duration() * plan.speed() } else { Duration::ZERO };
-        if time < run_time * REPETITIONS.div_ceil(runner.jobs) + normal_time {
-            return Ok(vec!["not repeated: too little of the budget was left".to_owned()]);
-        }
-        print_progress(&format!("replaying and shrinking: {signature}"));
-        let replayed = replay(&failed, &plan, &runner, REPETITIONS, false)?;
-        remarks.push(format!("recurred in {} of {REPETITIONS} replays", replayed.hits()));
-        if let Some(normal) = &replayed.at_normal_speed {
-            remarks.push(format!("at normal speed, in {} of 1", normal.hits()));
-        }
-        // A search shorter than a few runs finds nothing.
-        if replayed.hits() == 0 || Instant::now() + run_time * 4 > deadline {
-            return Ok(remarks);
-        }
+    let mut run_time = plan.duration() + Duration::from_secs(5);
+    if plan.stepped {
+        // Its plan is in stepped time, which says nothing about its cost.
+        let tally = &series.state().tallies[case];
+        run_time = Duration::from_secs_f64(tally.seconds / tally.runs.max(1) as f64);
+    }
+    let normal_time = if plan.speed() > 1 { plan.duration() * plan.speed() } else { Duration::ZERO };
+    if time < run_time * REPETITIONS.div_ceil(runner.jobs) + normal_time {
+        return Ok(vec!["not repeated: too little of the budget was left".to_owned()]);
+    }
+    print_progress(&format!("replaying and shrinking: {signature}"));
+    let replayed = replay(&failed, &plan, &runner, REPETITIONS, false)?;
+    remarks.push(format!("recurred in {} of {REPETITIONS} replays", replayed.hits()));
+    if let Some(normal) = &replayed.at_normal_speed {
+        remarks.push(format!("at normal speed, in {} of 1", normal.hits()));
+    }
+    // A search shorter than a few runs finds nothing.
+    if replayed.hits() == 0 || Instant::now() + run_time * 4 > deadline {
+        return Ok(remarks);
     }
     let effort = Effort {
         tries: 4,

@@ -59,7 +59,7 @@ pub(super) struct SeriesHeader {
     pub entries: Vec<SuiteEntry>,
 }
 
-/// A finished unit: a run on real processes, or a batch of simulated runs.
+/// A finished unit: one run, or the error that prevented it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Record {
     /// The position of the case.

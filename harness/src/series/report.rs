@@ -330,10 +330,7 @@ fn case_table(summary: &SeriesSummary) -> ReportBlock {
         if is_black_box {
             let by_clients = case.tally.client_hits.map_or("–", |hits| if hits > 0 { "found" } else { "no" });
             cells.extend([
-                format!(
-                    "{:.0}",
-                    if case.case.spec.is_simulated() { case.tally.seconds } else { case.growth.length_s() }
-                ),
+                format!("{:.0}", case.growth.length_s()),
                 format!("{:.0}", case.tally.cpu_s),
                 by_clients.to_owned(),
             ]);

@@ -6,7 +6,6 @@
 //! and judging. Load makes runs longer, so they could pile up at this pace: those in progress must also fit on the processors.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use checkers::text::count;
@@ -39,8 +38,6 @@ const CLAIMED_WITHIN_S: f64 = 1.0;
 const TRIAL_ALONE_S: f64 = 12.0;
 /// A search starts no run in less time than this, in seconds.
 const RUN_MIN_S: f64 = 3.0;
-/// The maximum number of simulated runs in a unit.
-const BATCH_MAX: u64 = 50;
 /// A case ends after this many successive units without a verdict.
 const ERRORS_MAX: u32 = 3;
 
@@ -57,8 +54,6 @@ pub(super) struct SeriesRunner<'a> {
 #[derive(Default)]
 pub(super) struct RunnerState {
     pub tallies: Vec<Tally>,
-    /// The time of the last line of progress, in seconds.
-    printed_s: f64,
     cases: Vec<CaseProgress>,
     /// Failures of the last night, which are tried first: case and seed.
     retries: VecDeque<(usize, u64)>,
@@ -95,15 +90,6 @@ impl RunnerState {
         let busy: f64 = in_real_time.map(|unit| self.cases[unit.case].processors).sum();
         busy == 0.0 || busy + self.cases[case].processors <= processors as f64
     }
-}
-
-/// The numbers of the runs of a unit. Batches of simulated runs grow, so that a search for a frequent failure ends soon.
-fn runs_of(unit: u64, is_simulated: bool) -> Range<u64> {
-    let start = |unit: u64| {
-        let growing = unit.min(BATCH_MAX);
-        growing * (growing + 1) / 2 + (unit - growing) * BATCH_MAX
-    };
-    if is_simulated { start(unit)..start(unit + 1) } else { unit..unit + 1 }
 }
 
 impl<'a> SeriesRunner<'a> {
@@ -202,25 +188,21 @@ impl<'a> SeriesRunner<'a> {
         let mut state = self.state();
         state.has_changed |= has_changed;
         if is_interrupted() || has_changed {
-            // The unit will be repeated, but a failure on real processes may not recur.
+            // The unit will be repeated, but a failure may not recur.
             for group in record.tally.failures {
-                if !case.spec.is_simulated() && group.signature.problem.is_of_system() {
+                if group.signature.problem.is_of_system() {
                     self.worker.journal.append(&JournalLine::Carried(group.into()))?;
                 }
             }
             return Ok(());
         }
         let now_s = record.ended_s;
-        // Simulated runs are too many for a line each.
-        if !case.spec.is_simulated() || now_s - state.printed_s > 10.0 {
-            state.printed_s = now_s;
-            print_progress(&format!(
-                "after {now_s:.0} s · {} · seed {} · {}",
-                case.name,
-                record.seed,
-                result(&record.tally)
-            ));
-        }
+        print_progress(&format!(
+            "after {now_s:.0} s · {} · seed {} · {}",
+            case.name,
+            record.seed,
+            result(&record.tally)
+        ));
         self.worker.journal.append(&JournalLine::Work(record.clone().into()))?;
         state.running.retain(|other| other != unit);
         self.add(&mut state, record);
@@ -236,7 +218,7 @@ impl<'a> SeriesRunner<'a> {
         for (case, prepared) in self.cases.iter().enumerate() {
             if let Err(error) = &prepared.planner {
                 end.unfinished.insert(case, error.message.clone());
-            } else if self.open_seeds(state, case).is_some() && !end.is_interrupted {
+            } else if self.next_seed(state, case).is_some() && !end.is_interrupted {
                 end.budget = self.budget;
                 if self.worker.entry(case).runs.is_some() || state.tallies[case].runs == 0 {
                     end.unfinished.insert(
@@ -360,19 +342,19 @@ impl<'a> SeriesRunner<'a> {
             let needed_s = if self.is_open_ended(case) { longest_s.min(RUN_MIN_S) } else { longest_s };
             needed_s <= self.left_s(state, case, state.reserved)
         };
-        let unit = |state: &RunnerState, case: usize, number, seeds: Range<u64>| Unit {
+        let unit = |state: &RunnerState, case: usize, number, seed| Unit {
             case,
             number,
-            cpu_s: self.cpu_s(state, case) * (seeds.end - seeds.start) as f64,
+            cpu_s: self.cpu_s(state, case),
             is_stepped: self.cases[case]
                 .planner
                 .as_ref()
-                .is_ok_and(|planner| planner.steps(seeds.start, &state.tallies[case].covered)),
-            seeds,
+                .is_ok_and(|planner| planner.steps(seed, &state.tallies[case].covered)),
+            seed,
         };
         while let Some(&(case, seed)) = state.retries.front() {
             if fits(state, case) {
-                return Some(unit(state, case, None, seed..seed.saturating_add(1)));
+                return Some(unit(state, case, None, seed));
             }
             state.retries.pop_front();
         }
@@ -392,23 +374,19 @@ impl<'a> SeriesRunner<'a> {
             (place, share_ms, cases.start, next, turn)
         };
         let case = (0..self.cases.len())
-            .filter(|&case| fits(state, case) && self.open_seeds(state, case).is_some())
+            .filter(|&case| fits(state, case) && self.next_seed(state, case).is_some())
             .min_by_key(order)?;
-        Some(unit(state, case, Some(state.cases[case].next), self.open_seeds(state, case)?))
+        Some(unit(state, case, Some(state.cases[case].next), self.next_seed(state, case)?))
     }
 
-    /// The seeds of the next unit of a case, if it needs one.
-    fn open_seeds(&self, state: &RunnerState, case: usize) -> Option<Range<u64>> {
+    /// The seed of the next unit of a case, if it needs one.
+    fn next_seed(&self, state: &RunnerState, case: usize) -> Option<u64> {
         let entry = self.worker.entry(case);
         let known = &self.cases[case].case;
         let progress = &state.cases[case];
-        // A comparison has no batches, because its number of runs can still grow.
-        let runs = runs_of(progress.next, known.spec.is_simulated() && !entry.replaces_pairs());
         let first = entry.seed?;
         let replacements = compare::replacements(entry, &state.tallies[self.worker.cases_of(known.entry)]);
-        let end = runs
-            .end
-            .min(entry.runs.map_or(u64::MAX, |runs| runs + replacements * self.worker.options.shard.of));
+        let end = entry.runs.map_or(u64::MAX, |runs| runs + replacements * self.worker.options.shard.of);
         // The last round is completed, so that each run has its control.
         let is_in_round = || {
             self.worker
@@ -418,8 +396,8 @@ impl<'a> SeriesRunner<'a> {
         let is_decided =
             self.has_shown_flaw(state, case) || state.decided.contains(&known.entry) && !is_in_round();
         let is_broken = self.cases[case].planner.is_err() || progress.successive_errors >= ERRORS_MAX;
-        (runs.start < end && !is_broken && (self.worker.options.is_exhaustive || !is_decided))
-            .then(|| first + runs.start..first + end)
+        (progress.next < end && !is_broken && (self.worker.options.is_exhaustive || !is_decided))
+            .then(|| first + progress.next)
     }
 
     fn has_shown_flaw(&self, state: &RunnerState, case: usize) -> bool {
@@ -457,7 +435,7 @@ impl<'a> SeriesRunner<'a> {
         let is_found = flawed.peek().is_some() && flawed.all(|case| self.has_shown_flaw(state, case));
         // The test takes the pairs in the order of their seeds, because the order in which they end depends on them.
         let running = state.running.iter().filter(|unit| cases.contains(&unit.case));
-        let end = running.map(|unit| unit.seeds.start).min().unwrap_or(u64::MAX);
+        let end = running.map(|unit| unit.seed).min().unwrap_or(u64::MAX);
         if is_found
             || compare::differs(&self.worker.journal.header.entries[entry], &state.tallies[cases], end)
         {
@@ -507,15 +485,8 @@ mod tests {
         let cases = [1.6, 0.3].map(|processors| CaseProgress { processors, ..CaseProgress::default() });
         let mut state = RunnerState { cases: cases.into(), ..RunnerState::default() };
         assert!(state.has_room_for(0, 1));
-        state.running.push(Unit { case: 0, number: Some(0), seeds: 0..1, cpu_s: 70.0, is_stepped: false });
+        state.running.push(Unit { case: 0, number: Some(0), seed: 0, cpu_s: 70.0, is_stepped: false });
         assert!(!state.has_room_for(0, 2));
         assert!(state.has_room_for(1, 2) && state.has_room_for(0, 4));
-    }
-
-    #[test]
-    fn the_units_of_a_simulation_contain_each_run_once() {
-        let runs = (0..70).flat_map(|unit| runs_of(unit, true)).collect::<Vec<_>>();
-        assert!(runs.iter().copied().eq(0..runs.len() as u64));
-        assert_eq!((runs_of(0, true), runs_of(69, true).count() as u64), (0..1, BATCH_MAX));
     }
 }

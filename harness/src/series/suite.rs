@@ -3,19 +3,16 @@
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use raft_kv::bugs::{BUGS, Bug};
-use raft_kv::hash::Hasher;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
 use systems::{file, names};
 
 use super::expect::Expect;
 use crate::error::{Error, Result};
-use crate::plan::BLACK_BOX;
 use crate::spec::syntax::merge;
 use crate::spec::{RunSpec, Span};
 
-/// The built-in suites that are files, each with its text. The first is the default.
+/// The built-in suites, each with its text. The first is the default.
 pub(crate) const FILES: [(&str, &str); 6] = [
     ("nightly", include_str!("suites/nightly.toml")),
     ("conformance", include_str!("suites/conformance.toml")),
@@ -24,15 +21,12 @@ pub(crate) const FILES: [(&str, &str); 6] = [
     ("replication", include_str!("suites/replication.toml")),
     ("elections", include_str!("suites/elections.toml")),
 ];
-/// The time of a search in the black box, and about as many simulated runs as it has on two cores.
-const BLACK_BOX_BUDGET: Span = Span(180_000);
-const BLACK_BOX_RUNS: u64 = 100;
-/// The counter that is not computed from the history: packets per second between nodes, or simulated messages.
+/// The counter that is not computed from the history: packets per second between nodes.
 pub(crate) const PACKETS: &str = "packets_per_s";
 
 /// The entries of the suite `finds`.
 pub(super) static FINDS: LazyLock<Vec<SuiteEntry>> =
-    LazyLock::new(|| Suite::find("finds", false).expect("a test parses the built-in suites").entries);
+    LazyLock::new(|| Suite::find("finds").expect("a test parses the built-in suites").entries);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Suite {
@@ -130,43 +124,10 @@ impl Suite {
         Self { name, entries: vec![entry], ..Self::default() }
     }
 
-    /// The suite `bugs` for a system without a trace: the default search for each planted bug. Any violation counts.
-    pub(crate) fn black_box(is_simulated: bool) -> Result<Self> {
-        let correct = SuiteEntry {
-            name: "correct".to_owned(),
-            about: "the same search without a bug".to_owned(),
-            run: RunSpec::from_settings(&format!("system={BLACK_BOX}"))?,
-            runs: is_simulated.then_some(15 * BLACK_BOX_RUNS),
-            budget: (!is_simulated).then_some(BLACK_BOX_BUDGET),
-            seed: Some(1),
-            ..SuiteEntry::default()
-        };
-        let mut entries = vec![correct.clone()];
-        for bug in &*BUGS {
-            let mut entry = SuiteEntry {
-                name: bug.name.to_owned(),
-                about: bug.about.to_owned(),
-                runs: is_simulated.then_some(BLACK_BOX_RUNS),
-                expect: Some(Expect { violations: vec!["any".to_owned()], ..Expect::default() }),
-                ..correct.clone()
-            };
-            entry.run.cluster.bug = Some(bug.name.to_owned());
-            entries.push(entry);
-        }
-        Ok(Self { name: BLACK_BOX.to_owned(), entries, is_built_in: true, ..Self::default() })
-    }
-
-    /// Reads a file, or returns the built-in suite with this name. The suite `bugs` has more runs if it `is_simulated`.
-    pub(crate) fn find(text: &str, is_simulated: bool) -> Result<Self> {
-        let built_in = |suite| Self { is_built_in: true, ..suite };
-        if text == "bugs" {
-            let about =
-                "each planted bug of raft-kv must be found, and the correct system must cause no alarm"
-                    .to_owned();
-            let entries = BUGS.iter().flat_map(|bug| bug_entries(bug, is_simulated)).collect();
-            return Ok(built_in(Self { name: text.to_owned(), about, entries, ..Self::default() }));
-        } else if let Some((_, toml)) = FILES.iter().find(|(name, _)| *name == text) {
-            return Self::parse(text, toml).map(built_in);
+    /// Reads a file, or returns the built-in suite with this name.
+    pub(crate) fn find(text: &str) -> Result<Self> {
+        if let Some((_, toml)) = FILES.iter().find(|(name, _)| *name == text) {
+            return Ok(Self { is_built_in: true, ..Self::parse(text, toml)? });
         } else if !text.contains(['.', '/']) {
             return Err(names::unknown("suite", text, Self::names(), "harness list suites"));
         }
@@ -177,7 +138,7 @@ impl Suite {
 
     /// The names of the built-in suites.
     pub(crate) fn names<'a>() -> impl Iterator<Item = &'a str> {
-        FILES.iter().map(|(name, _)| *name).chain(["bugs"])
+        FILES.iter().map(|(name, _)| *name)
     }
 
     fn parse(name: &str, text: &str) -> Result<Self> {
@@ -318,16 +279,12 @@ impl SuiteEntry {
             .map_err(|error| error.within(format!("`{variation}`")))?
             .over(&self.run);
         let draws_scenarios = spec.cluster.system().is_ok_and(|(system, _)| spec.draws_scenarios(system));
-        let is_dense = spec.is_simulated()
-            && spec.scenario.is_none()
-            && spec.cluster.system.as_deref() != Some(BLACK_BOX);
         crate::spec::refuse_unused(
             "without a scenario",
             &[("faults-only", self.faults_only && spec.scenario.is_none())],
         )?;
-        let is_guided = self.search.map_or(draws_scenarios && !is_dense && !self.is_measured(), |search| {
-            search == SearchKind::Guided
-        });
+        let is_guided =
+            self.search.map_or(draws_scenarios && !self.is_measured(), |search| search == SearchKind::Guided);
         let bug = spec.cluster.bug.as_deref().and_then(raft_kv::bugs::find);
         let expect = if is_control {
             Expect::default()
@@ -362,41 +319,6 @@ impl SuiteEntry {
     pub(super) fn is_measured(&self) -> bool {
         !self.counters.is_empty() || !self.compare.is_empty()
     }
-}
-
-/// The entries of a planted bug: under the faults that expose it, and under faults that are drawn without knowledge of it.
-fn bug_entries(bug: &Bug, is_simulated: bool) -> [SuiteEntry; 2] {
-    let spec = |words: &str| RunSpec::from_words(words).expect("a test parses the options of all bugs");
-    // Short runs with little load, so that many fit on one machine. A scenario has its own values.
-    let short = if bug.exposed_by.contains("--scenario") { "" } else { "--time-limit 10s --rate 100" };
-    let all =
-        if is_simulated { "" } else { "--faults all --time-limit 20s --rate 60 --snapshot-entries 100" };
-    // Some bugs cause only elections or messages, each of which a fault could have caused too.
-    let higher = bug.breaks.contains(&"stable-leader");
-    let entry = |kind: &str, mut run: RunSpec, real_runs: u64, optional: bool| {
-        run.cluster.bug = Some(bug.name.to_owned());
-        SuiteEntry {
-            name: format!("{}/{kind}", bug.name),
-            about: bug.about.to_owned(),
-            run,
-            controls: vec!["bug=".to_owned()],
-            expect: Some(Expect { optional, higher, ..Expect::of_bug(bug) }),
-            compare: if higher {
-                ["leader_changes", "term_rise", PACKETS].map(str::to_owned).into()
-            } else {
-                Vec::new()
-            },
-            runs: Some(if is_simulated { 1000 } else { real_runs }),
-            search: Some(SearchKind::Random),
-            // Each bug has its own seeds, so that no control run repeats another.
-            seed: Some(Hasher::default().field(bug.name.as_bytes()).finish() % 1_000_000 * 10_000 + 1),
-            ..SuiteEntry::default()
-        }
-    };
-    [
-        entry("exposing", spec(bug.exposed_by).over(&spec(short)), 5, false),
-        entry("all-faults", spec(all), 1, true),
-    ]
 }
 
 #[cfg(test)]
@@ -443,15 +365,12 @@ mod tests {
             let suite = Suite::parse("n", &format!("[[entries]]\nname = 'a'\nrun = {{ {run} }}")).expect(run);
             cases(&suite.entries).expect(run)[0].is_guided
         };
-        assert_eq!(
-            ["nodes = 3", "faults = 'all'", "mode = 'simulated'"].map(is_guided),
-            [true, false, false]
-        );
+        assert_eq!(["nodes = 3", "faults = 'all'"].map(is_guided), [true, false]);
     }
 
     #[test]
     fn an_unlisted_version_of_a_find_must_be_valid() {
-        let mut suite = Suite::find("finds", false).expect("it is built in");
+        let mut suite = Suite::find("finds").expect("it is built in");
         suite.select(&["etcd-lost-write".to_owned()]).expect("it exists");
         suite.vary(&["system=etcd@3.4.23".to_owned(), "system=etcd@3.5.1".to_owned()]);
         let cases = cases(&suite.entries).expect("they are valid");
@@ -460,7 +379,7 @@ mod tests {
 
     #[test]
     fn every_find_has_a_page_with_links_to_it() {
-        for SuiteEntry { name, .. } in Suite::find("finds", false).expect("it is built in").entries {
+        for SuiteEntry { name, .. } in Suite::find("finds").expect("it is built in").entries {
             let read = |path: &str| {
                 std::fs::read_to_string(format!("{}/../{path}", env!("CARGO_MANIFEST_DIR"))).expect(path)
             };

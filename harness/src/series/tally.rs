@@ -60,7 +60,7 @@ pub(super) struct CheckerTally {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Sample {
     pub verdict: Verdict,
-    /// The directory of a run on real processes. In the journal, it is relative to the directory of the series.
+    /// The directory of the run. In the journal, it is relative to the directory of the series.
     pub run: Option<PathBuf>,
     pub values: BTreeMap<String, f64>,
     /// A digest of the planned faults.

@@ -12,12 +12,9 @@ impl CaseResult {
         if self.case.variation.is_empty() { &self.name } else { &self.case.variation }
     }
 
-    /// Whether it has searched for unknown bugs on real processes.
+    /// Whether it has searched for unknown bugs.
     pub(super) fn is_search(&self) -> bool {
-        self.case.is_guided
-            && !self.case.expect.is_flaw()
-            && !self.case.spec.is_simulated()
-            && self.tally.runs > 0
+        self.case.is_guided && !self.case.expect.is_flaw() && self.tally.runs > 0
     }
 
     /// The finds that the system is known to have, each with the seconds until it was shown.

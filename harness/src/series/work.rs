@@ -15,33 +15,32 @@ use parking_lot::Mutex;
 use super::finds::known_find;
 use super::journal::{self, JournalLine, Record};
 use super::suite::PACKETS;
-use super::tally::{FailureGroup, Sample, Tally};
+use super::tally::{Sample, Tally};
 use super::{Prepared, examples};
 use crate::error::{ErrorOrigin, Result};
 use crate::plan::{Covered, Dimension, Plan, STEPPED};
 use crate::report::files::judge_run;
 use crate::report::print_progress;
 use crate::results::evidence::read_evidence;
-use crate::results::findings::{EXAMPLE_OF, SavedFindings, read_findings};
+use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
 use crate::results::signature::{Signature, problems};
-use crate::run::child::{self, is_interrupted};
+use crate::run::child;
 use crate::series::SeriesOptions;
 use crate::series::suite::SuiteEntry;
-use crate::simulation::{self, simulate};
 
 /// A stepped run with more processor seconds is costly, unless its own time is longer still. A usual one takes 2 to 10.
 const COSTLY_S: f64 = 30.0;
 /// A search waits for its first stepped run, but at most this long. On a JVM with frequent timers, it can take ten minutes.
 const TRIAL_MAX: Duration = Duration::from_secs(90);
 
-/// A run on real processes, or a batch of simulated runs.
+/// One run of a case.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Unit {
     pub case: usize,
     /// `None` if the unit repeats a failure of the last night.
     pub number: Option<u64>,
-    pub seeds: Range<u64>,
+    pub seed: u64,
     /// The expected processor time, in seconds.
     pub cpu_s: f64,
     pub is_stepped: bool,
@@ -61,10 +60,7 @@ struct FinishedRun<'a> {
     plan: &'a Plan,
     evidence: &'a Evidence,
     found: SavedFindings,
-    /// `None` in the simulation.
-    run: Option<&'a RunDir>,
-    /// The packets between nodes, or the simulated messages.
-    packets: Option<u64>,
+    run: &'a RunDir,
 }
 
 impl<'a> Worker<'a> {
@@ -82,7 +78,7 @@ impl<'a> Worker<'a> {
             ..self.cases.partition_point(|known| known.case.entry <= entry)
     }
 
-    /// Performs a unit. `covered` is what its case has covered so far. A run on real processes is abandoned when `is_over` holds.
+    /// Performs a unit. `covered` is what its case has covered so far. Its run is abandoned when `is_over` holds.
     pub(super) fn perform(&self, unit: &Unit, mut covered: Covered, is_over: &dyn Fn() -> bool) -> Record {
         let own_cpu =
             || clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default();
@@ -91,21 +87,14 @@ impl<'a> Worker<'a> {
         let mut record = Record {
             case: unit.case,
             unit: unit.number,
-            seed: unit.seeds.start,
+            seed: unit.seed,
             run: None,
             ended_s: 0.0,
             tally: Tally::default(),
         };
-        for seed in unit.seeds.clone() {
-            if is_interrupted() {
-                break;
-            }
-            if let Err(error) = self.attempt(seed, &mut covered, &mut record, is_over) {
-                record
-                    .tally
-                    .errors
-                    .insert(format!("seed {seed}: {}", error.to_string().trim_start_matches("error: ")));
-            }
+        if let Err(error) = self.attempt(unit.seed, &mut covered, &mut record, is_over) {
+            let text = format!("seed {}: {}", unit.seed, error.to_string().trim_start_matches("error: "));
+            record.tally.errors.insert(text);
         }
         if unit.number.is_none() {
             // A repeated failure is no random sample, so it does not change the counts from which rates are computed.
@@ -136,7 +125,7 @@ impl<'a> Worker<'a> {
         {
             record.tally.covered.add(Dimension::Scenarios, name, 0);
         }
-        let Some(config) = prepared.config() else { return self.simulate(&plan, record) };
+        let config = &prepared.planner()?.base;
         let mut runner = child::Runner::new(self.journal.directory.join("runs"), None);
         // A known or allowed violation must not hide what the rest of the run would show.
         runner.keep_going = entry.is_measured() || !prepared.case.expect.allows_all();
@@ -154,7 +143,7 @@ impl<'a> Worker<'a> {
                 return Ok(());
             }
             Ok(None) => return Ok(()),
-            Ok(Some(result)) => return self.add_real(&plan, result, record),
+            Ok(Some(result)) => return self.add_run(&plan, result, record),
             Err(error) => error,
         };
         let is_small = plan.nodes < 3
@@ -193,30 +182,8 @@ impl<'a> Worker<'a> {
         self.attempt(seed, covered, record, is_over)
     }
 
-    fn simulate(&self, plan: &Plan, record: &mut Record) -> Result<()> {
-        let simulated = simulate(plan)?;
-        let finished = FinishedRun {
-            plan,
-            evidence: &simulated.evidence,
-            found: simulated.judge().into(),
-            run: None,
-            packets: Some(simulated.messages),
-        };
-        let tally = self.tally(record.case, finished);
-        for FailureGroup { signature, .. } in &tally.failures {
-            if self.needs_example(signature) {
-                let place = self.journal.directory.join(examples::path(signature));
-                warn(simulation::save(&place, plan).and_then(|_| {
-                    crate::os::write(&place.join(EXAMPLE_OF), &super::encode::json(signature))
-                }));
-            }
-        }
-        record.tally.add(tally);
-        Ok(())
-    }
-
-    /// Adds a run on real processes, saves examples of it, and removes its directory unless that is needed.
-    fn add_real(&self, plan: &Plan, result: child::RunResult, record: &mut Record) -> Result<()> {
+    /// Adds a run, saves examples of it, and removes its directory unless that is needed.
+    fn add_run(&self, plan: &Plan, result: child::RunResult, record: &mut Record) -> Result<()> {
         let child::RunResult { found, run, cpu_s } = result;
         let should_step = plan.stepped;
         // The run may have changed its mode.
@@ -229,10 +196,7 @@ impl<'a> Worker<'a> {
             .map(|(problem, _)| problem)
             .min_by_key(|problem| !problem.is_of_kind(expected));
         let evidence = &read_evidence(&run)?.0;
-        let mut tally = self.tally(
-            record.case,
-            FinishedRun { plan, evidence, found, run: Some(&run), packets: run.read_traffic() },
-        );
+        let mut tally = self.tally(record.case, FinishedRun { plan, evidence, found, run: &run });
         tally.cpu_s = cpu_s;
         if should_step && (!plan.stepped || cpu_s > COSTLY_S.max(evidence.history.last_time() as f64 / 1e9)) {
             tally.covered.add(Dimension::Strained, STEPPED, 1);
@@ -322,10 +286,7 @@ impl<'a> Worker<'a> {
             })
         };
         let case = (0..self.cases.len()).max_by_key(similarity)?;
-        let tally = self.tally(
-            case,
-            FinishedRun { plan: &plan, evidence: &evidence, found, run: Some(&run), packets: None },
-        );
+        let tally = self.tally(case, FinishedRun { plan: &plan, evidence: &evidence, found, run: &run });
         Some((case, run, tally))
     }
 
@@ -334,15 +295,13 @@ impl<'a> Worker<'a> {
         let known = &self.cases[case].case;
         let expect = &known.expect;
         let values = counters(&judged);
-        let FinishedRun { plan, evidence, found, run, .. } = judged;
+        let FinishedRun { plan, evidence, found, run } = judged;
 
         let label = plan.system_label();
         let bug = plan.settings.bug.as_ref().map(|bug| format!(" with {bug}")).unwrap_or_default();
         let sign = |problem| Signature {
             system: format!("{}{bug}", label.split('@').next().unwrap_or_default()),
-            like: run
-                .and_then(|run| known_find(plan, &problem, &found.findings, evidence, run))
-                .map(str::to_owned),
+            like: known_find(plan, &problem, &found.findings, evidence, run).map(str::to_owned),
             problem,
         };
         let summary = Summary::of(evidence);
@@ -411,7 +370,7 @@ fn covered(plan: &Plan, evidence: &Evidence, summary: &Summary, values: &BTreeMa
     covered.add(Dimension::Workloads, &plan.workload, 1);
     if plan.stepped {
         covered.add(Dimension::Speeds, STEPPED, 1);
-    } else if plan.simulation.is_none() {
+    } else {
         covered.add(Dimension::Speeds, &plan.speed().to_string(), 1);
     }
     // The scripts of random faults are named after these.
@@ -444,10 +403,11 @@ fn covered(plan: &Plan, evidence: &Evidence, summary: &Summary, values: &BTreeMa
     covered
 }
 
-fn counters(&FinishedRun { evidence, packets, .. }: &FinishedRun<'_>) -> BTreeMap<String, f64> {
+fn counters(&FinishedRun { evidence, run, .. }: &FinishedRun<'_>) -> BTreeMap<String, f64> {
     let phase = |phase| evidence.history.phase_start(phase).unwrap_or_else(|| evidence.history.last_time());
     let driven_ns = phase(Phase::Recovery).saturating_sub(phase(Phase::Drive)).max(1);
-    let packets = packets.map(|packets| (PACKETS.to_owned(), packets as f64 * 1e9 / driven_ns as f64));
+    let packets =
+        run.read_traffic().map(|packets| (PACKETS.to_owned(), packets as f64 * 1e9 / driven_ns as f64));
     checkers::counters(evidence)
         .into_iter()
         .map(|(name, value)| (name, value as f64))

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 
 use nemesis::capability::{Capabilities, DEFECT_HELP, Defect};
-use nemesis::faults::{Fault, Needs};
+use nemesis::faults::{Fault, Needs, Params};
 use systems::{Action, System};
 
 use crate::error::{Error, Result};
@@ -25,18 +25,27 @@ pub(crate) fn machine() -> Result<&'static Capabilities> {
     probed.as_ref().map_err(|defect| Error::harness(defect).help(DEFECT_HELP))
 }
 
-/// Fails with the reason why a fault cannot be injected, and with what the user can do. The simulation has no `machine`.
-pub(crate) fn check_support(fault: &Fault, machine: Option<&Capabilities>, system: &System) -> Result<()> {
+/// Fails with the reason why this machine cannot inject a fault, and with what the user can do.
+pub(crate) fn check_machine(fault: &Fault) -> Result<()> {
+    match machine()?.missing(fault.needs) {
+        Some(missing) => Err(Error::harness(&missing.reason).help(&missing.help)),
+        None => Ok(()),
+    }
+}
+
+/// Like [`check_machine`], for drawing a plan. It probes the machine only for capabilities that a run can do without.
+pub(crate) fn this_machine(fault: &Fault, _: &Params) -> Result<()> {
+    // No run starts without processes and links, and the other faults depend only on the system.
+    let is_optional = matches!(fault.needs, Needs::Packets | Needs::Clocks | Needs::Disks | Needs::Steps);
+    if is_optional { check_machine(fault) } else { Ok(()) }
+}
+
+/// Fails with the reason why a fault cannot be injected into a system, and with what the user can do.
+pub(crate) fn check_support(fault: &Fault, system: &System) -> Result<()> {
     let name = &system.name;
     if let Some(reason) = system.excluded_faults.get(fault.name) {
         return Err(Error::harness(format!("the description of {name} excludes this fault: {reason}"))
             .help("to inject it, remove it from [excluded_faults] in the description file"));
-    }
-    if let Some(missing) = machine.and_then(|machine| machine.missing(fault.needs)) {
-        let can_simulate = fault.is_simulated() && name == super::SYSTEM;
-        let other =
-            if can_simulate { "\nor add --mode simulated, which needs nothing from the machine" } else { "" };
-        return Err(Error::harness(&missing.reason).help(format!("{}{other}", missing.help)));
     }
     let (action, missing) = match fault.needs {
         Needs::Failpoints if system.failpoints.is_none() => {

@@ -45,8 +45,6 @@ pub enum Mode {
     /// Real processes on real clocks, with the races of their threads and the behaviour of TCP
     #[default]
     RealTime,
-    /// raft-kv without processes; unless you choose faults, each seed draws many overlapping ones, and the settings
-    Simulated,
 }
 
 /// The cluster under test and its settings.
@@ -141,10 +139,10 @@ pub struct RunSpec {
     /// The default is at least 30 election timeouts. Named scenarios take the time that they need, and repeat within this limit
     #[arg(long, value_name = "TIME")]
     pub time_limit: Option<Span>,
-    /// stepped, real-time (the default) or simulated
+    /// real-time (the default) or stepped
     ///
     /// In a stepped run, all clocks stand still while any process computes, and messages arrive one at a time. A search and
-    /// some scenarios choose it by themselves. The simulation runs raft-kv without processes, by default with dense faults
+    /// some scenarios choose it by themselves
     #[arg(long, value_name = "MODE", hide_possible_values = true)]
     pub mode: Option<Mode>,
     /// Version as which the fault `change-version` restarts nodes, or the path of its program, which contains a slash
@@ -206,10 +204,6 @@ pub fn list(text: &str) -> std::result::Result<String, ParseError> {
 }
 
 impl RunSpec {
-    pub(crate) fn is_simulated(&self) -> bool {
-        self.mode == Some(Mode::Simulated)
-    }
-
     /// The program of the other version, if `--other-version` is a path.
     pub(crate) fn other_binary(&self) -> Option<&String> {
         self.other_version.as_ref().filter(|text| text.contains('/'))

@@ -11,7 +11,7 @@ use nemesis::faults::BEFORE;
 use nemesis::faults::Needs;
 use nemesis::script::{Expectation, Line, Script, alternatives};
 use nemesis::target::{Target, TargetError};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use systems::names;
 use systems::program::sha256_of;
 use toml::Spanned;
@@ -60,8 +60,6 @@ pub struct Scenario {
     pub fallback: bool,
     /// How many times in a row it runs; by default once.
     pub repeat: Option<usize>,
-    /// The machines and links of a simulated run; by default, the seed draws them.
-    pub simulation: Option<Environment>,
     /// The targets from which the definition of each role is drawn.
     #[serde(default)]
     pub(crate) roles: BTreeMap<String, RoleChoice>,
@@ -87,36 +85,15 @@ impl TryFrom<String> for RoleChoice {
     }
 }
 
-/// The speed of the simulated machines and links while no fault affects them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Environment {
-    /// The maximum time of a message between two nodes. The minimum is a quarter of this time.
-    pub latency_us: u32,
-    /// The maximum time of a sync. The minimum is a quarter of this time.
-    pub sync_us: u32,
-    /// The time of one step of a node.
-    pub step_us: u32,
-    /// Whether faults lose, duplicate and reorder messages. Otherwise, they only delay them, as with TCP.
-    pub datagrams: bool,
-}
-
-impl Default for Environment {
-    /// An environment like that of a real run.
-    fn default() -> Self {
-        Self { latency_us: 400, sync_us: 1500, step_us: 50, datagrams: false }
-    }
-}
-
 fn options<'de, D: serde::Deserializer<'de>>(text: D) -> Result<RunSpec, D::Error> {
     let refuse = serde::de::Error::custom;
     let spec = RunSpec::from_settings(&String::deserialize(text)?).map_err(|error| refuse(error.message))?;
     // A scenario may come from anyone, so it must not choose programs.
     let others =
         [&spec.cluster.system, &spec.cluster.binary, &spec.other_version, &spec.faults, &spec.scenario];
-    if spec.is_simulated() || others.into_iter().any(Option::is_some) {
+    if others.into_iter().any(Option::is_some) {
         return Err(refuse(
-            "only the command line can choose the system, its programs, the faults or the simulation"
-                .to_owned(),
+            "only the command line can choose the system, its programs or the faults".to_owned(),
         ));
     }
     Ok(spec)

@@ -212,12 +212,11 @@ mod tests {
 
     #[test]
     fn options_can_be_parsed_after_formatting() {
-        let words =
-            "--system etcd@3.4.23 --nodes 3 --pre-vote off --faults kill,pause:leader --mode simulated";
+        let words = "--system etcd@3.4.23 --nodes 3 --pre-vote off --faults kill,pause:leader --mode stepped";
         let spec = RunSpec::from_words(words).expect("these are options");
         assert_eq!(spec.to_options(), words);
         assert_eq!(
-            (spec.cluster.nodes, spec.cluster.pre_vote, spec.is_simulated()),
+            (spec.cluster.nodes, spec.cluster.pre_vote, spec.mode == Some(crate::spec::Mode::Stepped)),
             (Some(3), Some(OnOff::Off), true)
         );
         let side = RunSpec::from_settings("--pre-vote=off,nodes=3").expect("these are options");

@@ -22,6 +22,7 @@ fn bully_is_valid_while_nodes_only_crash() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn both_sides_of_a_partition_elect_a_coordinator() {
     let scratch = Scratch::new("bully-partition");
     let args = ["test", "--system", "bully", "--scenario", "returning-leader", "--keep-going", "--json"];

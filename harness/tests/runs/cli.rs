@@ -203,6 +203,7 @@ fn workspace_members_have_only_allowed_dependencies() {
         ("nemesis", "nemesis", &["evidence"]),
         ("systems", "cluster-under-test/systems", &["evidence", "nemesis", "raft-kv"]),
         ("harness", "harness", &["checkers", "history-import", "nemesis", "raft-kv", "systems"]),
+        ("self-test", "harness/self-test", &["checkers", "harness", "nemesis", "raft-kv", "systems"]),
     ];
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
     for (member, directory, allowed) in members {
@@ -272,4 +273,34 @@ fn a_closed_output_pipe_is_not_an_error() {
     let output = child.wait_with_output().expect("it is our child");
     assert_eq!(output.status.code(), Some(0), "{}", shown(&output));
     assert!(output.stderr.is_empty(), "{}", shown(&output));
+}
+
+#[apply(case)]
+fn an_option_without_effect_is_refused() {
+    for words in [
+        "test --plan plan.json --nodes 3",
+        "test --jobs 3",
+        "test --mode stepped --speed 2",
+        "test --param lease_margin=50",
+        "suite finds --night 2026-12-05",
+    ] {
+        assert_error(&run(&Vec::from_iter(words.split(' '))), 254, &["has no effect"]);
+    }
+}
+
+#[apply(case)]
+fn the_completions_and_the_manual_page_name_the_commands() {
+    for args in [&["completions", "bash"][..], &["man"]] {
+        let output = run(args);
+        assert!(output.status.success() && shown(&output).contains("shrink"), "{}", shown(&output));
+    }
+}
+
+#[apply(case)]
+fn init_writes_a_description_and_a_suite_and_overwrites_nothing() {
+    let scratch = Scratch::new("init-files");
+    std::env::set_current_dir(scratch.path()).expect("it exists");
+    assert!(run(&["init"]).status.success());
+    assert!(shown(&run(&["nightly", "--list"])).contains("--system mykv.toml"));
+    assert_error(&run(&["init"]), 254, &["nightly.toml"]);
 }

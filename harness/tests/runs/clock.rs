@@ -9,6 +9,7 @@ use test_runner::{Needs, require};
 use crate::common::{Scratch, harness, object, shown};
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn correct_raft_is_valid_under_clock_faults() {
     require(Needs::Clocks);
     let scratch = Scratch::new("clock");
@@ -28,6 +29,7 @@ fn correct_raft_is_valid_under_clock_faults() {
 /// heartbeats. Without PreVote, the follower then starts an election. The operation rate is low, because replicated
 /// entries reset the timeout too.
 #[apply(case)]
+#[ignore = "second tier"]
 fn followers_with_fast_clocks_campaign_against_a_working_leader() {
     require(Needs::Clocks);
     let scratch = Scratch::new("campaign");
@@ -79,6 +81,7 @@ wait 1s
 /// With a fast clock, a follower campaigns before the minimum election timeout has passed. With a slow
 /// clock, a follower campaigns later than with a correct clock.
 #[apply(case)]
+#[ignore = "second tier"]
 fn election_timeouts_follow_the_clock_of_the_node() {
     require(Needs::Clocks);
     let scratch = Scratch::new("patience");

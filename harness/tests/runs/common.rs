@@ -1,6 +1,6 @@
 //! Helpers for tests that run the harness program.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
@@ -14,25 +14,21 @@ pub(crate) fn harness(results: &Path, args: &[&str]) -> Command {
 }
 
 /// A temporary directory that is removed at the end of the test. If the test fails, the directory is kept.
-pub(crate) struct Scratch(PathBuf);
+pub(crate) struct Scratch(tempfile::TempDir);
 
 impl Scratch {
     pub(crate) fn new(name: &str) -> Self {
-        let path = std::env::temp_dir().join(format!("harness-test-{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&path).expect("a temporary directory");
-        Self(path)
+        Self(tempfile::TempDir::with_prefix(format!("harness-test-{name}-")).expect("a temporary directory"))
     }
 
     pub(crate) fn path(&self) -> &Path {
-        &self.0
+        self.0.path()
     }
 }
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        if !std::thread::panicking() {
-            let _ = std::fs::remove_dir_all(&self.0);
-        }
+        self.0.disable_cleanup(std::thread::panicking());
     }
 }
 
@@ -74,4 +70,18 @@ pub(crate) fn decompress_history(run: &Path) {
     let file = std::fs::File::open(run.join("history.jsonl.gz")).expect("a saved failure");
     let text = std::io::read_to_string(flate2::read::GzDecoder::new(file)).expect("compressed text");
     std::fs::write(run.join("history.jsonl"), text).expect("the copy is ours");
+}
+
+/// Copies a directory with its subdirectories.
+pub(crate) fn copy(from: &Path, to: &Path) {
+    std::fs::create_dir_all(to).expect("a temporary directory");
+    for entry in std::fs::read_dir(from).expect("it can be read") {
+        let entry = entry.expect("it can be read");
+        let target = to.join(entry.file_name());
+        if entry.path().is_dir() {
+            copy(&entry.path(), &target);
+        } else {
+            std::fs::copy(entry.path(), target).expect("a temporary file");
+        }
+    }
 }

@@ -23,6 +23,7 @@ fn faults(results: &Path) -> Vec<Json> {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn correct_raft_survives_all_disk_faults() {
     require(Needs::Disks);
     let scratch = Scratch::new("disk-valid");

@@ -106,7 +106,7 @@ fn reference() -> String {
     });
     text += &table(
         "Planted bugs",
-        "`--bug NAME` switches one on in raft-kv. The last column has the options of `harness test` that expose it. `harness suite bugs NAME` searches for it.",
+        "`--bug NAME` switches one on in raft-kv. The last column has the options of `harness test` that expose it. The [kill matrix](self-test.md#the-kill-matrix) searches for each.",
         head(&["bug", "what goes wrong", "source", "found by", "exposed by"]).chain(bugs),
     );
     let models = MODELS

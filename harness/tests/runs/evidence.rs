@@ -11,8 +11,8 @@ use checkers::trace::{Role, TraceEvent, TraceLine};
 use checkers::{Budget, CHECKERS, Evidence, History, MajorityService, Trace, Verdict};
 use harness::plan::consent::Admitted;
 use harness::plan::{Plan, Planner};
-use harness::simulation::{save_in, simulate};
 use harness::spec::RunSpec;
+use self_test::Simulator;
 use serde_json::{Value as Json, json};
 use systems::{NodeSpec, Observe};
 
@@ -162,14 +162,11 @@ fn every_promise_that_holds_in_a_run_of_a_described_system_fails_after_a_planted
     // The leader is down for longer than the limit.
     let text = "[long]\nsteps = '''wait 1\nkill leader\nwait 14'''";
     std::fs::write(&scenario, text).expect("our own file");
-    let planner = Planner::from_words(&format!(
-        "--mode simulated --nodes 3 --rate 20 --scenario {}",
-        scenario.display()
-    ))
-    .expect("options");
-    let run = planner.plan(1).expect("a plan");
-    let complete = simulate(&run).expect("a simulation").evidence;
-    let saved = save_in(scratch.path(), &run).expect("a run directory");
+    let simulator = Simulator::from_words(&format!("--nodes 3 --rate 20 --scenario {}", scenario.display()))
+        .expect("options");
+    let simulation = simulator.draw(1).expect("a plan");
+    let complete = simulation.run().expect("a simulation").evidence;
+    let saved = simulation.save_in(scratch.path()).expect("a run directory");
     let history = std::fs::read_to_string(saved.history()).expect("a history");
     for kind in &kinds(&scratch)[1..] {
         let (held, failed) = held_and_failed(&kind.reduce(complete.clone()), Budget::default());

@@ -15,11 +15,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::common::decompress_history;
-use harness::plan::Planner;
-use harness::report::files::judge_run;
-use harness::results::run_dir::RunDir;
-use harness::simulation::simulate_with_files;
+use self_test::Simulator;
 use serde_json::{Value as Json, json};
+
+use crate::common::{Scratch, copy};
 
 const VALID: i32 = 0;
 const INVALID: i32 = 1;
@@ -66,7 +65,7 @@ const CALLS: &[Call] = &[
     (&["shrink", ""], USAGE, "RUN"),
     (&["explain", ""], USAGE, "RUN"),
     (&["report", "invalid", "--save", ""], USAGE, "is not a valid name"),
-    (&["test", "--mode=simulated", "--bug", ""], USAGE, "--bug"),
+    (&["test", "--bug", ""], USAGE, "--bug"),
     (&["list", ""], USAGE, "KIND"),
     (&["list", "faults", "--system", ""], USAGE, "--system"),
     (&["doctor", "--fetch", ""], USAGE, "NAME"),
@@ -76,7 +75,7 @@ const CALLS: &[Call] = &[
     (&["test", "--results", "\u{ff}"], USAGE, "UTF-8"),
     (&["check", "\u{ff}"], USAGE, "cannot open the run"),
     (&["test", "--plan", "\u{ff}"], USAGE, "cannot read"),
-    (&["test", "--mode=simulated", "--seed", "\u{ff}"], USAGE, "UTF-8"),
+    (&["test", "--seed", "\u{ff}"], USAGE, "UTF-8"),
     // Numbers at the limits of their types.
     (&["test", "--faults", "kill:leader+18446744073709551615"], USAGE, "target"),
     (&["test", "--faults", "kill:followers-18446744073709551615"], USAGE, "target"),
@@ -100,14 +99,13 @@ const CALLS: &[Call] = &[
     (&["up", "--nodes", "65535"], USAGE, "--nodes"),
     (&["up", "--listen", "127.0.0.1:65535"], USAGE, "--listen"),
     (&["up", "--listen", "[::1]:1"], USAGE, "IPv4"),
-    (&["test", "--mode=simulated", "--seed", "18446744073709551614", "--runs", "1", "--results", "made"], VALID, "1 run"),
-    (&["test", "--mode=simulated", "--seed", MAX, "--runs", "1"], USAGE, "--seed"),
-    (&["test", "--mode=simulated", "--runs", MAX], USAGE, "--runs"),
-    (&["test", "--mode=simulated", "--system", "etcd"], USAGE, "only raft-kv"),
-    (&["suite", "bugs", "stale-red"], USAGE, "stale-read"),
-    (&["suite", "bugs", "--runs", "0"], USAGE, "--runs"),
-    (&["test", "--mode=simulated", "--runs", "0"], USAGE, "--runs"),
-    (&["test", "--mode=simulated", "--nodes", "65535"], USAGE, "--nodes"),
+    (&["test", "--seed", MAX, "--runs", "1"], USAGE, "--seed"),
+    (&["test", "--runs", MAX], USAGE, "--runs"),
+    (&["test", "--mode", "simulated"], USAGE, "--mode"),
+    (&["suite", "finds", "etcd-stale-red"], USAGE, "etcd-stale-read"),
+    (&["suite", "finds", "--runs", "0"], USAGE, "--runs"),
+    (&["test", "--runs", "0"], USAGE, "--runs"),
+    (&["test", "--nodes", "65535"], USAGE, "--nodes"),
     (&["compare", "--a", "nodes=3", "--b", "nodes=5", "--seed", MAX], USAGE, "--seed"),
     (&["compare", "--a", "nodes=3", "--b", "nodes=5", "--jobs", MAX], USAGE, "--jobs"),
     (&["compare", "--a", "nodes=3", "--b", "plan=valid/plan.json"], USAGE, "--plan"),
@@ -196,8 +194,8 @@ const PLANS: &[(&str, &str, &str)] = &[
 #[apply(case)]
 fn invalid_and_malicious_calls_end_with_the_correct_status() {
     let scratch = Scratch::new("calls");
-    prepare(&scratch.0);
-    let run = json_of(&scratch.0.join("valid/plan.json"));
+    prepare(scratch.path());
+    let run = json_of(&scratch.path().join("valid/plan.json"));
     let calls = CALLS.iter().map(|(arguments, status, expected)| {
         (arguments.iter().map(|&argument| argument.to_owned()).collect::<Vec<_>>(), *status, *expected)
     });
@@ -207,7 +205,7 @@ fn invalid_and_malicious_calls_end_with_the_correct_status() {
         let (parent, name) = field.rsplit_once('/').expect("a pointer");
         plan.pointer_mut(parent).expect("the plan has this field")[name] = value;
         let file = format!("plan-{number}.json");
-        fs::write(scratch.0.join(&file), plan.to_string()).expect("a scratch file");
+        fs::write(scratch.path().join(&file), plan.to_string()).expect("a scratch file");
         (["test", "--plan", &file].map(str::to_owned).to_vec(), USAGE, *expected)
     });
     let queue = Mutex::new(calls.chain(plans).collect::<Vec<_>>().into_iter());
@@ -216,7 +214,7 @@ fn invalid_and_malicious_calls_end_with_the_correct_status() {
         for _ in 0..PARALLEL_CALLS {
             scope.spawn(|| {
                 while let Some((arguments, status, expected)) = pop(&queue) {
-                    if let Err(failure) = call(&scratch.0, &arguments, status, expected) {
+                    if let Err(failure) = call(scratch.path(), &arguments, status, expected) {
                         failures
                             .lock()
                             .expect("no thread panics while holding this lock")
@@ -228,8 +226,11 @@ fn invalid_and_malicious_calls_end_with_the_correct_status() {
     });
     let failures = failures.into_inner().expect("no thread panicked while holding this lock");
     assert!(failures.is_empty(), "{} calls failed\n{}", failures.len(), failures.join("\n"));
-    assert_eq!(fs::read_to_string(scratch.0.join("victim")).expect("it is there"), "precious");
-    assert!(!scratch.0.join("up").exists() && !scratch.0.join("results").exists(), "no run was started");
+    assert_eq!(fs::read_to_string(scratch.path().join("victim")).expect("it is there"), "precious");
+    assert!(
+        !scratch.path().join("up").exists() && !scratch.path().join("results").exists(),
+        "no run was started"
+    );
 }
 
 fn pop<T>(queue: &Mutex<impl Iterator<Item = T>>) -> Option<T> {
@@ -337,55 +338,14 @@ fn prepare(at: &Path) {
 
 /// Creates the directory of a valid run from a simulation.
 fn write_run(at: &Path) {
-    let simulated = Planner::from_words("--mode simulated --nodes 5 --workload register")
-        .and_then(|planner| planner.plan(1))
-        .expect("the options are valid");
-    let mut plan = Planner::from_words("--faults none")
-        .and_then(|planner| planner.plan(1))
-        .expect("the options are valid");
-    plan.expectations = simulated.expectations.clone();
-    for (name, text) in simulate_with_files(&simulated).expect("the plan is valid").files {
-        fs::create_dir_all(at.join(&name).parent().expect("a file has a directory"))
-            .expect("a scratch directory");
-        fs::write(at.join(name), text.replacen("raft-kv (simulated)", "raft-kv", 1)).expect("a scratch file");
-    }
-    plan.write(&at.join("plan.json")).expect("a scratch file");
-    judge_run(&RunDir::open(at).expect("it has a history")).expect("it can be judged");
-}
-
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("a scratch directory");
-    for entry in fs::read_dir(from).expect("it can be read").map(|entry| entry.expect("it can be read")) {
-        let (path, target) = (entry.path(), to.join(entry.file_name()));
-        if path.is_dir() {
-            copy(&path, &target);
-        } else {
-            fs::copy(&path, &target).expect("a scratch file");
-        }
-    }
+    let simulator =
+        Simulator::from_words("--faults none --time-limit 2 --rate 50").expect("the options are valid");
+    let run = simulator.draw(1).and_then(|simulation| simulation.save_in(at.parent().expect("a directory")));
+    fs::rename(run.expect("the plan is valid").path(), at).expect("a scratch directory");
 }
 
 fn json_of(path: &Path) -> Json {
     serde_json::from_slice(&fs::read(path).expect("it was just written")).expect("it is JSON")
-}
-
-/// A temporary directory that is removed at the end of the test. If the test fails, the directory is kept.
-struct Scratch(PathBuf);
-
-impl Scratch {
-    fn new(name: &str) -> Self {
-        let path = std::env::temp_dir().join(format!("harness-hostile-{name}-{}", std::process::id()));
-        fs::create_dir(&path).expect("a temporary directory");
-        Self(path.canonicalize().expect("it was just made"))
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        if !thread::panicking() {
-            let _ = fs::remove_dir_all(&self.0);
-        }
-    }
 }
 
 /// A closed output pipe does not change the exit status. If the output for a valid run cannot be written because the
@@ -393,13 +353,13 @@ impl Drop for Scratch {
 #[apply(case)]
 fn write_errors_of_the_output_do_not_hide_a_violation() {
     let scratch = Scratch::new("output");
-    prepare(&scratch.0);
+    prepare(scratch.path());
     let commands = [
         ("check valid", VALID),
         ("check invalid", INVALID),
         ("check invalid --json", INVALID),
         ("explain invalid", INVALID),
-        ("test --mode simulated --runs 1", VALID),
+        ("test --runs 1 --budget 0", UNKNOWN),
         ("list", VALID),
         ("list scenarios", VALID),
         ("suite conformance --list", VALID),
@@ -409,11 +369,11 @@ fn write_errors_of_the_output_do_not_hide_a_violation() {
         let arguments = command.split(' ').map(str::to_owned).collect::<Vec<_>>();
         let (reader, writer) = std::io::pipe().expect("a pipe");
         drop(reader);
-        let closed = harness(&scratch.0, &arguments).stdout(writer).output().expect("the harness starts");
+        let closed = harness(scratch.path(), &arguments).stdout(writer).output().expect("the harness starts");
         assert_eq!(closed.status.code(), Some(status), "{command} | head: {closed:?}");
         if command != "--help" {
             let full = || File::options().write(true).open("/dev/full").expect("every Linux has it");
-            let full = harness(&scratch.0, &arguments).stdout(full()).stderr(full()).status();
+            let full = harness(scratch.path(), &arguments).stdout(full()).stderr(full()).status();
             let expected = if status == INVALID { INVALID } else { ERROR };
             assert_eq!(full.expect("the harness starts").code(), Some(expected), "{command} > /dev/full");
         }
@@ -425,31 +385,34 @@ fn write_errors_of_the_output_do_not_hide_a_violation() {
 #[apply(case)]
 fn programs_of_foreign_plans_need_consent() {
     let scratch = Scratch::new("consent");
-    prepare(&scratch.0);
-    let mut plan = json_of(&scratch.0.join("valid/plan.json"));
-    let program = scratch.0.join("server");
+    prepare(scratch.path());
+    let mut plan = json_of(&scratch.path().join("valid/plan.json"));
+    let program = scratch.path().join("server");
     fs::write(&program, "#!/bin/sh\necho ran > ran\n").expect("a scratch file");
     plan["system"] = json!("mine");
     plan["settings"]["parameters"] = json!({});
     plan["program"] = json!({ "version": "1", "path": program, "sha256": "" });
-    plan["described"] = json!({ "path": scratch.0.join("mine.toml"), "description": {
+    plan["described"] = json!({ "path": scratch.path().join("mine.toml"), "description": {
         "name": "mine", "about": "", "node": { "command": ["./server", "--steal", "{id}"] }, "client": { "http-kv": { "port": 80 } } } });
     plan["expectations"]["trace_coverage"] = json!("nothing");
     (plan["settings"]["pre_vote"], plan["settings"]["check_quorum"]) = (json!(null), json!(null));
-    fs::write(scratch.0.join("plan.json"), plan.to_string()).expect("a scratch file");
+    fs::write(scratch.path().join("plan.json"), plan.to_string()).expect("a scratch file");
     let arguments = |more: &[&str]| {
         let all = ["test", "--plan", "plan.json"].iter().chain(more);
         all.map(|&argument| argument.to_owned()).collect::<Vec<_>>()
     };
-    let refused = call(&scratch.0, &arguments(&[]), USAGE, "server --steal");
+    let refused = call(scratch.path(), &arguments(&[]), USAGE, "server --steal");
     refused
-        .and_then(|()| call(&scratch.0, &arguments(&[]), USAGE, "--allow-programs"))
+        .and_then(|()| call(scratch.path(), &arguments(&[]), USAGE, "--allow-programs"))
         .expect("it requires consent");
-    call(&scratch.0, &arguments(&["--allow-programs"]), ERROR, "/nonexistent/tun").expect("it is allowed");
-    call(&scratch.0, &arguments(&[]), ERROR, "/nonexistent/tun").expect("it is remembered");
+    call(scratch.path(), &arguments(&["--allow-programs"]), ERROR, "/nonexistent/tun")
+        .expect("it is allowed");
+    call(scratch.path(), &arguments(&[]), ERROR, "/nonexistent/tun").expect("it is remembered");
     fs::write(&program, "#!/bin/sh\necho rebuilt\n").expect("a scratch file");
-    call(&scratch.0, &arguments(&[]), ERROR, "/nonexistent/tun").expect("a new build needs no new consent");
+    call(scratch.path(), &arguments(&[]), ERROR, "/nonexistent/tun")
+        .expect("a new build needs no new consent");
     plan["described"]["description"]["node"]["command"] = json!(["./server", "--steal-more"]);
-    fs::write(scratch.0.join("plan.json"), plan.to_string()).expect("a scratch file");
-    call(&scratch.0, &arguments(&[]), USAGE, "--steal-more").expect("another command needs a new consent");
+    fs::write(scratch.path().join("plan.json"), plan.to_string()).expect("a scratch file");
+    call(scratch.path(), &arguments(&[]), USAGE, "--steal-more")
+        .expect("another command needs a new consent");
 }

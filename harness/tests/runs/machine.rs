@@ -34,6 +34,7 @@ fn run(name: &str, (first, again): (&str, &str), fault: &str, options: &str) -> 
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn links_and_special_files_survive_a_power_loss_but_temporary_files_do_not() {
     require(Needs::Disks);
     let first = "echo a > file; ln file hard; ln -s file soft; mkfifo fifo; mknod device c 0 0 2>&- || true; \
@@ -46,6 +47,7 @@ fn links_and_special_files_survive_a_power_loss_but_temporary_files_do_not() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn sync_and_syncfs_reach_the_disk() {
     require(Needs::Disks);
     // The harness syncs the disks after the boot. So the power loss waits for a second start, at which the script writes.
@@ -68,6 +70,7 @@ fn sync_and_syncfs_reach_the_disk() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_stop_sends_sigterm_to_all_processes() {
     let first = "(trap 'echo terminated; exit' TERM; sleep 600 & wait) & true";
     let [output, history, _] = run("machine-stop", (first, "true"), "stop", "");
@@ -78,6 +81,7 @@ fn a_stop_sends_sigterm_to_all_processes() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_disk_hangs_until_the_heal_under_large_values() {
     require(Needs::Disks);
     let [_, history, _] = run("machine-hang", ("true", "true"), "disk-hang", "--value-bytes 20000 ");

@@ -1,8 +1,7 @@
-//! Tests that run the harness program on real processes, and tests of the simulation.
+//! Tests that run the harness program on real processes, or on recorded runs.
 //!
 //! All tests are in one test program, so that they run in parallel. Each run has its own sandbox and directory, and
-//! waits most of the time. Tests that download a system are marked as ignored. The ignored tests run every night, with
-//! `cargo test --workspace --test runs -- --ignored`.
+//! waits most of the time. Slow tests, and those that download a system, are marked as ignored. `.ci/second-tier` runs them.
 
 // The module `story` knows this crate by the name of its package.
 extern crate checkers as history_checker;
@@ -32,12 +31,12 @@ mod redis;
 mod releases;
 mod replication;
 mod run;
+mod runner;
 mod saved;
 mod scenarios;
 mod search;
 mod series;
 mod shrink;
-mod simulation;
 #[allow(dead_code, reason = "the tests of the checkers use the rest")]
 #[path = "../../../checkers/tests/suite/story.rs"]
 mod story;

@@ -38,6 +38,7 @@ fn names<'a>(list: &'a Json, field: Option<&str>) -> Vec<&'a str> {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_system_without_traces_is_judged_by_the_responses_to_its_clients() {
     let scratch = Scratch::new("described");
     let file = scratch.path().join("mine.toml");
@@ -106,6 +107,7 @@ fn prepared_data_second_responses_and_the_log_reach_the_checkers() {
 /// Tests the example `lines.toml`. This system description finds leaders with patterns for log lines, and its client is
 /// a Python program.
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_system_with_log_patterns_and_its_own_client_program_is_tested() {
     test_runner::require_program("python3");
     let scratch = Scratch::new("described-lines");
@@ -155,6 +157,7 @@ for line in sys.stdin:
 "#;
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_system_whose_clients_support_only_queues_is_tested() {
     test_runner::require_program("python3");
     let scratch = Scratch::new("described-queues");
@@ -239,6 +242,7 @@ fn steps_and_named_processes_follow_the_life_cycle() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_crash_loop_or_a_failing_step_ends_the_boot_with_its_error() {
     let scratch = Scratch::new("no-boot");
     let base = "name = 'broken'\nabout = ''\nclient.http-kv.port = 47001\n";
@@ -255,6 +259,7 @@ fn a_crash_loop_or_a_failing_step_ends_the_boot_with_its_error() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_voter_that_forwards_requests_but_never_catches_up_is_invalid() {
     let description = format!(
         r#"name = "stuck"
@@ -338,6 +343,7 @@ fn the_actions_of_a_description_work_under_other_faults() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn init_writes_a_description_and_a_suite_and_doctor_names_what_is_missing() {
     let scratch = Scratch::new("init");
     let run = |args: &str| {

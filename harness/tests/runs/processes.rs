@@ -83,6 +83,7 @@ fn all_processes_of_a_node_are_killed_or_paused() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn clock_faults_affect_all_processes_of_a_node() {
     require(Needs::Clocks);
     let faults =

@@ -65,3 +65,21 @@ fn options_that_redis_does_not_support_are_rejected_before_any_process_starts() 
     assert!(rejection(&["--workload", "txn"]).contains("--workload txn"));
     assert!(rejection(&["--heartbeat", "50ms"]).contains("does not pass this setting"));
 }
+
+/// Without its log on disk, a node returns empty from a change of version.
+#[apply(case)]
+#[ignore = "downloads a system; runs every night"]
+fn a_rolling_change_of_version_loses_writes_only_without_the_append_only_file() {
+    let scratch = Scratch::new("redis-rolling");
+    for scenario in crate::scenarios::WITH_TWO_VERSIONS {
+        for (parameter, verdict) in [("", "valid"), ("--param appendonly=no", "invalid")] {
+            let words = format!(
+                "test --system redis@7.2.8 --other-version 7.2.11 --workload set --rate 60 --seed 1 --keep-going --json --scenario {scenario} {parameter}"
+            );
+            let output = harness(scratch.path(), &Vec::from_iter(words.split_whitespace()))
+                .output()
+                .expect("the harness starts");
+            assert_eq!(finding(&object(&output), "lost-writes")["verdict"], verdict, "{}", shown(&output));
+        }
+    }
+}

@@ -1,6 +1,5 @@
 //! Judges the failed runs that earlier builds have saved. This build must find the same violations.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use checkers::explain::explain;
@@ -10,32 +9,21 @@ use harness::results::evidence::read_evidence;
 use harness::results::findings::{SavedFindings, read_findings};
 use harness::results::run_dir::RunDir;
 
+use crate::common::{Scratch, copy};
+
 fn results() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../results")
-}
-
-/// Copies a saved failure, because judging writes files into its directory.
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("a temporary directory can be written to");
-    for entry in fs::read_dir(from).expect("a saved failure can be read") {
-        let entry = entry.expect("a saved failure can be read");
-        let (path, target) = (entry.path(), to.join(entry.file_name()));
-        if path.is_dir() {
-            copy(&path, &target);
-        } else {
-            fs::copy(&path, &target).expect("a temporary directory can be written to");
-        }
-    }
 }
 
 #[apply(case)]
 fn saved_failures_have_the_same_findings_as_when_they_were_saved() {
     let places = saved::all(&results().join(saved::DIRECTORY)).expect("the saved failures can be read");
     assert!(!places.is_empty(), "without saved failures, this test checks nothing");
-    let scratch = std::env::temp_dir().join(format!("harness-saved-{}", std::process::id()));
+    // Judging writes files into the directory of a run.
+    let scratch = Scratch::new("saved");
     for place in &places {
         let name = place.file_name().expect("a directory has a name");
-        let copied = scratch.join(name);
+        let copied = scratch.path().join(name);
         copy(place, &copied);
         let original = read_findings(place).expect("findings are saved with the failure");
         let judgement =
@@ -44,7 +32,6 @@ fn saved_failures_have_the_same_findings_as_when_they_were_saved() {
         assert_eq!(current.verdict, original.verdict, "{}", place.display());
         assert_eq!(current.anomalies(), original.anomalies(), "{}", place.display());
     }
-    fs::remove_dir_all(&scratch).expect("our own directory can be removed");
 }
 
 /// The explanation must contain the active faults, the leaders, the values that were read, and the violated rule.

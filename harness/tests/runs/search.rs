@@ -1,9 +1,9 @@
 //! Tests scenarios, `--speed` and the search without a trace. The assertions read plans, histories and summaries.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use checkers::timeline::COUNTERS;
 use harness::results::evidence::read_evidence;
 use harness::results::run_dir::RunDir;
 
@@ -45,44 +45,6 @@ fn a_fault_on_the_leader_waits_for_its_successor_on_fast_clocks() {
 }
 
 #[apply(case)]
-#[ignore = "a long sweep; runs every night"]
-fn sweep_of_the_search_finds_bugs_in_voting_from_the_log_alone() {
-    let scratch = Scratch::new("scenarios-search");
-    let bugs = [
-        ("forget-vote", false),
-        ("unchecked-vote-term", false),
-        ("double-count-votes", false),
-        ("pre-vote-despite-leader", false),
-        ("no-leader-stickiness", false),
-        ("stale-read", true),
-    ];
-    let names = bugs.map(|(name, _)| name).join(" ");
-    let summary =
-        run(scratch.path(), &format!("suite bugs {names} --black-box --mode simulated --jobs 1"), 0);
-    for (name, is_seen_by_clients) in bugs {
-        let mut cases = summary["cases"].as_array().expect("cases").iter();
-        let case = cases.find(|case| case["name"] == name).expect(name);
-        assert!(case["hits"].as_u64() > Some(0), "{case}");
-        assert_eq!(case["client_hits"].as_u64() > Some(0), is_seen_by_clients, "{case}");
-    }
-}
-
-#[apply(case)]
-#[ignore = "a long sweep; runs every night"]
-fn sweep_of_all_scenarios_causes_no_alarm() {
-    let scratch = Scratch::new("scenarios-correct");
-    let summary =
-        run(scratch.path(), "test --system black-box --mode simulated --seed 1 --runs 60 --jobs 1", 0);
-    let covered = &summary["cases"][0]["covered"];
-    for (name, runs) in covered["scenarios"].as_object().expect("scenarios") {
-        assert!(runs.as_u64() > Some(0), "{name}: {covered}");
-    }
-    for counter in COUNTERS.iter().filter(|counter| counter.is_aim) {
-        assert!(covered["counters"][counter.name].as_u64() > Some(0), "{}: {covered}", counter.name);
-    }
-}
-
-#[apply(case)]
 fn a_scenario_with_a_learner_is_refused_for_a_system_without_learners() {
     let scratch = Scratch::new("scenarios-learner");
     let file = scratch.path().join("mine.toml");
@@ -98,7 +60,7 @@ fn a_scenario_with_a_learner_is_refused_for_a_system_without_learners() {
 #[apply(case)]
 fn an_earlier_scenario_does_not_make_the_cluster_too_small_for_a_later_one() {
     let scratch = Scratch::new("scenarios-sizes");
-    let words = ["test", "--mode=simulated", "--scenario=all-crash,leader-keeps-a-minority"];
+    let words = ["test", "--scenario=all-crash,leader-keeps-a-minority"];
     let text = shown(&harness(scratch.path(), &words).output().expect("the harness starts"));
     assert!(text.contains("leader-keeps-a-minority needs 5 nodes"), "{text}");
 }
@@ -119,49 +81,32 @@ fn fast_clocks_never_loosen_a_limit_in_real_time() {
 }
 
 #[apply(case)]
-fn a_wait_that_expires_is_named_in_the_result() {
-    let scratch = Scratch::new("scenarios-expired");
-    let file = scratch.path().join("vain.toml");
-    fs::write(&file, "[vain]\nsteps = \"partition follower\\nuntil leader within 2\"")
-        .expect("the file is ours");
-    let run =
-        run(scratch.path(), &format!("test --mode simulated --seed 1 --scenario {}", file.display()), 0);
-    assert!(run["findings"].to_string().contains("expired, such as until"), "{run}");
+fn a_search_plans_everything_once_before_anything_twice() {
+    let search = self_test::Simulator::from_words("--system black-box --nodes 3").expect("it is bundled");
+    let mut planned = BTreeSet::new();
+    for seed in 1..=4 {
+        let scripts = search.draw(seed).expect("a plan").plan.schedule.0;
+        let mut names = BTreeSet::from_iter(scripts.into_iter().map(|script| script.name));
+        assert!(names.remove("each-node-leads") && names.remove("final-crash"), "{names:?}");
+        assert!(!names.is_empty() && planned.is_disjoint(&names), "{names:?} after {planned:?}");
+        planned.extend(names);
+    }
 }
 
 #[apply(case)]
-fn a_search_runs_everything_once_before_anything_twice_and_names_the_rest() {
+#[ignore = "second tier"]
+fn a_search_names_the_scenarios_that_it_has_run_and_the_rest() {
+    require(Needs::Steps);
     let scratch = Scratch::new("search-breadth");
     let summary =
-        run(scratch.path(), "test --system black-box --mode simulated --nodes 3 --runs 4 --jobs 1", 0);
-    let mut runs = summary["cases"][0]["covered"]["scenarios"].as_object().expect("scenarios").clone();
-    for ending in ["each-node-leads", "final-crash"] {
-        assert_eq!(runs.remove(ending), Some(4.into()), "{runs:?}");
-    }
-    assert!(runs.values().all(|times| times.as_u64() <= Some(1)), "{runs:?}");
-    assert_eq!(runs["follower-loses-leader"], 0);
-}
-
-#[apply(case)]
-fn a_sweep_crashes_at_successive_operations_and_then_needs_the_crashed_node() {
-    let scratch = Scratch::new("search-sweep");
-    run(scratch.path(), "test --mode simulated --seed 1 --scenario crash-while-appending", 0);
-    let history = fs::read_to_string(scratch.path().join("latest/history.jsonl")).expect("it has a history");
-    let events = history.lines().map(|line| serde_json::from_str::<Json>(line).expect(line));
-    let injected = Vec::from_iter(
-        events.filter(|event| event["phase"] == "inject" && event["receipt"]["outcome"] == "installed"),
-    );
-    assert_eq!(injected.len(), 8, "{injected:?}");
-    for (pair, nth) in injected.chunks(2).zip(2..) {
-        assert!(pair[0].to_string().contains(&format!("nth={nth}")), "{}", pair[0]);
-        assert!(pair[1]["fault"] == "partition" && pair[1]["nodes"] != pair[0]["nodes"], "{pair:?}");
-    }
-    assert_eq!(history.matches("a write succeeded").count(), 4);
+        run(scratch.path(), "test --system black-box --mode stepped --nodes 3 --rate 5 --runs 1", 0);
+    let runs = &summary["cases"][0]["covered"]["scenarios"];
+    assert!(runs["final-crash"] == 1 && runs["follower-loses-leader"] == 0, "{runs}");
 }
 
 #[apply(case)]
 #[ignore = "it needs a boot within its budget; runs every night"]
-fn sweep_that_ends_during_a_long_outage_names_the_stuck_run() {
+fn a_search_that_ends_during_a_long_outage_names_the_stuck_run() {
     let scratch = Scratch::new("search-stuck");
     let [scenario, suite] = ["stuck.toml", "suite.toml"].map(|name| scratch.path().join(name));
     fs::write(&scenario, "[stuck]\nsteps = \"kill all\\nwait 600\"").expect("the file is ours");

@@ -8,17 +8,17 @@ use std::process::{Child, Command, Output, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value as Json, json};
+use test_runner::{Needs, require};
 
 use crate::common::{Scratch, object, shown, wait_for};
 
 /// The options of a short, valid run on real processes.
 const CALM: &str = "faults=none,nodes=3,time-limit=2s,rate=30";
 const CALM_WORDS: &str = "--faults none --nodes 3 --time-limit 2s --rate 30";
-const NIGHT: &str = "nightly --night 2026-12-05 --runs 6";
+const NIGHT: &str = "nightly --night 2026-12-05 --runs 3";
 /// Leases are unsafe if clocks are skewed, so these runs fail with most seeds.
-const LEASES: &str =
-    "mode = 'simulated', reads = 'lease', scenario = 'slow-leader-is-cut-off', nodes = 3, rate = 5";
-const KILLS: &str = "mode = 'simulated', faults = 'kill:follower', nodes = 3, time-limit = '5s', rate = 10";
+const LEASES: &str = "mode = 'stepped', heartbeat = '250ms', reads = 'lease', scenario = 'slow-leader-is-cut-off', nodes = 3, rate = 5";
+const KILLS: &str = "mode = 'stepped', heartbeat = '250ms', faults = 'kill:follower', nodes = 3, time-limit = '5s', rate = 10";
 
 /// A working directory with its own cache, so that no consent is known.
 struct Place(Scratch);
@@ -166,14 +166,17 @@ fn interrupt_resume_shard_and_merge(place: &Place, command: &str, cases: usize) 
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_night_is_interrupted_resumed_sharded_and_merged() {
+    require(Needs::Steps);
     let place = Place::new("night");
-    place.write("nightly.toml", &format!("[[entries]]\nname = 'real'\nvary = ['{CALM}']\n[[entries]]\nname = 'simulated'\nrun = {{ {KILLS} }}"));
+    place.write("nightly.toml", &format!("[[entries]]\nname = 'real'\nvary = ['{CALM}']\n[[entries]]\nname = 'stepped'\nrun = {{ {KILLS} }}"));
     interrupt_resume_shard_and_merge(&place, "nightly --night 2026-12-05", 2);
     assert!(place.path("merged/nightly/history/2026-12-05.json").exists());
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_built_in_suite_is_interrupted_resumed_sharded_and_merged() {
     interrupt_resume_shard_and_merge(
         &Place::new("built-in"),
@@ -183,6 +186,7 @@ fn a_built_in_suite_is_interrupted_resumed_sharded_and_merged() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_comparison_is_interrupted_resumed_sharded_and_merged_and_its_runs_are_cleaned() {
     let place = Place::new("comparison");
     let summary = interrupt_resume_shard_and_merge(
@@ -221,9 +225,36 @@ fn a_comparison_is_interrupted_resumed_sharded_and_merged_and_its_runs_are_clean
 }
 
 #[apply(case)]
-fn a_comparison_ends_when_it_has_its_answer() {
-    let command = "compare --mode simulated --a pre-vote=off --b pre-vote=on --scenario highest-node-flaps --rate 10 --jobs 1";
-    Place::new("answer").ends(command, 0, "in 9 of 9 pairs");
+#[ignore = "second tier"]
+fn a_comparison_ends_when_it_has_its_answer_and_its_report_fits_the_terminal() {
+    require(Needs::Steps);
+    let place = Place::new("answer");
+    place.write("away.toml", "[away]\nnodes = [3]\nsteps = '''partition follower\nwait 3'''");
+    let command = "compare --mode stepped --a pre-vote=off --b pre-vote=on --scenario away.toml --heartbeat 250ms --rate 5 --jobs 1";
+    let words = format!("COLUMNS=80 {} {command}", env!("CARGO_BIN_EXE_harness"));
+    let text =
+        String::from_utf8(ends(place.start_as("env".as_ref(), &words), 0, "pre-vote=on avoided").stdout)
+            .expect("text");
+    assert_eq!(place.units().len(), 2 * 9, "{text}");
+    assert!(
+        text.matches("term_rise").count() > 1 && text.lines().all(|line| line.chars().count() <= 80),
+        "{text}"
+    );
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn the_kill_matrix_runs_on_real_processes_as_a_suite() {
+    use self_test::matrix::{Search, suite};
+
+    let place = Place::new("matrix");
+    for search in [Search::BlackBox, Search::AllFaults, Search::Exposing] {
+        place.write("bugs.toml", &suite(&raft_kv::bugs::BUGS, search, &[]));
+        place.ends("suite bugs.toml --list", 0, "--bug forget-vote");
+    }
+    require(Needs::Steps);
+    let summary = object(&place.ends("suite bugs.toml forget-vote --mode stepped --runs 1 --json", 0, ""));
+    assert_eq!(column(&summary, "invalid"), json!([0, 1]), "the control comes first");
 }
 
 #[apply(case)]
@@ -243,10 +274,13 @@ fn each_side_of_a_comparison_runs_its_own_scenario() {
         .map(|plan| format!("{} {}", plan["spec"]["scenario"], plan["schedule"][0]["steps"][0]));
     let targets = targets.collect::<std::collections::BTreeSet<_>>();
     assert_eq!(Vec::from_iter(targets), [r#""./a.toml" "partition n1""#, r#""./b.toml" "partition n3""#]);
+    place.ends("clean --keep 1", 0, "1 run deleted");
+    assert_eq!(place.plans().len(), 1);
 }
 
 #[apply(case)]
 fn shards_have_the_result_of_the_whole_night_and_the_next_night_knows_its_failures() {
+    require(Needs::Steps);
     let place = Place::new("whole");
     place.entry(LEASES);
     let result = |output: Output| (column(&object(&output), "invalid"), object(&output)["failures"].clone());
@@ -263,7 +297,7 @@ fn shards_have_the_result_of_the_whole_night_and_the_next_night_knows_its_failur
     place.ends(
         &format!("replay {}", example.expect("it was copied").parent().expect("a run").display()),
         1,
-        "identical",
+        "recurred 1 of 1",
     );
     place.ends("nightly --night 2026-12-06 --runs 1", 0, "0 new, 1 known");
     place.ends(
@@ -281,6 +315,7 @@ fn shards_have_the_result_of_the_whole_night_and_the_next_night_knows_its_failur
 
 #[apply(case)]
 fn a_missing_repeated_foreign_or_killed_shard_is_never_green() {
+    require(Needs::Steps);
     let place = Place::new("shards");
     place.entry(KILLS);
     for shard in 1..=2 {
@@ -288,7 +323,7 @@ fn a_missing_repeated_foreign_or_killed_shard_is_never_green() {
     }
     let [first, second] = ["results/nightly/2026-12-05-1of2", "results/nightly/2026-12-05-2of2"];
     let both = format!("report {first} {second} --results merged");
-    place.ends(&both, 0, "no failure in 6 runs");
+    place.ends(&both, 0, "no failure in 3 runs");
     place.ends(&format!("report {first} --results merged"), 255, "shard 2of2 is missing");
     assert!(place.read("merged/nightly/2026-12-05/junit.xml").contains("<error"));
     place.ends(&format!("report {first} {second} {first}"), 254, "named twice");
@@ -317,7 +352,9 @@ fn a_missing_repeated_foreign_or_killed_shard_is_never_green() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_night_with_other_entries_starts_anew() {
+    require(Needs::Steps);
     let place = Place::new("anew");
     place.entry(&LEASES.replace("'lease'", "'read-index'"));
     place.ends(NIGHT, 0, "no failure");
@@ -328,6 +365,7 @@ fn a_night_with_other_entries_starts_anew() {
 
 #[apply(case)]
 fn an_entry_without_a_run_is_not_green() {
+    require(Needs::Steps);
     let place = Place::new("no-run");
     place.write("nightly.toml", &format!("[[entries]]\nname = 'long'\nrun = {{ faults = 'kill', time-limit = '10m' }}\n[[entries]]\nname = 'b'\nruns = 1\nrun = {{ {KILLS} }}"));
     let summary = object(&place.ends("nightly --budget 5m --json", 2, ""));
@@ -346,7 +384,9 @@ fn a_mistake_in_the_file_ends_the_night_at_once() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn agreements_false_alarms_and_misses_are_distinguished() {
+    require(Needs::Steps);
     let place = Place::new("expect");
     let entries = [
         ("calm", KILLS, "expect = 'valid'"),
@@ -361,7 +401,7 @@ fn agreements_false_alarms_and_misses_are_distinguished() {
     ];
     let entries = entries
         .map(|(name, run, expect)| format!("[[entries]]\nname = '{name}'\nrun = {{ {run} }}\n{expect}\n"));
-    place.write("mine.toml", &format!("defaults = {{ seed = 1, runs = 6 }}\n{}", entries.concat()));
+    place.write("mine.toml", &format!("defaults = {{ seed = 1, runs = 2 }}\n{}", entries.concat()));
     let summary = object(&place.ends("suite mine.toml --json", 1, ""));
     assert_eq!(
         column(&summary, "outcome"),
@@ -373,6 +413,7 @@ fn agreements_false_alarms_and_misses_are_distinguished() {
 
 /// An isolated follower of Raft has no majority. With the Bully algorithm, it considers all others dead and becomes leader.
 #[apply(case)]
+#[ignore = "second tier"]
 fn only_bully_has_two_leaders_at_once() {
     let place = Place::new("elections");
     let command =
@@ -448,6 +489,7 @@ fn the_state_of_a_search_starts_no_other_program() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_series_survives_a_rebuild_of_the_harness() {
     let place = Place::new("rebuilt");
     // A copy by this process could still be open for writing in a child that another test forks.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use regex::Regex;
 
-const CRATES: [&str; 7] = [
+const CRATES: [&str; 8] = [
     "checkers",
     "checkers/evidence",
     "checkers/import",
@@ -14,6 +14,7 @@ const CRATES: [&str; 7] = [
     "cluster-under-test/raft-kv",
     "cluster-under-test/systems",
     "harness",
+    "harness/self-test",
 ];
 
 fn source(member: &str) -> PathBuf {

@@ -1,9 +1,8 @@
 //! Tests verdicts and causes for described systems on real processes. The nodes are shell scripts that log what a Raft node
 //! would log, and all clients share one directory as their store.
 
-use std::thread;
-
 use serde_json::Value as Json;
+use test_runner::{Needs, require};
 
 use crate::common::{Scratch, harness, object, shown};
 
@@ -50,13 +49,16 @@ wait 2.4s
 
 /// Returns the JSON report and the text of `harness check` for a run in which n1 leads term 4 and restarts.
 fn run(name: &str, again: &str) -> (Json, String) {
+    // In real time, a busy machine would make a missed recovery unknown.
+    require(Needs::Steps);
     let scratch = Scratch::new(&format!("verdict-{name}"));
     let [system, scenario] = ["system.toml", "scenario.toml"].map(|name| scratch.path().join(name));
     let first = "[ {id} = 1 ] && echo leader in term 4 || echo follower in term 4";
     std::fs::write(&system, DESCRIPTION.replace("FIRST", first).replace("AGAIN", again))
         .expect("our own file");
     std::fs::write(&scenario, SCENARIO).expect("our own file");
-    let mut test = harness(scratch.path(), &["test", "--json", "--seed=1", "--recovery-limit=3"]);
+    let mut test =
+        harness(scratch.path(), &["test", "--json", "--seed=1", "--mode=stepped", "--recovery-limit=3"]);
     let output =
         test.arg("--system").arg(system).arg("--scenario").arg(scenario).output().expect("it starts");
     assert!(output.status.code() < Some(254), "{}", shown(&output));
@@ -71,6 +73,7 @@ fn run(name: &str, again: &str) -> (Json, String) {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn the_log_and_the_clients_of_a_restarted_node_decide_the_verdict() {
     let panic = "echo leader in term 5; echo \\\"thread 'raft' panicked at node.rs:1:1: no entry\\\"";
     let cases: [(&str, &str, Option<&str>, &[&str]); 5] = [
@@ -95,23 +98,16 @@ fn the_log_and_the_clients_of_a_restarted_node_decide_the_verdict() {
             &["n1 served 0 of", "kill of the leader n1", "error: no quorum", "not the leader"],
         ),
     ];
-    thread::scope(|scope| {
-        for (name, again, checker, phrases) in cases {
-            scope.spawn(move || {
-                let (report, text) = run(name, again);
-                assert_eq!(
-                    report["verdict"],
-                    if checker.is_some() { "invalid" } else { "valid" },
-                    "{name}: {text}"
-                );
-                assert_eq!(report["cause"]["checker"].as_str(), checker, "{name}: {text}");
-                phrases.iter().for_each(|phrase| assert!(text.contains(phrase), "{name}: {phrase}: {text}"));
-            });
-        }
-    });
+    for (name, again, checker, phrases) in cases {
+        let (report, text) = run(name, again);
+        assert_eq!(report["verdict"], if checker.is_some() { "invalid" } else { "valid" }, "{name}: {text}");
+        assert_eq!(report["cause"]["checker"].as_str(), checker, "{name}: {text}");
+        phrases.iter().for_each(|phrase| assert!(text.contains(phrase), "{name}: {phrase}: {text}"));
+    }
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn only_an_exit_that_asks_for_a_retry_is_no_death() {
     let again = |line| {
         format!("[ -e failed ] || {{ touch failed; echo error: {line}; exit 1; }}; echo leader in term 5")

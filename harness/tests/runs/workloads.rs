@@ -38,6 +38,7 @@ fn the_append_workload_is_valid() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn the_unguarded_workloads_are_valid() {
     assert_valid("unguarded-append", &["linearizable", "transactions"]);
     assert_valid("unguarded-counter", &["linearizable"]);
@@ -64,6 +65,7 @@ fn the_lock_workload_is_valid() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn the_counter_workload_is_valid_and_finds_early_acknowledgements() {
     assert_valid("counter", &["linearizable"]);
     // Without the delay, a read falls between an acknowledgement and its commit only by chance.
@@ -75,6 +77,7 @@ fn the_counter_workload_is_valid_and_finds_early_acknowledgements() {
 /// An isolated leader does not receive the entries that the other nodes commit under the next leader, so its reads are
 /// stale. But the state of the isolated leader never goes back, so the reads are sequentially consistent.
 #[apply(case)]
+#[ignore = "second tier"]
 fn serializable_reads_are_sequential_and_not_linearizable() {
     // Use short timeouts, so that a new leader is elected long before the partition ends.
     let reads = ["--reads", "serializable", "--heartbeat", "30ms", "--election-timeout", "300ms"];

@@ -5,23 +5,20 @@
 //!
 //! Unlike libtest, this runner can also report a test as ignored when it finds out that the machine lacks something.
 //!
-//! The runner accepts the most important options of libtest and prints its results in a similar format.
+//! The command line and the output are those of libtest-mimic, so `cargo test` and nextest work as usual.
 
-use std::fs::File;
-use std::io;
-use std::os::unix::fs::FileExt;
+use std::io::{Read, Seek};
 use std::path::PathBuf;
-use std::process::{Command, ExitCode, ExitStatus, Stdio};
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::process::{Command, ExitCode, Stdio};
+use std::sync::LazyLock;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use libtest_mimic::{Arguments, Completion, Failed, Trial};
 use nemesis::capability::Capabilities;
 use nemesis::clock::probe;
 pub use nemesis::faults::Needs;
 use nemesis::net::{Request, Sandbox, enter};
-use nix::sys::memfd::{MFdFlags, memfd_create};
 
 #[doc(hidden)]
 pub use inventory;
@@ -142,199 +139,76 @@ pub fn main(limit: Duration, run_role: fn(&str, &[String]) -> ExitCode) -> ExitC
         Some(TEST_ROLE) => run_in_this_process(&arguments[1]),
         Some(role) => run_role(role, &arguments[1..]),
         None if first == probe::ARGUMENT => probe::main(),
-        None => run(&Options::parse(&arguments), limit),
+        None => run(Arguments::from_args(), limit),
     }
 }
 
-/// A single run of a test in its own process.
-struct Run {
-    /// The module path and the function name in the format of libtest. For [`Body::Each`], the name ends with the
-    /// value.
-    name: String,
-    test: &'static Test,
-}
-
-fn runs() -> impl Iterator<Item = (Run, Body, &'static str)> {
+/// Returns each test with its name in the format of libtest. A [`Body::Each`] occurs once for each of its values.
+fn instances() -> impl Iterator<Item = (String, &'static Test, &'static str)> {
     inventory::iter::<Test>().flat_map(|test| {
         let (_, name) = test.path.split_once("::").expect("a path begins with the crate");
         let parts = if let Body::Each(parts, _) = test.body { parts } else { &[""] };
-        parts.iter().map(move |part| {
+        parts.iter().map(move |&part| {
             let name = if part.is_empty() { name.to_owned() } else { format!("{name}::{part}") };
-            (Run { name, test }, test.body, *part)
+            (name, test, part)
         })
     })
 }
 
-struct Options {
-    filters: Vec<String>,
-    skipped: Vec<String>,
-    is_exact: bool,
-    is_list: bool,
-    runs_ignored: bool,
-    runs_others: bool,
-    captures: bool,
-    threads: Option<usize>,
-}
-
-impl Options {
-    fn parse(arguments: &[String]) -> Self {
-        let mut options = Self {
-            filters: Vec::new(),
-            skipped: Vec::new(),
-            is_exact: false,
-            is_list: false,
-            runs_ignored: false,
-            runs_others: true,
-            captures: true,
-            threads: None,
-        };
-        let mut arguments = arguments.iter();
-        while let Some(argument) = arguments.next() {
-            let (option, value) = argument.split_once('=').unwrap_or((argument, ""));
-            let mut value =
-                || if value.is_empty() { arguments.next().cloned() } else { Some(value.to_owned()) };
-            match option {
-                "--exact" => options.is_exact = true,
-                "--include-ignored" => options.runs_ignored = true,
-                "--ignored" => (options.runs_ignored, options.runs_others) = (true, false),
-                "--list" => options.is_list = true,
-                "--nocapture" | "--no-capture" => options.captures = false,
-                "--skip" => options.skipped.extend(value()),
-                "--test-threads" => options.threads = value().and_then(|text| text.parse().ok()),
-                // Ignore the other options of libtest.
-                other if other.starts_with('-') => {}
-                _ => options.filters.push(argument.clone()),
-            }
-        }
-        options
-    }
-
-    /// Tests spend most of their time waiting, so there are more at once than processors. The ignored ones run clusters of
-    /// heavy systems, which need two processors each. `RUST_TEST_THREADS` is meant for the programs that use libtest.
-    fn in_parallel(&self) -> usize {
-        let processors = thread::available_parallelism().map_or(1, usize::from).min(4);
-        self.threads.unwrap_or(if self.runs_ignored { processors.div_ceil(2) } else { 3 * processors })
-    }
-
-    fn selects(&self, name: &str) -> bool {
-        let is_named = |filter: &String| match self.is_exact {
-            true => name == filter,
-            false => name.contains(filter.as_str()),
-        };
-        (self.filters.is_empty() || self.filters.iter().any(is_named)) && !self.skipped.iter().any(is_named)
-    }
-}
+/// The environment variables that name the missing capabilities of the machine.
+static LACKS: LazyLock<Vec<(String, String)>> = LazyLock::new(|| {
+    let machine = Capabilities::probe(&tun()).expect("the harness has no defect");
+    let lacks = machine
+        .all()
+        .filter_map(|(needs, found)| Some((lack_variable(needs), found.as_ref().err()?.to_string())));
+    lacks.collect()
+});
 
 /// Runs the tests that the command line selects.
-fn run(options: &Options, limit: Duration) -> ExitCode {
-    let mut all = runs().map(|(run, ..)| run).collect::<Vec<_>>();
-    all.sort_by(|one, other| one.name.cmp(&other.name));
-    let chosen = all
-        .iter()
-        .filter(|run| options.selects(&run.name) && (options.runs_others || !run.test.ignored.is_empty()))
-        .collect::<Vec<_>>();
-    if options.is_list {
-        chosen.iter().for_each(|run| println!("{}: test", run.name));
-        return ExitCode::SUCCESS;
+fn run(mut arguments: Arguments, limit: Duration) -> ExitCode {
+    let shows_output = arguments.nocapture;
+    let mut trials = Vec::new();
+    for (name, test, _) in instances() {
+        let trial = Trial::ignorable_test(name.clone(), move || run_in_child(&name, shows_output, limit));
+        trials.push(trial.with_ignored_flag(!test.ignored.is_empty()));
     }
-    println!("\nrunning {} tests", chosen.len());
-    let began = Instant::now();
-    // The probe forks, so it must run before this process starts any thread.
-    let machine =
-        (!chosen.is_empty()).then(|| Capabilities::probe(&tun()).expect("the harness has no defect"));
-    let lacks = machine
-        .iter()
-        .flat_map(Capabilities::all)
-        .filter_map(|(needs, found)| Some((lack_variable(needs), found.as_ref().err()?.to_string())));
-    let lacks = Vec::from_iter(lacks);
-
-    let (next, failed, ignored) = (AtomicUsize::new(0), Mutex::new(Vec::new()), AtomicUsize::new(0));
-    let work = || {
-        while let Some(run) = chosen.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let name = &run.name;
-            let began = Instant::now();
-            let outcome = if run.test.ignored.is_empty() || options.runs_ignored {
-                run_in_process(again(TEST_ROLE).arg(name).envs(lacks.clone()), options.captures, limit)
-            } else {
-                Outcome::Ignored(run.test.ignored.to_owned())
-            };
-            match outcome {
-                Outcome::Passed => println!("test {name} ... ok ({:.2?})", began.elapsed()),
-                Outcome::Ignored(reason) => {
-                    println!("test {name} ... ignored, {reason}");
-                    ignored.fetch_add(1, Ordering::Relaxed);
-                }
-                Outcome::Failed(output) => {
-                    println!("test {name} ... FAILED ({:.2?})\n{output}", began.elapsed());
-                    failed.lock().expect("no thread panics").push(name);
-                }
-            }
-        }
-    };
-    thread::scope(|scope| {
-        for _ in 0..options.in_parallel() {
-            scope.spawn(work);
-        }
-    });
-
-    let (failed, ignored) = (failed.into_inner().expect("no thread panics"), ignored.into_inner());
-
-    if !failed.is_empty() {
-        println!("\nfailures:");
-        failed.iter().for_each(|name| println!("    {name}"));
+    trials.sort_by(|one, other| one.name().cmp(other.name()));
+    if !arguments.list {
+        // The probe forks, so it must run before this process starts any thread.
+        LazyLock::force(&LACKS);
     }
-    println!(
-        "\ntest result: {}. {} passed; {} failed; {ignored} ignored; 0 measured; {} filtered out; finished in {:.2?}\n",
-        if failed.is_empty() { "ok" } else { "FAILED" },
-        chosen.len() - failed.len() - ignored,
-        failed.len(),
-        all.len() - chosen.len(),
-        began.elapsed()
-    );
-    if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(101) }
+    // libtest reads this variable, but libtest-mimic does not.
+    arguments.test_threads =
+        arguments.test_threads.or_else(|| std::env::var("RUST_TEST_THREADS").ok()?.parse().ok());
+    libtest_mimic::run(&arguments, trials).exit_code()
 }
 
-enum Outcome {
-    Passed,
-    /// With the reason.
-    Ignored(String),
-    /// With the output of the test.
-    Failed(String),
-}
-
-fn run_in_process(command: &mut Command, captures: bool, limit: Duration) -> Outcome {
+/// Runs a test in a new process, and kills it after the time `limit`.
+fn run_in_child(name: &str, shows_output: bool, limit: Duration) -> Result<Completion, Failed> {
     // Do not use a pipe for the output: a process that the test leaves behind would keep the pipe open.
-    let output =
-        memfd_create(c"output", MFdFlags::MFD_CLOEXEC).map(File::from).expect("a memfd can be created");
-    let mut end = || -> io::Result<Option<ExitStatus>> {
-        command.stdin(Stdio::null());
-        if captures {
-            command.stdout(output.try_clone()?).stderr(output.try_clone()?);
+    let mut output = tempfile::tempfile()?;
+    let mut command = again(TEST_ROLE);
+    command.arg(name).envs(LACKS.clone()).stdin(Stdio::null());
+    if !shows_output {
+        command.stdout(output.try_clone()?).stderr(output.try_clone()?);
+    }
+    let mut child = command.spawn()?;
+    let began = Instant::now();
+    while child.try_wait()?.is_none() {
+        if began.elapsed() > limit {
+            child.kill()?;
         }
-        let mut child = command.spawn()?;
-        let deadline = Instant::now() + limit;
-        loop {
-            match child.try_wait()? {
-                Some(status) => return Ok(Some(status)),
-                None if Instant::now() < deadline => thread::sleep(Duration::from_millis(10)),
-                None => {
-                    child.kill()?;
-                    return child.wait().map(|_| None);
-                }
-            }
-        }
-    };
-    let end = end().expect("this program can be started again");
-    let mut text = vec![0; output.metadata().map_or(0, |data| data.len() as usize)];
-    output.read_exact_at(&mut text, 0).expect("it is in memory");
-    let text = String::from_utf8_lossy(&text).into_owned();
-    match end {
-        Some(status) if status.success() => Outcome::Passed,
-        Some(status) if status.code() == Some(IGNORED) => {
-            Outcome::Ignored(text.lines().last().unwrap_or_default().to_owned())
-        }
-        Some(status) => Outcome::Failed(format!("{text}{status}")),
-        None => Outcome::Failed(format!("{text}killed: it did not end within {limit:?}")),
+        thread::sleep(Duration::from_millis(10));
+    }
+    let status = child.wait()?;
+    let mut bytes = Vec::new();
+    output.rewind()?;
+    output.read_to_end(&mut bytes)?;
+    let text = String::from_utf8_lossy(&bytes);
+    match status.code() {
+        Some(0) => Ok(Completion::Completed),
+        Some(IGNORED) => Ok(Completion::Ignored { reason: text.lines().last().map(str::to_owned) }),
+        _ => Err(format!("{text}{status}, after {:.0?} of at most {limit:?}", began.elapsed()).into()),
     }
 }
 
@@ -344,9 +218,9 @@ fn run_in_this_process(name: &str) -> ExitCode {
         let request = Request { tun: tun(), host_listeners: Vec::new() };
         enter(&request).unwrap_or_else(|error| panic!("{error}; {}", error.help()))
     };
-    let (run, body, part) = runs().find(|(run, ..)| run.name == name).expect("the runner knows its tests");
-    require(run.test.needs);
-    match body {
+    let (_, test, part) = instances().find(|(known, ..)| known == name).expect("the runner knows its tests");
+    require(test.needs);
+    match test.body {
         Body::OnHost(body) => body(),
         Body::InSandbox(body) => body(&inside()),
         Body::Each(_, body) => body(&inside(), part),

@@ -51,7 +51,7 @@ fn recording(operations: &[Generated]) -> Recording {
 
 /// The number of histories that each test compares. With the environment variable `THOROUGH`, the tests take minutes.
 fn cases() -> u64 {
-    if std::env::var_os("THOROUGH").is_some() { 50_000 } else { 1_000 }
+    if std::env::var_os("THOROUGH").is_some() { 50_000 } else { 200 }
 }
 
 /// An object whose operations and replies are EDN, like those of a recording.

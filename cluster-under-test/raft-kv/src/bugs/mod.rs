@@ -2,7 +2,7 @@
 //!
 //! Each bug is one entry in the list of its topic, and changes one or two decisions of [`Rules`]. A node with a
 //! planted bug continues when an invariant is violated, so that the checkers can find the effects of the bug. Each bug
-//! lists the checkers that are expected to find it, and `harness suite bugs` checks this list.
+//! lists the checkers that are expected to find it, and the kill matrix checks this list.
 
 use std::sync::LazyLock;
 

@@ -19,7 +19,7 @@ use crate::plan::consent::Admitted;
 use crate::plan::{FaultSource, Plan, Planner};
 use crate::results::evidence::read_evidence;
 use crate::run::child::{RunResult, Runner};
-use crate::spec::faults::{check_support, machine};
+use crate::spec::faults::{check_machine, check_support, machine};
 use crate::spec::left_out::Omitted;
 use crate::spec::scenario::{self, Scenario};
 use crate::spec::{ClusterSpec, RunSpec};
@@ -39,7 +39,8 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
     let cluster = ClusterSpec { system: Some(name.to_owned()), nodes: Some(3), ..ClusterSpec::default() };
     let spec = RunSpec { cluster, faults: Some("none".to_owned()), rate: Some(50), ..RunSpec::default() };
     let mut config = Plan::clone(&Planner::new(&Admitted::spec(spec.clone(), true)?, false)?.base);
-    let machine = machine()?;
+    // The probe forks, so it must precede the threads of the trial.
+    machine()?;
     let runner =
         Runner { keep_going: true, keep_files: true, ..Runner::new(locations.results.clone(), None) };
     let (mut plan, mut ran) = trial(&config, &spec, &runner)?;
@@ -93,7 +94,10 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
         CHECKERS.iter().map(|checker| (checker.name.to_owned(), lacks_checker(checker))),
     )?;
     let lacks_fault = |fault| {
-        check_support(fault, Some(machine), system).err().map(|error| error.help.unwrap_or(error.message))
+        check_support(fault, system)
+            .and(check_machine(fault))
+            .err()
+            .map(|error| error.help.unwrap_or(error.message))
     };
 
     availability("faults", FAULTS.iter().map(|fault| (fault.name.to_owned(), lacks_fault(fault))))?;

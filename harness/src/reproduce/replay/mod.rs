@@ -23,7 +23,6 @@ use crate::results::findings::{read_findings, sought_kinds};
 use crate::results::run_dir::RunDir;
 use crate::results::steps::{self, Agreement};
 use crate::run::child::Runner;
-use crate::simulation::save_in;
 
 /// The result of repeating a recorded run.
 #[derive(Debug)]
@@ -116,13 +115,8 @@ pub fn replay(
         progress.at(runs.len() as u64, &format!("{hits} of {} reproduced", runs.len()));
         Ok(())
     };
-    let repeated = if plan.simulation.is_some() {
-        (0..times).try_for_each(|nth| record(nth, save_in(&runner.results, &plan.interleaving(nth.into()))?))
-    } else {
-        runner.repeat(&admitted.admit(plan.clone())?, times, &mut |nth, ran| {
-            record(nth, ran.run).map(|()| true)
-        })
-    };
+    let repeated = runner
+        .repeat(&admitted.admit(plan.clone())?, times, &mut |nth, ran| record(nth, ran.run).map(|()| true));
     progress.clear();
     let mut error = repeated.err();
     if runs.is_empty() {

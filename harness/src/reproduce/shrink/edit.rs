@@ -1,6 +1,5 @@
 //! A candidate for the smallest failure, the edits that make it smaller, and its text as a scenario file.
 
-use crate::plan::Environment;
 use checkers::Bound;
 use checkers::text::joined;
 use nemesis::script::{Injection, Move, Schedule, Script, Step};
@@ -19,7 +18,6 @@ pub(super) struct Candidate {
     pub nodes: u16,
     pub schedule: Schedule,
     pub assertions: Vec<Bound>,
-    pub simulation: Option<Environment>,
 }
 
 /// A smaller candidate, with a description such as `without kill leader`.
@@ -95,7 +93,6 @@ impl Candidate {
             if position == 0 {
                 text += &field("nodes", &[self.nodes]);
                 text += &field("prefers", &(!self.options.is_empty()).then(|| self.options.join(",")));
-                text += &field("simulation", &self.simulation);
                 for Bound { counter, is_upper, value, .. } in &self.assertions {
                     lines.push(format!("assert {counter} {} {value}", if *is_upper { "<=" } else { ">=" }));
                 }

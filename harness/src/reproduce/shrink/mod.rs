@@ -1,9 +1,9 @@
 //! Finds the smallest scenario that still fails, by delta debugging for failures that do not occur in every run.
 //!
-//! Each candidate is written as a scenario file and planned from that text, so the result is exactly what was tested. On real
-//! processes, a candidate must keep three quarters of the failure rate of the first one; a comparison with the previous one would
+//! Each candidate is written as a scenario file and planned from that text, so the result is exactly what was tested. A
+//! candidate must keep three quarters of the failure rate of the first one; a comparison with the previous one would
 //! let the rate fall step by step. The runs that have selected the smallest candidate are biased, so further runs measure its
-//! rate, and revert the last edit if it is too low. In the simulation, one seed that fails is enough, because it always will.
+//! rate, and revert the last edit if it is too low.
 //!
 //! Each result is written to `shrink.json` at once, so that an interrupted search can continue.
 
@@ -20,15 +20,15 @@ use systems::program::Program;
 use super::local::was_given;
 use super::replay::{Failure, REPETITIONS, with_recorded_roles};
 use crate::error::{Error, Result};
+use crate::os::pool::sweep;
 use crate::plan::consent::Admitted;
 use crate::plan::{FaultSource, Plan, Planner};
 use crate::report::{ProgressView, labelled, print_progress};
 use crate::results::evidence::read_evidence;
-use crate::results::findings::{SavedFindings, read_findings, sought_kinds};
+use crate::results::findings::{read_findings, sought_kinds};
 use crate::results::run_dir::RunDir;
 use crate::run::child::Runner;
-use crate::simulation::{save_in, simulate, sweep};
-use crate::spec::{Mode, RunSpec, SYSTEM, scenario};
+use crate::spec::{RunSpec, SYSTEM, scenario};
 use edit::{Candidate, Edit};
 use nemesis::faults::Needs;
 use nemesis::script::{Schedule, Script, Step};
@@ -39,14 +39,11 @@ pub(crate) const FILE: &str = "scenario.toml";
 const KEPT: f64 = 0.75;
 /// The least number of runs that measure the failure rate of the first candidate.
 const FIRST_TRIES: u32 = 4;
-/// The number of seeds for each simulated candidate, and how many of them run at once.
-const SEEDS: u64 = 32;
-const SEEDS_AT_ONCE: u64 = 4;
 
 /// The limits of a search.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Effort {
-    /// The most runs on real processes per candidate.
+    /// The most runs per candidate.
     pub tries: u32,
     /// The runs of the smallest candidate at the end.
     pub confirmations: u32,
@@ -74,8 +71,6 @@ struct Trial {
     /// The number of runs that have shown the failure, and of all runs.
     hits: u32,
     tries: u32,
-    /// A seed with which it has failed.
-    seed: u64,
 }
 
 /// The result of a search.
@@ -99,7 +94,7 @@ struct Shrinker<'a> {
     began: Instant,
     progress: ProgressView,
     state: ShrinkState,
-    /// The last real run that has failed.
+    /// The last run that has failed.
     failed: Option<RunDir>,
 }
 
@@ -151,7 +146,7 @@ pub(crate) fn shrink(
         // A scenario that never fails is no result, even if the time is over.
         let needed = if is_minimal { shrinker.needed_hits(confirmed.tries) } else { 1 };
         if confirmed.hits >= needed || shrinker.state.accepted.len() == 1 {
-            let shrunk = shrinker.finish(&confirmed, is_minimal)?;
+            let shrunk = shrinker.finish(&confirmed, is_minimal);
             crate::os::write(&directory.join(FILE), &shrunk.scenario)?;
             return Ok(shrunk);
         }
@@ -247,19 +242,13 @@ impl Shrinker<'_> {
         assertions
             .retain(|bound| bound.is_asserted && self.kinds.iter().any(|kind| kind.starts_with("bounds")));
         let options = plan.options().to_settings();
-        let mut candidate = Candidate {
-            options: options.clone(),
-            nodes: plan.nodes,
-            schedule,
-            assertions,
-            simulation: plan.simulation,
-        };
-        self.plan(&candidate, plan.seed)?;
+        let mut candidate = Candidate { options: options.clone(), nodes: plan.nodes, schedule, assertions };
+        self.plan(&candidate)?;
         // A `hold` implies the mode, but an edit may remove it.
         for option in options.iter().filter(|option| !option.starts_with("mode=")) {
             let mut shorter = candidate.clone();
             shorter.options.retain(|other| other != option);
-            if self.plan(&shorter, plan.seed).is_ok_and(|same| same.options() == plan.options()) {
+            if self.plan(&shorter).is_ok_and(|same| same.options() == plan.options()) {
                 candidate = shorter;
             }
         }
@@ -286,7 +275,7 @@ impl Shrinker<'_> {
             let at_once = if is_reliable { self.runner.jobs as usize } else { 1 };
             let mut edits: Vec<_> = edits
                 .into_iter()
-                .filter(|(_, candidate)| self.plan(candidate, 0).is_ok())
+                .filter(|(_, candidate)| self.plan(candidate).is_ok())
                 .take(at_once)
                 .collect();
             if edits.is_empty() || Instant::now() >= deadline {
@@ -312,17 +301,16 @@ impl Shrinker<'_> {
 
     /// Tries several edits at the same time, and accepts the first that fails. One stepped run says enough about each.
     fn run_each_once(&mut self, edits: Vec<Edit>) -> Result<()> {
-        let seed = self.smallest().seed;
         let results = sweep(0..edits.len() as u64, |nth| {
             let ran = self
                 .runner
                 .seeking(&self.kinds)
-                .run(&self.original.admit(self.plan(&edits[nth as usize].1, seed)?)?)?;
+                .run(&self.original.admit(self.plan(&edits[nth as usize].1)?)?)?;
             ran.run.remove().map(|()| u32::from(ran.found.shows(&self.kinds)))
         });
         let mut accepted = None;
         for ((about, candidate), hits) in edits.into_iter().zip(results.into_values()) {
-            let trial = Trial { about, candidate, hits: hits?, tries: 1, seed };
+            let trial = Trial { about, candidate, hits: hits?, tries: 1 };
             print_progress(&format!("  {}: failed in {} of 1", trial.about, trial.hits));
             if trial.hits == 0 {
                 self.state.refused.push(trial);
@@ -337,11 +325,7 @@ impl Shrinker<'_> {
     /// The number of runs that must fail, out of `tries`.
     fn needed_hits(&self, tries: u32) -> u32 {
         let first = &self.state.accepted[0];
-        let rate = if self.original.simulation.is_some() {
-            0.0
-        } else {
-            KEPT * f64::from(first.hits) / f64::from(first.tries)
-        };
+        let rate = KEPT * f64::from(first.hits) / f64::from(first.tries);
         ((rate * f64::from(tries)).ceil() as u32).max(1)
     }
 
@@ -350,7 +334,7 @@ impl Shrinker<'_> {
         let plan = self.original;
         let path = |program: &Program| program.path.display().to_string();
         let mut system = plan.system().file.selector();
-        let mut spec = RunSpec { mode: plan.simulation.and(Some(Mode::Simulated)), ..RunSpec::default() };
+        let mut spec = RunSpec::default();
         match &plan.program {
             Some(program) if program.package.is_some() => system += &format!("@{}", program.version),
             Some(program) if was_given(plan, program) => spec.cluster.binary = Some(path(program)),
@@ -367,12 +351,12 @@ impl Shrinker<'_> {
         spec
     }
 
-    fn plan(&self, candidate: &Candidate, seed: u64) -> Result<Plan> {
+    fn plan(&self, candidate: &Candidate) -> Result<Plan> {
         let source = FaultSource::Named(scenario::read(FILE, &candidate.to_toml())?);
-        Planner::with_programs(self.original, &self.command_line(candidate), source)?.plan(seed)
+        Planner::with_programs(self.original, &self.command_line(candidate), source)?.plan(self.original.seed)
     }
 
-    /// Runs a candidate on real processes up to `tries` times, while `goes_on(failed runs, remaining runs)` holds, or simulates it.
+    /// Runs a candidate up to `tries` times, while `goes_on(failed runs, remaining runs)` holds.
     fn run(
         &mut self,
         about: &str,
@@ -381,23 +365,9 @@ impl Shrinker<'_> {
         goes_on: &(dyn Fn(u32, u32) -> bool + Sync),
     ) -> Result<Trial> {
         self.progress.at(self.began.elapsed().as_secs(), about);
-        let seed = self.state.accepted.last().map_or(self.state.seed, |smallest| smallest.seed);
-        let plan = self.plan(&candidate, seed)?;
-        let mut trial = Trial { about: about.to_owned(), candidate, hits: 0, tries: 0, seed };
+        let plan = self.plan(&candidate)?;
+        let mut trial = Trial { about: about.to_owned(), candidate, hits: 0, tries: 0 };
         let Self { kinds, failed, .. } = self;
-        if plan.simulation.is_some() {
-            let fails =
-                |plan: &Plan| simulate(plan).is_ok_and(|run| SavedFindings::from(run.judge()).shows(kinds));
-            let batch =
-                |first| sweep(first..first + SEEDS_AT_ONCE, |nth| Some(plan.interleaving(nth)).filter(fails));
-            let found = (0..SEEDS)
-                .step_by(SEEDS_AT_ONCE as usize)
-                .find_map(|first| batch(first).into_values().flatten().next());
-            return Ok(match found {
-                Some(plan) => Trial { hits: 1, tries: 1, seed: plan.seed, ..trial },
-                None => Trial { tries, ..trial },
-            });
-        }
         self.runner.seeking(kinds).repeat(&self.original.admit(plan)?, tries, &mut |_, ran| {
             let is_hit = ran.found.shows(kinds);
             trial.tries += 1;
@@ -410,16 +380,15 @@ impl Shrinker<'_> {
         Ok(trial)
     }
 
-    fn finish(mut self, confirmed: &Trial, is_minimal: bool) -> Result<Shrunk> {
+    fn finish(self, confirmed: &Trial, is_minimal: bool) -> Shrunk {
         self.progress.clear();
-        let Trial { candidate, hits, tries, seed, .. } = confirmed;
-        let plan = self.plan(candidate, *seed)?;
-        let mut fails = format!("{hits} of {}", count(*tries as usize, "run"));
-        if plan.simulation.is_some() {
-            self.failed = Some(save_in(&self.runner.results, &plan)?);
-            fails = format!("the simulation of seed {seed}");
-        }
-        let fails = format!("{fails}, with {}", one_line(&self.kinds.join(" or ")));
+        let Trial { candidate, hits, tries, .. } = confirmed;
+        let seed = self.state.seed;
+        let fails = format!(
+            "{hits} of {}, with {}",
+            count(*tries as usize, "run"),
+            one_line(&self.kinds.join(" or "))
+        );
         let options =
             format!("{} --seed {seed}", self.command_line(candidate).to_options()).trim_start().to_owned();
         let file = candidate.to_toml();
@@ -436,7 +405,7 @@ impl Shrinker<'_> {
             ("fails", vec![fails.clone()]),
             ("search", vec![format!("{}; {end}", self.candidates())]),
         ];
-        Ok(Shrunk {
+        Shrunk {
             scenario: format!(
                 "# harness test --scenario {FILE} {}\n# Run this in the directory of the file. It has failed in {fails}\n{file}",
                 one_line(&options)
@@ -444,6 +413,6 @@ impl Shrinker<'_> {
             options,
             text: sections.iter().map(|(label, lines)| labelled(label, 13, lines)).collect(),
             run: self.failed,
-        })
+        }
     }
 }

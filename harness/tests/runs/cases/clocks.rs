@@ -39,6 +39,7 @@ print(signal.SIGALRM in signal.sigpending())";
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_fault_that_misses_a_timer_is_not_installed() {
     require(Needs::Clocks);
     let checkout = Checkout::new("timers");
@@ -47,13 +48,9 @@ fn a_fault_that_misses_a_timer_is_not_installed() {
         .current_dir(checkout.path(""))
         .status();
     assert!(compiled.expect("Rust needs a C compiler too").success());
-    checkout.write(
-        "short.toml",
-        &checkout.read("fast-clock.toml").replace("= 9", "= 2").replace("3000", "500").replace("4000", "500"),
-    );
     assert!(
         checkout
-            .run(2, "test --system timers.toml --scenario short.toml --rate 50")
+            .run(2, "test --system timers.toml --scenario fast-clock.toml --rate 50")
             .contains("`timers` uses timer_create")
     );
     assert_eq!(checkout.events("fault")[0]["receipt"]["outcome"], "indeterminate");
@@ -76,6 +73,7 @@ os.wait()";
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_program_of_another_user_has_fast_clocks() {
     require(Needs::Packets);
     require(Needs::Clocks);

@@ -15,12 +15,13 @@ fn a_panic_without_a_newline_is_found() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn retries_are_counted_and_limited() {
     let checkout = Checkout::new("retry");
     // One exit may precede the receipt of the heal, from which the retries are counted.
-    checkout.write("store.py", &checkout.read("store.py").replace("starts <= 12", "starts <= 13"));
+    checkout.edit("store.py", "starts <= 12", "starts <= 13");
     // The final heal, which begins a new count, must precede the retries.
-    checkout.write("one-kill.toml", &checkout.read("one-kill.toml").replace("wait 1.8s", ""));
+    checkout.edit("one-kill.toml", "wait 1.8s", "");
     let text =
         checkout.run(2, &format!("{STORE} --scenario one-kill.toml --param flaw=retry --recovery-limit 60"));
     assert!(text.contains("join-retry 1") && text.contains("after the limit of 10 retries"), "{text}");
@@ -28,10 +29,11 @@ fn retries_are_counted_and_limited() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_stop_on_clock_skew_is_excused_only_with_its_declared_message() {
     require(Needs::Clocks);
     let checkout = Checkout::new("clock-guard");
-    let store = checkout.read("store.toml").replace("restart = true", "");
+    let store = checkout.edited("store.toml", "restart = true", "");
     for (message, status, exceptions) in
         [("the clock is off", 0, json!({ "stop-on-clock-skew": 1 })), ("another message", 1, json!(null))]
     {
@@ -67,6 +69,7 @@ fn a_race_and_a_signal_below_a_script_count_although_the_node_keeps_running() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_run_continues_past_an_allowed_violation_and_prints_every_kind() {
     let checkout = Checkout::new("two-flaws");
     let text = checkout.run(1, "suite two-flaws-suite.toml --allow-programs");
@@ -77,6 +80,7 @@ fn a_run_continues_past_an_allowed_violation_and_prints_every_kind() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_scenario_with_skipped_steps_has_missed_its_aim() {
     let checkout = Checkout::new("skipped");
     checkout.run(2, "test --seed 1 --rate 100 --scenario skipped-steps.toml");

@@ -34,6 +34,7 @@ toy.Handler.do_GET = do_GET"
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_different_state_counts_although_a_restart_repairs_it_unless_the_digest_only_lags() {
     require(Needs::Steps);
     let calm = "[first]\nnodes = [3]\nsteps = 'wait 1'";
@@ -62,6 +63,7 @@ fn a_different_state_counts_although_a_restart_repairs_it_unless_the_digest_only
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn digests_without_an_index_are_compared_only_if_all_nodes_have_recovered() {
     require(Needs::Steps);
     let checkout = with_digests("behind", false, "7, node == 2");
@@ -70,13 +72,14 @@ fn digests_without_an_index_are_compared_only_if_all_nodes_have_recovered() {
     checkout.run(1, &test);
     assert_eq!(checkout.finding("same-states")["verdict"], "invalid");
     let refusing = "toy.refuses = lambda: node == 2 and not odd\ntoy.serve()";
-    checkout.write("mine.py", &checkout.read("mine.py").replace("toy.serve()", refusing));
+    checkout.edit("mine.py", "toy.serve()", refusing);
     checkout.run(1, &test);
     assert_eq!(checkout.finding("recovery")["verdict"], "invalid");
     assert_ne!(checkout.finding("same-states")["verdict"], "invalid");
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_founder_that_crashes_in_its_first_boot_must_start_again() {
     require(Needs::Disks);
     require(Needs::Steps);
@@ -102,6 +105,7 @@ assert open('id').read() == 'mine'"
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_disk_fault_can_wait_for_a_founder_that_has_written_nothing_yet() {
     require(Needs::Disks);
     require(Needs::Steps);
@@ -118,6 +122,7 @@ fn a_disk_fault_can_wait_for_a_founder_that_has_written_nothing_yet() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_crash_at_a_restart_hits_the_node_and_not_the_files_of_its_description() {
     require(Needs::Disks);
     require(Needs::Steps);

@@ -21,6 +21,7 @@ fn assert_outage(checkout: &Checkout) {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_leader_that_is_never_replaced_stays_cut_off_until_availability_fails() {
     require(Needs::Clocks);
     let checkout = Checkout::new("no-failover");
@@ -34,50 +35,51 @@ fn a_leader_that_is_never_replaced_stays_cut_off_until_availability_fails() {
 /// Without CheckQuorum, the heartbeats of a deaf leader prevent every election.
 #[apply(case)]
 fn random_faults_and_fixed_waits_last_until_the_failover_too() {
-    let checkout = Checkout::new("deaf-leader");
+    let checkout = Checkout::without_python("deaf-leader");
     checkout.write("deaf.toml", "[deaf]\nsteps = \"partition-deaf leader\\nwait 2.1\"");
     for faults in ["--faults partition-deaf:leader", "--scenario ./deaf.toml"] {
-        let test = format!("test --mode simulated --seed 1 --nodes 3 --rate 20 --time-limit 8 {faults}");
-        checkout.run(0, &test);
+        let test = format!("--nodes 3 --rate 20 --time-limit 8 {faults}");
+        checkout.simulate(0, &test);
         assert!(checkout.finding("availability")["checked"]["failovers"].as_u64() > Some(0));
-        checkout.run(1, &format!("{test} --bug no-check-quorum"));
+        checkout.simulate(1, &format!("{test} --bug no-check-quorum"));
         assert_outage(&checkout);
     }
 }
 
 #[apply(case)]
 fn a_slight_delay_excuses_no_outage() {
-    let checkout = Checkout::new("outage-under-delay");
-    let test = "test --mode simulated --seed 1 --rate 30 --scenario outage-under-delay.toml";
-    checkout.run(0, test);
-    checkout.run(1, &format!("{test} --check-quorum off"));
+    let checkout = Checkout::without_python("outage-under-delay");
+    let test = "--rate 30 --scenario outage-under-delay.toml";
+    checkout.simulate(0, test);
+    checkout.simulate(1, &format!("{test} --check-quorum off"));
     assert_outage(&checkout);
     assert_eq!(records(&checkout, "delay")[0]["effect"]["packet_delay_ms"], 10);
 }
 
 #[apply(case)]
 fn a_leader_that_reaches_only_a_learner_must_step_down() {
-    let checkout = Checkout::new("leader-with-learner");
-    let test = "test --system black-box --mode simulated --seed 1 --nodes 4 --rate 10 \
+    let checkout = Checkout::without_python("leader-with-learner");
+    let test = "--system black-box --nodes 4 --rate 10 \
                 --scenario ./leader-stays-with-a-learner.toml";
-    checkout.run(0, test);
+    checkout.simulate(0, test);
     assert!(checkout.finding("check-quorum")["opportunities"].as_u64() > Some(0));
-    checkout.run(1, &format!("{test} --bug no-check-quorum"));
+    checkout.simulate(1, &format!("{test} --bug no-check-quorum"));
     assert_eq!(checkout.finding("check-quorum")["anomalies"][0]["kind"], "leader-without-a-quorum");
 }
 
 #[apply(case)]
 fn a_learner_must_catch_up() {
-    let checkout = Checkout::new("learner-stays");
-    let test = "test --system black-box --mode simulated --seed 1 --nodes 3 --rate 10 \
+    let checkout = Checkout::without_python("learner-stays");
+    let test = "--system black-box --nodes 3 --rate 10 \
                 --snapshot-entries 2 --scenario ./learner-stays.toml";
-    checkout.run(0, test);
-    checkout.run(1, &format!("{test} --bug no-snapshot-for-laggard"));
+    checkout.simulate(0, test);
+    checkout.simulate(1, &format!("{test} --bug no-snapshot-for-laggard"));
     let finding = checkout.finding("replication");
     assert!(finding["summary"].to_string().contains("the learner"), "{finding}");
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_run_begins_when_its_clients_are_ready() {
     let checkout = Checkout::new("slow-client");
     checkout
@@ -88,9 +90,10 @@ fn a_run_begins_when_its_clients_are_ready() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_removal_waits_for_the_heal_of_the_previous_one() {
     let checkout = Checkout::new("slow-return");
-    checkout.write("slow-return.toml", &checkout.read("slow-return.toml").replace(r#""5""#, r#""2""#));
+    checkout.edit("slow-return.toml", r#""5""#, r#""2""#);
     let removal = "remove-member follower\\nuntil injected\\nheal\\n";
     checkout.write("twice.toml", &format!("[twice]\nsteps = \"{removal}{removal}\""));
     checkout.run(0, "test --seed 1 --system slow-return.toml --nodes 3 --speed 1 --scenario ./twice.toml");
@@ -103,6 +106,7 @@ fn a_removal_waits_for_the_heal_of_the_previous_one() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_disk_fault_counts_only_if_the_data_is_on_that_disk() {
     require(Needs::Disks);
     let checkout = Checkout::new("data-in-cwd");

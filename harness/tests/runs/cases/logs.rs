@@ -5,12 +5,13 @@ use super::Checkout;
 const ONE_NODE: &str = "--nodes 1 --faults none --time-limit 1 --rate 50";
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_log_that_falls_silent_passes_no_scenario() {
     let checkout = Checkout::new("silent-log");
     // The logs end with the first fault, however long the boot takes.
     let filter =
         "while read -r line && ! grep -q partition {data}/../../../history.jsonl; do echo $line; done";
-    checkout.write("silent.toml", &checkout.read("log-falls-silent.toml").replace("timeout 3 cat", filter));
+    checkout.write("silent.toml", &checkout.edited("log-falls-silent.toml", "timeout 3 cat", filter));
     let text = checkout.run(2, "test --system silent.toml --scenario highest-node-flaps --pre-vote on --election-timeout 600ms --speed 2 --seed 1 --rate 50");
     assert!(text.contains("a log is late or silent"), "{text}");
     assert_eq!(checkout.finding("bounds")["verdict"], "unknown");
@@ -32,12 +33,11 @@ fn colours_do_not_hide_a_lost_term() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_finding_quotes_its_line_and_pattern_even_without_a_newline() {
     let checkout = Checkout::new("old-term-line");
-    let unfinished = checkout
-        .read("old-term-line.toml")
-        .replace(r"%s\\n", r"\\n%s")
-        .replace("'became leader term=11'", "");
+    let unfinished =
+        checkout.edited("old-term-line.toml", r"%s\\n", r"\\n%s").replace("'became leader term=11'", "");
     checkout.write("unfinished.toml", &unfinished);
     for system in ["old-term-line.toml", "unfinished.toml"] {
         let text = checkout.run(1, &format!("test --system {system} {ONE_NODE}"));
@@ -47,6 +47,7 @@ fn a_finding_quotes_its_line_and_pattern_even_without_a_newline() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn negative_numbers_compare_and_a_pid_is_not_json() {
     let checkout = Checkout::new("small-languages");
     let tables = r#"

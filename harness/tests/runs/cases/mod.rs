@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use self_test::Simulator;
 use serde_json::Value as Json;
 
 use crate::common::{Scratch, shown};
@@ -18,6 +19,7 @@ mod nights;
 mod own_systems;
 mod pages;
 mod records;
+mod scripts;
 mod stepped;
 
 /// A copy of the files in `tests/cases/`, in which commands run with `harness` on the `PATH`.
@@ -66,6 +68,32 @@ impl Checkout {
         let output: Output = self.command(arguments).output().expect("the harness starts");
         assert_eq!(output.status.code(), Some(status), "harness {arguments}: {}", shown(&output));
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    }
+
+    /// Records a simulated run as the latest one, and requires this exit status of `harness check`. It needs nothing from the machine.
+    #[track_caller]
+    fn simulate(&self, status: i32, options: &str) -> String {
+        // Each test has its own process.
+        std::env::set_current_dir(self.0.path()).expect("it exists");
+        let results = self.path("results");
+        let simulation =
+            Simulator::from_words(options).and_then(|simulator| simulator.draw(1)).expect(options);
+        simulation.save_in(&results).and_then(|run| run.make_latest(&results)).expect(options);
+        self.run(status, "check results/latest --verbose")
+    }
+
+    /// Replaces a text in a file. A text that the file lacks would leave the test with another input than it claims.
+    #[track_caller]
+    fn edit(&self, name: &str, from: &str, to: &str) {
+        self.write(name, &self.edited(name, from, to));
+    }
+
+    /// Like [`edit`](Self::edit), but returns the result.
+    #[track_caller]
+    fn edited(&self, name: &str, from: &str, to: &str) -> String {
+        let text = self.read(name);
+        assert!(text.contains(from), "{name} does not contain `{from}`");
+        text.replace(from, to)
     }
 
     /// Returns the events of one type in the history of the latest run.

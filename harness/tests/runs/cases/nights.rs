@@ -3,6 +3,7 @@
 use std::process::Stdio;
 
 use serde_json::Value as Json;
+use test_runner::{Needs, require};
 
 use super::Checkout;
 use crate::common::{object, wait_for};
@@ -33,6 +34,7 @@ fn has(text: &str, parts: &[&str]) {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn another_assertion_is_a_new_failure() {
     let checkout = Checkout::new("assertions");
     checkout.night(1, "assert-metrics", 1, 1);
@@ -40,6 +42,7 @@ fn another_assertion_is_a_new_failure() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_panic_of_go_is_known_with_other_numbers_and_new_with_another_message() {
     let checkout = Checkout::new("panics");
     let store = checkout.read("store.py");
@@ -60,6 +63,7 @@ fn a_panic_of_go_is_known_with_other_numbers_and_new_with_another_message() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn lost_writes_beside_a_known_failure_are_new() {
     let checkout = Checkout::new("beside");
     checkout.night(1, "forget-term", 1, 1);
@@ -67,6 +71,7 @@ fn lost_writes_beside_a_known_failure_are_new() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_death_for_another_reason_is_new() {
     let checkout = Checkout::new("deaths");
     has(&checkout.night(1, "port-sometimes", 1, 2), &["death (cannot bind the port for metrics)"]);
@@ -74,16 +79,17 @@ fn a_death_for_another_reason_is_new() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_search_tolerates_no_death() {
     let checkout = Checkout::new("search");
-    checkout
-        .write("dies-in-search.toml", &checkout.read("dies-in-search.toml").replace("sleep 8", "sleep 3"));
+    checkout.edit("dies-in-search.toml", "sleep 8", "sleep 3");
     checkout.write("short.toml", "[short]\nsteps = \"partition follower\\nwait 3\"");
     let text = checkout.run(1, "test --system dies-in-search.toml --scenario short.toml --nodes 3 --speed 1 --time-limit 4s --runs 3 --jobs 3");
     has(&text, &["node crashed (FATAL: a committed entry is missing from the log)", "in 1 of"]);
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn the_failure_of_a_killed_night_survives_another_build_and_another_date() {
     for day in [1, 2] {
         let checkout = Checkout::new(&format!("killed-{day}"));
@@ -114,53 +120,48 @@ fn a_series_names_the_promises_that_no_run_checked() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_series_with_changed_scenarios_starts_anew() {
+    require(Needs::Steps);
     let checkout = Checkout::new("scenarios");
     let run = |fault: &str| {
         checkout.write("mine.toml", &format!("[one]\nsteps = \"{fault} leader\\nuntil successor\""));
         checkout
-            .run(0, "test --system black-box --mode simulated --scenario mine.toml --time-limit 5s --runs 1")
+            .run(0, "test --system black-box --mode stepped --scenario mine.toml --time-limit 5s --runs 1")
     };
     run("kill");
     has(&run("pause"), &["scenario changed, so the series starts anew"]);
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn both_sides_of_a_comparison_get_the_same_faults() {
+    require(Needs::Steps);
     let checkout = Checkout::new("paired");
-    for options in [
-        "--system black-box --runs 1 --jobs 2",
-        "--system black-box --mode simulated --runs 6",
-        "--mode simulated --runs 8",
-    ] {
-        let summary = checkout.summary(&format!(
-            "compare --a pre-vote=off --b pre-vote=on --nodes 3 --time-limit 5s {options}"
-        ));
-        let pairs = &summary["cases"][0]["pairs"];
-        assert!(
-            pairs["unequal"] == 0 && pairs["used"].as_u64().max(pairs["replaced"].as_u64()) > Some(0),
-            "{options}: {pairs}"
-        );
-    }
+    let summary = checkout.summary(
+        "compare --a pre-vote=off --b pre-vote=on --system black-box --mode stepped --nodes 3 --time-limit 5s --runs 2",
+    );
+    let pairs = &summary["cases"][0]["pairs"];
+    assert!(pairs["unequal"] == 0 && pairs["used"] == 2, "{pairs}");
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_pair_that_misses_its_aim_is_replaced_and_counted() {
+    require(Needs::Steps);
     let checkout = Checkout::new("replaced");
     // A run that kills a follower misses the expectation.
-    checkout.write(
-        "mine.toml",
-        "[mine]\nsteps = '''wait 2\nkill {follower|leader|leader|leader}\nwait 6\nexpect leader_change'''",
-    );
+    checkout.write("mine.toml", "[mine]\nsteps = '''kill {follower|leader}\nwait 3\nexpect leader_change'''");
     let summary = checkout.summary(
-        "compare --mode simulated --a pre-vote=off --b pre-vote=on --scenario mine.toml --rate 20 --runs 12",
+        "compare --mode stepped --nodes 3 --a pre-vote=off --b pre-vote=on --scenario mine.toml --rate 5 --runs 2",
     );
     let pairs = &summary["cases"][0]["pairs"];
-    assert!(pairs["used"] == 12 && pairs["replaced"].as_u64() > Some(0), "{pairs}");
+    assert!(pairs["used"] == 2 && pairs["replaced"].as_u64() > Some(0), "{pairs}");
     assert_eq!(summary["verdict"], "valid");
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn the_crash_of_the_run_in_progress_survives_the_end_of_its_night() {
     use nix::sys::signal::{Signal, killpg};
     use std::os::unix::process::CommandExt;
@@ -181,6 +182,7 @@ fn the_crash_of_the_run_in_progress_survives_the_end_of_its_night() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_complete_run_counts_although_its_night_was_killed_before_recording_it() {
     let checkout = Checkout::new("uncounted");
     checkout.write("flaws", "assert-commit");

@@ -25,15 +25,13 @@ pub(super) fn with_toy(name: &str, fields: &str, script: &str) -> Checkout {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn clients_find_a_leader_that_no_follower_names_and_still_ask_an_old_one() {
     let checkout = with_toy("leader-only", "node.boot_limit_s = 8", "toy.refuses = lambda: node != 3");
     let test = format!("{SHORT} --nodes 3");
     assert!(checkout.run(255, &test).contains("`not_leader`"));
 
-    checkout.write(
-        "mine.toml",
-        &checkout.read("mine.toml").replace("node.boot_limit_s = 8", "client.http-kv.not_leader = '^421 '"),
-    );
+    checkout.edit("mine.toml", "node.boot_limit_s = 8", "client.http-kv.not_leader = '^421 '");
     checkout.run(0, &test);
     assert!(
         checkout.events("fail").is_empty()
@@ -41,7 +39,7 @@ fn clients_find_a_leader_that_no_follower_names_and_still_ask_an_old_one() {
     );
 
     let old_leader = "node == 2\nsys.argv[1] += '/..' * (node == 1)";
-    checkout.write("mine.py", &checkout.read("mine.py").replace("node != 3", old_leader));
+    checkout.edit("mine.py", "node != 3", old_leader);
     assert!(checkout.run(1, &test).contains("(linearizable)"));
 }
 
@@ -70,6 +68,7 @@ leader = { term = 'term (\d+)', leader = 'leads', follower = 'follows' }";
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn zeros_cost_nothing_and_a_full_disk_names_its_limit() {
     require(Needs::Disks);
     let checkout = with_toy(
@@ -78,11 +77,12 @@ fn zeros_cost_nothing_and_a_full_disk_names_its_limit() {
         "open('journal', 'wb', 0).writelines([bytes([0]) * 65536] * 100)",
     );
     checkout.run(0, POWER_LOSS);
-    checkout.write("mine.py", &checkout.read("mine.py").replace("[0]", "[1]"));
+    checkout.edit("mine.py", "[0]", "[1]");
     assert!(checkout.run(255, POWER_LOSS).contains("at 2 MiB; raise `node.disk_mib`"));
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_node_of_another_user_owns_its_disk_and_has_fast_clocks() {
     require(Needs::Disks);
     require(Needs::Clocks);
@@ -97,11 +97,12 @@ fn a_status_shows_two_leaders_in_a_term() {
     let checkout = with_toy("status", fields, script);
     checkout.run(0, &format!("{SHORT} --nodes 2"));
     assert_eq!(checkout.finding("election-safety")["checked"]["terms"], 2);
-    checkout.write("mine.py", &checkout.read("mine.py").replace("% node", "% 7"));
+    checkout.edit("mine.py", "% node", "% 7");
     assert!(checkout.run(1, &format!("{SHORT} --nodes 2")).contains("n1 and n2 each led term 7"));
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_search_skips_a_size_that_a_system_refuses_but_not_one_at_which_it_crashes() {
     let fields = r"leader = { log = 'stdout', term = 'term (\d+)', leader = 'leads', follower = 'follows' }";
     let script = "if nodes == 1: sys.exit('give at least one peer')\nprint('follows' if node > 1 else 'leads', 'term 1', flush=True)";
@@ -118,15 +119,13 @@ fn a_search_skips_a_size_that_a_system_refuses_but_not_one_at_which_it_crashes()
         )
     };
     assert!(search().contains("attempting it again with three nodes"));
-    checkout.write(
-        "mine.py",
-        &checkout.read("mine.py").replace("sys.exit('give at least one peer')", "os.abort()"),
-    );
+    checkout.edit("mine.py", "sys.exit('give at least one peer')", "os.abort()");
     let text = search();
     assert!(text.contains("INCOMPLETE") && text.contains("can exclude this size"), "{text}");
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_slow_boot_shows_progress_and_the_end_of_a_search_abandons_it() {
     let checkout = with_toy("slow-boot", "node.boot_limit_s = 3600", "time.sleep(100000)");
     let text = checkout.run(2, "test --system mine.toml --budget 15s --jobs 1 --speed 1");

@@ -8,6 +8,7 @@ use super::own_systems::with_toy;
 const ONE_NODE: &str = "--seed 1 --nodes 1 --faults none --time-limit 2 --rate 50";
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn the_example_of_a_deadlock_opens_at_its_beginning_with_logs_and_stacks() {
     let script = "
 import faulthandler, itertools, signal
@@ -45,7 +46,7 @@ toy.refuses = take_lock";
 fn corrected_patterns_apply_to_a_copy_of_the_run() {
     let checkout = Checkout::new("reread");
     checkout.run(1, &format!("test --system old-term-line.toml {ONE_NODE}"));
-    checkout.write("right.toml", &checkout.read("old-term-line.toml").replace("|replication ends", ""));
+    checkout.write("right.toml", &checkout.edited("old-term-line.toml", "|replication ends", ""));
     assert!(
         checkout.run(0, "check results/latest --system right.toml").contains("one leader per term (2 terms)")
     );

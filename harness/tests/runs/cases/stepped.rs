@@ -45,6 +45,7 @@ fn the_chosen_nodes_win_by_a_delivery_from_their_voters() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn stepped_scenarios_find_their_bugs_and_nothing_else() {
     require(Needs::Steps);
     let checkout = Checkout::without_python("conducted");
@@ -80,6 +81,7 @@ fn every_node_must_reach_the_last_write() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_node_crashes_at_its_next_sync() {
     require(Needs::Disks);
     let checkout = with_steps(
@@ -96,6 +98,7 @@ fn a_node_crashes_at_its_next_sync() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn the_clocks_of_a_system_with_leases_advance_together() {
     let checkout = with_steps("leases", "hold all; advance 2 at n1; heal; wait 3");
     for (reads, has_passed) in [("read-index", false), ("lease", true)] {
@@ -110,6 +113,7 @@ fn the_clocks_of_a_system_with_leases_advance_together() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn one_late_timer_is_a_violation_in_stepped_time() {
     let checkout = with_steps("late-timer", "wait 2; partition leader; wait 6; heal; wait 1");
     let test = format!("{BLACK_BOX} --scenario mine.toml --mode stepped --rate 10");
@@ -120,6 +124,7 @@ fn one_late_timer_is_a_violation_in_stepped_time() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_replay_names_the_first_other_step_and_can_stand_still() {
     let checkout = with_steps("replay", "hold all; elect n2; heal; wait 2");
     checkout.run(0, &format!("{BLACK_BOX} --scenario mine.toml"));
@@ -171,6 +176,7 @@ print(round(time.monotonic() - began, 2), os.urandom(8), open('/dev/urandom', 'r
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_system_that_cannot_be_stepped_gets_real_time_and_the_reason() {
     require(Needs::Clocks);
     for (script, reason) in
@@ -184,6 +190,7 @@ fn a_system_that_cannot_be_stepped_gets_real_time_and_the_reason() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn moves_end_at_a_paused_leader_and_leave_the_proof_of_a_clock_fault_alone() {
     let checkout = with_steps(
         "odd-moves",
@@ -202,6 +209,7 @@ fn a_move_needs_a_hold_and_a_stepped_run() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_conducted_read_reaches_a_deposed_leader_behind_a_stalled_connection() {
     let checkout = with_steps(
         "read-at",
@@ -213,6 +221,7 @@ fn a_conducted_read_reaches_a_deposed_leader_behind_a_stalled_connection() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_crash_of_several_nodes_begins_when_the_first_of_them_stands_still() {
     require(Needs::Disks);
     let checkout = with_steps(

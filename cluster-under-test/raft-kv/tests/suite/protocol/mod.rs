@@ -1,4 +1,4 @@
-//! Golden stories that run Raft cores on a small deterministic network. For random schedules, see `harness test --mode simulated`.
+//! Golden stories that run Raft cores on a small deterministic network. For random schedules, see the crate `self-test`.
 
 mod monitor;
 mod network;

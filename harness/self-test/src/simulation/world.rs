@@ -25,10 +25,10 @@ use super::injector::Simulated;
 use super::machine::SimMachine;
 use super::network::{CLUSTER, SimNetwork};
 use super::tracer::SimTracer;
-use super::{Environment, SimulatedRun};
-use crate::error::{Error, Result};
-use crate::plan::{Plan, RandomStream};
-use crate::workload::{self, ClientSlot, Generator};
+use super::{Environment, SimulatedRun, Simulation};
+use harness::error::{Error, Result};
+use harness::plan::{Plan, RandomStream};
+use harness::workload::{self, ClientSlot, Generator};
 
 /// The interval at which the end of a phase is checked.
 const PHASE_POLL: Time = 50 * MILLISECOND;
@@ -84,9 +84,12 @@ pub(super) fn index(node: NodeId) -> usize {
 }
 
 /// Runs all phases of a plan. If `with_files` is true, the recording also contains the text of the files.
-pub(super) fn run(plan: &Plan, with_files: bool) -> Result<SimulatedRun> {
+pub(super) fn run(
+    &Simulation { ref plan, environment }: &Simulation,
+    with_files: bool,
+) -> Result<SimulatedRun> {
     plan.check_system()?;
-    let mut world = World::new(plan)?;
+    let mut world = World::new(plan, environment)?;
     let (nodes, limit) = (world.nodes(), plan.recovery_limit_ms * MILLISECOND + PHASE_POLL);
     world.machines.iter_mut().for_each(|machine| machine.start(&mut world.shared));
     let knows_leader = |machine: &SimMachine| machine.raft().is_some_and(|raft| raft.leader().is_some());
@@ -143,9 +146,7 @@ fn inject_faults(plan: &Plan, world: World) -> Result<World> {
 }
 
 impl World {
-    fn new(plan: &Plan) -> Result<Self> {
-        let environment = plan.simulation.expect("only a simulated plan is simulated");
-
+    fn new(plan: &Plan, environment: Environment) -> Result<Self> {
         let members =
             plan.node_ids().into_iter().map(|node| (node, [10, 77, 0, node.0 as u8].into())).collect();
         let first = NodeSpec::new(NodeId(1), members, ".".as_ref());

@@ -1,5 +1,5 @@
 //! The clients of a simulation. They use the client code of real runs and the API code of the node, and they keep the
-//! pace of the clients in [`crate::run::drive`]. Only HTTP is left out: requests and responses are JSON values.
+//! pace of the clients in [`harness::run`]. Only HTTP is left out: requests and responses are JSON values.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,9 +18,9 @@ use tokio::sync::{mpsc, oneshot};
 use super::agenda::{Due, MILLISECOND, NEVER, SECOND, nanos};
 use super::machine::SimMachine;
 use super::world::{SimContext, index};
-use crate::plan::Plan;
-use crate::run::drive::{PROBE_PERIOD, RETRY_DELAY};
-use crate::workload::{ClientSlot, Patience, has_written};
+use harness::plan::Plan;
+use harness::run::{PROBE_PERIOD, RETRY_DELAY};
+use harness::workload::{ClientSlot, Patience, has_written};
 
 /// What a client does.
 pub(super) enum Job {

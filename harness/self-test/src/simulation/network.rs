@@ -20,7 +20,7 @@ use rand_pcg::Pcg64Mcg;
 use super::Environment;
 use super::agenda::{Agenda, Due, MICROSECOND, MILLISECOND, SECOND, nanos};
 use super::world::index;
-use crate::plan::{Plan, RandomStream};
+use harness::plan::{Plan, RandomStream};
 use nemesis::net::{Endpoint, Link};
 use std::collections::BTreeSet;
 

@@ -1,0 +1,194 @@
+//! Draws dense schedules: many short faults that overlap, often without a quorum.
+//!
+//! A real run takes half a minute, so its schedule keeps the cluster available. A simulated run takes milliseconds, so it
+//! can afford schedules that are mostly useless and sometimes reach a rare state. Each run uses only a few kinds of
+//! faults, so that these kinds meet often (Groce and others, "Swarm Testing", 2012).
+
+use checkers::{Exception, MajorityService};
+use harness::plan::stage::{ChosenBy, Stage, same_nodes};
+use harness::plan::{Plan, Variations};
+use nemesis::faults::{self, FAULTS, Fault, Needs, Params};
+use nemesis::script::{Condition, Schedule, Script, Step};
+use nemesis::target::Target;
+use raft_kv::failpoint::FAILPOINTS;
+use rand::RngExt;
+use std::collections::BTreeSet;
+use systems::Reads;
+
+/// The options that a seed draws. With small sizes, rare events such as a new segment happen often.
+pub(crate) const OPTIONS: Variations = &[
+    ("nodes", 1.0, "3 3 3 4 5 5"),
+    ("pre-vote", 0.2, "off"),
+    ("check-quorum", 0.2, "off"),
+    ("reads", 0.25, "lease"),
+    ("heartbeat", 0.75, "250ms 250ms 200ms"),
+    ("snapshot-entries", 0.8, "2 5 10 20"),
+    ("param.segment_bytes", 1.0, "200 500 2000 5000"),
+    ("param.snapshot_chunk_bytes", 0.67, "64 500"),
+    ("param.append_entries_max", 0.67, "1 2"),
+    ("param.pipeline_max", 0.67, "2 4"),
+    ("param.request_timeout_ms", 0.25, "500"),
+    ("param.retry_writes", 0.25, "on"),
+    ("workload", 0.5, "unguarded-append unguarded-append unguarded-counter set append txn"),
+    ("concurrency", 1.0, "5 6 10"),
+    ("rate", 1.0, "1 1 2 2 2 3 3 5 8 16"),
+    ("operation-timeout", 1.0, "1s 2s 5s"),
+];
+
+/// Half of the kinds of a run come from this list, and the others from all faults.
+const FREQUENT: &[&str] = &[
+    "kill",
+    "pause",
+    "partition",
+    "partition",
+    "power-loss",
+    "delay",
+    "reorder",
+    "crash-at",
+    "disk-crash",
+    "remove-member",
+    "remove-member",
+    "slow-fsync",
+    "transfer-leadership",
+];
+
+/// Values of parameters that real runs do not draw. Each is used in half of the steps of its fault.
+const HARSH: &[(&str, &str, &[&str])] = &[
+    ("delay", "delay_ms", &["200", "400", "900", "1800", "5000"]),
+    ("delay", "jitter_ms", &["100", "300"]),
+    ("reorder", "gap_ms", &["200", "1000"]),
+    ("reorder", "percent", &["50"]),
+    ("loss", "percent", &["50"]),
+    ("corrupt-data", "percent", &["20"]),
+    ("flap", "down_ms", &["1000", "2000"]),
+    ("clock-step", "clock", &["realtime"]),
+    ("remove-member", "stay", &["learner"]),
+    ("power-loss", "mode", &["strict"]),
+    ("torn-write", "mode", &["strict"]),
+    ("disk-crash", "mode", &["strict"]),
+    ("disk-crash", "operation", &["fsync-dir", "truncate", "create", "rename", "unlink"]),
+    ("disk-crash", "nth", &["1"]),
+    ("crash-at", "nth", &["1"]),
+    ("crash-at", "point", &["before-snapshot-rename", "after-snapshot-rename"]),
+    ("crash-at", "wait_ms", &["4000"]),
+];
+/// Some faults wait for one of these counters, so that they hit the cluster in a short-lived state.
+const EVENTS: &[&str] =
+    &["campaigns", "leader_changes", "votes", "sent_snapshots", "restores", "member_changes", "truncations"];
+
+/// Replaces the schedule of a plan by a dense one, and withdraws the expectations that a correct cluster cannot meet under it.
+pub(crate) fn apply(plan: &mut Plan, schedule: Schedule) {
+    plan.schedule = schedule;
+    plan.deadline_ms = None;
+    // The faults may leave no quorum until the recovery phase.
+    let expected = &mut plan.expectations;
+    expected.successor = false;
+    expected.operation_kinds.clear();
+    expected.ok_operations_min = 1;
+    if let Some(reason) = expected.exceptions.get(&Exception::PartialPartition) {
+        expected.majority_service = MajorityService::NotJudged(reason.clone());
+    }
+}
+
+/// Draws one script for the whole time limit.
+pub(crate) fn schedule(stage: &mut Stage<'_>) -> Schedule {
+    let kinds = dense_kinds(stage);
+    let mut script = Script { name: "dense".to_owned(), ..Script::default() };
+    // The rest of the time limit is for steps that wait.
+    let end_ms = stage.plan.time_limit_ms * 9 / 10;
+    let gap_max = stage.pick(&[2.0, 4.0, 4.0, 8.0]);
+    // What is due, by its time: the heal of the fault with a number, or the next injection.
+    const INJECTION: usize = usize::MAX;
+    let mut agenda = BTreeSet::from([(stage.timeouts(0.0, 1.0), INJECTION)]);
+    let mut now_ms = 0;
+    let mut hits_returning_nodes = false;
+    while let Some((at_ms, number)) = agenda.pop_first().filter(|(at_ms, _)| *at_ms < end_ms) {
+        script.steps.push(Step::Wait(at_ms - now_ms));
+        now_ms = at_ms;
+        if number != INJECTION {
+            script.steps.push(Step::Heal([number].into()));
+            continue;
+        }
+        add_dense_fault(stage, &mut script, &kinds, hits_returning_nodes);
+        let longest = stage.pick(&[1.0, 3.0, 3.0, 4.0, 7.0]);
+        let heal_ms = now_ms + 1 + stage.timeouts(longest / 8.0, longest);
+        agenda.insert((heal_ms, script.injections().count()));
+        // Nodes that return from a fault truncate logs and install snapshots, so some faults hit them at this moment.
+        hits_returning_nodes = stage.rng.random_ratio(1, 4);
+        let gap = if stage.rng.random_ratio(1, 4) { 0.2 } else { gap_max };
+        agenda.insert((
+            if hits_returning_nodes { heal_ms } else { now_ms + stage.timeouts(0.0, gap) },
+            INJECTION,
+        ));
+    }
+    script.steps.extend([Step::Wait(end_ms - now_ms), Step::Heal(BTreeSet::new())]);
+    // Many bugs only damage a disk. They show when the node must recover from what is really durable.
+    if stage.rng.random_ratio(1, 3) {
+        script.steps.extend([inject_harshly(stage, find("power-loss"), Target::All), Step::Wait(10)]);
+    }
+    Schedule(vec![script])
+}
+
+fn dense_kinds(stage: &mut Stage<'_>) -> Vec<&'static Fault> {
+    let count = stage.rng.random_range(2..=5);
+    let mut kinds = Vec::new();
+    while kinds.len() < count {
+        let fault = if stage.rng.random() { find(stage.pick(FREQUENT)) } else { stage.pick(FAULTS) };
+        let params = harsh_params(stage, fault);
+        if stage.allows(fault, &params, ChosenBy::Seed).is_ok() && !stage.targets(fault).is_empty() {
+            kinds.push(fault);
+        }
+    }
+    kinds
+}
+
+fn add_dense_fault(
+    stage: &mut Stage<'_>,
+    script: &mut Script,
+    kinds: &[&'static Fault],
+    hits_returning_nodes: bool,
+) {
+    let fault = if hits_returning_nodes && stage.rng.random_ratio(1, 4) {
+        find("crash-at")
+    } else {
+        stage.pick(kinds)
+    };
+    let targets = stage.targets(fault);
+    let mut target = if stage.rng.random_ratio(1, 5) { targets[0].clone() } else { stage.pick(&targets) };
+    if targets.contains(&Target::One) && (hits_returning_nodes || stage.rng.random_ratio(1, 6)) {
+        target = same_nodes(script).unwrap_or(target);
+    }
+    if stage.rng.random_ratio(1, 6) {
+        let event = Condition::Counted { counter: stage.pick(EVENTS), times: 1, by: None };
+        script.steps.push(Step::Until(event, 2 * stage.plan.settings.election_ms));
+    }
+    script.steps.push(inject_harshly(stage, fault, target));
+}
+
+fn inject_harshly(stage: &mut Stage<'_>, fault: &'static Fault, target: Target) -> Step {
+    let params = harsh_params(stage, fault);
+    stage.inject(fault, &params, target)
+}
+
+fn harsh_params(stage: &mut Stage<'_>, fault: &Fault) -> Params {
+    let mut params = Params::default();
+    let mut set =
+        |name, value| params.set(fault.params, name, value).expect("this file has only valid values");
+    for (_, name, values) in HARSH.iter().filter(|(harsh, ..)| *harsh == fault.name) {
+        if stage.rng.random() {
+            set(name, stage.pick(values));
+        }
+    }
+    if fault.needs == Needs::Failpoints && stage.rng.random_ratio(1, 3) {
+        set("point", stage.pick(FAILPOINTS).name);
+    }
+    // A lease relies on the monotonic clock.
+    if stage.plan.settings.reads == Reads::Lease && fault.params.iter().any(|param| param.name == "clock") {
+        set("clock", "realtime");
+    }
+    params
+}
+
+fn find(name: &str) -> &'static Fault {
+    faults::find(name).expect("this file names only existing faults")
+}

@@ -1,0 +1,230 @@
+//! Tests the simulation and the kill matrix. Runs of correct Raft must be valid, and planted bugs must be found.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::process::Command;
+
+use checkers::history::{Event, FaultPhase, Outcome};
+use checkers::timeline::COUNTERS;
+use checkers::{Finding, Verdict};
+use harness::os::pool::sweep;
+use harness::report::files::judge_run;
+use harness::results::evidence::read_evidence;
+use harness::spec::scenario;
+use nemesis::faults::FAULTS;
+use nemesis::script::{Injection, Step};
+use raft_kv::bugs::{self, BUGS, Bug};
+use self_test::matrix::{self, Row, Search, is_alarm};
+use self_test::{Environment, Simulation, Simulator};
+
+fn draw(options: &str, seed: u64) -> Simulation {
+    Simulator::from_words(options).and_then(|simulator| simulator.draw(seed)).expect(options)
+}
+
+/// Runs the program of this crate, requires this exit status, and returns its output.
+#[track_caller]
+fn command(status: i32, words: &str) -> String {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_self-test"));
+    let output = command.args(words.split(' ')).current_dir(&directory).output().expect("it starts");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert_eq!(output.status.code(), Some(status), "{words}: {text}");
+    text
+}
+
+/// Returns the findings that are not valid.
+fn findings(simulation: &Simulation) -> Vec<Finding> {
+    let findings = simulation.run().expect("the plan is valid").judge();
+    findings.into_iter().filter(|finding| finding.verdict() != Verdict::Valid).collect()
+}
+
+/// Valid runs are meaningful only if they reach difficult states.
+fn assert_valid_with_every_counter_of_events(seeds: Range<u64>) {
+    let reached = sweep(seeds, |seed| {
+        let recording = draw("", seed).run().expect("the plan is valid");
+        let finding = recording.judge().into_iter().find(|finding| finding.verdict() != Verdict::Valid);
+        assert_eq!(finding, None, "seed {seed}");
+        checkers::counters(&recording.evidence)
+    });
+    for counter in
+        COUNTERS.iter().filter(|counter| counter.is_live() && !["syncs", "packets"].contains(&counter.name))
+    {
+        assert!(
+            reached.values().any(|counters| counters[counter.name] > 0),
+            "{} was never covered",
+            counter.name
+        );
+    }
+}
+
+#[test]
+fn correct_raft_is_valid_under_dense_faults() {
+    assert_valid_with_every_counter_of_events(0..100);
+}
+
+#[test]
+#[ignore = "a sweep over seeds"]
+fn correct_raft_is_valid_with_thousands_of_seeds() {
+    assert_valid_with_every_counter_of_events(100..3000);
+}
+
+/// The checker `coverage` fails if the fault was not installed or not healed.
+#[test]
+#[ignore = "second tier"]
+fn every_fault_can_be_simulated() {
+    for fault in FAULTS.iter().filter(|fault| fault.is_simulated()) {
+        let findings = findings(&draw(&format!("--faults {} --time-limit 12 --rate 40", fault.name), 1));
+        let is_expected =
+            |finding: &Finding| fault.opt_in_reason.is_some() && !finding.summary.contains("installed");
+        assert!(findings.iter().all(is_expected), "{}: {findings:?}", fault.name);
+    }
+}
+
+#[test]
+fn ramps_and_single_links_are_simulated() {
+    let elections = |ramp_ms| {
+        let delay = format!("delay:followers->leader:delay_ms=2500:jitter_ms=0:ramp_ms={ramp_ms}");
+        let mut simulation = draw(&format!("--faults {delay} --nodes 3 --time-limit 12 --rate 10"), 1);
+        simulation.plan.schedule.0.truncate(1);
+        simulation.plan.schedule.0[0].steps.push(Step::Wait(5000));
+        let files = simulation.run_with_files().expect("a valid plan").files;
+        files.iter().map(|(_, text)| text.matches(r#""role":"leader""#).count()).sum::<usize>()
+    };
+    assert!(elections(0) > elections(3000), "only a sudden delay makes the leader step down");
+}
+
+#[test]
+fn what_cannot_be_simulated_is_refused() {
+    for options in
+        ["--faults slow-tcp", "--tcp congestion=reno", "--system etcd", "--speed 2", "--scenario figure-8"]
+    {
+        assert!(command(254, &format!("simulate {options}")).contains("cannot be simulated"), "{options}");
+    }
+}
+
+/// A follower used to start again with each new snapshot of its leader.
+#[test]
+fn a_follower_catches_up_although_snapshots_are_faster_than_their_transfer() {
+    let options = "--faults kill:follower --workload set --rate 50 --time-limit 10 --snapshot-entries 2 --param snapshot_chunk_bytes=8";
+    let environment = Environment { latency_us: 3000, ..Environment::default() };
+    assert_eq!(findings(&Simulation { environment, ..draw(options, 1) }), []);
+}
+
+#[test]
+fn packets_that_arrive_long_after_the_heal_of_a_delay_cause_no_alarm() {
+    let is_long = |injection: &Injection| injection.params.to_string().contains("delay_ms=5000");
+    let plans =
+        (0..).map(|seed| draw("", seed)).filter(|drawn| drawn.plan.schedule.injections().any(is_long));
+    plans.take(3).for_each(|plan| assert_eq!(findings(&plan), []));
+}
+
+/// Lease reads are correct only if clock drift is bounded. Reads that contact a majority (ReadIndex) are correct with
+/// any clock drift.
+#[test]
+#[ignore = "second tier"]
+fn only_lease_reads_are_stale_with_skewed_clocks() {
+    let checkers = |reads: &str| {
+        let options = format!("--reads {reads} --scenario slow-leader-is-cut-off --rate 50");
+        let findings = sweep(0..10, |seed| findings(&draw(&options, seed)));
+        findings.into_values().flatten().map(|finding| finding.checker).collect::<BTreeSet<_>>()
+    };
+    assert_eq!(checkers("lease"), ["linearizable".to_owned()].into());
+    assert_eq!(checkers("read-index"), [].into());
+}
+
+#[test]
+fn events_and_files_give_the_same_findings_and_a_seed_always_gives_the_same_files() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    for (seed, bug) in (0..).zip(BUGS.iter().step_by(20)) {
+        let simulation = |seed| draw(&format!("--bug {}", bug.name), seed);
+        let recording = simulation(seed).run_with_files().expect("valid");
+        let run = simulation(seed).save_in(directory.path()).expect("writable");
+        assert!(
+            read_evidence(&run).expect("well-formed").0.traces == recording.evidence.traces,
+            "{}",
+            bug.name
+        );
+        assert_eq!(judge_run(&run).expect("well-formed").findings, recording.judge(), "{}", bug.name);
+        for (name, text) in &recording.files {
+            assert!(
+                std::fs::read_to_string(run.path().join(name)).expect(name) == *text,
+                "{}: {name}",
+                bug.name
+            );
+        }
+    }
+}
+
+#[test]
+fn the_command_saves_one_example_of_a_failure() {
+    let words = "simulate --faults kill:all --nodes 3 --time-limit 5 --rate 30 --runs 3";
+    assert!(command(0, words).contains("3 runs: 3 valid"));
+    let text = command(1, &format!("{words} --bug forget-vote"));
+    assert!(text.contains("durable-votes") && text.matches("saved in").count() == 1, "{text}");
+}
+
+#[test]
+fn the_matrix_distinguishes_finds_misses_and_false_alarms() {
+    assert!(command(0, "matrix forget-vote stale-read").contains("2 of 2 bugs found"));
+    assert!(command(254, "matrix stale-red").contains("stale-read"));
+    let under = |exposed_by| {
+        let bug = Box::leak(Box::new(Bug { exposed_by, ..*bugs::find("forget-vote").expect("it exists") }));
+        Row { bug, search: Search::Exposing }.simulate().expect(exposed_by)
+    };
+    assert_eq!(under("--faults none --nodes 1 --time-limit 1 --rate 10"), matrix::Outcome::Missed);
+    let unsafe_reads = under("--reads lease --scenario slow-leader-is-cut-off --rate 20");
+    assert!(matches!(unsafe_reads, matrix::Outcome::FalseAlarm { .. }), "{unsafe_reads:?}");
+}
+
+#[test]
+fn the_exposing_options_of_every_bug_give_a_plan() {
+    for &bug in &*BUGS {
+        Simulator::new(&Row { bug, search: Search::Exposing }.options())
+            .and_then(|simulator| simulator.draw(1))
+            .expect(bug.name);
+    }
+}
+
+#[test]
+#[ignore = "a sweep over bugs"]
+fn the_kill_matrix_finds_every_bug_without_a_false_alarm() {
+    assert!(command(0, "matrix").contains(&format!("{0} of {0} bugs found", BUGS.len())));
+}
+
+#[test]
+#[ignore = "a sweep over bugs"]
+fn the_search_finds_bugs_in_voting_from_the_log_alone() {
+    let bugs = "forget-vote unchecked-vote-term double-count-votes pre-vote-despite-leader no-leader-stickiness stale-read";
+    command(0, &format!("matrix --search black-box {bugs}"));
+}
+
+#[test]
+#[ignore = "a sweep over scenarios"]
+fn the_search_causes_no_alarm_and_reaches_every_scenario_and_aim() {
+    let simulator = Simulator::from_words("--system black-box").expect("it is bundled");
+    let reached = sweep(1..101, |seed| {
+        let simulation = simulator.draw(seed).expect("a plan");
+        let run = simulation.run().expect("the plan is valid");
+        assert_eq!(run.judge().into_iter().find(is_alarm), None, "seed {seed}");
+        let mut reached = checkers::counters(&run.evidence);
+        let schedule = &simulation.plan.schedule;
+        for (_, event) in run.evidence.history.incidents() {
+            if let Event::Fault { injection: Some(number), phase: FaultPhase::Inject, receipt, .. } = event
+                && receipt.outcome == Outcome::Installed
+            {
+                reached
+                    .insert(schedule.0[schedule.script_of(*number).expect("it was planned")].name.clone(), 1);
+            }
+        }
+        reached
+    });
+    let left_out = serde_json::json!(simulator.draw(1).expect("a plan").plan.left_out).to_string();
+    let scenarios = scenario::select("all").expect("they are built in");
+    let possible = scenarios
+        .iter()
+        .map(|scenario| &*scenario.name)
+        .filter(|name| !left_out.contains(&format!("{name:?}")));
+    for name in possible.chain(COUNTERS.iter().filter(|counter| counter.is_aim).map(|counter| counter.name)) {
+        assert!(reached.values().any(|times| times.get(name) > Some(&0)), "{name} was never reached");
+    }
+}
