@@ -72,16 +72,12 @@ jobs:
 
   tests:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 330
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - name: Thousands of random histories
-        run: cargo test --workspace --locked --test suite
-        env:
-          THOROUGH: 1
       # The runner has conda, Go, Java and Maven.
       - name: Keys that sign Debian's packages
         if: ${{ !cancelled() }}
@@ -89,9 +85,12 @@ jobs:
       # As root, for the same reason as in ci.yml.
       - name: Long sweeps, and runs of released systems, which are downloaded
         if: ${{ !cancelled() }}
-        run: sudo -E env "PATH=$PATH" "HOME=$HOME" cargo test --workspace --locked --test runs -- --ignored
+        run: sudo -E env "PATH=$PATH" "HOME=$HOME" bash .ci/second-tier
         env:
-          HARNESS_TESTS_REQUIRE: links packets disks clocks
+          HARNESS_TESTS_REQUIRE: links packets disks clocks steps
+      - name: Each scenario for a released system reproduces its bug
+        if: ${{ !cancelled() }}
+        run: sudo -E env "PATH=$PATH" "HOME=$HOME" cargo run --release --locked -- suite finds
 
   # Every planted bug must be found, and the correct system must cause no alarm.
   bugs:

@@ -16,8 +16,8 @@ use crate::common::{Scratch, object, shown, wait_for};
 const CALM: &str = "faults=none,nodes=3,time-limit=2s,rate=30";
 const CALM_WORDS: &str = "--faults none --nodes 3 --time-limit 2s --rate 30";
 const NIGHT: &str = "nightly --night 2026-12-05 --runs 3";
-/// Leases are unsafe if clocks are skewed, so these runs fail with most seeds.
-const LEASES: &str = "mode = 'stepped', heartbeat = '250ms', reads = 'lease', scenario = 'slow-leader-is-cut-off', nodes = 3, rate = 5";
+/// Every leader has voted for itself, so these runs fail with every seed.
+const FAILING: &str = "mode = 'stepped', heartbeat = '250ms', bug = 'forget-vote', faults = 'kill:leader', nodes = 3, time-limit = '5s', rate = 10";
 const KILLS: &str = "mode = 'stepped', heartbeat = '250ms', faults = 'kill:follower', nodes = 3, time-limit = '5s', rate = 10";
 
 /// A working directory with its own cache, so that no consent is known.
@@ -44,6 +44,12 @@ impl Place {
     /// Writes a `nightly.toml` with one entry.
     fn entry(&self, run: &str) {
         self.write("nightly.toml", &format!("[[entries]]\nname = 'a'\nrun = {{ {run} }}\n"));
+    }
+
+    /// Writes a `nightly.toml` whose entry has a violation that it does not expect.
+    fn failing_entry(&self) {
+        self.entry(FAILING);
+        self.write("nightly.toml", &(self.read("nightly.toml") + "expect = 'valid'\n"));
     }
 
     fn start_as(&self, program: &Path, words: &str) -> Child {
@@ -279,12 +285,20 @@ fn each_side_of_a_comparison_runs_its_own_scenario() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn shards_have_the_result_of_the_whole_night_and_the_next_night_knows_its_failures() {
     require(Needs::Steps);
     let place = Place::new("whole");
-    place.entry(LEASES);
-    let result = |output: Output| (column(&object(&output), "invalid"), object(&output)["failures"].clone());
-    let whole = result(place.ends(&format!("{NIGHT} --json --results whole"), 1, "stale read"));
+    place.failing_entry();
+    let result = |output: Output| {
+        let mut summary = object(&output);
+        // The text of a failure contains times, which real processes need not repeat.
+        for failure in summary["failures"].as_array_mut().expect("a list") {
+            failure["summary"].take();
+        }
+        (column(&summary, "invalid"), summary["failures"].take())
+    };
+    let whole = result(place.ends(&format!("{NIGHT} --json --results whole"), 1, "durable-votes"));
     for shard in 1..=3 {
         place.start(&format!("{NIGHT} --shard {shard}/3")).wait_with_output().expect("it is our child");
     }
@@ -308,8 +322,11 @@ fn shards_have_the_result_of_the_whole_night_and_the_next_night_knows_its_failur
     // A short night does not erase the history of its date, and a known failure does not hide a missed flaw.
     place.ends("nightly --night 2026-12-05 --budget 0", 2, "NOT RUN");
     place.ends("nightly --night 2026-12-05 --budget 0 --shard 2/2", 2, "NOT RUN");
-    assert!(place.read("results/nightly/history/2026-12-05.json").contains("stale read"));
-    place.write("nightly.toml", &(place.read("nightly.toml") + "expect.violations = ['membership']"));
+    assert!(place.read("results/nightly/history/2026-12-05.json").contains("durable-votes"));
+    place.write(
+        "nightly.toml",
+        &place.read("nightly.toml").replace("'valid'", "{ violations = ['membership'] }"),
+    );
     place.ends("nightly --night 2026-12-07 --runs 1", 2, "1 known");
 }
 
@@ -356,9 +373,9 @@ fn a_missing_repeated_foreign_or_killed_shard_is_never_green() {
 fn a_night_with_other_entries_starts_anew() {
     require(Needs::Steps);
     let place = Place::new("anew");
-    place.entry(&LEASES.replace("'lease'", "'read-index'"));
+    place.entry(KILLS);
     place.ends(NIGHT, 0, "no failure");
-    place.entry(LEASES);
+    place.failing_entry();
     place.ends(NIGHT, 1, "the entries changed, so the series starts anew");
     assert!(place.path("results/nightly/replaced/2026-12-05-1of1/summary.md").exists());
 }
@@ -390,13 +407,9 @@ fn agreements_false_alarms_and_misses_are_distinguished() {
     let place = Place::new("expect");
     let entries = [
         ("calm", KILLS, "expect = 'valid'"),
-        ("alarm", LEASES, ""),
-        (
-            "found",
-            LEASES,
-            "expect.violations = ['linearizable: stale-read', 'linearizable: stale-read-or-lost-write']",
-        ),
-        ("other-fault", LEASES, "expect = { violations = ['linearizable'], faults = ['kill'] }"),
+        ("alarm", FAILING, "expect = 'valid'"),
+        ("found", FAILING, "expect.violations = ['durable-votes']"),
+        ("other-fault", FAILING, "expect = { violations = ['durable-votes'], faults = ['partition'] }"),
         ("missed", KILLS, "expect = 'invalid'"),
     ];
     let entries = entries

@@ -35,7 +35,8 @@ fn a_wait_that_expires_is_named_in_the_result() {
     let checkout = Checkout::without_python("expired");
     checkout.write("vain.toml", "[vain]\nsteps = '''partition follower\nuntil leader within 2'''");
     let text = checkout.simulate(0, "--rate 30 --scenario vain.toml");
-    assert!(text.contains("expired, such as until"), "{text}");
+    assert!(text.contains("expired-wait 1"), "{text}");
+    assert!(checkout.read("results/latest/findings.json").contains("expired, such as until"));
 }
 
 #[apply(case)]
