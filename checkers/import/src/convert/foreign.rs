@@ -57,9 +57,12 @@ impl ForeignWorkload {
             Some(LOG)
         } else if has_step(&["w", "write"]) || !survey.steps.is_empty() && !has_lists {
             Some(REGISTER_TRANSACTIONS)
-        } else if survey.has(&["read-at"]) || counts && returns_collections {
+        } else if survey.has(&["read-at"]) || survey.has_timestamped_rows || counts && returns_collections {
             Some(MONOTONIC)
-        } else if survey.has_final && (counts || survey.has(&["add"])) && !returns_collections {
+        } else if survey.has_final
+            && (counts || survey.has(&["add"]) && survey.has_read_results)
+            && !returns_collections
+        {
             // Maelstrom marks the final reads if only these must be complete.
             Some(EVENTUAL_COUNTER)
         } else {

@@ -23,6 +23,8 @@ pub(crate) struct Survey<'a> {
     pub(crate) replies: BTreeSet<Shape>,
     /// Whether a read returned more than nil. A tool that records no results writes nil for every read.
     pub(crate) has_read_results: bool,
+    /// Whether a read returned rows with the timestamps of a database (`:sts`), as in Jepsen's monotonic workloads.
+    pub(crate) has_timestamped_rows: bool,
     /// Whether an update returned another integer than its request. Most tools repeat the amount of an addition.
     pub(crate) has_update_results: bool,
     /// Whether clients write nil or expect it in a compare-and-set, and whether they do so with other values.
@@ -67,6 +69,9 @@ impl<'a> Survey<'a> {
                 _ => Shape::Other,
             });
             self.has_read_results |= operation.is_read() && *reply != Edn::Nil;
+            if let Some([Edn::Map(row), ..]) = reply.elements() {
+                self.has_timestamped_rows |= row.iter().any(|(column, _)| column.word() == Some("sts"));
+            }
             self.has_update_results |= !operation.is_read() && reply != request && reply.integer().is_some();
         }
         let requested = match *function {

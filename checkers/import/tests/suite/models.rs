@@ -282,6 +282,7 @@ fn no_model_judges_a_workload_of_another_tool() {
         ("0 invoke txn [[:send 1 7]] | 0 ok txn [[:send 1 [0 7]]]", "Kafka"),
         ("0 invoke inc | 0 ok inc {x 1} | 0 invoke read | 0 ok read {x 1}", "Jepsen"),
         ("0 invoke add 5 | 0 ok add {:val 1} | 0 invoke read | 0 ok read [{:val 1}]", "Jepsen"),
+        ("0 invoke add 1 | 0 ok add 1 | 0 invoke read | 0 ok read [{:val 1 :sts 2}]", "Jepsen"),
         ("0 invoke write [[:w 1 7]] | 0 ok write [[:w 1 7]]", "Elle"),
         ("0 invoke read [[:r 1 nil]] | 0 ok read [[:r 1 nil]]", "Elle"),
         ("0 invoke txn [[:w 1 7]] | 0 fail txn | 0 invoke txn [[:r 1 nil]] | 0 ok txn [[:r 1 nil]]", "Elle"),

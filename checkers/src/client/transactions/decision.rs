@@ -3,7 +3,7 @@
 //! The reads show the order of all elements that they returned. Most levels accept the remaining appends in any order that
 //! respects the dependencies, so one graph decides them. Snapshot isolation also requires that the writers of a list do not
 //! overlap. There, the order of the unread appends is guessed, and corrected where it causes a cycle. A correction is never
-//! taken back, so a history with many unread appends can stay undecided.
+//! taken back, so a history with unread appends can stay undecided, even one of four transactions.
 
 use std::collections::BTreeMap;
 
