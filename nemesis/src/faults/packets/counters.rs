@@ -6,7 +6,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use evidence::history::Source::{LinkProbe, SwitchCounters};
+use evidence::history::Source::{LinkProbe, SwitchCounters, SwitchRules};
 
 use crate::faults::Needs;
 use crate::faults::context::FaultContext;
@@ -35,6 +35,13 @@ pub(super) fn require_impaired(
     let impaired: Vec<Link> = before.iter().map(|&(link, _)| link).collect();
     let links = cx.cluster.links().ok_or(Needs::Links)?;
     let flap = impaired.iter().find_map(|&link| links.rule(link).flap);
+    // A link has only one period and one bandwidth. If they are those of another fault, so is what the counters show.
+    for &link in &impaired {
+        let rule = links.rule(link);
+        if own.flap.or(rule.flap) != rule.flap || own.bandwidth.or(rule.bandwidth) != rule.bandwidth {
+            cx.proof.require(false, SwitchRules.saw("a stronger fault of this kind is in force").of(link));
+        }
+    }
     let pace = Rule { flap, ..*own };
     let mut increases = Vec::new();
     for nth in 0..IMPAIRED_ATTEMPTS * bursts(&pace) {
