@@ -52,3 +52,9 @@ pub use linearizable::CHECKER as LINEARIZABLE;
 pub use liveness::STOP_LIMIT_NS;
 pub use liveness::bounds::counters;
 pub use text::{log_lines, plain};
+
+/// The number of random cases of a unit test: all of them in the second tier, which sets `THOROUGH`, and otherwise a fifth.
+#[cfg(test)]
+fn cases(thorough: u64) -> u64 {
+    if std::env::var_os("THOROUGH").is_some() { thorough } else { thorough / 5 }
+}

@@ -106,7 +106,7 @@ fn a_typical_key_needs_few_configurations() {
 
 #[test]
 fn repeated_values_of_many_clients_need_few_configurations() {
-    for seed in 0..10 {
+    for seed in 0..crate::cases(10) {
         let calls = key_load(seed, 20_000, 50, 1, Some(5));
         let (valid, cost) = configurations(&calls);
         assert!(valid && cost < 1_000_000, "seed {seed}: valid {valid} after {cost}");

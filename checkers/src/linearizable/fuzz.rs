@@ -255,7 +255,7 @@ fn without_reductions_the_engines_agree_with_brute_force() {
 
 #[test]
 fn reductions_do_not_change_the_verdict() {
-    for seed in 10_000..30_000 {
+    for seed in 10_000..10_000 + crate::cases(20_000) {
         let calls = history(seed, 12);
         let expected = judge_by(Engine::DepthFirst, &calls, Reductions::NONE);
         for engine in ENGINES {

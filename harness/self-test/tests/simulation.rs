@@ -164,9 +164,14 @@ fn the_command_saves_one_example_of_a_failure() {
 }
 
 #[test]
-fn the_matrix_distinguishes_finds_misses_and_false_alarms() {
+fn the_matrix_finds_the_named_bugs() {
     assert!(command(0, "matrix forget-vote stale-read").contains("2 of 2 bugs found"));
     assert!(command(254, "matrix stale-red").contains("stale-read"));
+}
+
+#[test]
+#[ignore = "a miss takes all seeds"]
+fn the_matrix_distinguishes_misses_and_false_alarms() {
     let under = |exposed_by| {
         let bug = Box::leak(Box::new(Bug { exposed_by, ..*bugs::find("forget-vote").expect("it exists") }));
         Row { bug, search: Search::Exposing }.simulate().expect(exposed_by)

@@ -142,15 +142,15 @@ mod tests {
     #[test]
     fn the_interval_of_a_rate_covers_the_truth_as_often_as_stated() {
         for tries in [1, 5, 20, 100] {
+            let rates = Vec::from_iter((0..=tries).map(|hits| rate(hits, tries)));
             for percent in 1..100 {
                 let truth = f64::from(percent) / 100.0;
                 let probability = |hits| {
                     cumulative(hits, tries, truth)
                         - if hits == 0 { 0.0 } else { cumulative(hits - 1, tries, truth) }
                 };
-                let covers = |hits: &usize| {
-                    rate(*hits, tries).is_some_and(|rate| rate.low <= truth && truth <= rate.high)
-                };
+                let covers =
+                    |hits: &usize| rates[*hits].is_some_and(|rate| rate.low <= truth && truth <= rate.high);
                 let coverage = (0..=tries).filter(covers).map(probability).sum::<f64>();
                 assert!(coverage >= 0.95 - 1e-9, "{tries} tries, rate {truth}: {coverage}");
             }

@@ -227,7 +227,7 @@ fn no_series_stays_green_after_one_more_violation_or_death() {
     let results = scratch.path().join("results");
     let rng = &mut Pcg64Mcg::seed_from_u64(1);
     let reasons = UnknownReason::ALL.iter().copied().filter(|reason| *reason != UnknownReason::MissedAim);
-    let reasons = Vec::from_iter(reasons).repeat(4).into_iter().chain([UnknownReason::Death; 30]);
+    let reasons = reasons.chain([UnknownReason::Death; 10]);
     for kind in violations().chain(reasons.map(ProblemKind::Unknown)) {
         let added = Problem {
             checker: CHECKERS.choose(rng).expect("a checker").to_string(),

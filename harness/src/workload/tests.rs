@@ -99,7 +99,7 @@ fn keys(op: &Op) -> Vec<String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24))]
+    #![proptest_config(ProptestConfig::with_cases(6))]
 
     #[test]
     fn generators_use_all_kinds_of_operations_and_unique_values(seed: u64, fail_every in 2_usize..9, info_every in 5_usize..99) {

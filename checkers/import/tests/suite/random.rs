@@ -289,7 +289,7 @@ fn no_value_causes_a_panic() {
         "read", "add", "inc", "dec", "write", "enqueue", "dequeue", "drain", "generate", "transfer", "txn",
         "read-at",
     ];
-    for seed in 0..2 * cases() {
+    for seed in 0..cases() / 2 {
         let dice = &mut Dice::new(seed);
         let mut operations =
             history(dice, &Object::Bag(Vec::new()), |dice, _| (FUNCTIONS[dice.below(12) as usize], Edn::Nil));

@@ -134,7 +134,7 @@ fn from_environment(name: &str, default: u64) -> u64 {
 #[test]
 fn every_level_agrees_with_the_oracle() {
     let first = from_environment("TRANSACTION_SEED", 0);
-    let count = from_environment("TRANSACTION_HISTORIES", 1_500);
+    let count = from_environment("TRANSACTION_HISTORIES", crate::cases(1_500));
     println!("{count} histories from seed {first}");
     for level in Level::all() {
         let mut forbidden = 0;

@@ -455,14 +455,19 @@ mod tests {
 
     #[test]
     fn the_fast_check_is_exact_for_unique_elements() {
-        let (legal, illegal) = compare(100_000, false);
-        assert_eq!(legal + illegal, 100_000);
-        assert!(legal > 20_000 && illegal > 20_000, "too one-sided: {legal} legal, {illegal} illegal");
+        let cases = crate::cases(100_000) as u32;
+        let (legal, illegal) = compare(cases.into(), false);
+        assert_eq!(legal + illegal, cases);
+        assert!(legal > cases / 5 && illegal > cases / 5, "too one-sided: {legal} legal, {illegal} illegal");
     }
 
     #[test]
     fn the_fast_check_is_never_wrong_for_repeated_elements() {
-        let (legal, illegal) = compare(100_000, true);
-        assert!(legal > 20_000 && illegal > 20_000, "too few verdicts: {legal} legal, {illegal} illegal");
+        let cases = crate::cases(100_000) as u32;
+        let (legal, illegal) = compare(cases.into(), true);
+        assert!(
+            legal > cases / 5 && illegal > cases / 5,
+            "too few verdicts: {legal} legal, {illegal} illegal"
+        );
     }
 }
