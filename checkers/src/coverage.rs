@@ -84,9 +84,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         Opportunities::new(history.operations().len() + history.incidents().len(), "the history is empty");
     let mut finding = with_counts(Finding::new(events, Vec::new(), exercised.join(", ")), &summary);
     if doubts.is_empty() {
-        finding = finding
-            .excusing(Exception::SkippedStep, not_installed(&summary))
-            .excusing(Exception::ExpiredWait, expired.len());
+        finding = finding.excusing(Exception::OptionalStep, not_installed(&summary) + expired.len());
         if let Some((key, (nodes, _))) = unread.first_key_value() {
             let (keys, nodes) = (count(unread.len(), "key"), names(&Vec::from_iter(nodes.iter().copied())));
             let missing = format!("the final reads of {keys} failed on some nodes, such as {key} on {nodes}");

@@ -52,5 +52,5 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let valid = format!("{}, and no lease ended early", count(renewals, "renewal"));
     Finding::new(Opportunities::new(renewals, "no lease was renewed"), anomalies, valid)
         .with_checked("renewals", renewals)
-        .excusing(Exception::LeaseUnderSkewedClock, skewed)
+        .excusing(Exception::UnhealthyPeriod, skewed)
 }

@@ -241,7 +241,12 @@ fn likely_faults<'a>(
     let relevance = |fault: &&Disturbance| {
         let concerns = |node: &NodeId| nodes.contains(node);
         let effect = &fault.effect;
-        let only_skews = *effect == FaultEffect { skewed: effect.skewed.clone(), ..FaultEffect::default() };
+        let only_skews = *effect
+            == FaultEffect {
+                skewed: effect.skewed.clone(),
+                clock_step_ms: effect.clock_step_ms,
+                ..FaultEffect::default()
+            };
         if only_skews && suspect != Some(Suspect::SkewedClock) {
             return None;
         }

@@ -15,7 +15,7 @@
 
 use evidence::history::{Event, History, Source, is_update};
 use evidence::text::{count, seconds};
-use evidence::{Evidence, Exception, MajorityService, TimeLimit};
+use evidence::{Evidence, MajorityService, TimeLimit};
 
 use crate::finding::{Budget, Checker, Doubt, Finding, Opportunities, Suspect, Symptom, UnknownReason};
 use crate::liveness::service::Service;
@@ -46,7 +46,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     let Service { anomalies, overloaded, exempted, extended, .. } = service;
     let mut outages = Vec::new();
-    let mut exceptions = vec![(Exception::LongerFailover, extended)];
+    let mut exceptions = Vec::from_iter(extended.into_iter().map(|exception| (exception, 1)));
     for (exemption, lengths) in exempted {
         let Some(exception) = exemption.exception() else { continue };
         let longest = seconds(lengths.iter().copied().max().unwrap_or(0));

@@ -4,7 +4,7 @@
 //! has corrupted its state. If a node exits for another reason, for example because the machine has no memory left, the run
 //! proves nothing about the node, and the verdict is unknown.
 //!
-//! The history contains every end of a node, also a deliberate one. Only [`excuse`] decides which of them do not count.
+//! The history contains every end of a node, also a deliberate one. Only [`is_expected`] decides which of them do not count.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let faults = LazyCell::new(|| disturbances(evidence));
     let mut crashes = Vec::new();
     let mut exits = Vec::new();
-    let mut excused = Vec::new();
+    let mut excused = 0;
     let mut retries = BTreeMap::<NodeId, usize>::new();
     for &(index, ref event) in incidents {
         match event {
@@ -52,8 +52,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 let died =
                     faults.iter().find(|death| death.event == index).map_or(*time, |death| death.began);
                 let end = NodeExit { node: *node, died, crash: *crash, intent: *intent, retries: *retries };
-                if let Some(exception) = excuse(evidence, &faults, &end) {
-                    excused.push(exception);
+                if is_expected(evidence, &faults, &end) {
+                    excused += 1;
                     continue;
                 }
                 let mut headline = format!("{node} died at {} with {status}", seconds(*time));
@@ -92,7 +92,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             finding.anomalies.push(exit);
         }
     }
-    excused.into_iter().fold(finding, |finding, exception| finding.excusing(exception, 1))
+    finding.excusing(Exception::ExpectedExit, excused)
 }
 
 /// What decides whether a death is excused.
@@ -105,8 +105,8 @@ struct NodeExit {
     retries: usize,
 }
 
-/// Returns the exception that excuses a death, if there is one.
-fn excuse(evidence: &Evidence, faults: &[Disturbance], end: &NodeExit) -> Option<Exception> {
+/// Returns whether the node has ended on purpose, and had a reason to.
+fn is_expected(evidence: &Evidence, faults: &[Disturbance], end: &NodeExit) -> bool {
     let recent =
         faults.iter().filter(|fault| fault.touches(end.died.saturating_sub(STOP_LIMIT_NS), end.died));
     let mut effects = recent.map(|fault| &fault.effect);
@@ -116,23 +116,20 @@ fn excuse(evidence: &Evidence, faults: &[Disturbance], end: &NodeExit) -> Option
             let is_skewed = |node: &&NodeId| effects.clone().any(|effect| effect.skewed.contains(node));
             let nodes = &evidence.expectations.nodes;
             let skewed = nodes.iter().filter(is_skewed).count();
-            let differs = is_skewed(&&end.node) || (skewed > 0 && 2 * skewed >= nodes.len());
-            differs.then_some(Exception::StopOnClockSkew)
+            is_skewed(&&end.node) || (skewed > 0 && 2 * skewed >= nodes.len())
         }
-        _ if end.crash => None,
-        Some(ExitIntent::Booting) => Some(Exception::ExitDuringBoot),
-        Some(ExitIntent::Removed) => Some(Exception::ExitAfterRemoval),
-        Some(ExitIntent::Retry) => (end.retries <= RETRIES_MAX).then_some(Exception::JoinRetry),
+        _ if end.crash => false,
+        Some(ExitIntent::Booting | ExitIntent::Removed) => true,
+        Some(ExitIntent::Retry) => end.retries <= RETRIES_MAX,
         // After a failed sync, a node cannot know what its disk contains.
-        Some(ExitIntent::DiskError) => effects
-            .any(|effect| effect.faulty_disk.contains(&end.node) && effect.sync_delay_ms.is_none())
-            .then_some(Exception::StopAfterDiskError),
+        Some(ExitIntent::DiskError) => {
+            effects.any(|effect| effect.faulty_disk.contains(&end.node) && effect.sync_delay_ms.is_none())
+        }
         // The disk reports no error for a flipped bit, but the node should notice it and refuse to run.
         None => faults
             .iter()
             .filter(|fault| fault.fault == "bit-flip" && fault.shown && fault.touches(end.died, end.died))
-            .any(|fault| fault.nodes.contains(&end.node))
-            .then_some(Exception::StopAfterDiskError),
+            .any(|fault| fault.nodes.contains(&end.node)),
     }
 }
 

@@ -6,11 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use evidence::connectivity::StablePeriod;
-use evidence::disturbance::disturbances;
 use evidence::history::trace::{PreVoteAnswer, TraceEvent};
-use evidence::history::{FaultEffect, NodeId, Time};
-use evidence::timeline::{LeadershipInterval, leadership_intervals};
-use evidence::{Evidence, Exception, Expectations, TraceCoverage};
+use evidence::history::{NodeId, Time};
+use evidence::timeline::{Episode, Health, LeadershipInterval, Window, leadership_intervals};
+use evidence::{Evidence, Exception, Expectations, Quirk, TraceCoverage};
 
 use crate::raft::log_view::LogView;
 
@@ -27,15 +26,14 @@ pub(crate) enum Exemption {
     ConstrainedElection,
     /// There is neither a connected majority nor a star (Raft paper, section 2).
     NoMajority,
-    /// A node is connected with a majority, but every majority has a faulty node or an impaired link.
+    /// A node may be connected with a majority, but each has a faulty node or link, or a member whose removal has an unknown
+    /// outcome (Raft thesis, section 4.1).
     NoHealthyMajority,
-    /// A node is connected with a majority of some configurations that may be in use, but not of all (Raft thesis, section 4.1).
-    UncertainMembers,
     /// A node with a skewed clock, a slow disk, a slow processor or bad links led or campaigned, and the connected majority
     /// received its messages (Raft paper, section 5.6). A disk that hangs or fails is no exemption.
     FaultyLeader,
     /// The description of the system declares the outage.
-    Known(Exception),
+    Known(Quirk),
 }
 
 impl Exemption {
@@ -43,11 +41,10 @@ impl Exemption {
     pub(crate) fn exception(self) -> Option<Exception> {
         match self {
             Self::NoMajority => None,
-            Self::NoHealthyMajority => Some(Exception::FaultyMajority),
-            Self::UncertainMembers => Some(Exception::UncertainMembers),
-            Self::ConstrainedElection => Some(Exception::ConstrainedElection),
-            Self::FaultyLeader => Some(Exception::FaultyLeader),
-            Self::Known(exception) => Some(exception),
+            Self::NoHealthyMajority | Self::ConstrainedElection | Self::FaultyLeader => {
+                Some(Exception::UnhealthyPeriod)
+            }
+            Self::Known(_) => Some(Exception::Quirk),
         }
     }
 
@@ -58,8 +55,9 @@ impl Exemption {
                 "only nodes whose logs may be outdated reached a majority".to_owned()
             }
             Self::NoMajority => "there was no connected majority".to_owned(),
-            Self::NoHealthyMajority => "every majority had a faulty node or link".to_owned(),
-            Self::UncertainMembers => "a change of members may have left no majority".to_owned(),
+            Self::NoHealthyMajority => {
+                "every majority had a faulty node or link, or an uncertain member".to_owned()
+            }
             Self::FaultyLeader => "a slow or skewed node may have led or campaigned".to_owned(),
             Self::Known(limit) => format!("a known limit of the system: {}", expected.exceptions[&limit]),
         }
@@ -69,6 +67,7 @@ impl Exemption {
 /// A period in which the cluster did not serve clients, with its context.
 pub(crate) struct Outage<'a> {
     pub(crate) evidence: &'a Evidence,
+    pub(crate) health: &'a Health<'a>,
     pub(crate) period: &'a StablePeriod,
     pub(crate) majority: Option<BTreeSet<NodeId>>,
     pub(crate) from: Time,
@@ -93,13 +92,11 @@ impl Outage<'_> {
                 .running
                 .iter()
                 .any(|node| period.faulty.contains(node) || period.has_impaired_link(*node));
-            if is_impaired && period.could_lead().next().is_some() {
-                return Some(Exemption::NoHealthyMajority);
-            }
-            if period.could_lead().next().is_none() && period.possible_leaders().next().is_some() {
-                return Some(Exemption::UncertainMembers);
-            }
-            return Some(Exemption::NoMajority);
+            let is_unhealthy = match period.could_lead().next() {
+                Some(_) => is_impaired,
+                None => period.possible_leaders().next().is_some(),
+            };
+            return Some(if is_unhealthy { Exemption::NoHealthyMajority } else { Exemption::NoMajority });
         };
         let hangs =
             |delay_ms: u64| delay_ms.saturating_mul(1_000_000) >= self.election.saturating_mul(HANG_TIMEOUTS);
@@ -121,9 +118,9 @@ impl Outage<'_> {
                 }
             }
         }
-        let applies = |limit: &&Exception| match limit {
-            Exception::PartialPartition => period.is_partially_partitioned(),
-            Exception::FaultyDisk => period.disks.keys().any(|node| period.running.contains(node)),
+        let applies = |limit: &&Quirk| match limit {
+            Quirk::PartialPartition => period.is_partially_partitioned(),
+            Quirk::FaultyDisk => period.disks.keys().any(|node| period.running.contains(node)),
             _ => false,
         };
         self.evidence.expectations.exceptions.keys().find(applies).map(|&limit| Exemption::Known(limit))
@@ -165,17 +162,12 @@ impl Outage<'_> {
 
     /// Returns whether the traces do not show the log of the node, and a fault has recently kept entries from it.
     fn may_be_behind(&self, node: NodeId) -> bool {
-        let recently = self.period.from.saturating_sub(self.election.saturating_mul(CATCH_UP_TIMEOUTS));
-        let hinders = |effect: &FaultEffect| {
-            [&effect.down, &effect.stopped, &effect.impaired, &effect.faulty_disk]
-                .iter()
-                .any(|nodes| nodes.contains(&node))
-                || effect.cut.iter().any(|&(from, to)| from == node || to == node)
+        let recently = Window::ending(self.period.from, self.election.saturating_mul(CATCH_UP_TIMEOUTS));
+        let hinders = |Episode { impact, .. }: &Episode| {
+            impact.affects_node(node)
+                || self.evidence.expectations.nodes.iter().any(|&other| impact.affects_packets(node, other))
         };
-        !self.evidence.expectations.trace_coverage.is_everything()
-            && disturbances(self.evidence)
-                .iter()
-                .any(|fault| fault.touches(recently, self.period.from) && hinders(&fault.effect))
+        !self.evidence.is_traced() && self.health.in_force(recently).any(hinders)
     }
 
     fn leaders(&self) -> Vec<LeadershipInterval> {

@@ -157,12 +157,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             valid,
         )
     };
-    let mut finding = finding.excusing(Exception::RecoveryUnderOverload, extended);
+    let mut finding = finding.excusing(Exception::Load, extended);
     if let Some(node) = only_writer {
         let missing = format!("before the first fault, only {node} accepted writes");
-        finding = finding
-            .without("every node accepts writes again", &missing)
-            .excusing(Exception::OnlyLeaderWrites, 1);
+        finding = finding.without("every node accepts writes again", &missing);
     }
     if !dead.is_empty() {
         finding = finding.without("every node recovers", &format!("{} ended after the heal", names(&dead)));

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use evidence::connectivity::{StablePeriod, stable_periods};
+use evidence::connectivity::StablePeriod;
 use evidence::disturbance::{disturbances, until_healed};
 use evidence::history::{Completion, NodeId, OpKind, Operation, Phase, Time, is_update, is_write};
 use evidence::overload::{counted, counted_between, was_severe};
 use evidence::text::{joined, seconds};
-use evidence::{Evidence, MajorityService, TimeLimit};
+use evidence::timeline::Health;
+use evidence::{Evidence, Exception, MajorityService, TimeLimit};
 
 use crate::finding::{Anomaly, AnomalyKind, Stall};
 use crate::liveness::exemption::{Exemption, Outage};
@@ -21,6 +22,7 @@ const USUAL_TIMES: ClientTimes = ClientTimes { answer: 1000 * MILLISECOND, timeo
 /// The data and the time limits for checking the service to clients.
 pub(crate) struct Service<'a> {
     evidence: &'a Evidence,
+    health: Health<'a>,
     times: ClientTimes,
     /// Requests that were not served promptly, in the order of their invocation.
     late: Vec<&'a Operation>,
@@ -30,8 +32,8 @@ pub(crate) struct Service<'a> {
     pub(crate) overloaded: Option<String>,
     /// The lengths of the outages above the limit, for each exemption that applied.
     pub(crate) exempted: BTreeMap<Exemption, Vec<Time>>,
-    /// The number of outages that were within the limit only because it was extended.
-    pub(crate) extended: usize,
+    /// The excuse of each outage that was within the limit only because it was extended.
+    pub(crate) extended: Vec<Exception>,
 }
 
 impl<'a> Service<'a> {
@@ -47,12 +49,13 @@ impl<'a> Service<'a> {
         let late = operations.filter(|operation| !times.is_served(operation)).collect();
         Self {
             evidence,
+            health: Health::of(evidence),
             times,
             late,
             anomalies: Vec::new(),
             overloaded: None,
             exempted: BTreeMap::new(),
-            extended: 0,
+            extended: Vec::new(),
         }
     }
 
@@ -78,7 +81,7 @@ impl<'a> Service<'a> {
             |period: &&StablePeriod| period.settled && period.from >= began && period.until <= healed;
         let mut judged = 0;
         let usual = planned.total();
-        for period in stable_periods(evidence, usual).iter().filter(driven) {
+        for period in self.health.periods(usual).iter().filter(driven) {
             let majority = period.connected_majority().or_else(|| period.star());
             let must_serve = |node: NodeId| {
                 period.serves(node)
@@ -91,8 +94,15 @@ impl<'a> Service<'a> {
             let gap = self.times.longest_gap(updates, &served, (period.from, period.until));
             let terms = planned.in_period(period, majority.as_ref(), &faults, began, self.delay(period));
             let limit = terms.total();
-            if majority.is_some() && gap.is_some_and(|gap| usual < gap.length() && gap.length() <= limit) {
-                self.extended += 1;
+            if let Some(gap) =
+                gap.filter(|gap| majority.is_some() && usual < gap.length() && gap.length() <= limit)
+            {
+                let without_load = planned.in_period(period, majority.as_ref(), &faults, began, 0).total();
+                self.extended.push(if gap.length() > without_load {
+                    Exception::Load
+                } else {
+                    Exception::UnhealthyPeriod
+                });
             }
             let gap = gap.filter(|gap| gap.length() > limit);
             let mut requested = history.operations().iter().filter(is_due).map(|update| update.invoked_at);
@@ -100,7 +110,15 @@ impl<'a> Service<'a> {
             // If requests are rare, there may be neither a gap nor a success.
             let is_served = served.iter().any(|at| (period.from..=period.until).contains(at));
             let (from, until) = gap.map_or((period.from, period.until), |known| (known.from, known.until));
-            let outage = Outage { evidence, period, majority, from, until, election: self.times.answer };
+            let outage = Outage {
+                evidence,
+                health: &self.health,
+                period,
+                majority,
+                from,
+                until,
+                election: self.times.answer,
+            };
             match (outage.exemption(), gap) {
                 (Some(exemption), Some(_)) => {
                     self.exempted.entry(exemption).or_default().push(until - from);
@@ -174,7 +192,7 @@ impl<'a> Service<'a> {
                 groups.entry((operation.op.kind(), node)).or_default().push(operation);
             }
         }
-        let connectivity = stable_periods(self.evidence, limit);
+        let connectivity = self.health.periods(limit);
         for ((kind, node), requests) in groups {
             let served = self.served(|operation| operation.node == Some(node) && operation.op.kind() == kind);
             let periods = connectivity.iter().filter(|period| period.must_serve(node));

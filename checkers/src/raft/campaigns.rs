@@ -8,12 +8,13 @@ use evidence::disturbance::disturbances;
 use evidence::history::trace::{Place, Role, Term, TraceEvent};
 use evidence::history::{NodeId, Time};
 use evidence::restorations::clusters;
-use evidence::{Evidence, Exception};
+use evidence::{Evidence, Exception, Quirk};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Separates the campaigns that follow an election timeout from those of the boot and of transfers, which need no PreVotes.
 pub(super) struct Campaigns {
     booted_at: Time,
+    has_late_founders: bool,
     /// The terms in which a log shows a transfer, each with the successor.
     transfers: BTreeSet<(Term, NodeId)>,
     /// The terms whose leader was asked to hand over, with the time of the request. A request without a response may take effect at any
@@ -42,7 +43,8 @@ impl Campaigns {
                 }
             }
         }
-        Self { booted_at: booted_at(run.evidence), transfers, requests }
+        let has_late_founders = run.evidence.expectations.declares(Quirk::LateFounder);
+        Self { booted_at: booted_at(run.evidence), has_late_founders, transfers, requests }
     }
 
     /// Whether the step is a campaign after the boot, for which no log shows a transfer to this node.
@@ -55,11 +57,11 @@ impl Campaigns {
 
     /// Returns why such a campaign is not judged.
     pub(super) fn exception(&self, step: &NodeStep<'_>) -> Option<Exception> {
-        if step.term <= 1 {
-            return Some(Exception::LateFounder);
+        if step.term <= 1 && self.has_late_founders {
+            return Some(Exception::Quirk);
         }
         let is_requested = self.requests.iter().any(|&(term, at)| term + 1 == step.term && at <= step.at);
-        is_requested.then_some(Exception::RequestedTransfer)
+        is_requested.then_some(Exception::UnhealthyPeriod)
     }
 }
 

@@ -3,11 +3,12 @@
 //! The end of a run does not show this, because a promotion, an election or a restart often repairs such a member. The
 //! limit is long enough for real processes, and the indexes come from a trace or from status responses.
 
-use evidence::connectivity::{StablePeriod, stable_periods};
+use evidence::connectivity::StablePeriod;
 use evidence::history::trace::{LogIndex, Place, Trace, TraceEvent};
 use evidence::history::{NodeId, Phase, Time};
 use evidence::overload::counted_between;
 use evidence::text::seconds;
+use evidence::timeline::Health;
 use evidence::{Evidence, receipts};
 
 use super::Anomalies;
@@ -46,7 +47,7 @@ pub(super) fn judge<'a>(evidence: &'a Evidence, anomalies: &mut Anomalies<'a>) -
         return 0;
     }
     let limit = limit(evidence);
-    let mut periods = stable_periods(evidence, limit);
+    let mut periods = Health::of(evidence).periods(limit);
     periods.retain(|period| period.settled && began <= period.from && period.until <= healed);
     if periods.is_empty() {
         return 0;

@@ -9,9 +9,10 @@ use evidence::connectivity::{Configurations, possible_voters};
 use evidence::history::trace::TraceEvent;
 use evidence::history::{NodeId, Time};
 use evidence::text::{count, names, seconds};
+use evidence::timeline::Window;
 use evidence::{Evidence, Exception, TraceCoverage};
 
-use super::conditions::{Conditions, Window};
+use super::conditions::Conditions;
 use super::steps::{NodeSteps, StepKind, Tenure};
 use super::voters::{NOT_FIXED, fixed_voters};
 use super::{Anomalies, when, without_settings};
@@ -58,7 +59,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         anomalies.add_text(AnomalyKind::LeaderWithoutAQuorum, Some(period.until), &places, text);
     }
     let excused = run.leaders_that_stay(limit(run) + run.election).saturating_sub(anomalies.found);
-    anomalies.excuse(Exception::UnsteadyLeader, excused);
+    anomalies.excuse(Exception::UnhealthyPeriod, excused);
     let leaders = run.steps().tenures.len();
     let valid = format!("{}, none for too long without a majority", count(leaders, "leader"));
     let missing = format!("no leader without another fault was cut off for {}", seconds(limit(run)));

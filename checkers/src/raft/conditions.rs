@@ -1,26 +1,20 @@
 //! What the faults of a run allow a checker to assume about the timers of nodes and about their messages.
 //!
-//! Every answer errs on the side of the system under test. A fault *may* act from the start of its injection until some
-//! time after its heal. It *certainly* acts only from the end of its injection to the start of its heal.
+//! [`Health`] says when a fault *may* have acted. This file adds what the traces show, and when a fault has *certainly* acted:
+//! from the end of its injection to the start of its heal. Every answer errs on the side of the system under test.
 
 use std::cell::OnceCell;
 
-use evidence::connectivity::{is_slight, stable_periods};
-use evidence::disturbance::{Disturbance, disturbances};
+use evidence::disturbance::Disturbance;
 use evidence::history::trace::{Trace, TraceEvent, TraceLine};
 use evidence::history::{Event, FaultPhase, NodeId, Operation, Phase, Time};
+use evidence::timeline::{Episode, Health, Window};
 use evidence::{Evidence, RaftSettings, gaps};
 
 use super::steps::{ClusterSteps, NodeStep, StepKind, Tenure};
 
 pub(super) const MILLISECOND: Time = 1_000_000;
 pub(super) const SECOND: Time = 1000 * MILLISECOND;
-
-/// In a simulated run, nodes have reconnected and held messages have arrived this long after a heal or a boot.
-const RECONNECT: Time = SECOND;
-
-/// The longest time by which a fault delays a message or a sync.
-const DELAY_MAX: Time = 10 * SECOND;
 
 /// The minimum slack of a run on real processes: a machine that stands still for a third of it is [noticed](Conditions::is_steady).
 const REAL_SLACK_MIN: Time = 10 * SECOND;
@@ -31,20 +25,7 @@ pub(super) fn has_all_faults(evidence: &Evidence) -> bool {
     has(Phase::Recovery) || !has(Phase::Drive)
 }
 
-/// A period on the clock of the history, including both ends.
-#[derive(Clone, Copy)]
-pub(super) struct Window {
-    pub(super) from: Time,
-    pub(super) until: Time,
-}
-
-impl Window {
-    pub(super) fn ending(until: Time, length: Time) -> Self {
-        Self { from: until.saturating_sub(length), until }
-    }
-}
-
-/// The timing and the faults of a run. Faults and steps are computed when they are first needed.
+/// The timing and the faults of a run. The steps are computed when they are first needed.
 pub(super) struct Conditions<'a> {
     pub(super) evidence: &'a Evidence,
     pub(super) settings: RaftSettings,
@@ -56,8 +37,7 @@ pub(super) struct Conditions<'a> {
     /// How many times faster than real time the timers of the nodes run.
     pub(super) speed: Time,
     steps: OnceCell<ClusterSteps<'a>>,
-    /// Each fault with its [aftermath](Self::aftermath).
-    faults: OnceCell<Vec<(Time, Disturbance)>>,
+    pub(super) health: Health<'a>,
 }
 
 impl<'a> Conditions<'a> {
@@ -90,13 +70,18 @@ impl<'a> Conditions<'a> {
             speed,
             slack,
             steps: OnceCell::new(),
-            faults: OnceCell::new(),
+            health: Health::of(evidence),
         })
+    }
+
+    /// Whether the load of the machine can make a node late.
+    pub(super) fn is_in_real_time(&self) -> bool {
+        !self.settings.simulated && !self.settings.stepped
     }
 
     /// Whether timers are exact and never late, as in a simulated or stepped run of raft-kv.
     pub(super) fn is_exact(&self) -> bool {
-        (self.settings.simulated || self.settings.stepped) && !self.settings.approximate
+        !self.is_in_real_time() && !self.settings.approximate
     }
 
     /// Whether nothing is later than the slack unless a fault explains it, so that one late timer is a proof.
@@ -106,7 +91,7 @@ impl<'a> Conditions<'a> {
 
     /// Returns whether faults separated a leader without other faults from the majority for longer than `length`.
     pub(super) fn isolates_leader(&self, length: Time) -> bool {
-        stable_periods(self.evidence, length).iter().any(|period| {
+        self.health.periods(length).iter().any(|period| {
             // The injection of a fault ends shortly after it has begun to act.
             let from = period.from.saturating_sub(self.election);
             let until = period.from;
@@ -123,7 +108,7 @@ impl<'a> Conditions<'a> {
 
     /// Returns how many leaders kept their role for longer than `length` of a period in which they had no majority.
     pub(super) fn leaders_that_stay(&self, length: Time) -> usize {
-        let periods = stable_periods(self.evidence, length);
+        let periods = self.health.periods(length);
         let stays = |tenure: &&Tenure<'_>| {
             let leader = tenure.leader();
             periods.iter().any(|period| {
@@ -160,50 +145,18 @@ impl<'a> Conditions<'a> {
 
     /// Returns the faults that may act at some time in the period.
     pub(super) fn faults(&self, period: Window) -> impl Iterator<Item = &Disturbance> {
-        let all = self.faults.get_or_init(|| {
-            let all = disturbances(self.evidence);
-            let aftermaths: Vec<Time> = all.iter().map(|fault| self.aftermath(fault, &all)).collect();
-            aftermaths.into_iter().zip(all).collect()
-        });
-        all.iter()
-            .filter(move |(aftermath, fault)| {
-                fault.touches(period.from.saturating_sub(*aftermath), period.until)
-            })
-            .map(|(_, fault)| fault)
-    }
-
-    /// Returns for how long a fault may still act after its heal.
-    fn aftermath(&self, fault: &Disturbance, all: &[Disturbance]) -> Time {
-        // In a simulated run, a heal also ends the syncs that the fault delays.
-        let delays = !fault.effect.impaired.is_empty()
-            || !(self.settings.simulated || fault.effect.faulty_disk.is_empty());
-        // The delays of overlapping faults add up.
-        let overlapping = all.iter().filter(|other| {
-            !other.effect.impaired.is_disjoint(&fault.effect.impaired)
-                && other.touches(fault.began, fault.ended.unwrap_or(Time::MAX))
-        });
-        let aftermath =
-            if delays { DELAY_MAX / self.speed * overlapping.count().max(1) as Time } else { RECONNECT };
-        // TCP and programs double the time between their attempts, so a real connection can stay silent for as long again.
-        let lasted = fault.ended.map_or(0, |ended| ended.saturating_sub(fault.began));
-        if self.settings.simulated { aftermath } else { aftermath.saturating_add(lasted) }
+        self.health.acting(period).map(|episode| &episode.fault)
     }
 
     /// Returns whether the node ran during the whole period, with timers and a disk that were on time.
     pub(super) fn is_steady(&self, node: NodeId, period: Window) -> bool {
         let Some(steps) = self.steps().node(node) else { return false };
-        let from = period.from.saturating_sub(RECONNECT);
+        let from = period.from.saturating_sub(self.health.settling);
         let restarts = |step: &NodeStep<'_>| matches!(step.kind, StepKind::Boot { .. } | StepKind::Exit);
         steps.before(from).is_some_and(|step| step.kind != StepKind::Exit)
             && !steps.between(from, period.until).iter().any(restarts)
-            && !self.faults(period).any(|fault| affects_node(fault, node) && !self.is_negligible(fault))
+            && self.health.is_node_healthy(node, period)
             && !self.may_have_stalled(period)
-    }
-
-    /// Returns whether the fault only causes a delay that the slack covers many times.
-    fn is_negligible(&self, fault: &Disturbance) -> bool {
-        self.slack > self.election
-            && fault.effect.delay().is_some_and(|delay| is_slight(delay, self.election))
     }
 
     /// Returns whether the whole machine may have stood still, because no client invoked an operation for a long time.
@@ -211,8 +164,7 @@ impl<'a> Conditions<'a> {
         let mut last = period.from;
         let mut times =
             self.operations(period).iter().map(|operation| operation.invoked_at).chain([period.until]);
-        !self.settings.simulated
-            && !self.settings.stepped
+        self.is_in_real_time()
             && times.any(|at| at.saturating_sub(std::mem::replace(&mut last, at)) > self.slack / 3)
     }
 
@@ -226,7 +178,7 @@ impl<'a> Conditions<'a> {
                 steps.all(|step| step.voters.contains(&peer))
             })
         };
-        !self.faults(period).any(|fault| affects_link(fault, one, other))
+        self.health.is_link_healthy(one, other, period)
             && [(one, other), (other, one)]
                 .into_iter()
                 .all(|(node, peer)| knows(node, peer) && self.is_steady(node, period))
@@ -235,17 +187,17 @@ impl<'a> Conditions<'a> {
     /// Returns whether no fault has affected two nodes or the link between them since an election timeout before the period.
     /// A connection may still be late, so one such period proves nothing.
     pub(super) fn seem_connected(&self, one: NodeId, other: NodeId, period: Window) -> bool {
-        let is_recent =
-            |fault: &&Disturbance| fault.touches(period.from.saturating_sub(self.election), period.until);
-        !self.faults(period).filter(is_recent).any(|fault| affects_link(fault, one, other))
+        let recently = Window { from: period.from.saturating_sub(self.election), ..period };
+        !self.health.in_force(recently).any(|episode| episode.impact.affects_link(one, other))
     }
 
     /// Returns whether a message that `from` sent long before may arrive at the steady node `to` in the period.
     pub(super) fn may_arrive_late(&self, from: NodeId, to: NodeId, period: Window) -> bool {
-        self.faults(period).any(|fault| {
+        self.health.acting_on_connections(period).any(|Episode { fault, impact, .. }| {
             let resumes =
                 fault.effect.stopped.contains(&from) && fault.ended.is_some_and(|end| end <= period.until);
-            resumes || fault.effect.impaired.contains(&from) || cuts(fault, from, to)
+            let is_slow = fault.effect.impaired.contains(&from) && impact.affects_node(from);
+            resumes || is_slow || impact.affects_packets(from, to)
         })
     }
 
@@ -256,9 +208,8 @@ impl<'a> Conditions<'a> {
             fault.effect.cut.contains(&(from, to)) && self.certain_since(fault, period).is_some()
         };
         if self.faults(period).any(is_cut) {
-            return !self
-                .faults(period)
-                .any(|fault| fault.effect.impaired.contains(&from) && !self.is_negligible(fault));
+            // A cut does not stop the packets that are already on their way.
+            return !self.health.acting(period).any(|episode| episode.impact.slow.contains(&(from, to)));
         }
         self.is_halted(from, period) && !self.may_arrive_late(from, to, period)
     }
@@ -300,27 +251,4 @@ impl<'a> Conditions<'a> {
         let lasts = healed.into_iter().chain(fault.ended).all(|end| period.until < end);
         (fault.shown && since <= period.from && lasts).then_some(since)
     }
-}
-
-/// Returns whether a fault can lose or delay the messages between two nodes.
-pub(super) fn affects_link(fault: &Disturbance, one: NodeId, other: NodeId) -> bool {
-    cuts(fault, one, other) || affects_node(fault, one) || affects_node(fault, other)
-}
-
-/// A cut in one direction also stops the other direction of a TCP connection.
-fn cuts(fault: &Disturbance, one: NodeId, other: NodeId) -> bool {
-    fault.effect.cut.contains(&(one, other)) || fault.effect.cut.contains(&(other, one))
-}
-
-fn affects_node(fault: &Disturbance, node: NodeId) -> bool {
-    let effect = &fault.effect;
-    let affected = [
-        &effect.down,
-        &effect.stopped,
-        &effect.skewed,
-        &effect.faulty_disk,
-        &effect.removed,
-        &effect.impaired,
-    ];
-    affected.iter().any(|nodes| nodes.contains(&node)) || (fault.nodes.contains(&node) && effect.is_empty())
 }

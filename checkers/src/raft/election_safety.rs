@@ -1,7 +1,7 @@
 //! Election safety: at most one leader can be elected in a given term (Figure 3).
 //!
 //! Two elections of the same node in one term are also a violation, because its log may have changed since the first
-//! election. But a leader may resume its term after a restart, without a campaign, as those of openraft and Redis do. And a
+//! election. But a leader may resume its term after a restart, without a campaign, if its system declares that. And a
 //! node that has discarded its Raft state on purpose may lead a term whose earlier leader no longer leads.
 //!
 //! In a system with several Raft groups, each group has its own elections and its own terms.
@@ -13,7 +13,7 @@ use evidence::history::trace::{Place, Role, Term, TraceEvent};
 use evidence::history::{NodeId, is_write};
 use evidence::restorations::clusters;
 use evidence::text::count;
-use evidence::{Evidence, Exception, TraceCoverage};
+use evidence::{Evidence, Exception, Observable, Quirk, TraceCoverage};
 
 use super::{Anomalies, when};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
@@ -44,11 +44,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     let mut anomalies = Anomalies::new(evidence);
-    anomalies.excuse(Exception::ResumedLeader, resumptions);
+    anomalies.excuse(Exception::Quirk, resumptions);
     for places in leaders.values_mut().filter(|places| places.len() > 1) {
         places.sort_by_key(Place::at_ns);
         let uses = places.chunk_by(|earlier, later| !begins_again(evidence, earlier, later));
-        anomalies.excuse(Exception::TermAfterReset, uses.clone().count() - 1);
+        anomalies.excuse(Exception::Quirk, uses.clone().count() - 1);
         *places = uses.max_by_key(|places| places.len()).unwrap_or_default().to_vec();
     }
     if leaders.is_empty() && !has_terms {
@@ -110,7 +110,12 @@ fn elections(evidence: &Evidence, has_terms: bool) -> Elections<'_> {
             _ => continue,
         };
         let key = (place.node(), group);
-        let resumed = if role == Role::Follower { None } else { restarted.remove(&key) };
+        // Where a log does not show campaigns, nothing proves a second election.
+        let expected = &evidence.expectations;
+        let may_resume = expected.declares(Quirk::ResumedLeader)
+            || group.is_some()
+            || !expected.shows(Observable::Candidate);
+        let resumed = if role == Role::Follower || !may_resume { None } else { restarted.remove(&key) };
         has_candidates |= role == Role::Candidate;
         if role == Role::Leader && resumed == Some(term) {
             resumptions += 1;

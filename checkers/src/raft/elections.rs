@@ -7,7 +7,7 @@ use evidence::history::NodeId;
 use evidence::history::trace::{Place, Role, Term, TraceEvent};
 use evidence::restorations::clusters;
 use evidence::text::{count, names};
-use evidence::{Evidence, Exception, Observable, TraceCoverage, gaps};
+use evidence::{Evidence, Exception, Observable, Quirk, TraceCoverage, gaps};
 use std::collections::BTreeSet;
 
 use super::campaigns::{Campaign, received_votes, shows_votes};
@@ -213,8 +213,8 @@ fn invented_votes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) {
                     && !votes.contains(&(candidate, term, candidate))
                     && !votes.contains(&(place.node(), term, candidate)) =>
             {
-                if is_restored(place, term) {
-                    anomalies.excuse(Exception::RestoredVote, 1);
+                if evidence.expectations.declares(Quirk::RestoredVote) && is_restored(place, term) {
+                    anomalies.excuse(Exception::Quirk, 1);
                     continue;
                 }
                 let what = format!(
@@ -232,7 +232,7 @@ fn invented_votes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) {
                     && votes.iter().any(|(node, _, candidate)| *node == voter && node != candidate)
                 {
                     if evidence.of_node(voter).any(has_ended) {
-                        anomalies.excuse(Exception::VoteBeforeExit, 1);
+                        anomalies.excuse(Exception::UnhealthyPeriod, 1);
                         continue;
                     }
                     let what =

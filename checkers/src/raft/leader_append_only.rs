@@ -9,7 +9,7 @@
 use evidence::history::Time;
 use evidence::history::trace::{Place, Role, Term, TraceEvent};
 use evidence::text::count;
-use evidence::{Evidence, Exception, Observable, TraceCoverage};
+use evidence::{Evidence, Exception, Observable, Quirk, TraceCoverage};
 
 use super::log_view::{Attachment, LogView};
 use super::{Anomalies, NO_TRUNCATION};
@@ -43,8 +43,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 leads = None;
             } else if let Some((term, began)) = leads {
                 if let Some(change) = change(&log, event) {
-                    if !evidence.is_traced() && has_successor(evidence, place, term) {
-                        anomalies.excuse(Exception::LateStepDown, 1);
+                    if evidence.expectations.declares(Quirk::LateStepDown)
+                        && has_successor(evidence, place, term)
+                    {
+                        anomalies.excuse(Exception::Quirk, 1);
                         continue;
                     }
                     let what = format!("{change} while it was leader of term {term}");

@@ -3,16 +3,16 @@
 //! Mistakes in PreVote never violate safety. They depose working leaders or delay elections. Traces contain neither
 //! heartbeats nor the arrival of messages, so most rules apply only if [`Conditions`] rules out other explanations.
 
-use evidence::disturbance::Disturbance;
 use evidence::history::trace::{PreVoteAnswer, Role, Term, TraceEvent};
 use evidence::history::{NodeId, Time};
 use evidence::text::{count, names, seconds};
-use evidence::{Evidence, Exception, Observable, TraceCoverage};
+use evidence::timeline::{Episode, Window};
+use evidence::{Evidence, Exception, Observable, Quirk, TraceCoverage};
 use std::collections::BTreeSet;
 
 use super::campaigns::Campaigns;
 use super::check_quorum::lacking_voters;
-use super::conditions::{Conditions, MILLISECOND, Window, affects_link};
+use super::conditions::{Conditions, MILLISECOND};
 use super::repeated::Repeated;
 use super::steps::{NodeStep, Reason, StepKind};
 use super::voters::{booted_at, while_fixed};
@@ -48,7 +48,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         anomalies: Anomalies::new(evidence),
         has_all_answers: evidence.is_traced() && !run.settings.approximate,
         unrequested: Campaigns::of(run),
-        seeking: Repeated::default(),
+        seeking: Repeated { is_proven: !run.is_in_real_time(), ..Repeated::default() },
         former: Repeated::default(),
     };
     // The clauses about answers are those of libraries that log their grants, and whose followers log their terms.
@@ -83,8 +83,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     let PreVoteRules { mut anomalies, seeking, former, .. } = judge;
-    seeking.report(AnomalyKind::PreVoteRefusedWithoutALeader, &mut anomalies);
-    former.report(AnomalyKind::PreVoteRefusedWithoutALeader, &mut anomalies);
+    seeking.report(AnomalyKind::PreVoteRefusedWithoutALeader, Exception::Load, &mut anomalies);
+    former.report(AnomalyKind::PreVoteRefusedWithoutALeader, Exception::Load, &mut anomalies);
     // For a trace, the checker `elections` has this clause without its tolerance.
     if !evidence.is_traced() {
         terms(run, &mut anomalies);
@@ -161,7 +161,7 @@ impl<'a> PreVoteRules<'_, 'a> {
                         format!("campaigned in term {} without a PreVote round or a transfer", step.term);
                     self.anomalies.add(AnomalyKind::CampaignWithoutPreVote, step.place, &what, &[]);
                 } else {
-                    self.anomalies.excuse(Exception::UnloggedTransfer, 1);
+                    self.anomalies.excuse(Exception::Quirk, 1);
                 }
             }
         }
@@ -178,8 +178,11 @@ impl<'a> PreVoteRules<'_, 'a> {
             _ => None,
         }));
         if !granted.is_empty() && !step.has_majority(|voter| voter == node.id || granted.contains(&voter)) {
-            if run.faults(Window::ending(step.at, run.election)).any(|fault| fault.fault == "hold") {
-                return anomalies.excuse(Exception::SampledLog, 1);
+            // Under a `hold`, many rounds fall into one second of the logger.
+            if run.evidence.expectations.declares(Quirk::SampledLog)
+                && run.faults(Window::ending(step.at, run.election)).any(|fault| fault.fault == "hold")
+            {
+                return anomalies.excuse(Exception::Quirk, 1);
             }
             let granted = names(&Vec::from_iter(granted));
             let what = format!(
@@ -206,7 +209,7 @@ impl<'a> PreVoteRules<'_, 'a> {
         let is_recent = |grant: &NodeStep<'_>| grant.at + run.slack >= round.at;
         let may_be_delayed = |grant: &NodeStep<'_>| {
             let flight = Window { from: grant.at, until: grant.at + run.slack };
-            run.faults(flight).any(|fault| affects_link(fault, grant.place.node(), candidate))
+            !run.health.is_link_healthy(grant.place.node(), candidate, flight)
         };
         let has_recent = |voter| voter == candidate || latest(voter).is_some_and(is_recent);
         let has_delayed = |voter| {
@@ -217,7 +220,7 @@ impl<'a> PreVoteRules<'_, 'a> {
             return;
         }
         if step.has_majority(|voter| has_recent(voter) || has_delayed(voter)) {
-            return self.anomalies.excuse(Exception::DelayedPreVote, 1);
+            return self.anomalies.excuse(Exception::UnhealthyPeriod, 1);
         }
         let (kind, flaw) = if step.has_majority(|voter| voter == candidate || latest(voter).is_some()) {
             (AnomalyKind::CampaignWithStalePreVotes, "with PreVotes of earlier rounds".to_owned())
@@ -244,9 +247,7 @@ impl<'a> PreVoteRules<'_, 'a> {
             && let (Role::Follower, Some(contact)) = (step.role, step.progress)
             && let age = step.place.at_ns().saturating_sub(contact.at_ns())
             && age < run.election / 2
-            && !run
-                .faults(Window::ending(step.at, age))
-                .any(|fault| fault.effect.skewed.contains(&contact.node()))
+            && !run.health.is_skewed(contact.node(), Window::ending(step.at, age))
         {
             let what = format!(
                 "granted a PreVote to {candidate} only {} ms after a message from its leader",
@@ -292,12 +293,16 @@ impl<'a> PreVoteRules<'_, 'a> {
             .iter()
             .find(|tenure| tenure.leader() == candidate && tenure.elected.term == step.term);
         let Some(since) = led.map(Tenure::until) else { return };
-        let may_delay = |fault: &Disturbance| {
-            fault.touches(since, step.at) && (fault.nodes != [candidate] || fault.effect.down.is_empty())
+        let node = step.place.node();
+        let period = Window { from: since, until: step.at };
+        // A leader that was killed sends nothing late. Any other fault between the two may have held back a heartbeat.
+        let may_delay = |Episode { fault, impact, .. }: &Episode| {
+            impact.affects_link(candidate, node)
+                && (impact.affects_node(node) || !fault.effect.down.contains(&candidate))
         };
         if step.role != Role::Follower
             || step.at.saturating_sub(since) < run.election * 12 / 10
-            || run.faults(Window { from: since, until: step.at }).any(may_delay)
+            || run.health.in_force(period).any(may_delay)
         {
             return;
         }
@@ -306,7 +311,9 @@ impl<'a> PreVoteRules<'_, 'a> {
                 "refused a PreVote to {candidate} because of a live leader, although {candidate} had not led since {}",
                 seconds(since)
             );
-            self.former.wrong.insert((step.place.node(), step.term), (step.place, what));
+            self.former.is_proven |=
+                !run.is_in_real_time() && !run.health.acting_on_connections(period).any(may_delay);
+            self.former.wrong.insert((node, step.term), (step.place, what));
         } else {
             self.former.right += 1;
         }
@@ -405,13 +412,13 @@ fn terms(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
     let mut entered = Repeated::default();
     let mut begun: BTreeSet<_> =
         steps.all().filter(|step| step.role == Role::Candidate).map(|step| step.term).collect();
-    if run.evidence.expectations.exceptions.contains_key(&Exception::TermAfterResignation) {
+    if run.evidence.expectations.declares(Quirk::TermAfterResignation) {
         let next: BTreeSet<_> =
             steps.tenures.iter().map(|led| (led.leader(), led.elected.term + 1)).collect();
         for step in steps.all() {
             let has_resigned = step.role == Role::Follower && next.contains(&(step.place.node(), step.term));
             if has_resigned && matches!(step.kind, StepKind::Term { .. }) && begun.insert(step.term) {
-                anomalies.excuse(Exception::TermAfterResignation, 1);
+                anomalies.excuse(Exception::Quirk, 1);
             }
         }
     }
@@ -422,5 +429,13 @@ fn terms(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
         }
     }
     entered.right = steps.tenures.iter().filter(|tenure| !begun.contains(&tenure.elected.term)).count();
-    entered.report(AnomalyKind::TermWithoutACandidate, anomalies);
+    // A node can end after it has stored its term, and before it has logged its campaign.
+    let first_exit = steps.all().filter(|step| step.kind == StepKind::Exit).map(|step| step.at).min();
+    entered.is_proven = !run.is_in_real_time()
+        && entered.right == 0
+        && entered.wrong.values().any(|(place, _)| {
+            (booted_at(run.evidence)..first_exit.unwrap_or(Time::MAX)).contains(&run.evidence.time(*place))
+        });
+    let excuse = if run.is_in_real_time() { Exception::Load } else { Exception::UnhealthyPeriod };
+    entered.report(AnomalyKind::TermWithoutACandidate, excuse, anomalies);
 }

@@ -5,10 +5,11 @@
 
 use evidence::history::trace::{PreVoteAnswer, Role, TraceEvent};
 use evidence::text::{count, names, seconds};
+use evidence::timeline::Window;
 use evidence::{Evidence, TraceCoverage};
 
 use super::check_quorum::lacking_voters;
-use super::conditions::{Conditions, Window};
+use super::conditions::Conditions;
 use super::steps::{NodeSteps, StepKind};
 use super::{Anomalies, without_settings};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
@@ -77,7 +78,7 @@ fn restarts(run: &Conditions<'_>, node: &NodeSteps<'_>, anomalies: &mut Anomalie
             node.between(period.from, period.until).iter().filter(|step| step.role == Role::Follower);
         if let Some(grant) =
             steps.find(|step| matches!(step.kind, StepKind::Answer { answer: PreVoteAnswer::Granted, .. }))
-            && !run.faults(period).any(|fault| fault.effect.skewed.contains(&node.id))
+            && !run.health.is_skewed(node.id, period)
         {
             let what = "granted a PreVote, although a lease that it had extended before its restart could still be valid";
             let proof = [(boot.place, "restarted".to_owned())];

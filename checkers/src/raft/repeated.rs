@@ -1,4 +1,5 @@
-//! On real processes, load can explain any single timeout. So a clause about timers reports only what happens again and again.
+//! In real time, load can explain any single timeout. So a rule about timers reports only what happens again and again there.
+//! In stepped or simulated time, one violation in a healthy period is a proof.
 
 use crate::finding::AnomalyKind;
 use crate::raft::Anomalies;
@@ -15,31 +16,34 @@ const REPETITIONS: usize = 3;
 pub(super) struct Repeated<'a, K> {
     pub(super) wrong: BTreeMap<K, (Place<'a>, String)>,
     pub(super) right: usize,
+    /// Whether one of the violations has no other explanation.
+    pub(super) is_proven: bool,
 }
 
 impl<K> Default for Repeated<'_, K> {
     fn default() -> Self {
-        Self { wrong: BTreeMap::new(), right: 0 }
+        Self { wrong: BTreeMap::new(), right: 0, is_proven: false }
     }
 }
 
 impl<K> Repeated<'_, K> {
     /// The number of violations from which they are reported. Load hits correct steps too, so they must be two thirds of all events.
     pub(super) fn threshold(&self) -> usize {
-        REPETITIONS.max(2 * self.right + 1)
+        if self.is_proven { 1 } else { REPETITIONS.max(2 * self.right + 1) }
     }
 
-    /// Adds one anomaly with the first violations, if they far outnumber the other events. Otherwise, counts them.
-    pub(super) fn report(self, kind: AnomalyKind, anomalies: &mut Anomalies<'_>) {
+    /// Adds one anomaly with the first violations, if they far outnumber the other events. Otherwise, counts them as `excuse`.
+    pub(super) fn report(self, kind: AnomalyKind, excuse: Exception, anomalies: &mut Anomalies<'_>) {
         let threshold = self.threshold();
         let mut wrong = Vec::from_iter(self.wrong.into_values());
         wrong.sort_by_key(|(place, _)| place.at_ns());
         if wrong.len() >= threshold {
-            let (last, what) = &wrong[REPETITIONS - 1];
+            let shown = wrong.len().min(REPETITIONS);
+            let (last, what) = &wrong[shown - 1];
             let what = format!("{what}; this happened {}", count(wrong.len(), "time"));
-            anomalies.add(kind, *last, &what, &wrong[..REPETITIONS - 1]);
+            anomalies.add(kind, *last, &what, &wrong[..shown - 1]);
         } else {
-            anomalies.excuse(Exception::UnrepeatedViolation, wrong.len());
+            anomalies.excuse(excuse, wrong.len());
         }
     }
 }

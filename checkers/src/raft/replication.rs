@@ -9,10 +9,11 @@ use evidence::history::{Phase, Time};
 use evidence::overload::counted_between;
 use evidence::restorations::{clusters, restorations};
 use evidence::text::{count, names, seconds};
+use evidence::timeline::Window;
 use evidence::{Evidence, Observable, receipts};
 use std::collections::BTreeMap;
 
-use super::conditions::{Conditions, Window};
+use super::conditions::Conditions;
 use super::steps::{NodeSteps, Tenure};
 use super::{Anomalies, catch_up, when};
 use crate::UnknownReason;

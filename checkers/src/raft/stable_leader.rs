@@ -6,10 +6,11 @@
 
 use evidence::history::trace::{Place, PreVoteAnswer, Term};
 use evidence::text::count;
-use evidence::{Evidence, Observable, TraceCoverage};
+use evidence::timeline::Window;
+use evidence::{Evidence, Exception, Observable, TraceCoverage};
 
 use super::campaigns::Campaigns;
-use super::conditions::{Conditions, Window};
+use super::conditions::Conditions;
 use super::repeated::Repeated;
 use super::steps::{NodeStep, Reason, StepKind, Tenure};
 use super::{Anomalies, NO_EXACT_TIMES, without_settings};
@@ -192,11 +193,15 @@ fn repeated_challenges(run: &Conditions<'_>) -> Finding {
             let what = format!(
                 "found support for term {term}, although {leader} led term {led} and reached a majority"
             );
+            // With PreVote, the support may be an old grant. `challenge` rules that out, and reports a single such campaign.
+            deposed.is_proven |= run.is_punctual()
+                && !run.settings.pre_vote
+                && step.has_majority(|voter| run.are_connected(leader, voter, explaining(run, step)));
             deposed.wrong.insert(led, (step.place, what));
         }
     }
     let can_fail = challenges >= deposed.threshold();
-    deposed.report(AnomalyKind::CampaignAgainstAWorkingLeader, &mut anomalies);
+    deposed.report(AnomalyKind::CampaignAgainstAWorkingLeader, Exception::Load, &mut anomalies);
     let finding = anomalies.finding(
         Opportunities::new(
             if can_fail { challenges } else { 0 },

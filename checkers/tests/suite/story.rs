@@ -26,7 +26,7 @@
 //! fault kill inject installed n1      (a partition separates these nodes from all other nodes of the story)
 //! fault partition-chain inject installed n1 n2 cut n1 n3 n3 n1   (or cuts these links, given as pairs: from, to)
 //! fault lose-majority inject installed backup 1.5 1.7 n1 n2   (the period of the backup, in seconds)
-//! fault slow-fsync inject installed delay 800 n1   (in milliseconds)
+//! fault slow-fsync inject installed delay 800 n1   (in milliseconds; for `clock-step`, the size of the step)
 //! fault delay inject installed delay 10 n1 cut n1 n2   (delays these links)
 //! fault demote inject installed n3    (makes it a learner; `remove-stale` leaves a request at a former leader)
 //! panic n1 assertion failed           (or: error n1 …, a line of its log)
@@ -304,6 +304,8 @@ impl<'a> StoryLine<'a> {
                 };
                 if fault == "delay" {
                     effect.packet_delay_ms = delay_ms;
+                } else if fault == "clock-step" {
+                    effect.clock_step_ms = delay_ms;
                 } else {
                     effect.sync_delay_ms = delay_ms;
                 }

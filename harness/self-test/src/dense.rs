@@ -4,7 +4,7 @@
 //! can afford schedules that are mostly useless and sometimes reach a rare state. Each run uses only a few kinds of
 //! faults, so that these kinds meet often (Groce and others, "Swarm Testing", 2012).
 
-use checkers::{Exception, MajorityService};
+use checkers::{MajorityService, Quirk};
 use harness::plan::stage::{ChosenBy, Stage, same_nodes};
 use harness::plan::{Plan, Variations};
 use nemesis::faults::{self, FAULTS, Fault, Needs, Params};
@@ -85,7 +85,7 @@ pub(crate) fn apply(plan: &mut Plan, schedule: Schedule) {
     expected.successor = false;
     expected.operation_kinds.clear();
     expected.ok_operations_min = 1;
-    if let Some(reason) = expected.exceptions.get(&Exception::PartialPartition) {
+    if let Some(reason) = expected.exceptions.get(&Quirk::PartialPartition) {
         expected.majority_service = MajorityService::NotJudged(reason.clone());
     }
 }

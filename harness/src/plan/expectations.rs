@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::spec::left_out::Omitted;
 use crate::spec::scenario::Scenario;
-use checkers::{Bound, Counter, Exception, ExpectedFault, MajorityService, ServiceTimes, TimeLimit};
+use checkers::{Bound, Counter, ExpectedFault, MajorityService, Quirk, ServiceTimes, TimeLimit};
 use nemesis::faults::BASIC_FAULTS;
 use nemesis::script::{Expectation, Line, Schedule, Script, Switch};
 use systems::Reads;
@@ -153,15 +153,13 @@ impl Plan {
         let system = self.system();
         let has_leases = self.client_options().lease.is_some();
         let Self { settings, expectations: expected, .. } = self;
-        for (&exception, declared) in &system.exceptions {
-            expected.exceptions.insert(exception, declared.reason().to_owned());
-        }
+        expected.exceptions.extend(system.quirks());
         // A named scenario exists to show the effect of these settings. Drawn faults meet it by chance.
         let is_weakened = [settings.pre_vote, settings.check_quorum].contains(&Some(false))
             && !matches!(source, FaultSource::Named(_));
         if is_weakened {
             let weakness = "without PreVote or CheckQuorum, a partial partition may prevent every election";
-            expected.exceptions.entry(Exception::PartialPartition).or_insert(weakness.to_owned());
+            expected.exceptions.entry(Quirk::PartialPartition).or_insert(weakness.to_owned());
         }
         let is_disrupted = is_weakened && settings.pre_vote == Some(false);
         let planned = system

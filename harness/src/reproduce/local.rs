@@ -78,12 +78,10 @@ pub(crate) fn localize(
         plan.expectations.observables = shown.observables;
         let exceptions = &mut plan.expectations.exceptions;
         if let Some(old) = &recorded.described {
-            exceptions.retain(|exception, _| !old.description.exceptions.contains_key(exception));
+            exceptions.retain(|exception, _| !old.description.quirks().contains_key(exception));
         }
         if let Some(new) = system.recorded() {
-            for (&exception, declared) in &new.description.exceptions {
-                exceptions.insert(exception, declared.reason().to_owned());
-            }
+            exceptions.extend(new.description.quirks());
         }
     }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use checkers::timeline::COUNTERS;
 use checkers::transactions::Level;
-use checkers::{CHECKERS, Exception};
+use checkers::{CHECKERS, Exception, Quirk};
 use harness::spec::scenario::SCENARIOS;
 use harness::workload::WORKLOADS;
 use history_import::MODELS;
@@ -149,14 +149,17 @@ fn the_book_lists_every_exception() {
     const TITLE: &str = "What the checkers excuse";
     let written = fs::read_to_string(repository().join(PAGE)).expect(PAGE);
     let before = written.split(&format!("\n## {TITLE}")).next().unwrap_or_default();
-    let rows = Exception::ALL.iter().map(|exception| {
-        let systems = if exception.must_be_declared() { "those that declare it" } else { "all" };
-        vec![code(exception), exception.about().to_owned(), systems.to_owned()]
-    });
-    let table = table(
+    let rows = Exception::ALL.iter().map(|exception| vec![code(exception), exception.about().to_owned()]);
+    let exceptions = table(
         TITLE,
-        "This table is generated from the code.",
-        head(&["exception", "what is excused", "systems"]).chain(rows),
+        "These tables are generated from the code.",
+        head(&["exception", "what is excused"]).chain(rows),
     );
-    require_generated(PAGE, &format!("{before}{table}"));
+    let rows = Quirk::ALL.iter().map(|quirk| vec![code(quirk), quirk.about().to_owned()]);
+    let quirks = table(
+        "Quirks",
+        "Each holds only for a system that declares it.",
+        head(&["quirk", "what is excused"]).chain(rows),
+    );
+    require_generated(PAGE, &format!("{before}{exceptions}{quirks}"));
 }

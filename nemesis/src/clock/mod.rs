@@ -177,6 +177,20 @@ pub enum ClockChange {
     },
 }
 
+/// Returns the size of the step of the time of day, for the effect of a fault; `None` unless all changes are steps.
+pub fn step_ms(changes: impl IntoIterator<Item = (Clock, ClockChange)>) -> Option<u64> {
+    let mut size_ms = None;
+    for (clock, change) in changes {
+        let ClockChange::Step { offset_ns } = change else { return None };
+        size_ms = size_ms.max(Some(if clock == Clock::Realtime {
+            offset_ns.unsigned_abs() / 1_000_000
+        } else {
+            0
+        }));
+    }
+    size_ms
+}
+
 /// At a higher speed, the usual timers of nodes are shorter than the kernel can wait.
 pub const SPEED_MAX: u32 = 50;
 

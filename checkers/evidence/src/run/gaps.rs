@@ -4,14 +4,14 @@
 //! So a buffer or a rotation can both invent and hide a violation. The history shows what a log must contain: a write
 //! needs a leader, an isolated follower seeks election, and a replaced leader steps down.
 
-use super::connectivity::{StablePeriod, stable_periods};
 use super::disturbance::disturbances;
 use super::overload::counted_between;
 use super::{Evidence, MajorityService, Observable, TraceCoverage};
+use crate::connectivity::StablePeriod;
 use crate::history::trace::TraceEvent;
 use crate::history::{NodeId, Operation, Time, is_write};
 use crate::text::seconds;
-use crate::timeline::{LeadershipInterval, leadership_intervals};
+use crate::timeline::{Health, LeadershipInterval, leadership_intervals};
 
 const MILLISECOND: Time = 1_000_000;
 /// The time within which a logger without a buffer passes on a line.
@@ -46,7 +46,7 @@ pub fn in_logs(evidence: &Evidence) -> Option<String> {
             .events()
             .any(|(place, event)| is_about_election(event) && evidence.time(place) > first.began)
     });
-    for period in &stable_periods(evidence, 0) {
+    for period in &Health::of(evidence).periods(0) {
         let is_uncertain =
             faults.iter().any(|fault| !fault.shown && fault.touches(period.from, period.until));
         if !period.settled || is_uncertain {

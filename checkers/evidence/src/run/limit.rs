@@ -8,8 +8,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::connectivity::StablePeriod;
 use super::disturbance::Disturbance;
+use crate::connectivity::StablePeriod;
 use crate::history::{NodeId, Time};
 use crate::text::seconds;
 

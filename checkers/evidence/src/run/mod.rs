@@ -1,7 +1,6 @@
 //! The input of the checkers: the history of a run, the traces of its nodes, and what the run was expected to
 //! exercise.
 
-pub mod connectivity;
 pub mod disturbance;
 mod exception;
 pub mod gaps;
@@ -22,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::history::trace::{Place, Trace, TraceEvent};
 use crate::history::{History, NodeId, OpKind, Time};
 use crate::text::ParseError;
-pub use exception::Exception;
+pub use exception::{Exception, Quirk};
 use level::Level;
 pub use limit::TimeLimit;
 pub use observable::Observable;
@@ -142,9 +141,9 @@ pub struct Expectations {
     pub unavailable_max_ms: Option<u64>,
     /// Whether a connected majority must serve clients, and within what time.
     pub majority_service: MajorityService,
-    /// The exceptions that the system declares, each with its reason.
+    /// The quirks that the description or the preset of its library declares, each with its reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub exceptions: BTreeMap<Exception, String>,
+    pub exceptions: BTreeMap<Quirk, String>,
     /// Which events the nodes' traces contain.
     #[serde(default, skip_serializing_if = "TraceCoverage::is_everything")]
     pub trace_coverage: TraceCoverage,
@@ -168,6 +167,11 @@ const RECOVERY_MIN_MS: u64 = 10_000;
 const FAILOVER_MIN_MS: u64 = 5000;
 
 impl Expectations {
+    /// Whether the system declares this quirk.
+    pub fn declares(&self, quirk: Quirk) -> bool {
+        self.exceptions.contains_key(&quirk)
+    }
+
     /// Returns the expectations with their times in real time, in which histories and traces are recorded.
     #[must_use]
     pub fn in_real_time(mut self) -> Self {

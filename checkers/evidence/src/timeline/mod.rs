@@ -6,9 +6,11 @@
 //!
 //! During a run, the harness feeds a timeline with what it observes, and the nemesis waits for its counters. Afterwards,
 //! [`Timeline::of`] feeds one from the evidence, for expectations, coverage, comparisons and the search. So
-//! `until truncation` in a scenario and `truncations` in a report mean the same.
+//! `until truncation` in a scenario and `truncations` in a report mean the same. [`Health`] says when nodes and links were healthy.
 
+pub mod connectivity;
 mod counters;
+mod health;
 mod leadership;
 mod recorded;
 mod state;
@@ -16,6 +18,7 @@ mod state;
 use std::collections::BTreeMap;
 
 pub use counters::{COUNTERS, Counter};
+pub use health::{Episode, Health, Impact, Window};
 pub use leadership::{LeadershipInterval, leadership_intervals};
 pub use state::{ClusterState, Moment, NodeState};
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evidence::{Observable, TraceCoverage};
+use evidence::{Observable, Quirk, TraceCoverage};
 use serde::{Deserialize, Serialize};
 
 use super::Description;
@@ -10,7 +10,7 @@ use super::actions::{Action, Steps};
 use super::pattern::Pattern;
 use super::step::Step;
 
-/// The name and the table `[leader]` of each library.
+/// The name of each library, and its preset: the fields of the table `[leader]`, and a table `[exceptions]`.
 pub const PRESETS: &[(&str, &str)] = &[
     ("etcd-raft", include_str!("presets/etcd-raft.toml")),
     ("hashicorp-raft", include_str!("presets/hashicorp-raft.toml")),
@@ -132,19 +132,30 @@ pub enum OutputStream {
     Both,
 }
 
+/// What all systems with one Raft library have in common.
+#[derive(Clone)]
+struct Preset {
+    leader: LeaderTable,
+    quirks: BTreeMap<Quirk, String>,
+}
+
+impl Preset {
+    fn of(library: &str) -> Option<Self> {
+        static PARSED: parking_lot::Mutex<BTreeMap<&str, Preset>> = parking_lot::Mutex::new(BTreeMap::new());
+        let (name, text) = PRESETS.iter().find(|(name, _)| *name == library)?;
+        let (leader, quirks) = text.split_once("\n[exceptions]\n").unwrap_or((text, ""));
+        let parse = || Self {
+            leader: toml::from_str(leader).expect("a preset is valid"),
+            quirks: toml::from_str(quirks).expect("a preset is valid"),
+        };
+        Some(PARSED.lock().entry(name).or_insert_with(parse).clone())
+    }
+}
+
 impl LeaderTable {
     /// Returns the table of a library, if there is a preset for it.
     pub(super) fn preset(library: &str) -> Option<Self> {
-        static PARSED: parking_lot::Mutex<BTreeMap<&str, LeaderTable>> =
-            parking_lot::Mutex::new(BTreeMap::new());
-        let (name, text) = PRESETS.iter().find(|(name, _)| *name == library)?;
-        Some(
-            PARSED
-                .lock()
-                .entry(name)
-                .or_insert_with(|| toml::from_str(text).expect("a preset is valid"))
-                .clone(),
-        )
+        Some(Preset::of(library)?.leader)
     }
 
     pub(super) fn status_step(&self) -> Option<&Step> {
@@ -164,6 +175,14 @@ impl LeaderTable {
 }
 
 impl Description {
+    /// Returns the quirks of the system and of its library, each with its reason.
+    pub fn quirks(&self) -> BTreeMap<Quirk, String> {
+        let of_library =
+            self.library.as_deref().and_then(Preset::of).into_iter().flat_map(|preset| preset.quirks);
+        let own = self.exceptions.iter().map(|(&quirk, declared)| (quirk, declared.reason().to_owned()));
+        of_library.chain(own).collect()
+    }
+
     /// Returns the table `[leader]`, completed by the preset of the library.
     pub(crate) fn leader_table(&self) -> Option<LeaderTable> {
         if let Some(mut table) = self.leader.clone().filter(|table| table.status.is_some()) {

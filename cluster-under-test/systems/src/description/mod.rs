@@ -5,7 +5,7 @@ pub use step::ActionError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use evidence::{Exception, TraceCoverage};
+use evidence::{Quirk, TraceCoverage};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
@@ -128,7 +128,7 @@ pub struct Description {
     pub excluded_faults: BTreeMap<String, String>,
     /// The exceptions that the checkers make only for this system.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub exceptions: BTreeMap<Exception, Declaration>,
+    pub exceptions: BTreeMap<Quirk, Declaration>,
     /// The points in the code at which a node can be made to crash.
     pub failpoints: Option<FailpointTable>,
     /// How clients send operations to a node.

@@ -1,6 +1,6 @@
 //! Checks what the types of a description do not: placeholders, ranges, and fields that depend on each other.
 
-use evidence::Exception;
+use evidence::Quirk;
 use nemesis::clock::SPEED_MAX;
 use std::fmt;
 use std::path::Path;
@@ -289,13 +289,12 @@ impl Description {
         }
         for (exception, declaration) in &self.exceptions {
             let field = &format!("exceptions.{exception}");
-            require(exception.must_be_declared(), field, "it holds for every system; remove it")?;
             require(
                 !declaration.reason().trim().is_empty(),
                 field,
                 "write why the system needs this exception",
             )?;
-            if *exception != Exception::StopOnClockSkew {
+            if *exception != Quirk::StopOnClockSkew {
                 require(declaration.log().is_none(), field, "write only the reason, without `log`")?;
                 continue;
             }

@@ -118,6 +118,7 @@ impl World {
             }
             FaultModel::Clocks(changes) => {
                 changes.iter().for_each(|&(clock, change)| machine.set_clock(clock, Some(change), shared));
+                effect.clock_step_ms = nemesis::clock::step_ms(changes.iter().copied());
                 &mut effect.skewed
             }
             FaultModel::Remove | FaultModel::Demote | FaultModel::Wipe => &mut effect.removed,

@@ -6,7 +6,7 @@ use std::process::ExitStatus;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use checkers::Exception;
+use checkers::Quirk;
 use checkers::history::{Event, ExitIntent, NodeId};
 use nemesis::cluster::{ClusterError, Processes};
 use nemesis::disk::FaultyDisk;
@@ -214,7 +214,7 @@ impl RunningCluster {
         {
             return Some(ExitIntent::Retry);
         }
-        let stop = compiled(system.exceptions.get(&Exception::StopOnClockSkew)?.log()?);
+        let stop = compiled(system.exceptions.get(&Quirk::StopOnClockSkew)?.log()?);
         // The message must be the reason for the end. An earlier warning about the clock excuses no other crash.
         let message = logged.report.as_ref().map(|(_, text)| text).or(logged.last_words.as_ref())?;
         (stop.is_match(message) && signal(status).is_none_or(|signal| signal == Signal::SIGABRT))

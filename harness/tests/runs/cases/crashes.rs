@@ -24,7 +24,7 @@ fn retries_are_counted_and_limited() {
     checkout.edit("one-kill.toml", "wait 1.8s", "");
     let text =
         checkout.run(2, &format!("{STORE} --scenario one-kill.toml --param flaw=retry --recovery-limit 60"));
-    assert!(text.contains("join-retry 1") && text.contains("after the limit of 10 retries"), "{text}");
+    assert!(text.contains("expected-exit 1") && text.contains("after the limit of 10 retries"), "{text}");
     assert_eq!(checkout.events("death").len(), 12);
 }
 
@@ -35,7 +35,7 @@ fn a_stop_on_clock_skew_is_excused_only_with_its_declared_message() {
     let checkout = Checkout::new("clock-guard");
     let store = checkout.edited("store.toml", "restart = true", "");
     for (message, status, exceptions) in
-        [("the clock is off", 0, json!({ "stop-on-clock-skew": 1 })), ("another message", 1, json!(null))]
+        [("the clock is off", 0, json!({ "expected-exit": 1 })), ("another message", 1, json!(null))]
     {
         let declared =
             format!("[exceptions]\nstop-on-clock-skew = {{ reason = 'leases need it', log = '{message}' }}");

@@ -12,6 +12,7 @@ use crate::common::{Scratch, shown};
 mod clocks;
 mod crashes;
 mod damage;
+mod excuses;
 mod fallback;
 mod liveness;
 mod logs;

@@ -221,7 +221,9 @@ fn every_clock_fault_takes_effect_and_heals() {
     for text in ALL {
         let (receipt, mut active) = injected(&mut cluster, text, &[1]);
         assert_outcome(&receipt, Outcome::Installed, "maps the control page");
-        assert_eq!(active.effect(), FaultEffect { skewed: [N1].into(), ..FaultEffect::default() }, "{text}");
+        let mut effect = active.effect();
+        assert_eq!(effect.clock_step_ms.take().is_some(), text.starts_with("clock-step"), "{text}");
+        assert_eq!(effect, FaultEffect { skewed: [N1].into(), ..FaultEffect::default() }, "{text}");
         let receipt = healed(&mut cluster, &mut active);
         assert_outcome(&receipt, Outcome::Installed, "after the heal");
         assert!(active.is_empty());

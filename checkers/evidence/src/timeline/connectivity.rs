@@ -1,6 +1,6 @@
 //! Connectivity: which nodes run, are connected, vote, or have other faults in each period of a run.
 //!
-//! Connectivity is derived from the recorded effects of faults, never from the names of faults. A new period starts
+//! These periods are the [`Health`] of a run, cut into pieces for questions about majorities. A new period starts
 //! whenever a fault starts or is healed, a node dies or boots, a configuration changes, or a phase of the run begins.
 //! While a fault is being installed or healed, its effect may be incomplete. So a period with an incomplete effect is
 //! not *settled*, and checkers draw no conclusions from this period. A change of members is different: it can take a
@@ -8,20 +8,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::health::{Episode, Health, Impact, Window};
+use crate::Evidence;
+use crate::disturbance::Disturbance;
 use crate::history::trace::TraceEvent;
 use crate::history::{Event, FaultEffect, FaultPhase, NodeId, Outcome, Time};
-use crate::run::disturbance::{Disturbance, disturbances};
-use crate::run::{Evidence, MajorityService};
 
 /// The maximum number of node sets that the search for a connected majority tries. For common partitions, the search
 /// needs at most as many sets as there are nodes.
 const SETS_MAX: usize = 10_000;
-
-/// Returns whether packets and syncs with this delay leave Raft enough time: a round trip takes an order of magnitude less
-/// than the election timeout (Raft paper, §5.6).
-pub fn is_slight(delay: Time, election: Time) -> bool {
-    delay <= election / 20
-}
 
 /// The voters of each configuration that may be in use.
 pub type Configurations = BTreeSet<BTreeSet<NodeId>>;
@@ -77,7 +72,7 @@ pub struct StablePeriod {
     cut: BTreeSet<(NodeId, NodeId)>,
     /// Links that lose packets, or delay them more than slightly.
     impaired_links: BTreeSet<(NodeId, NodeId)>,
-    /// The sum of the [slight](is_slight) delays, which make no node or link faulty.
+    /// The sum of the slight delays, which make no node or link faulty.
     pub slight_delay: Time,
     /// Nodes that a fault has removed from the voters, or may have removed.
     removed: BTreeSet<NodeId>,
@@ -87,42 +82,51 @@ pub struct StablePeriod {
     configurations: Configurations,
 }
 
-/// Finds the periods that last longer than `length`.
-pub fn stable_periods(evidence: &Evidence, length: Time) -> Vec<StablePeriod> {
-    let faults = disturbances(evidence);
-    let traced = Traced::of(evidence);
-    let changing = changing(evidence, &faults);
-    let mut edges = BTreeSet::from([0, evidence.history.last_time()]);
-    let phases =
-        evidence.history.incidents().iter().filter(|(_, event)| matches!(event, Event::Phase { .. }));
-    edges.extend(phases.map(|(_, event)| event.time()));
-    edges.extend(changing.iter().flat_map(|&(from, until)| [from, until]));
-    edges.extend(faults.iter().flat_map(|fault| [Some(fault.began), fault.ended]).flatten());
-    for fault in faults.iter().filter(|fault| !fault.effect.removed.is_empty()) {
-        edges.insert(fault.injected);
-        edges.extend(fault.healing.into_iter().flat_map(<[Time; 2]>::from));
+impl Health<'_> {
+    /// Finds the stable periods that last longer than `length`.
+    pub fn periods(&self, length: Time) -> Vec<StablePeriod> {
+        let evidence = self.evidence;
+        let faults: Vec<_> = self.episodes.iter().map(|episode| &episode.fault).collect();
+        let traced = Traced::of(evidence);
+        let changing = changing(evidence, &faults);
+        let mut edges = BTreeSet::from([0, evidence.history.last_time()]);
+        let phases =
+            evidence.history.incidents().iter().filter(|(_, event)| matches!(event, Event::Phase { .. }));
+        edges.extend(phases.map(|(_, event)| event.time()));
+        edges.extend(changing.iter().flat_map(|&(from, until)| [from, until]));
+        edges.extend(faults.iter().flat_map(|fault| [Some(fault.began), fault.ended]).flatten());
+        for fault in faults.iter().filter(|fault| !fault.effect.removed.is_empty()) {
+            edges.insert(fault.injected);
+            edges.extend(fault.healing.into_iter().flat_map(<[Time; 2]>::from));
+        }
+        edges.extend(traced.configurations.values().flatten().map(|(at, _)| *at));
+        // If a fault restarts a node repeatedly, these restarts do not start new periods.
+        let steady = |node: NodeId, at: Time| {
+            !faults.iter().any(|fault| {
+                fault.touches(at, at)
+                    && fault.effect.impaired.contains(&node)
+                    && fault.effect.impaired_links.is_empty()
+            })
+        };
+        let boots = traced.boots.iter().flat_map(|(&node, boots)| boots.iter().map(move |&at| (node, at)));
+        edges.extend(boots.filter(|&(node, at)| steady(node, at)).map(|(_, at)| at));
+        // The step of a clock wears off before its heal. This begins a period only if the rest is long enough to be judged.
+        for end in self.episodes.iter().map(|episode| episode.window.until) {
+            if edges.range(end..).next().is_some_and(|next| next - end > length) {
+                edges.insert(end);
+            }
+        }
+        let edges: Vec<Time> =
+            edges.into_iter().filter(|edge| *edge <= evidence.history.last_time()).collect();
+        let period = |pair: &[Time]| {
+            let (from, until) = (pair[0], pair[1]);
+            let settled = !changing.iter().any(|&(began, ended)| began < until && ended > from);
+            let inside = Window { from: from + 1, until: until - 1 };
+            let period = StablePeriod { from, until, settled, ..StablePeriod::default() };
+            period.with(evidence, self.in_force(inside), &traced)
+        };
+        edges.windows(2).filter(|pair| pair[1] - pair[0] > length).map(period).collect()
     }
-    edges.extend(traced.configurations.values().flatten().map(|(at, _)| *at));
-    // If a fault restarts a node repeatedly, these restarts do not start new periods.
-    let steady = |node: NodeId, at: Time| {
-        !faults.iter().any(|fault| {
-            fault.touches(at, at)
-                && fault.effect.impaired.contains(&node)
-                && fault.effect.impaired_links.is_empty()
-        })
-    };
-    let boots = traced.boots.iter().flat_map(|(&node, boots)| boots.iter().map(move |&at| (node, at)));
-    edges.extend(boots.filter(|&(node, at)| steady(node, at)).map(|(_, at)| at));
-    let edges: Vec<Time> = edges.into_iter().filter(|edge| *edge <= evidence.history.last_time()).collect();
-    let period = |pair: &[Time]| {
-        let (from, until) = (pair[0], pair[1]);
-        let settled = !changing.iter().any(|&(began, ended)| began < until && ended > from);
-        let in_force =
-            |fault: &&Disturbance| fault.began < until && fault.ended.is_none_or(|ended| ended > from);
-        let period = StablePeriod { from, until, settled, ..StablePeriod::default() };
-        period.with(evidence, faults.iter().filter(in_force), &traced)
-    };
-    edges.windows(2).filter(|pair| pair[1] - pair[0] > length).map(period).collect()
 }
 
 impl StablePeriod {
@@ -131,7 +135,7 @@ impl StablePeriod {
         let all: BTreeSet<NodeId> = nodes.iter().copied().collect();
         let mut period = Self { running: all.clone(), ..Self::default() };
         for effect in effects {
-            period.add(effect, election);
+            period.add(effect, &Impact::of(effect, period.slight_delay, election));
             period.removed.extend(&effect.removed);
         }
         period.configurations.insert(&all - &period.removed);
@@ -139,44 +143,32 @@ impl StablePeriod {
     }
 
     /// Adds the effects of a fault, except those on the members.
-    fn add(&mut self, effect: &FaultEffect, election: Time) {
+    fn add(&mut self, effect: &FaultEffect, impact: &Impact) {
         self.disturbed = true;
-        if let Some(delay) = effect.delay()
-            && is_slight(self.slight_delay.saturating_add(delay), election)
-        {
-            self.slight_delay += delay;
-            return;
-        }
-        self.running.retain(|node| !effect.down.contains(node) && !effect.stopped.contains(node));
-        self.disks.extend(effect.faulty_disk.iter().map(|&node| (node, effect.sync_delay_ms)));
-        self.cut.extend(&effect.cut);
+        self.slight_delay += impact.slight_delay;
+        self.running.retain(|node| !impact.halted.contains(node));
+        self.disks.extend(
+            effect.faulty_disk.intersection(&impact.degraded).map(|&node| (node, effect.sync_delay_ms)),
+        );
+        self.cut.extend(&impact.cut);
         self.unreachable.extend(&effect.unreachable);
-        self.impaired_links.extend(&effect.impaired_links);
-        for nodes in [&effect.skewed, &effect.faulty_disk, &effect.lost_unsynced, &effect.wiped] {
-            self.faults.extend(nodes);
-        }
-        if effect.impaired_links.is_empty() {
-            self.faults.extend(&effect.impaired);
-        }
-        self.faulty.extend(&self.faults);
+        self.impaired_links.extend(&impact.slow);
+        self.faults.extend(&impact.degraded);
+        self.faulty.extend(&impact.degraded);
     }
 
     fn with<'a>(
         mut self,
         evidence: &Evidence,
-        faults: impl Iterator<Item = &'a Disturbance> + Clone,
+        episodes: impl Iterator<Item = &'a Episode> + Clone,
         traced: &Traced,
     ) -> Self {
         let expected = &evidence.expectations;
-        let election_ms = match &expected.majority_service {
-            MajorityService::Required(times) => times.answer_ms,
-            MajorityService::NotJudged(_) => expected.raft.map_or(0, |raft| raft.election_ms),
-        };
         self.running = expected.nodes.iter().copied().collect();
-        for fault in faults.clone() {
+        for Episode { fault, impact, .. } in episodes.clone() {
             let effect = &fault.effect;
             if fault.healing.is_none_or(|(_, healed)| self.from < healed) {
-                self.add(effect, election_ms.saturating_mul(1_000_000));
+                self.add(effect, impact);
                 self.removed.extend(&effect.removed);
             }
             if self.from < fault.injected {
@@ -185,7 +177,8 @@ impl StablePeriod {
                 self.outside.extend(effect.removed.difference(&effect.learners));
             }
         }
-        let possible = possible_voters(&expected.nodes, faults, self.from, self.until);
+        let possible =
+            possible_voters(&expected.nodes, episodes.map(|episode| &episode.fault), self.from, self.until);
         let known = self.running.iter().filter_map(|node| traced.configuration(*node, self.from));
         let known = BTreeSet::from_iter(known.cloned());
         self.configurations = if known.is_empty() { possible } else { known };
@@ -331,7 +324,7 @@ impl StablePeriod {
 }
 
 /// Returns the periods in which faults were being installed or healed, except changes of members.
-fn changing(evidence: &Evidence, faults: &[Disturbance]) -> Vec<(Time, Time)> {
+fn changing(evidence: &Evidence, faults: &[&Disturbance]) -> Vec<(Time, Time)> {
     let changes_members = |index| {
         faults.iter().any(|fault| {
             !fault.effect.removed.is_empty() && (fault.event == index || fault.heal == Some(index))

@@ -1,0 +1,234 @@
+//! The definition of a healthy period, for all checkers of liveness and timers.
+//!
+//! A node or a link is **healthy** while no fault acts on it. [`Impact`] says what a fault acts on, and [`Health`] says when:
+//!
+//! ```text
+//!          inject           heal
+//! fault    |=================|
+//! nodes    |=================|- backlog -|- settling -|
+//! links    |=================|- backlog -|- settling -|---- backoff ----|
+//! ```
+//!
+//! The *backlog* consists of the packets and syncs that the fault has delayed; most faults have none. While a node *settles*, it
+//! reads what has arrived in the meantime. *Backoff* keeps a connection silent, but makes no timer late.
+//!
+//! The rules about timers have tight limits, so they wait for all of this. The limits on service are long enough to include
+//! settling and reconnecting, so their [periods](Health::periods) begin at the heal.
+//!
+//! The constants here are times of the nodes. [`Health`] converts them to the clock of the history.
+
+use std::collections::BTreeSet;
+
+use crate::disturbance::{Disturbance, disturbances};
+use crate::history::{FaultEffect, NodeId, Time};
+use crate::{Evidence, MajorityService};
+
+const MILLISECOND: Time = 1_000_000;
+
+/// The time after a heal or a boot within which a node has handled the messages that waited for it.
+const SETTLING: Time = 1000 * MILLISECOND;
+
+/// The longest time by which one fault delays a packet or a sync.
+const BACKLOG_MAX: Time = 10_000 * MILLISECOND;
+
+/// A period on the clock of the history, including both ends.
+#[derive(Clone, Copy, Debug)]
+pub struct Window {
+    /// The start.
+    pub from: Time,
+    /// The end; [`Time::MAX`] if there is none.
+    pub until: Time,
+}
+
+impl Window {
+    /// Returns the window of this length that ends at `until`.
+    pub fn ending(until: Time, length: Time) -> Self {
+        Self { from: until.saturating_sub(length), until }
+    }
+
+    /// Whether the windows have a moment in common.
+    pub fn overlaps(self, other: Self) -> bool {
+        self.from <= other.until && other.from <= self.until
+    }
+
+    fn extended(self, length: Time) -> Self {
+        Self { until: self.until.saturating_add(length), ..self }
+    }
+}
+
+/// The nodes and links that one fault makes unhealthy. A link is a pair of sender and receiver.
+#[derive(Clone, Debug, Default)]
+pub struct Impact {
+    /// Nodes that are down or paused.
+    pub halted: BTreeSet<NodeId>,
+    /// Nodes with a skewed clock, a faulty disk, lost data or too little processor time.
+    pub degraded: BTreeSet<NodeId>,
+    /// Nodes that were asked to give up their membership or their leadership.
+    pub dismissed: BTreeSet<NodeId>,
+    /// Links that carry no packets.
+    pub cut: BTreeSet<(NodeId, NodeId)>,
+    /// Links that delay or lose packets. The nodes at their ends stay healthy.
+    pub slow: BTreeSet<(NodeId, NodeId)>,
+    /// A delay that is too short to make anything unhealthy.
+    pub slight_delay: Time,
+}
+
+impl Impact {
+    /// Classifies the effect of a fault. `slight_delays` is the sum of those that are already in force.
+    pub(super) fn of(effect: &FaultEffect, slight_delays: Time, election: Time) -> Self {
+        // Raft works if a round trip takes an order of magnitude less than the election timeout (Raft paper, §5.6).
+        if let Some(delay) = effect.delay()
+            && slight_delays.saturating_add(delay) <= election / 20
+        {
+            return Self { slight_delay: delay, ..Self::default() };
+        }
+        let mut degraded = BTreeSet::new();
+        for nodes in [&effect.skewed, &effect.faulty_disk, &effect.lost_unsynced, &effect.wiped] {
+            degraded.extend(nodes);
+        }
+        if effect.impaired_links.is_empty() {
+            degraded.extend(&effect.impaired);
+        }
+        Self {
+            halted: &effect.down | &effect.stopped,
+            degraded,
+            dismissed: effect.removed.clone(),
+            cut: effect.cut.clone(),
+            slow: effect.impaired_links.clone(),
+            slight_delay: 0,
+        }
+    }
+
+    /// Whether the node may miss a timer, or act without one.
+    pub fn affects_node(&self, node: NodeId) -> bool {
+        [&self.halted, &self.degraded, &self.dismissed].iter().any(|nodes| nodes.contains(&node))
+    }
+
+    /// Whether the network may lose or delay a message between two nodes. TCP needs both directions for either of them.
+    pub fn affects_packets(&self, one: NodeId, other: NodeId) -> bool {
+        [(one, other), (other, one)].iter().any(|link| self.cut.contains(link) || self.slow.contains(link))
+    }
+
+    /// Whether the network or one of the two nodes may lose or delay a message between them.
+    pub fn affects_link(&self, one: NodeId, other: NodeId) -> bool {
+        self.affects_packets(one, other) || self.affects_node(one) || self.affects_node(other)
+    }
+}
+
+/// A period in which a fault acts. Most faults have one, from their injection to their heal.
+#[derive(Clone, Debug)]
+pub struct Episode {
+    /// The fault, or the death of a node.
+    pub fault: Disturbance,
+    /// What it acts on.
+    pub impact: Impact,
+    /// When it acts, without its aftermath.
+    pub window: Window,
+    /// The time after `window` for which delayed packets or syncs may still be on their way.
+    backlog: Time,
+}
+
+/// When each node and each link of a run was healthy.
+#[derive(Debug)]
+pub struct Health<'a> {
+    pub(super) evidence: &'a Evidence,
+    pub(super) episodes: Vec<Episode>,
+    /// The time that a node needs after a heal or a boot, on the clock of the history.
+    pub settling: Time,
+}
+
+impl<'a> Health<'a> {
+    /// Derives the health from the recorded effects of the faults, and never from their names.
+    pub fn of(evidence: &'a Evidence) -> Self {
+        let expected = &evidence.expectations;
+        let speed = Time::from(expected.speed.unwrap_or(1).max(1));
+        let election_ms = match &expected.majority_service {
+            MajorityService::Required(times) => times.answer_ms,
+            MajorityService::NotJudged(_) => expected.raft.map_or(0, |raft| raft.election_ms),
+        };
+        let faults = disturbances(evidence);
+        let mut episodes: Vec<Episode> = Vec::new();
+        for fault in &faults {
+            let earlier = episodes.iter().filter(|episode| episode.window.until >= fault.began);
+            let slight_delays = earlier.map(|episode| episode.impact.slight_delay).sum();
+            let mut impact =
+                Impact::of(&fault.effect, slight_delays, election_ms.saturating_mul(MILLISECOND));
+            // A request without a lasting effect, such as a transfer, acts on the nodes that receive it.
+            if fault.effect.is_empty() {
+                impact.dismissed.extend(&fault.nodes);
+            }
+            let backlog = backlog(fault, &faults, BACKLOG_MAX / speed);
+            for window in windows(fault, expected.relies_on_clocks, speed) {
+                episodes.push(Episode { fault: fault.clone(), impact: impact.clone(), window, backlog });
+            }
+        }
+        Self { evidence, episodes, settling: SETTLING / speed }
+    }
+
+    /// Returns the faults that act at some time in the window, without their aftermath.
+    pub fn in_force(&self, window: Window) -> impl Iterator<Item = &Episode> + Clone {
+        self.episodes.iter().filter(move |episode| episode.window.overlaps(window))
+    }
+
+    /// Like [`Self::in_force`], but until the backlog has arrived and the nodes have settled.
+    pub fn acting(&self, window: Window) -> impl Iterator<Item = &Episode> {
+        self.episodes.iter().filter(move |episode| self.until_settled(episode).overlaps(window))
+    }
+
+    /// Like [`Self::acting`], but until the connections are back. TCP and programs double the time between their attempts,
+    /// so a connection can stay silent for as long again as the fault has lasted. A simulated one has no backoff.
+    pub fn acting_on_connections(&self, window: Window) -> impl Iterator<Item = &Episode> {
+        let is_simulated = self.evidence.expectations.raft.is_some_and(|raft| raft.simulated);
+        self.episodes.iter().filter(move |episode| {
+            let backoff =
+                if is_simulated { 0 } else { episode.window.until.saturating_sub(episode.window.from) };
+            self.until_settled(episode).extended(backoff).overlaps(window)
+        })
+    }
+
+    /// Whether no fault acted on the process, the clocks or the disk of the node.
+    pub fn is_node_healthy(&self, node: NodeId, window: Window) -> bool {
+        !self.acting(window).any(|episode| episode.impact.affects_node(node))
+    }
+
+    /// Whether no fault can have lost or delayed a message between two nodes.
+    pub fn is_link_healthy(&self, one: NodeId, other: NodeId, window: Window) -> bool {
+        !self.acting_on_connections(window).any(|episode| episode.impact.affects_link(one, other))
+    }
+
+    /// Whether a timer of the node may have expired early.
+    pub fn is_skewed(&self, node: NodeId, window: Window) -> bool {
+        self.acting(window).any(|episode| episode.fault.effect.skewed.contains(&node))
+    }
+
+    fn until_settled(&self, episode: &Episode) -> Window {
+        episode.window.extended(episode.backlog).extended(self.settling)
+    }
+}
+
+/// Returns when a fault acts.
+///
+/// After a step, a clock runs at its normal rate. So the step moves only the timers that are pending, and by at most its size,
+/// and the heal is another step. Only a system that relies on its clocks can suffer from the offset in between.
+fn windows(fault: &Disturbance, relies_on_clocks: bool, speed: Time) -> Vec<Window> {
+    let whole = Window { from: fault.began, until: fault.ended.unwrap_or(Time::MAX) };
+    let Some(step_ms) = fault.effect.clock_step_ms.filter(|_| !relies_on_clocks) else { return vec![whole] };
+    let step =
+        Window { until: fault.injected, ..whole }.extended(step_ms.saturating_mul(MILLISECOND) / speed);
+    let heal = Window { from: fault.healing.map_or(whole.until, |(began, _)| began), ..whole };
+    if step.until < heal.from { vec![step, heal] } else { vec![whole] }
+}
+
+/// Returns for how long after its heal a packet or a sync that the fault has delayed may still be on its way.
+fn backlog(fault: &Disturbance, all: &[Disturbance], longest: Time) -> Time {
+    let links = &fault.effect.impaired_links;
+    if links.is_empty() {
+        return fault.effect.delay().unwrap_or(0).min(longest);
+    }
+    // The delays on one link add up. A link that loses or queues packets states none.
+    let sharing = all.iter().filter(|other| {
+        !other.effect.impaired_links.is_disjoint(links)
+            && other.touches(fault.began, fault.ended.unwrap_or(Time::MAX))
+    });
+    sharing.map(|other| other.effect.delay().unwrap_or(longest)).fold(0, Time::saturating_add)
+}
