@@ -72,7 +72,15 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         Event::Fault { receipt, .. } => &receipt.evidence[..],
         _ => &[],
     });
-    let expired = Vec::from_iter(receipts.filter(|seen| seen.source == Source::Expired));
+    let expired =
+        Vec::from_iter(receipts.filter(|seen| matches!(seen.source, Source::Expired | Source::Waived)));
+    if let Some(first) = expired.iter().find(|seen| expected.every_step && seen.source == Source::Expired) {
+        let text = format!(
+            "the scenario waited in vain until {}; if that may happen, begin the line with `optional`",
+            printable(&first.seen, 100)
+        );
+        doubt(UnknownReason::MissedAim, text);
+    }
     if let Some(first) = expired.first() {
         exercised.push(format!(
             "{} expired, such as until {}",

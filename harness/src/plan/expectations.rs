@@ -20,6 +20,7 @@ impl Plan {
         self.expectations.nodes = self.node_ids();
         self.expectations.recovery_limit_ms = self.recovery_limit_ms;
         self.expectations.complete = true;
+        self.expectations.every_step = matches!(source, FaultSource::Named(_));
         self.expectations.relies_on_clocks = self.relies_on_clocks();
         match source {
             FaultSource::Named(scenarios) => {

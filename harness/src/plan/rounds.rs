@@ -178,7 +178,7 @@ impl Rounds<'_, '_> {
     }
 
     fn add(&mut self, step: Move) {
-        self.script.steps.push(Step::Move(step));
+        self.script.steps.push(Step::Move(step).optional());
     }
 
     /// Returns whether the system allows the fault.

@@ -249,7 +249,7 @@ impl Stage<'_> {
             };
         }
         for step in &mut script.steps {
-            if let Step::Until(Condition::Counted { counter, .. }, _) = step
+            if let Step::Until(Condition::Counted { counter, .. }, _) = step.unmarked()
                 && Counter::find(counter).is_some_and(|counter| counter.needs != TraceCoverage::Nothing)
             {
                 *step = Step::Wait(BLIND_WAIT * self.plan.settings.election_ms);

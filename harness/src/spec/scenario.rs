@@ -223,6 +223,9 @@ impl Scenario {
             faults += usize::from(lines[0].is_fault());
             self.lines.push(lines);
         }
+        if self.lines.is_empty() {
+            return Err(source.error(self.steps.span().start, &"the scenario has no steps").help(NOTATION));
+        }
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! The moves with which a script conducts a stepped run. They see only roles and commits, never the content of a message.
 //!
 //! A move does only what a network and drifting clocks could do. Its choices may therefore fail, as when the chosen candidate
-//! has too short a log. The script then continues, and the result counts an expired wait.
+//! has too short a log. The script then continues, and the next receipt records the miss.
 
 use std::time::Duration;
 
@@ -23,12 +23,12 @@ const CAMPAIGNS_MAX: usize = 5;
 const TRIPS_MAX: u64 = 200;
 
 impl<I: Injector> Nemesis<'_, I> {
-    pub(super) fn conduct(&mut self, step: &Move) -> Result<(), Halt> {
+    pub(super) fn conduct(&mut self, step: &Move, missed: Source) -> Result<(), Halt> {
         // A move would disturb the measurement of a clock.
         while self.faults.is_proving(Needs::Clocks) {
             self.sleep(super::POLL_MS)?;
         }
-        let source = if self.make(step) == Ok(true) { Source::Until } else { Source::Expired };
+        let source = if self.make(step) == Ok(true) { Source::Until } else { missed };
         self.faults.records.waits.push(source.saw(format!("`{step}` reaches its aim")));
         // Other faults make progress, and the moves get different times in the history.
         self.sleep(1)
@@ -37,11 +37,12 @@ impl<I: Injector> Nemesis<'_, I> {
     /// Returns whether the move has reached its aim.
     fn make(&mut self, step: &Move) -> Result<bool, TargetError> {
         let all = self.faults.injector.nodes();
+        let links = self.faults.links_of(step.targets()[0])?;
         let mut nodes = Vec::new();
         for target in step.targets() {
             nodes.push(self.faults.nodes_of(target)?);
+            self.faults.draws += 1;
         }
-        let links = self.faults.links_of(step.targets()[0])?;
         let Some(steps) = self.faults.injector.steps() else { return Ok(false) };
         steps.announce(step.to_string());
         let heartbeat_ms = self.execution.heartbeat_ms;

@@ -56,9 +56,9 @@ impl<I: Injector> Nemesis<'_, I> {
     }
 
     /// Waits for a new write while the faults in force spare a majority, whether or not the leader is part of it.
-    pub(super) fn await_write(&mut self) -> Result<(), Halt> {
-        self.watch.loss = Some((self.pace.now(), self.faults.injector.counts().now));
-        self.await_failover(true)
+    pub(super) fn await_write(&mut self, missed: Source) -> Result<(), Halt> {
+        let now = self.faults.injector.counts().now;
+        self.await_write_after(now, missed)
     }
 
     /// Waits for a write, if the faults in force have taken the leader away and spare a majority. `is_requested` says that the
@@ -68,12 +68,22 @@ impl<I: Injector> Nemesis<'_, I> {
         else {
             return Ok(());
         };
-        let began = self.pace.now();
-        if !is_requested && began < lost_at + ELECTION_TIMEOUTS * failover.election {
+        if !is_requested && self.pace.now() < lost_at + ELECTION_TIMEOUTS * failover.election {
             return Ok(());
         }
+        // No line of the script demands this write. The checker `availability` judges its absence.
+        self.await_write_after(last_request, Source::Waived)
+    }
+
+    fn await_write_after(&mut self, last_request: Time, missed: Source) -> Result<(), Halt> {
+        let Some(failover) = self.execution.failover else { return Ok(()) };
+        let began = self.pace.now();
+        let mut source = Source::Until;
         while self.watch.expired < EXPIRED_MAX && self.connectivity(failover).spares_majority() {
-            self.watch.loss = None;
+            // A write through a leader that has kept its majority is no failover.
+            if self.watch.loss.take().is_some() {
+                source = Source::Failover;
+            }
             let now = self.pace.now();
             let records = &mut self.faults.records;
             if self.faults.injector.counts().last_write_request > last_request {
@@ -81,11 +91,11 @@ impl<I: Injector> Nemesis<'_, I> {
                     "a write succeeded; the faults were extended by {} ms",
                     (now - began).as_millis()
                 );
-                records.waits.push(Source::Failover.saw(seen));
+                records.waits.push(source.saw(seen));
                 break;
             }
             if now >= records.changed_at + failover.limit {
-                records.waits.push(Source::Expired.saw("the remaining majority acknowledges a write"));
+                records.waits.push(missed.saw("the remaining majority acknowledges a write"));
                 self.watch.expired += 1;
                 if self.faults.effects().all(|effect| effect.is_empty()) {
                     // No heal can end this outage, and a further fault could destroy its evidence.

@@ -34,6 +34,8 @@ pub(super) struct Injections<'a, I: Injector> {
     /// The number of injections so far, and that number at the start of the current script.
     pub begun: usize,
     first: usize,
+    /// The number of draws by moves and waits since the last injection, so that each line draws its nodes anew.
+    pub draws: u64,
     /// The effects of the injections that have just ended, each with the leader at its start.
     pub recent: Vec<(FaultEffect, Option<NodeId>)>,
     pace: &'a dyn TimeSource,
@@ -103,6 +105,7 @@ impl<'a, I: Injector> Injections<'a, I> {
             records: Records { pace, write, waits: Vec::new(), changed_at: pace.now() },
             begun: 0,
             first: 0,
+            draws: 0,
             recent: Vec::new(),
             pace,
             seed,
@@ -147,15 +150,19 @@ impl<'a, I: Injector> Injections<'a, I> {
 
     /// Returns the nodes that a target has at this moment. A role keeps them.
     pub(super) fn nodes_of(&mut self, target: &Target) -> Result<Vec<NodeId>, TargetError> {
-        let rng = &mut Rng::new(self.seed, self.begun as u64);
+        let rng = &mut self.target_rng();
         Ok(self.resolver().resolve(target, rng)?.0)
     }
 
     /// Returns the links that a target has at this moment: those that it names, or else those among its nodes.
     pub(super) fn links_of(&mut self, target: &Target) -> Result<Vec<Link>, TargetError> {
-        let rng = &mut Rng::new(self.seed, self.begun as u64);
+        let rng = &mut self.target_rng();
         let (nodes, links) = self.resolver().resolve(target, rng)?;
         Ok(links.map_or_else(|| super::conduct::links_between(&nodes, &nodes), Vec::from_iter))
+    }
+
+    fn target_rng(&self) -> Rng {
+        Rng::new(self.seed, (self.draws << 32) + self.begun as u64)
     }
 
     fn resolver(&mut self) -> Resolver<'_> {

@@ -189,8 +189,10 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         // The counters at the last step other than `wait`.
         let mut before = self.faults.injector.counts();
         for step in &script.steps {
-            match step {
+            let missed = if matches!(step, Step::Optional(_)) { Source::Waived } else { Source::Expired };
+            match step.unmarked() {
                 Step::Inject(injection) => {
+                    self.faults.draws = 0;
                     let limit_ms = LEADER_TIMEOUTS * self.execution.election_ms;
                     self.wait_for(limit_ms, &|faults| {
                         faults.nodes_of(&injection.target) != Err(TargetError::NoLeader)
@@ -204,9 +206,11 @@ impl<'a, I: Injector> Nemesis<'a, I> {
                     before = self.faults.injector.counts();
                 }
                 Step::Wait(time_ms) => self.sleep(*time_ms)?,
-                Step::Move(step) => self.conduct(step)?,
+                Step::Move(step) => self.conduct(step, missed)?,
+                Step::Optional(_) => unreachable!("a step has at most one mark"),
                 Step::Until(condition, limit_ms) => {
-                    self.until(condition, *limit_ms, &before)?;
+                    self.until(condition, *limit_ms, &before, missed)?;
+                    self.faults.draws += 1;
                     before = self.faults.injector.counts();
                 }
             }
@@ -221,10 +225,16 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         Ok(())
     }
 
-    /// Waits for a condition. The next receipt says how the wait has ended.
-    fn until(&mut self, condition: &Condition, limit_ms: u64, before: &CounterValues) -> Result<(), Halt> {
+    /// Waits for a condition. The next receipt says how the wait has ended: with the source `missed` if it has expired.
+    fn until(
+        &mut self,
+        condition: &Condition,
+        limit_ms: u64,
+        before: &CounterValues,
+        missed: Source,
+    ) -> Result<(), Halt> {
         if *condition == Condition::Served && self.execution.failover.is_some() {
-            return self.await_write();
+            return self.await_write(missed);
         }
         let began = self.pace.now();
         let holds = self.wait_for(limit_ms, &|faults| {
@@ -251,7 +261,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         self.faults.records.waits.push(if holds {
             Source::Until.saw(format!("{condition}, after {waited_ms} ms"))
         } else {
-            Source::Expired.saw(condition.to_string())
+            missed.saw(condition.to_string())
         });
         if let Condition::Counted { counter: "successors" | "successor_writes", .. } = condition {
             self.await_failover(true)?;

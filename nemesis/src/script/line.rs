@@ -24,6 +24,26 @@ pub enum Step {
     Until(Condition, u64),
     /// Conducts a stepped run, while the fault `hold` is in force.
     Move(Move),
+    /// An `until` or a move that may miss its aim, even in a named scenario.
+    Optional(Box<Step>),
+}
+
+impl Step {
+    /// Marks the step as optional, if it can miss its aim.
+    #[must_use]
+    pub fn optional(self) -> Self {
+        match self {
+            Self::Until(..) | Self::Move(Move::Elect { .. } | Move::Deliver { until_commit: true, .. }) => {
+                Self::Optional(Box::new(self))
+            }
+            _ => self,
+        }
+    }
+
+    /// The step without the mark `optional`.
+    pub fn unmarked(&self) -> &Self {
+        if let Self::Optional(step) = self { step } else { self }
+    }
 }
 
 /// What a script does with the messages and clocks of a stepped run.
@@ -154,6 +174,8 @@ pub enum Line {
     Move(Move, Option<Amount>),
     /// `rounds 4..8`: this number of drawn elections, each with its writes, deliveries and crashes.
     Rounds(Amount),
+    /// `optional` before an `until` or a move.
+    Optional(Box<Line>),
     /// `expect …` or `assert …`.
     Expect(Expectation),
 }
@@ -226,6 +248,7 @@ impl Line {
                 }
                 Step::Move(step)
             }
+            Self::Optional(line) => Step::Optional(Box::new(line.draw(election_ms, rng)?)),
             Self::Rounds(_)
             | Self::CrashPoint(_)
             | Self::BareMajority
@@ -250,6 +273,7 @@ impl fmt::Display for Step {
                 numbers.iter().try_for_each(|number| write!(f, " {number}"))
             }
             Self::Move(step) => step.fmt(f),
+            Self::Optional(step) => write!(f, "optional {step}"),
             Self::Wait(time_ms) => write!(f, "wait {time_ms}ms"),
             Self::Until(condition, limit_ms) => write!(f, "until {condition} within {limit_ms}ms"),
         }

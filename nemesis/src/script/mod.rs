@@ -129,10 +129,10 @@ impl Script {
     /// So an election timeout of 0 gives the least length.
     pub fn length_ms(&self, election_ms: u64) -> u64 {
         let event_ms = election_ms * 3 / 2;
-        let lengths = self.steps.iter().map(|step| match step {
+        let lengths = self.steps.iter().map(|step| match step.unmarked() {
             Step::Wait(time_ms) => *time_ms,
             Step::Until(..) | Step::Move(Move::Elect { .. }) => event_ms,
-            Step::Inject(_) | Step::Heal(_) | Step::Move(_) => 0,
+            Step::Inject(_) | Step::Heal(_) | Step::Move(_) | Step::Optional(_) => 0,
         });
         event_ms + lengths.sum::<u64>()
     }
@@ -141,6 +141,7 @@ impl Script {
     pub fn targets_mut(&mut self) -> Vec<&mut Target> {
         let mut targets: Vec<_> = self.roles.values_mut().collect();
         for step in &mut self.steps {
+            let step = if let Step::Optional(step) = step { &mut **step } else { step };
             if let Step::Inject(Injection { target, .. })
             | Step::Until(Condition::Counted { by: Some(target), .. }, _) = step
             {
@@ -169,6 +170,7 @@ impl Script {
                 None => Ok(()),
             },
             Step::Wait(_) | Step::Until(..) => Ok(()),
+            Step::Optional(step) => self.check(step, faults, size),
             Step::Move(step) => Ok(step
                 .targets()
                 .iter()
@@ -198,7 +200,7 @@ impl Script {
         let mut holds = Vec::new();
         let mut faults = 0;
         for step in &self.steps {
-            match step {
+            match step.unmarked() {
                 Step::Inject(injection) => {
                     faults += 1;
                     if injection.fault.needs == Needs::Steps {

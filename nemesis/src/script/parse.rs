@@ -6,7 +6,7 @@
 //!        | ("expect" | "assert") COUNTER [(">=" | "<=") NUMBER] ["if" switch {"," switch}] ["because" TEXT]
 //!        | "elect" TARGET ["by" TARGET] | "deliver" [amount] TARGET ["until commit"] | "lose" TARGET
 //!        | ("write" | "advance") amount "at" TARGET | "read" "at" TARGET
-//!        | "rounds" amount | "crash-point" TARGET | "bare-majority"
+//!        | "rounds" amount | "crash-point" TARGET | "bare-majority" | "optional" line
 //! amount = NUMBER [".." NUMBER] ["t" | "ms" | "s"]
 //! ```
 //!
@@ -96,6 +96,17 @@ pub(super) fn line(text: &str) -> Result<Line, SyntaxError> {
 }
 
 fn statement(input: &mut &str) -> Result<Line> {
+    if !keyword(input, "optional") {
+        return unmarked(input);
+    }
+    let line = unmarked
+        .verify(|line| matches!(line, Line::Await(..) | Line::Until(..) | Line::Move(..)))
+        .context(Label("`until` or a move, such as `elect`"))
+        .parse_next(input)?;
+    Ok(Line::Optional(Box::new(line)))
+}
+
+fn unmarked(input: &mut &str) -> Result<Line> {
     if keyword(input, "-") {
         Ok(Line::Nothing)
     } else if keyword(input, "any") {

@@ -56,6 +56,8 @@ pub enum Source {
     Until,
     /// A condition for which a scenario has waited in vain.
     Expired,
+    /// Like `Expired`, for a wait or a move that is optional.
+    Waived,
     /// A write after the loss of the leader, without which the faults would have outlasted the limit of `availability`.
     Failover,
     /// A remark of the nemesis, such as the reason why it skipped a node.
@@ -135,6 +137,7 @@ impl Observation {
             Source::Trigger => "trigger",
             Source::Until => "until",
             Source::Expired => "expired",
+            Source::Waived => "expired (optional)",
             Source::Failover => "failover",
             Source::Nemesis | Source::Retry => "nemesis",
             Source::Shape => "shape",

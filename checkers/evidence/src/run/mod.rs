@@ -119,6 +119,9 @@ pub struct Expectations {
     /// The number of the first injection of the last scenario. The run must get that far.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_scenario: Option<usize>,
+    /// Whether each wait and move that is not marked as optional must reach its aim, as in a named scenario.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub every_step: bool,
 
     /// Whether faults that take the leader away must lead to a successor that acknowledges a write, at least once.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -238,6 +238,10 @@ impl Shrinker<'_> {
         {
             last.steps.extend([Step::Heal([].into()), Step::Wait(rest_ms)]);
         }
+        // An edit may remove the cause of the event for which a step waits. The result must still be valid after a fix.
+        for step in schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
+            *step = step.clone().optional();
+        }
         let mut assertions = plan.expectations.bounds.clone();
         assertions
             .retain(|bound| bound.is_asserted && self.kinds.iter().any(|kind| kind.starts_with("bounds")));

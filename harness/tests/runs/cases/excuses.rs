@@ -29,3 +29,53 @@ fn a_small_step_of_the_time_of_day_does_not_excuse_a_long_outage() {
     assert_eq!(checkout.finding("availability")["verdict"], "invalid");
     checkout.simulate(0, "--rate 30 --scenario outage-under-clock-step.toml");
 }
+
+#[apply(case)]
+fn a_wait_may_expire_only_if_it_is_optional() {
+    let checkout = with_scenario("expired", "partition follower; until leader within 2");
+    checkout.simulate(2, "--rate 30 --scenario mine.toml");
+    assert_eq!(checkout.finding("coverage")["doubts"][0]["reason"], "missed-aim");
+    checkout.edit("mine.toml", "until", "optional until");
+    checkout.simulate(0, "--rate 30 --scenario mine.toml");
+    assert_eq!(checkout.finding("coverage")["exceptions"]["optional-step"], 1);
+}
+
+#[apply(case)]
+fn an_empty_scenario_and_an_optional_fault_are_errors() {
+    for (steps, message) in [("; # nothing", "has no steps"), ("optional kill n1", "`until` or a move")] {
+        let text = with_scenario("empty", steps).run(254, "test --scenario mine.toml");
+        assert!(text.contains(message), "{text}");
+    }
+}
+
+#[apply(case)]
+fn a_write_is_a_failover_only_after_the_loss_of_the_leader() {
+    for (target, failovers) in [("follower", 0), ("leader", 1)] {
+        let checkout = with_scenario("served", &format!("partition {target}; until served; heal; wait 2"));
+        checkout.simulate(0, "--rate 30 --scenario mine.toml");
+        assert_eq!(checkout.finding("availability")["checked"]["failovers"].as_u64().unwrap_or(0), failovers);
+    }
+}
+
+#[apply(case)]
+fn an_election_that_the_chosen_node_loses_is_unknown() {
+    require(Needs::Steps);
+    let steps = "hold all; deliver all; elect n1; deliver all; write 3 at n1; deliver n1<->n3; elect n2 by n3; heal; wait 4";
+    let text = with_scenario("wrong-winner", steps).run(2, STEPPED);
+    assert!(text.contains("`elect n2 by n3`"), "{text}");
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn each_move_draws_its_nodes_anew() {
+    require(Needs::Steps);
+    let checkout = with_scenario(
+        "elect-one",
+        &format!("hold all; {}heal; wait 2", "deliver all; elect one; ".repeat(6)),
+    );
+    checkout.run(0, STEPPED);
+    let wins = |node| {
+        checkout.read(&format!("results/latest/nodes/{node}/stderr.log")).matches("became leader").count()
+    };
+    assert!(["n1", "n2", "n3"].map(wins).iter().all(|&wins| wins < 6));
+}

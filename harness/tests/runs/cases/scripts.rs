@@ -31,15 +31,6 @@ fn a_scenario_whose_expectations_the_system_cannot_show_is_not_valid() {
 }
 
 #[apply(case)]
-fn a_wait_that_expires_is_named_in_the_result() {
-    let checkout = Checkout::without_python("expired");
-    checkout.write("vain.toml", "[vain]\nsteps = '''partition follower\nuntil leader within 2'''");
-    let text = checkout.simulate(0, "--rate 30 --scenario vain.toml");
-    assert!(text.contains("expired-wait 1"), "{text}");
-    assert!(checkout.read("results/latest/findings.json").contains("expired, such as until"));
-}
-
-#[apply(case)]
 fn a_sweep_crashes_at_successive_operations_and_then_needs_the_crashed_node() {
     let checkout = Checkout::without_python("crash-points");
     checkout.simulate(0, "--scenario crash-while-appending --rate 50");

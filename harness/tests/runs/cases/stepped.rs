@@ -194,10 +194,10 @@ fn a_system_that_cannot_be_stepped_gets_real_time_and_the_reason() {
 fn moves_end_at_a_paused_leader_and_leave_the_proof_of_a_clock_fault_alone() {
     let checkout = with_steps(
         "odd-moves",
-        "clock-step:clock=monotonic:offset_ms=100 n2; hold all; elect n2; pause leader; deliver all until commit; heal; wait 4",
+        "clock-step:clock=monotonic:offset_ms=100 n2; hold all; elect n2; pause leader; optional deliver all until commit; heal; wait 4",
     );
     let text = checkout.run(0, &format!("{BLACK_BOX} --scenario mine.toml"));
-    assert!(text.contains("expired-wait"), "{text}");
+    assert!(text.contains("optional-step"), "{text}");
 }
 
 #[apply(case)]
