@@ -3,17 +3,21 @@
 //! A cluster that answers no request violates no rule, and a fault without an effect tests nothing. If a run exercised
 //! less than expected, its verdict is unknown, and the finding lists what is missing.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use evidence::history::Source;
-use evidence::history::{Event, FaultPhase, History, NodeId, Op, Outcome, Phase, Time};
+use evidence::history::{Event, FaultPhase, History, NodeId, Op, Outcome, Phase, Time, is_update};
 use evidence::summary::{FaultCounts, OperationCounts, Summary};
 use evidence::text::log_lines::printable;
 use evidence::text::{count, joined, names, seconds};
-use evidence::timeline::{Timeline, leadership_intervals};
-use evidence::{Evidence, Exception, TraceCoverage, gaps, receipts};
+use evidence::timeline::{Health, Timeline, Window, leadership_intervals};
+use evidence::{Evidence, Exception, TraceCoverage, gaps, overload, receipts};
 
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, UnknownReason};
+
+/// The number of undeclared replies of a healthy cluster from which a run is unknown.
+const UNDECLARED_MIN: usize = 3;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "coverage",
@@ -30,7 +34,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let has_ended = history.phase_start(Phase::End).is_some();
     let unread = unread_keys(history);
 
-    if let Some(text) = invalid_responses(history) {
+    for text in invalid_responses(history).into_iter().chain(undeclared_replies(evidence)) {
         doubt(UnknownReason::UnreadableResponse, text);
     }
     if let Some(gap) = gaps::in_logs(evidence) {
@@ -188,6 +192,47 @@ fn invalid_responses(history: &History) -> Option<String> {
     Some(format!(
         "{responses} could not be judged; the first is at {first}: {}",
         printable(&reason.text, 200)
+    ))
+}
+
+/// Reports repeated replies that nothing declares and nothing explains. Their operations are indeterminate, so an error such
+/// as `DATA_LOSS` would pass all other checkers.
+fn undeclared_replies(evidence: &Evidence) -> Option<String> {
+    let history = &evidence.history;
+    let health = LazyCell::new(|| Health::of(evidence));
+    let leaders = LazyCell::new(|| leadership_intervals(evidence));
+    let mut last_success = BTreeMap::new();
+    let mut unexplained = Vec::new();
+    for operation in history.operations() {
+        let endpoint = (operation.node, is_update(operation));
+        if operation.reply().is_some() {
+            last_success.insert(endpoint, operation.invoked_at);
+        }
+        let Some(reason) = operation.reason().filter(|reason| reason.undeclared) else { continue };
+        // An outage can outlast its cause, and other checkers judge its length. So the cluster must have been healthy, with
+        // one leader, since this node last served such a request.
+        let from = last_success.get(&endpoint).copied().or(history.phase_start(Phase::Drive)).unwrap_or(0);
+        let until = operation.completed_at?;
+        let around = from.saturating_sub(health.settling)..=until.saturating_add(health.settling);
+        let has_election = leaders.iter().skip(1).any(|leader| around.contains(&leader.from))
+            || leaders
+                .iter()
+                .any(|leader| around.contains(&leader.until) && leader.until < history.last_time());
+        let is_overloaded = overload::counted_between(history, from, until) < until.saturating_sub(from);
+        if !has_election
+            && !is_overloaded
+            && health.acting_on_connections(Window { from, until }).next().is_none()
+        {
+            unexplained.push((operation.complete_event?, reason));
+        }
+    }
+    let &(first, reason) = unexplained.first().filter(|_| unexplained.len() >= UNDECLARED_MIN)?;
+    Some(format!(
+        "a healthy cluster gave {} undeclared replies; the first is at {}: {}; if this error is normal, add \
+         `expected_errors = 'PATTERN'` at the top of the description",
+        unexplained.len(),
+        history.locate(first),
+        printable(&reason.text, 300)
     ))
 }
 

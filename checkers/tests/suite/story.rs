@@ -19,7 +19,7 @@
 //! 3 ok     read x [1 2]         (a list or set)
 //! 4 ok     txn append x 1, r y [] (invoked as: txn append x 1, r y)
 //! 5 ok     events 3 x 1, 4 x nil  (revision, key, value; or: compacted 7; invoked as: watch 3)
-//! 2 info   timeout              (or: fail invalid-response 200 -17)
+//! 2 info   timeout              (or: fail invalid-response 200 -17, or: fail undeclared 500 oops)
 //! phase recovery
 //! fault kill inject installed since 2.9 n1   (`since`: the time in seconds when the effect began; default: the time of the line)
 //! fault kill#2 inject installed n1    (`#2`: number of the injection, repeated by its heal)
@@ -349,6 +349,7 @@ impl<'a> StoryLine<'a> {
     fn completion(&mut self, text: fn(&mut Self) -> String) -> Completion {
         let reason = |words: &mut Self| match words.accept("invalid-response") {
             true => FailureReason::invalid_response(&text(words)),
+            false if words.accept("undeclared") => FailureReason::undeclared(text(words)),
             false => text(words).into(),
         };
         match self.next() {

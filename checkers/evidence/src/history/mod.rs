@@ -480,18 +480,27 @@ pub struct FailureReason {
     /// the run is not valid.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub invalid_response: bool,
+    /// Whether the node gave a reply that neither the protocol nor the description declares. Faults cause many of these, but
+    /// if a healthy cluster repeats them, the run is not valid.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub undeclared: bool,
 }
 
 impl FailureReason {
     /// Returns the reason for a response without a valid result.
     pub fn invalid_response(details: &str) -> Self {
-        Self { text: format!("invalid response: {details}"), invalid_response: true }
+        Self { text: format!("invalid response: {details}"), invalid_response: true, undeclared: false }
+    }
+
+    /// Returns the reason for a reply whose meaning is unknown.
+    pub fn undeclared(reply: impl Into<String>) -> Self {
+        Self { undeclared: true, ..Self::from(reply) }
     }
 }
 
 impl<T: Into<String>> From<T> for FailureReason {
     fn from(text: T) -> Self {
-        Self { text: text.into(), invalid_response: false }
+        Self { text: text.into(), invalid_response: false, undeclared: false }
     }
 }
 

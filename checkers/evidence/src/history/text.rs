@@ -318,5 +318,6 @@ fn read_reply(line: &Line<'_>) -> Result<Reply, Malformed> {
 
 fn read_reason(line: &Line<'_>) -> Result<FailureReason, Malformed> {
     let invalid_response = line.optional("invalid_response")?.unwrap_or(false);
-    Ok(FailureReason { text: line.field("reason")?, invalid_response })
+    let undeclared = line.optional("undeclared")?.unwrap_or(false);
+    Ok(FailureReason { text: line.field("reason")?, invalid_response, undeclared })
 }

@@ -70,7 +70,7 @@ impl DescriptionFile {
         let has_refusal = store.not_leader.is_some() || store.refused != HttpKvOptions::default().refused;
         if write.is_some() && !has_refusal && store.redirect.iter().flat_map(Pattern::pointers).count() > 0 {
             return Err(Problem::at(&self.description.client.field("redirect"))(
-                "a response with the status OK counts as a success; add `not_leader`",
+                "a response with the status OK is no redirect; add `not_leader`",
             ));
         }
         let calls = [read, write, cas];
@@ -78,7 +78,7 @@ impl DescriptionFile {
             ("value", Some(&store.value), &calls[..1]),
             ("revision", store.revision.as_ref(), &calls[..1]),
             ("absent", Some(&store.absent), &calls[..1]),
-            ("written", Some(&store.written), &calls[1..]),
+            ("written", store.written.as_ref(), &calls[1..]),
             ("conflict", Some(&store.conflict), &calls[2..]),
             ("refused", Some(&store.refused), &calls),
             ("not_leader", store.not_leader.as_ref(), &calls),

@@ -12,10 +12,11 @@
 //! | update | matches `written` | `ok` |
 //! | update | matches `refused`, or the request was not sent | `fail` |
 //! | update | anything else, or none | `info` |
+//!
+//! A response that no pattern matches is recorded as undeclared.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::LazyLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -33,9 +34,6 @@ use super::{DescriptionFile, fill};
 use crate::node::NodeSpec;
 use crate::node::settings::Reads;
 use crate::protocol::{BoxFuture, Client, ClientOptions, OpResult, RequestError, fail, info};
-
-/// The default of `written`.
-static SUCCESS: LazyLock<Pattern> = LazyLock::new(|| Pattern::known(r"^(2\d\d|OK) "));
 
 /// The requests to a store, and the patterns for its responses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,8 +67,8 @@ pub struct HttpKvOptions {
     pub revision: Option<Pattern>,
     /// The response to a read of a key that does not exist.
     pub absent: Pattern,
-    /// The response to an update that succeeded.
-    pub written: Pattern,
+    /// The response to an update that succeeded. By default, one that says nothing else.
+    pub written: Option<Pattern>,
     /// The response to a compare-and-set whose condition did not hold.
     pub conflict: Pattern,
     /// A response that guarantees that the update had no effect and never will.
@@ -100,7 +98,7 @@ impl Default for HttpKvOptions {
             value: Pattern::known(r"^200 (\d+)\s*$"),
             revision: None,
             absent: Pattern::known("^(404|NOT_FOUND) "),
-            written: SUCCESS.clone(),
+            written: None,
             conflict: Pattern::known("^(409|412) "),
             refused: Pattern::known("^(400|404|405|413) "),
             not_leader: None,
@@ -138,11 +136,11 @@ impl HttpKvOptions {
         [(&self.write, &self.body), (&self.read, &self.read_body)].map(command).into()
     }
 
-    /// A store may report an error with the status of a success, so the default of `written` also looks at the body.
     fn is_written(&self, response: &Subject<'_>) -> bool {
-        let is_doubtful =
-            || self.refused.is_match(response) || (response.json().is_some() && reports_error(response));
-        self.written.is_match(response) && !(self.written == *SUCCESS && is_doubtful())
+        match &self.written {
+            Some(written) => written.is_match(response),
+            None => is_plain_success(response.text) && !self.refused.is_match(response),
+        }
     }
 
     fn value(&self, Response { text, is_success, .. }: &Response) -> OpResult<Option<Value>> {
@@ -153,13 +151,32 @@ impl HttpKvOptions {
         let decoded = |text: &str| String::from_utf8(STANDARD.decode(text).ok()?).ok()?.parse().ok();
         match self.value.extract(response).and_then(|text| text.parse().ok().or_else(|| decoded(&text))) {
             Some(value) => Ok(Some(value)),
+            None if self.refused.is_match(response) => fail(shortened(response.text)),
             // Some servers report errors with the status 200.
-            None if *is_success && !reports_error(response) && !self.refused.is_match(response) => {
+            None if *is_success && !reports_error(response) => {
                 let help = "matches none of the patterns `value`, `absent` and `refused`";
                 fail(FailureReason::invalid_response(&format!("`{}` {help}", shortened(response.text))))
             }
-            None => fail(shortened(response.text)),
+            None => fail(FailureReason::undeclared(shortened(response.text))),
         }
+    }
+}
+
+/// Whether a response reports a success and nothing else. Many stores report a timeout or a wrong leader with the status of a
+/// success, so only a description can say what any other body means. The status 202 promises only an attempt.
+fn is_plain_success(response: &str) -> bool {
+    let Some(("200" | "201" | "204" | "OK", body)) = response.split_once(' ') else { return false };
+    let is_ok = |text: &str| ["", "ok", "success", "true"].contains(&&*text.trim().to_lowercase());
+    match serde_json::from_str(body) {
+        Ok(Json::Object(fields)) => fields.iter().all(|(name, value)| match value {
+            Json::Null => true,
+            Json::Bool(value) => *value && is_ok(name),
+            Json::String(text) => is_ok(text),
+            Json::Array(items) => items.is_empty(),
+            Json::Object(fields) => fields.is_empty(),
+            Json::Number(_) => false,
+        }),
+        _ => is_ok(body),
     }
 }
 
@@ -277,7 +294,7 @@ impl HttpKv {
                 own.push(("revision".to_owned(), revision));
             }
         }
-        let Response { text, is_redirect, .. } = match self.send(request, &own, to, false).await {
+        let Response { text, is_redirect, is_success, .. } = match self.send(request, &own, to, false).await {
             Ok(response) => response,
             Err(error) if error.may_have_effect => return info(error.reason),
             Err(error) => return fail(error.reason),
@@ -293,10 +310,15 @@ impl HttpKv {
                 Ok(if from.is_some() { Reply::Swapped } else { Reply::Write })
             }
             _ if store.refused.is_match(&response) => fail(shortened(&text)),
-            _ => {
-                self.reads_first |= is_redirect;
+            _ if is_redirect => {
+                self.reads_first = true;
                 info(shortened(&text))
             }
+            _ if is_success => info(FailureReason::undeclared(format!(
+                "{} (a success must match `written`)",
+                shortened(&text)
+            ))),
+            _ => info(FailureReason::undeclared(shortened(&text))),
         }
     }
 }

@@ -270,12 +270,16 @@ impl Running {
                 Err(_) => return Ok(line),
             }
         }
-        Err("the client program exited without a response; see its standard error in client.log".into())
+        Err(FailureReason::undeclared(
+            "the client program exited without a response; see its standard error in client.log",
+        ))
     }
 }
 
-fn failed(error: &io::Error) -> String {
-    format!("cannot exchange data with the client program: {error}")
+fn failed(error: &io::Error) -> FailureReason {
+    let text = format!("cannot exchange data with the client program: {error}");
+    // A line that is not UTF-8 has this kind.
+    FailureReason { invalid_response: error.kind() == io::ErrorKind::InvalidData, ..text.into() }
 }
 
 /// Returns the completion of an operation without a valid response. The completion is `fail` for a read, because a read

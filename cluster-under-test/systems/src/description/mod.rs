@@ -31,6 +31,7 @@ pub(crate) mod bundled;
 mod calculation;
 mod calls;
 pub(crate) mod digests;
+pub(crate) mod expected_errors;
 pub(crate) mod http_kv;
 pub(crate) mod leader;
 pub(crate) mod lines;
@@ -129,6 +130,9 @@ pub struct Description {
     /// The exceptions that the checkers make only for this system.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub exceptions: BTreeMap<Quirk, Declaration>,
+    /// The errors that even a healthy cluster returns. The outcome of their operations stays unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expected_errors: Option<pattern::Pattern>,
     /// The points in the code at which a node can be made to crash.
     pub failpoints: Option<FailpointTable>,
     /// How clients send operations to a node.

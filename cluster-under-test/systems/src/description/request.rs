@@ -205,7 +205,7 @@ impl Session {
             let (head, bytes) =
                 connection.ask(request.to(to).map_err(RequestError::unsent)?, self.deadline).await?;
             let (is_success, text) = match &request.call {
-                Some(call) => call.decode(&head, &bytes).map_err(RequestError::sent)?,
+                Some(call) => call.decode(&head, &bytes).map_err(RequestError::undecodable)?,
                 None => (
                     head.status.is_success(),
                     format!("{} {}", head.status.as_u16(), String::from_utf8_lossy(&bytes)),

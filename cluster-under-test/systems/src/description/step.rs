@@ -149,7 +149,7 @@ impl Step {
                 None,
                 true,
             );
-            runtime.map_err(|error| error.to_string())?.block_on(sent).map_err(|error| error.reason)
+            runtime.map_err(|error| error.to_string())?.block_on(sent).map_err(|error| error.reason.text)
         };
         // The calling thread may belong to a runtime, which cannot wait for another one.
         let response =

@@ -388,15 +388,18 @@ fn cas(from: u64) -> Op {
 #[tokio::test]
 async fn patterns_decide_the_completion() {
     let own = "written = '^200 done'\nabsent = 'no rows'\nrefused = 'not leader'";
-    let cases: [(&str, Answers, &str); 8] = [
-        ("", |_| (200, "", "7\n"), "Write, Some(7)"),
+    let cases: [(&str, Answers, &str); 11] = [
+        ("", |_| (202, "", ""), "info, invalid"),
+        ("", |_| (200, "", r#"{"status": "TIMEOUT"}"#), "info, invalid"),
+        ("", |_| (200, "", r#"{"ok": true, "error": ""}"#), "Write, invalid"),
+        ("written = '^200'", |_| (200, "", "7\n"), "Write, Some(7)"),
         ("", |_| (404, "", ""), "fail, None"),
-        ("", |_| (200, "", "-17"), "Write, invalid"),
+        ("", |_| (200, "", "-17"), "info, invalid"),
         ("", |_| (503, "", "no leader"), "info, fail"),
         (own, |_| (200, "", "Error: no rows"), "info, None"),
         (own, |_| (200, "", "not leader"), "fail, fail"),
-        ("value = '/v'", |_| (200, "", r#"{"v": 12}"#), "Write, Some(12)"),
-        ("value = '/0/v'", |_| (200, "", r#"[{"v": "MTI="}]"#), "Write, Some(12)"),
+        ("value = '/v'", |_| (200, "", r#"{"v": 12}"#), "info, Some(12)"),
+        ("value = '/0/v'", |_| (200, "", r#"[{"v": "MTI="}]"#), "info, Some(12)"),
     ];
     for (client, answers, expected) in cases {
         assert_eq!(
@@ -411,9 +414,9 @@ async fn patterns_decide_the_completion() {
 async fn an_update_follows_a_redirect_only_if_it_was_refused() {
     let answers: Answers =
         |request| if request.starts_with("n1") { (307, "http://127.0.0.2/k", "") } else { (200, "", "7") };
-    let (completions, requests) = perform("refused = '^307'", answers, &[write()]).await;
+    let (completions, requests) = perform("written = '^200'\nrefused = '^307'", answers, &[write()]).await;
     assert_eq!((&*completions, &*requests), ("Write", "n1 PUT /k 7, n2 PUT /k 7"));
-    let (completions, requests) = perform("", answers, &[write(), write()]).await;
+    let (completions, requests) = perform("written = '^200'", answers, &[write(), write()]).await;
     assert_eq!(
         (&*completions, &*requests),
         ("info, Write", "n1 PUT /k 7, n1 GET /k, n2 GET /k, n2 PUT /k 7")
@@ -424,7 +427,8 @@ async fn an_update_follows_a_redirect_only_if_it_was_refused() {
     let client = "write = 'POST /w'\nbody = '{key}={value}'\nredirect = '/leader'\nrefused = '/leader'";
     assert_eq!(perform(client, answers, &[write()]).await.1, "n1 POST /w k=7, n3 POST /w k=7");
     let (completions, requests) =
-        perform("redirect = '/leader'", |_| (200, "", r#"{"leader": 3}"#), &[write()]).await;
+        perform("written = '^200'\nredirect = '/leader'", |_| (200, "", r#"{"leader": 3}"#), &[write()])
+            .await;
     assert_eq!((&*completions, &*requests), ("Write", "n1 PUT /k 7"), "a success is no redirect");
 }
 
@@ -485,8 +489,9 @@ fn a_wrong_name_in_a_call_is_an_error_with_the_names_that_exist() {
         (
             "not_leader =",
             "redirect = '/leader_hint' #",
-            "redirect: a response with the status OK counts as a success",
+            "redirect: a response with the status OK is no redirect",
         ),
+        ("kv.proto", "edition.proto", "editions are not supported"),
         ("kv.proto", "other.proto", "proto: cannot read"),
     ] {
         let problem = grpc(from, to).check_calls().expect_err(to).to_string();
@@ -506,6 +511,21 @@ fn a_wrapper_has_its_field_like_any_other_message() {
         hyper::Response::builder().header("grpc-status", "0").body(()).expect("a valid header").into_parts();
     assert_eq!(call.decode(&head, &sent), Ok((true, r#"OK {"value":"7"}"#.to_owned())));
     assert!(call.check_pointer("/value").is_ok() && call.check_pointer("/other").is_err());
+}
+
+#[test]
+fn a_response_may_be_compressed() {
+    let call = grpc("", "")
+        .call(&super::request::RequestLine("KV/Echo".to_owned()))
+        .expect("it exists")
+        .expect("it is gRPC");
+    let mut body = vec![1, 0, 0, 0, 0];
+    let mut encoder = flate2::read::GzEncoder::new(&b"\x0a\x017"[..], flate2::Compression::fast());
+    std::io::copy(&mut encoder, &mut body).expect("it is in memory");
+    let head = hyper::Response::builder().header("grpc-status", "0").header("grpc-encoding", "gzip");
+    let (head, ()) = head.body(()).expect("valid headers").into_parts();
+    assert_eq!(call.decode(&head, &body), Ok((true, r#"OK {"value":"7"}"#.to_owned())));
+    assert!(call.decode(&head, &body[..20]).is_err());
 }
 
 /// Answers each call with this message and these trailers. Returns the port.
@@ -539,14 +559,15 @@ async fn serve_grpc(message: &'static [u8], status: &'static str, text: &'static
 #[tokio::test]
 async fn the_status_and_the_message_of_a_call_decide_the_completion() {
     for (message, status, text, expected) in [
-        (&b"\x08\x01\x12\x02\x10\x07"[..], "0", "", "Write, Some(7)"),
+        (&b"\x08\x01\x12\x02\x10\x07"[..], "0", "", "info, Some(7)"),
+        (b"\x08\x01", "0", "", "Write, None"),
         // Without `success`, the status `OK` proves nothing.
         (b"", "0", "", "info, None"),
         (b"\x1a\x02n9", "0", "", "fail, fail"),
         (b"", "14", "not%20the%20leader", "fail, fail"),
         (b"", "14", "leadership%20lost", "info, fail"),
         (b"", "5", "", "info, None"),
-        (b"\xff", "0", "", "info, fail"),
+        (b"\xff", "0", "", "info, invalid"),
     ] {
         let file = grpc("9000", &serve_grpc(message, status, text).await.to_string());
         assert_eq!(

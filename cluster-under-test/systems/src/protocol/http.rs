@@ -53,6 +53,7 @@ impl Sender {
         // If hyper returns the request together with the error, it has written no part of the request.
         response.map_err(|mut error| match error.take_message() {
             Some(_) => RequestError::unsent(error.into_error()),
+            None if error.error().is_parse() => RequestError::undecodable(error.into_error()),
             None => RequestError::sent(error.into_error()),
         })
     }
@@ -77,7 +78,7 @@ impl Connection {
     ) -> Result<Incoming, FailureReason> {
         let exchange = async {
             let response = connect(self.address, request.version()).await?.send(request).await;
-            response.map(hyper::Response::into_body).map_err(|error| error.reason.into())
+            response.map(hyper::Response::into_body).map_err(|error| error.reason)
         };
         timeout_at(deadline, exchange).await.map_err(|_| "timeout")?
     }

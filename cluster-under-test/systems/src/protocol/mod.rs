@@ -148,16 +148,21 @@ pub struct RequestError {
     /// Whether the request may have taken effect, or may still take effect.
     pub may_have_effect: bool,
     /// The cause, for the history.
-    pub reason: String,
+    pub reason: FailureReason,
 }
 
 impl RequestError {
     pub(crate) fn unsent(reason: impl Display) -> Self {
-        Self { may_have_effect: false, reason: reason.to_string() }
+        Self { may_have_effect: false, reason: reason.to_string().into() }
+    }
+
+    /// The node has answered, but the answer cannot be decoded.
+    pub(crate) fn undecodable(reason: impl Display) -> Self {
+        Self { may_have_effect: true, reason: FailureReason::invalid_response(&reason.to_string()) }
     }
 
     pub(crate) fn sent(reason: impl Display) -> Self {
-        Self { may_have_effect: true, reason: reason.to_string() }
+        Self { may_have_effect: true, reason: reason.to_string().into() }
     }
 }
 

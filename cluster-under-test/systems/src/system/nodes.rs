@@ -1,5 +1,6 @@
 //! Starts the nodes and the clients of a system.
 
+use crate::description::expected_errors::ExpectingErrors;
 use crate::description::http_kv::HttpKv;
 use crate::description::lines::{LinesClient, LinesOptions};
 use crate::description::values::Placeholders;
@@ -64,7 +65,7 @@ impl System {
 
     /// Creates the client of one logical process for this node. The client must not retry operations.
     pub fn client(&'static self, node: &NodeSpec, options: ClientOptions) -> Box<dyn Client> {
-        match &self.client {
+        let client: Box<dyn Client> = match &self.client {
             Protocol::EtcdV3 { port, .. } => {
                 Box::new(EtcdGateway::new((node.address, *port).into(), options))
             }
@@ -86,6 +87,10 @@ impl System {
                     options,
                 ))
             }
+        };
+        match &self.expected_errors {
+            Some(pattern) => Box::new(ExpectingErrors(client, pattern)),
+            None => client,
         }
     }
 

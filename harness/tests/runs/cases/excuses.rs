@@ -79,3 +79,14 @@ fn each_move_draws_its_nodes_anew() {
     };
     assert!(["n1", "n2", "n3"].map(wins).iter().all(|&wins| wins < 6));
 }
+
+#[apply(case)]
+fn repeated_errors_of_a_healthy_cluster_must_be_declared() {
+    require(Needs::Steps);
+    let script = "import itertools\ncalls = itertools.count(1)\ntoy.refuses = lambda: next(calls) % 5 == 0";
+    for (fields, status) in [("", 2), ("expected_errors = '^421 '", 0)] {
+        let checkout = super::own_systems::with_toy("undeclared", fields, script);
+        let text = checkout.run(status, "test --system mine.toml --mode stepped --seed 1 --nodes 1 --faults none --time-limit 2 --rate 30");
+        assert_eq!(text.contains("expected_errors"), status == 2, "{text}");
+    }
+}

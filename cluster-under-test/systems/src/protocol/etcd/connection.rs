@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use evidence::history::FailureReason;
 use http_body_util::Full;
 use hyper::Request;
 use hyper::body::Bytes;
@@ -14,6 +15,9 @@ use crate::protocol::http::{self, REFUSED};
 
 /// A part of the error message with which a learner rejects a request without executing it.
 const NOT_TRIED: &str = "rpc not supported for learner";
+
+/// The statuses with which the gateway reports a timeout, a missing leader or too many requests.
+const UNAVAILABLE: [u16; 4] = [408, 429, 503, 504];
 
 /// The way to a gateway.
 pub(super) enum GatewayConnection {
@@ -76,7 +80,9 @@ pub(super) async fn post(
     }
     let message = body["message"].as_str().or_else(|| body["error"].as_str()).unwrap_or("no message");
     let is_refused = REFUSED.contains(&status) || body["effect"] == "none" || message.contains(NOT_TRIED);
-    Err(RequestError { may_have_effect: !is_refused, reason: format!("{status} {message}") })
+    let undeclared = !is_refused && !UNAVAILABLE.contains(&status);
+    let reason = FailureReason { undeclared, ..format!("{status} {message}").into() };
+    Err(RequestError { may_have_effect: !is_refused, reason })
 }
 
 pub(super) fn request(connection: &http::Connection, path: &str, body: &Json) -> Request<Full<Bytes>> {

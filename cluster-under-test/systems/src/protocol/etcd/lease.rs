@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use evidence::history::{Completion, Reply, Value};
+use evidence::history::{Completion, FailureReason, Reply, Value};
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -99,8 +99,8 @@ impl EtcdGateway {
         // The error `lease not found` counts as success: the lease has expired, and etcd has deleted the lock with the
         // lease.
         match post(&mut self.connection, REVOKE, json!({ "ID": held_lock.lease }), self.deadline).await {
-            Err(error) if !error.reason.contains("lease not found") => {
-                Err(Completion::Info { reason: error.reason.into() })
+            Err(error) if !error.reason.text.contains("lease not found") => {
+                Err(Completion::Info { reason: error.reason })
             }
             Ok(_) | Err(_) => Ok(()),
         }
@@ -121,7 +121,7 @@ impl EtcdGateway {
             Ok(answer) if answer["result"].is_object() => {
                 Ok(ttl_ms(&answer["result"]).map_or(Reply::Expired, |ttl_ms| Reply::Renewed { ttl_ms }))
             }
-            Ok(answer) => info(answer.to_string()),
+            Ok(answer) => info(FailureReason::undeclared(answer.to_string())),
             Err(error) if error.may_have_effect => info(error.reason),
             Err(error) => fail(error.reason),
         }
@@ -191,7 +191,7 @@ impl EtcdGateway {
         uses_fencing: bool,
     ) -> OpResult<Reply> {
         let Some(mut list) = self.ask(RANGE, wire::range(key), wire::held).await?.list() else {
-            return fail(format!("{key} does not contain a list"));
+            return fail(FailureReason::invalid_response(&format!("{key} does not contain a list")));
         };
         sleep(WORK).await;
         list.push(value);

@@ -253,7 +253,9 @@ impl EtcdGateway {
             return self.update(PUT, body, |_| Some(Reply::Add)).await;
         }
         let held = self.fetch(key).await?;
-        let Some(total) = held.number() else { return fail(format!("{key} does not contain a number")) };
+        let Some(total) = held.number() else {
+            return fail(FailureReason::invalid_response(&format!("{key} does not contain a number")));
+        };
         let total = total.unwrap_or(0).saturating_add(value);
         self.replace(key, &held, &total.to_string()).await?;
         Ok(Reply::Add)
@@ -275,14 +277,18 @@ impl EtcdGateway {
 
     async fn push(&mut self, key: &str, value: Value) -> OpResult<()> {
         let held = self.fetch(key).await?;
-        let Some(mut list) = held.list() else { return fail(format!("{key} does not contain a list")) };
+        let Some(mut list) = held.list() else {
+            return fail(FailureReason::invalid_response(&format!("{key} does not contain a list")));
+        };
         list.push(value);
         self.replace(key, &held, &wire::list(&list)).await
     }
 
     async fn dequeue(&mut self, key: &str) -> OpResult<Reply> {
         let held = self.fetch(key).await?;
-        let Some(waiting) = held.list() else { return fail(format!("{key} does not contain a list")) };
+        let Some(waiting) = held.list() else {
+            return fail(FailureReason::invalid_response(&format!("{key} does not contain a list")));
+        };
         let Some((&first, rest)) = waiting.split_first() else {
             // The queue is empty, so the read is the complete operation.
             return Ok(Reply::Dequeue { value: None });
@@ -334,7 +340,10 @@ impl EtcdGateway {
         let held = self.ask(TXN, body, read).await?;
         let lists = keys.iter().zip(&held).map(|(&key, held)| Some((key, held.list()?)));
         let Some(mut lists) = lists.collect::<Option<HashMap<_, _>>>() else {
-            return fail(format!("one of {} does not contain a list", keys.join(", ")));
+            return fail(FailureReason::invalid_response(&format!(
+                "one of {} does not contain a list",
+                keys.join(", ")
+            )));
         };
         let done = ops.iter().map(|op| apply(op, &mut lists)).collect();
         if appends {

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use evidence::history::{Reply, Revision, WatchEvent};
+use evidence::history::{FailureReason, Reply, Revision, WatchEvent};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde_json::{Value as Json, json};
@@ -37,6 +37,7 @@ impl EtcdGateway {
         while let Ok(message) = timeout_at(deadline, stream.message()).await {
             match message {
                 Ok(Reply::Events { events: more }) => events.extend(more),
+                Err(reason) if reason.invalid_response => return fail(reason),
                 ended if events.is_empty() => return ended.or_else(fail),
                 // The stream has ended. The next operation opens a new one and gets the reason, if it still applies.
                 _ => return Ok(Reply::Events { events }),
@@ -67,16 +68,23 @@ impl EtcdGateway {
 
 impl Stream {
     /// Returns the next message. No data is lost if the future is dropped.
-    async fn message(&mut self) -> Result<Reply, String> {
+    async fn message(&mut self) -> Result<Reply, FailureReason> {
         loop {
             if let Some(end) = self.buffer.iter().position(|&byte| byte == b'\n') {
                 let line = self.buffer.drain(..=end).collect::<Vec<_>>();
-                return parse(&line)
-                    .ok_or_else(|| format!("the watch ended: {}", String::from_utf8_lossy(&line).trim()));
+                return parse(&line).ok_or_else(|| failure(String::from_utf8_lossy(&line).trim()));
             }
             let frame = self.body.frame().await.ok_or("the node closed the watch")?;
             self.buffer.extend(frame.map_err(|error| error.to_string())?.into_data().unwrap_or_default());
         }
+    }
+}
+
+/// Returns the reason for a message that [`parse`] refuses.
+fn failure(message: &str) -> FailureReason {
+    match serde_json::from_str::<Json>(message) {
+        Ok(json) if json["result"]["events"].is_array() => FailureReason::invalid_response(message),
+        _ => FailureReason::undeclared(format!("the watch ended: {message}")),
     }
 }
 

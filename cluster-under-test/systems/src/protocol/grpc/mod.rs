@@ -3,8 +3,11 @@
 //! Unlike in ProtoJSON, a field of the type `bytes` is plain text, so that it can contain placeholders. A response has the names
 //! of the `.proto` file, and also the fields with default values, so that a pattern can match `false` and 0.
 
+use std::io::Read;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use flate2::read::{GzDecoder, ZlibDecoder};
 use hyper::http::response::Parts;
 use percent_encoding::percent_decode;
 use prost_reflect::prost::Message;
@@ -19,6 +22,8 @@ mod schema;
 
 /// The headers of every call.
 pub(crate) const HEADERS: [(&str, &str); 2] = [("content-type", "application/grpc"), ("te", "trailers")];
+/// The limit of a message after decompression.
+const MESSAGE_BYTES_MAX: u64 = 64 << 20;
 /// The names of the status codes, from 0.
 const STATUSES: &str = "OK CANCELLED UNKNOWN INVALID_ARGUMENT DEADLINE_EXCEEDED NOT_FOUND ALREADY_EXISTS PERMISSION_DENIED \
     RESOURCE_EXHAUSTED FAILED_PRECONDITION ABORTED OUT_OF_RANGE UNIMPLEMENTED INTERNAL UNAVAILABLE DATA_LOSS UNAUTHENTICATED";
@@ -72,14 +77,14 @@ impl Call {
     pub(crate) fn decode(&self, head: &Parts, body: &[u8]) -> Result<(bool, String), GrpcError> {
         let header =
             |name: &str| Some(percent_decode(head.headers.get(name)?.as_bytes()).decode_utf8_lossy());
-        let status = header("grpc-status")
-            .and_then(|code| STATUSES.split(' ').nth(code.parse().ok()?))
-            .ok_or_else(|| {
-                GrpcError::Response(format!(
-                    "the response has the HTTP status {}, but none of gRPC",
-                    head.status
-                ))
-            })?;
+        let Some(status) = header("grpc-status").and_then(|code| STATUSES.split(' ').nth(code.parse().ok()?))
+        else {
+            // A proxy or a server that shuts down may answer so (`doc/http-grpc-status-mapping.md` of gRPC).
+            return Ok((
+                false,
+                format!("UNKNOWN the response has the HTTP status {}, but none of gRPC", head.status),
+            ));
+        };
         if status != "OK" {
             let mut text = format!("{status} {}", header("grpc-message").unwrap_or_default());
             for name in head.headers.keys().map(hyper::header::HeaderName::as_str) {
@@ -90,11 +95,9 @@ impl Call {
             return Ok((false, text));
         }
         let output = self.0.output();
-        let [0, _, _, _, _, message @ ..] = body else {
-            return Err(GrpcError::Response("the response is empty or compressed".to_owned()));
-        };
+        let message = unframe(body, &header("grpc-encoding").unwrap_or_default())?;
         let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(false);
-        let mut json = DynamicMessage::decode(output.clone(), message)
+        let mut json = DynamicMessage::decode(output.clone(), &message[..])
             .map_err(|error| GrpcError::Response(format!("the response is no {}: {error}", output.name())))?
             .serialize_with_options(serde_json::value::Serializer, &options)
             .map_err(|error| GrpcError::Response(error.to_string()))?;
@@ -131,6 +134,24 @@ impl Call {
             kind = item_kind(&field);
         }
         Ok(())
+    }
+}
+
+/// Returns the message in a body. It follows one byte that says whether it is compressed, and four bytes with its length.
+fn unframe(body: &[u8], encoding: &str) -> Result<Vec<u8>, GrpcError> {
+    let refuse = |reason: &str| GrpcError::Response(format!("the response {reason}"));
+    let decoder: Box<dyn Read> = match (body, encoding) {
+        ([0, _, _, _, _, message @ ..], _) => return Ok(message.to_vec()),
+        ([1, _, _, _, _, message @ ..], "gzip") => Box::new(GzDecoder::new(message)),
+        ([1, _, _, _, _, message @ ..], "deflate") => Box::new(ZlibDecoder::new(message)),
+        ([1, ..], _) => return Err(refuse(&format!("is compressed with `{encoding}`; use gzip or deflate"))),
+        _ => return Err(refuse("has no message")),
+    };
+    let mut message = Vec::new();
+    match decoder.take(MESSAGE_BYTES_MAX).read_to_end(&mut message) {
+        Ok(length) if (length as u64) < MESSAGE_BYTES_MAX => Ok(message),
+        Ok(_) => Err(refuse("is too large after decompression")),
+        Err(error) => Err(refuse(&format!("cannot be decompressed: {error}"))),
     }
 }
 

@@ -93,6 +93,12 @@ impl FileResolver for Imports {
             return Ok(well_known);
         }
         let Some(path) = self.find(name) else { return File::from_source(name, "") };
+        if std::fs::read_to_string(&path).is_ok_and(|text| text.lines().any(declares_edition)) {
+            return Err(protox::Error::new(format!(
+                "{name}: Protobuf editions are not supported; use a copy with `syntax` proto3 in place of `edition`, and \
+                 with `optional` before each field whose presence matters"
+            )));
+        }
         let mut file = File::open(name, &path)?.file_descriptor_proto().clone();
         file.options = None;
         remove_options(&mut file.message_type, &mut file.enum_type);
@@ -102,6 +108,11 @@ impl FileResolver for Imports {
         }
         Ok(File::from_file_descriptor_proto(file))
     }
+}
+
+fn declares_edition(line: &str) -> bool {
+    line.split_once('=')
+        .is_some_and(|(name, value)| name.trim() == "edition" && value.trim().starts_with(['"', '\'']))
 }
 
 /// Removes all options except the built-in ones that belong to a type, such as `map_entry` and `allow_alias`.

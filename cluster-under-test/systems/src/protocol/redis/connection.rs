@@ -45,22 +45,21 @@ impl RedisConnection {
         let written = timeout_at(deadline, self.stream.write_all(&command)).await;
         written.map_err(|_| RequestError::unsent("timeout while sending"))?.map_err(RequestError::unsent)?;
         let reply = timeout_at(deadline, reply(&mut self.stream, &mut self.parser)).await;
-        reply.map_err(|_| RequestError::sent("timeout"))?.map_err(RequestError::sent)
+        reply.map_err(|_| RequestError::sent("timeout"))?
     }
 }
 
 /// Reads until a reply is complete.
-async fn reply(mut stream: impl AsyncRead + Unpin, parser: &mut Parser) -> io::Result<Frame> {
+async fn reply(mut stream: impl AsyncRead + Unpin, parser: &mut Parser) -> Result<Frame, RequestError> {
     loop {
-        let parsed =
-            parser.next_frame().map_err(|error| io::Error::other(format!("invalid reply: {error}")))?;
+        let parsed = parser.next_frame().map_err(RequestError::undecodable)?;
         if let Some(frame) = parsed {
             return Ok(frame);
         }
         // The parser begins again after each read, so the reads grow with the reply.
         let mut bytes = Vec::with_capacity(parser.buffered_bytes().max(READ_BYTES_MIN));
-        if stream.read_buf(&mut bytes).await? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+        if stream.read_buf(&mut bytes).await.map_err(RequestError::sent)? == 0 {
+            return Err(RequestError::sent(io::ErrorKind::UnexpectedEof));
         }
         parser.feed(bytes.into());
     }

@@ -157,10 +157,12 @@ impl RedisClient {
         match op {
             Op::Read { key } => self.read(key).await,
             Op::Write { key, value } => {
-                self.update(&["SET", key, &self.options.padding.text(key, *value)], |_| Some(Reply::Write))
-                    .await
+                self.update(&["SET", key, &self.options.padding.text(key, *value)], |answer| {
+                    (answer.as_str() == Some("OK")).then_some(Reply::Write)
+                })
+                .await
             }
-            Op::Delete { key } => self.update(&["DEL", key], |_| Some(Reply::Delete)).await,
+            Op::Delete { key } => self.update(&["DEL", key], counted(Reply::Delete)).await,
             Op::Cas { key, from, to } => {
                 let [from, to] = [from, to].map(|value| self.options.padding.text(key, *value));
                 let words = ["EVAL", SWAP, "1", key, &from, &to];
@@ -168,13 +170,13 @@ impl RedisClient {
             }
             Op::Add { key, value } => {
                 let command = if self.options.object == Object::Set { "SADD" } else { "INCRBY" };
-                self.update(&[command, key, &value.to_string()], |_| Some(Reply::Add)).await
+                self.update(&[command, key, &value.to_string()], counted(Reply::Add)).await
             }
             Op::Append { key, value } => {
-                self.update(&["RPUSH", key, &value.to_string()], |_| Some(Reply::Append)).await
+                self.update(&["RPUSH", key, &value.to_string()], counted(Reply::Append)).await
             }
             Op::Enqueue { key, value } => {
-                self.update(&["RPUSH", key, &value.to_string()], |_| Some(Reply::Enqueue)).await
+                self.update(&["RPUSH", key, &value.to_string()], counted(Reply::Enqueue)).await
             }
             Op::Dequeue { key } => {
                 self.update(&["LPOP", key], |answer| Some(Reply::Dequeue { value: number(answer)? })).await
@@ -221,7 +223,7 @@ impl RedisClient {
             Reads::ReadIndex | Reads::Lease => self.master().await?,
         };
         match connection.ask(words, self.deadline).await {
-            Ok(Frame::Error(reason)) => fail(String::from_utf8_lossy(&reason)),
+            Ok(Frame::Error(reason)) => fail(error_reply(&reason)),
             Ok(answer) => {
                 let kept = if self.options.reads == Reads::Serializable {
                     &mut self.local
@@ -245,9 +247,8 @@ impl RedisClient {
         let mut connection = self.master().await?;
         let reply = match connection.ask(words, self.deadline).await {
             Ok(Frame::Error(reason)) => {
-                let reason = String::from_utf8_lossy(&reason);
-                let was_rejected = REJECTIONS.contains(&reason.split(' ').next().unwrap_or_default());
-                return if was_rejected { fail(reason) } else { info(reason) };
+                let reason = error_reply(&reason);
+                return if reason.undeclared { info(reason) } else { fail(reason) };
             }
             Ok(answer) => match read(&answer) {
                 Some(reply) => reply,
@@ -284,14 +285,14 @@ impl RedisClient {
         // client could miss a change between the two requests.
         let mut master_changes = self.connect(port).await?;
         if let Err(error) = master_changes.ask(&["SUBSCRIBE", "+switch-master"], self.deadline).await {
-            return fail(format!("request to the sentinel failed: {}", error.reason));
+            return fail(format!("request to the sentinel failed: {}", error.reason.text));
         }
         self.master_changes = Some(master_changes);
         let mut sentinel = self.connect(port).await?;
         let words = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", &name];
         let address = match sentinel.ask(&words, self.deadline).await {
             Ok(answer) => address(&answer),
-            Err(error) => return fail(format!("request to the sentinel failed: {}", error.reason)),
+            Err(error) => return fail(format!("request to the sentinel failed: {}", error.reason.text)),
         };
         let Some(address) = address else { return fail("the sentinel does not report a master") };
         let mut master = RedisConnection::open(address, self.deadline).await.or_else(fail)?;
@@ -322,6 +323,18 @@ impl RedisClient {
     }
 }
 
+/// Reads the reply to a command that returns a count if it succeeds.
+fn counted(reply: Reply) -> impl FnOnce(&Frame) -> Option<Reply> {
+    |answer| matches!(answer, Frame::Integer(_)).then_some(reply)
+}
+
+/// Every error other than a [rejection](REJECTIONS) is undeclared.
+fn error_reply(error: &[u8]) -> FailureReason {
+    let text = String::from_utf8_lossy(error);
+    let undeclared = !REJECTIONS.contains(&text.split(' ').next().unwrap_or_default());
+    FailureReason { undeclared, ..text.into() }
+}
+
 /// Waits until at least `replicas` replicas have acknowledged all writes that were sent on this connection.
 async fn wait(connection: &mut RedisConnection, replicas: i64, deadline: Instant) -> OpResult<()> {
     let left = deadline.saturating_duration_since(Instant::now());
@@ -333,7 +346,7 @@ async fn wait(connection: &mut RedisConnection, replicas: i64, deadline: Instant
             info(format!("{acknowledged} of {replicas} replicas acknowledged the write in time"))
         }
         Ok(other) => info(format!("unexpected reply to WAIT: {other:?}")),
-        Err(error) => info(format!("WAIT failed: {}", error.reason)),
+        Err(error) => info(format!("WAIT failed: {}", error.reason.text)),
     }
 }
 
