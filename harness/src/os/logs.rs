@@ -15,6 +15,8 @@ use std::path::{Path, PathBuf};
 use checkers::log_lines::without_colours;
 use nix::fcntl::{FallocateFlags, fallocate};
 
+use super::record;
+
 use crate::os::clock::monotonic_ns;
 
 /// Number of bytes that are kept at the beginning of a log.
@@ -118,7 +120,7 @@ impl BoundedLog {
     }
 }
 
-/// Reads the bytes of a log between two offsets, as far as they exist.
+/// Reads the bytes of a log of the current run between two offsets, as far as they exist.
 pub(crate) fn read_range(path: &Path, from: u64, until: u64) -> io::Result<Vec<u8>> {
     let (mut log, mut bytes) = (File::open(path)?, Vec::new());
     log.seek(SeekFrom::Start(from))?;
@@ -132,8 +134,8 @@ pub(crate) fn times_path(log: &Path) -> PathBuf {
 }
 
 /// The recorded lengths of a log. Empty if there are none.
-fn read_growth(log: &Path) -> Vec<Growth> {
-    let times = fs::read_to_string(times_path(log)).unwrap_or_default();
+fn read_growth(run: &Path, log: &Path) -> Vec<Growth> {
+    let times = record::read_text(run, &times_path(log)).unwrap_or_default();
     let growth = times.lines().filter_map(|line| {
         let (at, length) = line.split_once(' ')?;
         Some((at.parse().ok()?, length.parse().ok()?))
@@ -143,12 +145,14 @@ fn read_growth(log: &Path) -> Vec<Growth> {
 
 /// Returns the lines of a log, each with the time at which the harness noticed its beginning (`CLOCK_MONOTONIC`, in nanoseconds). Returns
 /// no lines if these times were not recorded.
-pub(crate) fn timed_lines(log: &Path) -> Vec<(u64, String)> {
-    let growth = read_growth(log);
-    let Some(&(_, length)) = growth.last().filter(|_| log.is_file()) else { return Vec::new() };
+pub(crate) fn timed_lines(run: &Path, log: &Path) -> Vec<(u64, String)> {
+    let growth = read_growth(run, log);
+    let Some(&(_, length)) = growth.last() else { return Vec::new() };
     let mut start = 0;
     let mut lines = Vec::new();
-    for line in read_range(log, 0, length).unwrap_or_default().split_inclusive(|&byte| byte == b'\n') {
+    let mut bytes = record::read(run, log).unwrap_or_default();
+    bytes.truncate(length as usize);
+    for line in bytes.split_inclusive(|&byte| byte == b'\n') {
         let (noticed, _) =
             growth[growth.partition_point(|(_, length)| *length <= start).min(growth.len() - 1)];
         start += line.len() as u64;

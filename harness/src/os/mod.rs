@@ -6,6 +6,7 @@ pub(crate) mod logs;
 pub mod output;
 pub(crate) mod periodic;
 pub mod pool;
+pub(crate) mod record;
 pub(crate) mod sparse;
 pub mod stop;
 pub(crate) mod wrap;

@@ -165,9 +165,13 @@ impl Plan {
     ///
     /// Returns a usage error that names the file and the invalid field.
     pub fn read(path: &Path) -> Result<Self> {
-        let text = file::read(path)?;
+        Self::parse(&file::read(path)?, path)
+    }
+
+    /// Like [`Self::read`], for the text of the file.
+    pub(crate) fn parse(text: &str, path: &Path) -> Result<Self> {
         let not_a_plan = |error| Error::usage(format!("{}: not a plan: {error}", path.display()));
-        let fields: serde_json::Value = serde_json::from_str(&text).map_err(not_a_plan)?;
+        let fields: serde_json::Value = serde_json::from_str(text).map_err(not_a_plan)?;
         if let Some(format) = fields.get("format").filter(|format| **format != FORMAT) {
             return Err(Error::usage(format!(
                 "{}: unknown format {format}; this version of harness reads format {FORMAT}",
@@ -175,7 +179,7 @@ impl Plan {
             ))
             .help("`harness check` can still judge the file history.jsonl of its run"));
         }
-        let mut plan: Self = serde_json::from_str(&text).map_err(not_a_plan)?;
+        let mut plan: Self = serde_json::from_str(text).map_err(not_a_plan)?;
         // A plan without a description uses the bundled one of this build.
         plan.described = plan.described.or_else(|| systems::find(&plan.system).ok()?.recorded().cloned());
         plan.check(path)?;

@@ -14,9 +14,10 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
 use crate::error::{Error, Result};
+use crate::os::record;
 use crate::report::page::frame::{page, table_head};
 use crate::results::findings::{SavedFindings, read_findings};
-use crate::results::run_dir::{RunDir, date_of, open_stored};
+use crate::results::run_dir::{RunDir, date_of};
 
 /// The deepest runs are `replaced/SUITE/SERIES/repetitions/shrink/SYSTEM/RUN`.
 const DEPTH_MAX: u32 = 7;
@@ -84,7 +85,8 @@ fn directories(parent: &Path, depth: u32) -> Result<Vec<PathBuf>> {
 
 fn entry(run: &Path) -> Option<IndexedRun> {
     let mut header = String::new();
-    let history = open_stored(&RunDir::open(run).ok()?.history()).ok()?;
+    let directory = RunDir::open(run).ok()?;
+    let history = record::open(directory.path(), &directory.history()).ok()?;
     BufReader::new(history.take(HEADER_BYTES_MAX)).read_line(&mut header).ok()?;
     let HistoryStart { system, workload, seed } = serde_json::from_str(&header).ok()?;
     let judged = read_findings(run).ok();

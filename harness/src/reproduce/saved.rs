@@ -4,13 +4,13 @@
 //! saved failure contains the plan, the history, the traces and the findings. For each saved failure, `harness check`
 //! must report the saved findings again. Logs, packets and data directories are not saved.
 
-use std::fs::File;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use checkers::Verdict;
 
 use crate::error::{Error, Result};
+use crate::os::record;
 use crate::report::files::judge_run;
 use crate::results::earlier::EarlierJudgement;
 use crate::results::run_dir::RunDir;
@@ -53,17 +53,12 @@ pub fn save(run: &RunDir, results: &Path, name: &str) -> Result<PathBuf> {
 ///
 /// Fails if a file cannot be copied, or if the run cannot be judged.
 pub(crate) fn copy(run: &RunDir, place: &Path, compresses: bool) -> Result<()> {
-    // Copy only the files that were judged: a run from an untrusted source could contain links to any file of the user.
     let copy = |from: PathBuf| -> Result<()> {
-        let to = place.join(from.strip_prefix(run.path()).expect("these files are in the run directory"));
-        let parent = to.parent().expect("the path is below the saved directory");
-        fs::create_dir_all(parent).map_err(|error| Error::io("create", parent, &error))?;
-        let copied = if compresses && to.extension() == Some("jsonl".as_ref()) {
-            compress(&from, &to)
-        } else {
-            fs::copy(&from, &to)
-        };
-        copied.map(drop).map_err(|error| Error::io("copy", &from, &error))
+        let mut to = place.join(from.strip_prefix(run.path()).expect("these files are in the run directory"));
+        if compresses && to.extension() == Some("jsonl".as_ref()) {
+            to.add_extension("gz");
+        }
+        record::copy(run.path(), &from, &to)
     };
     for file in [run.plan(), run.history()] {
         copy(file)?;
@@ -76,11 +71,6 @@ pub(crate) fn copy(run: &RunDir, place: &Path, compresses: bool) -> Result<()> {
     }
     let saved = judge_run(&RunDir::open(place)?)?;
     saved.unwritten.into_iter().next().map_or(Ok(()), Err)
-}
-
-fn compress(from: &Path, to: &Path) -> io::Result<u64> {
-    let mut compressed = flate2::read::GzEncoder::new(File::open(from)?, flate2::Compression::best());
-    io::copy(&mut compressed, &mut File::create(to.with_added_extension("gz"))?)
 }
 
 /// The paths of all saved failures in a directory, sorted by name.

@@ -10,6 +10,7 @@ use serde::Deserialize;
 
 use super::judgement::{Judgement, judgement};
 use super::run_dir::RunDir;
+use crate::os::record;
 
 /// The content of an existing `findings.json`.
 #[derive(Default, Deserialize)]
@@ -24,11 +25,7 @@ pub(crate) struct EarlierJudgement {
 
 impl EarlierJudgement {
     pub(crate) fn read(run: &RunDir) -> Self {
-        // A run from an untrusted source could contain a pipe, or a link to any file of the user.
-        if !run.findings().symlink_metadata().is_ok_and(|file| file.is_file()) {
-            return Self::default();
-        }
-        let text = systems::file::read(&run.findings()).unwrap_or_default();
+        let text = record::read_text(run.path(), &run.findings()).unwrap_or_default();
         let parsed = serde_json::from_str(&text).unwrap_or_default();
         Self { text, ..parsed }
     }

@@ -3,11 +3,11 @@
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
-use super::run_dir::open_stored;
 use checkers::history::{Event, HistoryReader, NodeId};
 use checkers::{Evidence, History, Malformed, Trace, Warning};
 
 use crate::error::{Error, Result};
+use crate::os::record::{self, unreadable};
 use crate::plan::Plan;
 use crate::results::recorded;
 use crate::results::run_dir::RunDir;
@@ -20,13 +20,21 @@ use crate::results::run_dir::RunDir;
 /// Fails if the plan, the history or a trace is damaged. The error reports the file, line and field.
 pub fn read_evidence(run: &RunDir) -> Result<(Evidence, Vec<Warning>)> {
     let (plan, history, warnings) = read_plan_and_history(run)?;
+    // A report does without a log that it cannot read. But it links to these files, so a forged one must not go unnoticed.
+    for path in run.diagnostics(&plan).into_iter().chain([run.steps(), run.pcap()]) {
+        if let Err(error) = record::open(run.path(), &path)
+            && error.kind() == io::ErrorKind::InvalidInput
+        {
+            return Err(unreadable(&path, &error));
+        }
+    }
     with_traces(run, plan, history, warnings)
 }
 
 pub(crate) fn read_plan_and_history(run: &RunDir) -> Result<(Plan, History, Vec<Warning>)> {
     let plan = run.read_plan()?;
     let path = run.history();
-    let file = open_stored(&path).map_err(|error| unreadable(&path, &error))?;
+    let file = record::open(run.path(), &path).map_err(|error| unreadable(&path, &error))?;
     let (history, warnings) = read_history(&mut BufReader::new(file), &path, "history.jsonl")?;
     check_belongs(run, &plan, &history)?;
     Ok((plan, history, warnings))
@@ -104,21 +112,9 @@ fn read_trace(run: &RunDir, node: NodeId) -> Result<Option<(Trace, Vec<Warning>)
     if !path.exists() {
         return Ok(None);
     }
-    let text = read(&path)?;
+    let text = text(record::read(run.path(), &path).map_err(|error| unreadable(&path, &error))?, &path, 0)?;
     let name = format!("nodes/{node}/trace.jsonl");
     Trace::parse(&text, &name, node).map(Some).map_err(|malformed| damaged(&path, &malformed))
-}
-
-pub(crate) fn read(path: &Path) -> Result<String> {
-    let mut bytes = Vec::new();
-    open_stored(path)
-        .and_then(|mut file| file.read_to_end(&mut bytes))
-        .map_err(|error| unreadable(path, &error))?;
-    text(bytes, path, 0)
-}
-
-fn unreadable(path: &Path, error: &io::Error) -> Error {
-    Error::usage(format!("cannot read {}: {error}", path.display()))
 }
 
 /// Converts the bytes to text. `lines_before` is the number of lines in the file before these bytes.

@@ -5,10 +5,10 @@ use std::path::Path;
 use checkers::finding::AnomalyKind;
 use checkers::{Finding, NotChecked, Verdict};
 use serde::Deserialize;
-use systems::file;
 
 use super::signature::{Signature, problems};
 use crate::error::{Error, Result};
+use crate::os::record;
 
 /// The findings that were saved with a failure.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -29,7 +29,7 @@ pub struct SavedFindings {
 /// Fails if `findings.json` does not exist or has an invalid format.
 pub fn read_findings(place: &Path) -> Result<SavedFindings> {
     let path = place.join("findings.json");
-    serde_json::from_str(&file::read(&path)?)
+    serde_json::from_str(&record::read_text(place, &path)?)
         .map_err(|error| Error::usage(format!("{}: {error}", path.display())))
 }
 
@@ -43,7 +43,7 @@ pub(crate) const EXAMPLE_OF: &str = "signature.json";
 ///
 /// Fails if the findings cannot be read.
 pub(crate) fn sought_kinds(place: &Path) -> Result<Vec<String>> {
-    let signature = file::read(&place.join(EXAMPLE_OF))
+    let signature = record::read_text(place, &place.join(EXAMPLE_OF))
         .ok()
         .and_then(|text| serde_json::from_str::<Signature>(&text).ok());
     match signature {

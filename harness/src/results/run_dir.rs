@@ -15,18 +15,18 @@
 //!                      disk.log (requests to the disk, if disk faults were injected; kept on failure)
 //! ```
 
-use std::fs::File;
-use std::io::{ErrorKind, Read};
+use std::fs;
+use std::io::ErrorKind;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
-use std::{fs, io};
 
 use checkers::history::NodeId;
 use serde_json::json;
 
 use crate::error::{Error, Result};
 use crate::os::logs::times_path;
+use crate::os::record;
 use crate::plan::Plan;
 
 /// The purpose of a run directory.
@@ -48,20 +48,6 @@ pub struct RunDir {
 pub(crate) fn stored(path: PathBuf) -> PathBuf {
     let compressed = path.with_added_extension("gz");
     if !path.exists() && compressed.exists() { compressed } else { path }
-}
-
-/// Opens a history or a trace, which may be compressed.
-pub(crate) fn open_stored(path: &Path) -> io::Result<Box<dyn Read>> {
-    // A run directory may come from anyone, and a pipe in it could block forever.
-    if !path.is_file() {
-        return Err(io::Error::other("not a regular file"));
-    }
-    let file = File::open(path)?;
-    Ok(if path.extension() == Some("gz".as_ref()) {
-        Box::new(flate2::read::GzDecoder::new(file))
-    } else {
-        Box::new(file)
-    })
 }
 
 impl RunDir {
@@ -155,17 +141,11 @@ impl RunDir {
         paths
     }
 
-    /// Puts those of these files that exist into another directory too, as hard links if possible.
+    /// Copies those of these files that exist into another directory.
     pub(crate) fn share(&self, files: impl IntoIterator<Item = PathBuf>, place: &Path) -> Result<()> {
-        // A run from an untrusted source could contain links to any file of the user.
-        let is_own = |file: &PathBuf| file.is_file() && file.canonicalize().is_ok_and(|real| real == *file);
-        for from in files.into_iter().filter(is_own) {
+        for from in files.into_iter().filter(|file| file.exists()) {
             let to = place.join(from.strip_prefix(&self.path).expect("these files are in the run directory"));
-            // A copy onto an earlier link would empty the original.
-            let _is_new = fs::remove_file(&to);
-            fs::create_dir_all(to.parent().unwrap_or(place))
-                .and_then(|()| fs::hard_link(&from, &to).or_else(|_| fs::copy(&from, &to).map(drop)))
-                .map_err(|error| Error::io("copy", &from, &error))?;
+            record::copy(&self.path, &from, &to)?;
         }
         Ok(())
     }
@@ -178,13 +158,13 @@ impl RunDir {
 
     /// The number of packets that the nodes sent to each other. `None` if the run ended before it could count them.
     pub(crate) fn read_traffic(&self) -> Option<u64> {
-        let text = fs::read_to_string(self.path.join("traffic.json")).ok()?;
+        let text = record::read_text(&self.path, &self.path.join("traffic.json")).ok()?;
         serde_json::from_str::<serde_json::Value>(&text).ok()?["packets"].as_u64()
     }
 
     /// Reads the plan of the run.
     pub fn read_plan(&self) -> Result<Plan> {
-        Plan::read(&self.plan())
+        Plan::parse(&record::read_text(&self.path, &self.plan())?, &self.plan())
     }
 
     /// The path of the run directory.

@@ -1,7 +1,8 @@
 //! The record of a stepped run, `steps.jsonl`, and the comparison of two records. The number of a step is that of its line.
 
 use crate::error::{Error, Result};
-use crate::results::run_dir::{RunDir, open_stored};
+use crate::os::record;
+use crate::results::run_dir::RunDir;
 use checkers::history::NodeId;
 use checkers::history::trace::Role;
 use serde::{Deserialize, Serialize};
@@ -71,7 +72,7 @@ pub fn read(run: &RunDir) -> Result<Vec<StepRecord>> {
     if !path.exists() {
         return Ok(Vec::new());
     }
-    let file = open_stored(&path).map_err(|error| Error::io("read", &path, &error))?;
+    let file = record::open(run.path(), &path).map_err(|error| record::unreadable(&path, &error))?;
     let steps = serde_json::Deserializer::from_reader(BufReader::new(file)).into_iter();
     steps
         .take_while(|step| !step.as_ref().is_err_and(serde_json::Error::is_eof))

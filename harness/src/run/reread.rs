@@ -10,9 +10,10 @@ use systems::{LogLine, NodeSpec, Observe, System, Translator};
 use super::observer::{Life, LifeLine, QUOTED_CHARS, READ_PERIOD};
 use crate::error::{Error, Result};
 use crate::os::logs;
+use crate::os::record;
 use crate::plan::Plan;
 use crate::report::print_progress;
-use crate::results::evidence::{read, read_evidence};
+use crate::results::evidence::read_evidence;
 use crate::results::run_dir::{RunDir, fresh_directory};
 
 /// What the observer saw of a node.
@@ -34,7 +35,7 @@ pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
     let mut members = Vec::new();
     for node in plan.node_ids() {
         let path = run.lives(node);
-        for line in read(&path).map_err(|_| incomplete(&path))?.lines() {
+        for line in record::read_text(run.path(), &path).map_err(|_| incomplete(&path))?.lines() {
             let LifeLine { at, event, address } =
                 serde_json::from_str(line).map_err(|_| incomplete(&path))?;
             seen.push((at, node, Seen::Life(event)));
@@ -65,7 +66,11 @@ pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
             if !logs::is_complete(&log) {
                 return Err(incomplete(&log));
             }
-            seen.extend(logs::timed_lines(&log).into_iter().map(|(at, line)| (at, node, Seen::Line(line))));
+            seen.extend(
+                logs::timed_lines(run.path(), &log)
+                    .into_iter()
+                    .map(|(at, line)| (at, node, Seen::Line(line))),
+            );
         }
         traces.push((translator, String::new()));
     }

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::error::Result;
+use crate::os::record;
 use crate::reproduce::saved;
 use crate::results::findings::EXAMPLE_OF;
 use crate::results::run_dir::RunDir;
@@ -26,7 +27,12 @@ pub(super) fn exists(series: &Path, signature: &Signature) -> bool {
 /// Copies the example of a signature from the first shard that has one, unless the series has one already.
 pub(super) fn gather(shards: &[PathBuf], signature: &Signature, series: &Path) -> Result<()> {
     let shard = shards.iter().find(|shard| !exists(series, signature) && exists(shard, signature));
-    shard.map_or(Ok(()), |shard| copy(&RunDir::open(&shard.join(path(signature)))?, series, signature))
+    let Some(shard) = shard else { return Ok(()) };
+    // The directory of the example could itself be a link to a private run.
+    let example = shard.join(path(signature));
+    record::open(shard, &example.join("findings.json"))
+        .map_err(|error| record::unreadable(&example, &error))?;
+    copy(&RunDir::open(&example)?, series, signature)
 }
 
 /// Copies the files that are needed to judge a run, its logs, the packets of a failure, and its smallest scenario.

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use systems::names;
 
 use crate::error::{Error, Result};
+use crate::os::record;
 use crate::results::{run_dir::RunDir, signature::Problem};
 use crate::spec::refuse_unused;
 
@@ -115,7 +116,8 @@ impl Expect {
         });
         let has_logged = |text: &String| {
             let nodes = evidence.expectations.nodes.iter();
-            let mut logs = nodes.filter_map(|&node| std::fs::read(run.node(node).join("stderr.log")).ok());
+            let mut logs =
+                nodes.filter_map(|&node| record::read(run.path(), &run.node(node).join("stderr.log")).ok());
             logs.any(|log| String::from_utf8_lossy(&log).contains(text))
         };
         let is_listed = |fault: &String| self.faults.iter().any(|start| fault.starts_with(start));

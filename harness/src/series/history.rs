@@ -8,10 +8,10 @@ use std::fs;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use systems::file;
 
 use super::tally::FailureGroup;
 use crate::error::{Error, Result};
+use crate::os::record;
 use crate::results::signature::Signature;
 
 /// A file of the history.
@@ -28,8 +28,10 @@ impl Night {
     /// Writes the file. What an earlier series of the same date has found stays in it.
     pub(super) fn write(&self, history: &Path) -> Result<()> {
         let path = history.join(format!("{}.json", self.night));
-        let mut night =
-            file::read(&path).ok().and_then(|text| serde_json::from_str(&text).ok()).unwrap_or(self.clone());
+        let mut night = record::read_text(history, &path)
+            .ok()
+            .and_then(|text| serde_json::from_str(&text).ok())
+            .unwrap_or(self.clone());
         night
             .failures
             .retain(|earlier| self.failures.iter().all(|group| group.signature != earlier.signature));
@@ -48,7 +50,7 @@ pub(super) fn read(history: &Path, before: &str) -> Result<Vec<Night>> {
     for path in paths.filter(|path| path.extension().is_some_and(|extension| extension == "json")) {
         let damaged =
             |error| Error::usage(format!("{}: {error}", path.display())).help("restore or remove the file");
-        nights.push(serde_json::from_str(&file::read(&path)?).map_err(damaged)?);
+        nights.push(serde_json::from_str(&record::read_text(history, &path)?).map_err(damaged)?);
     }
     nights.retain(|night| *night.night < *before);
     nights.sort_by(|one, other| one.night.cmp(&other.night));

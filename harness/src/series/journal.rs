@@ -17,6 +17,7 @@ use systems::names::is_plain_name;
 use super::suite::{SuiteEntry, cases};
 use super::tally::{FailureGroup, Tally, add_group};
 use crate::error::{Error, Result};
+use crate::os::record;
 use crate::report::print_progress;
 use crate::results::run_dir::fresh_directory;
 use crate::results::signature::Signature;
@@ -107,7 +108,7 @@ impl SeriesJournal {
         let file = File::options()
             .create(true)
             .append(true)
-            .custom_flags(libc::O_NOFOLLOW)
+            .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK)
             .open(&path)
             .map_err(failed)?;
         // Some network file systems have no locks.
@@ -178,6 +179,7 @@ impl SeriesJournal {
             let is_idle = |file: File| !matches!(file.try_lock(), Err(TryLockError::WouldBlock));
             if is_earlier
                 && !is_reported(&entry.path())
+                && record::open(&entry.path(), &entry.path().join(FILE)).is_ok()
                 && File::open(entry.path().join(FILE)).is_ok_and(is_idle)
             {
                 killed.push(entry.path());
@@ -191,7 +193,7 @@ impl SeriesJournal {
     /// has ended, and a shard only by the merge.
     fn take_over(&mut self, replaced: &Path) -> Result<()> {
         // The journal may be damaged, or come from another build.
-        let bytes = fs::read(replaced.join(FILE)).unwrap_or_default();
+        let bytes = record::read(replaced, &replaced.join(FILE)).unwrap_or_default();
         let lines = Vec::from_iter(
             bytes.split(|byte| *byte == b'\n').flat_map(serde_json::from_slice::<JournalLine>),
         );
@@ -259,7 +261,7 @@ fn move_away(directory: &Path) -> Result<PathBuf> {
 pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, u64)> {
     let path = directory.join(FILE);
     let refuse = |reason: String| Error::usage(format!("{}: {reason}", path.display()));
-    let bytes = fs::read(&path).map_err(|error| refuse(error.to_string()))?;
+    let bytes = record::read(directory, &path).map_err(|error| refuse(error.to_string()))?;
     let complete = bytes.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n"));
     let parse = |(nth, line)| {
         serde_json::from_slice(line).map_err(|error| refuse(format!("line {} is damaged: {error}", nth + 1)))

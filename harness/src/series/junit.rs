@@ -2,7 +2,7 @@
 
 use super::summary::{CaseOutcome, SeriesSummary, SeriesVerdict};
 use super::wording::details;
-use checkers::plain::one_line;
+use checkers::plain::{self, one_line};
 use maud::html;
 
 /// The JUnit XML, with one test case per case. The names are the same every night, so that CI servers can show a history.
@@ -13,7 +13,6 @@ pub(super) fn junit(summary: &SeriesSummary) -> String {
     let with = |verdict| cases.iter().filter(|case| case.outcome.verdict() == verdict).count();
     let tests = cases.len() + summary.problems.len();
     let errors = with(SeriesVerdict::Unknown) + summary.problems.len();
-    // XML does not allow control characters.
     let text = |lines: &[String]| lines.iter().map(|line| one_line(line)).collect::<Vec<_>>().join("\n");
     let xml = html! { testsuites name="harness" { testsuite name=(suite) tests=(tests) failures=(with(SeriesVerdict::Invalid)) errors=(errors) skipped=(with(SeriesVerdict::Known)) {
         @for case in &cases { testcase name=(one_line(&case.name)) classname=(suite) time=(format!("{:.3}", case.tally.seconds)) {
@@ -30,5 +29,6 @@ pub(super) fn junit(summary: &SeriesSummary) -> String {
             testcase name={ "error " (nth + 1) } classname=(suite) { error message=(one_line(message)) {} }
         }
     } } };
-    format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n{}\n", xml.into_string())
+    // XML does not allow control characters and U+FFFF, in whichever field they are.
+    format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n{}\n", plain::lines(&xml.into_string()))
 }

@@ -59,7 +59,9 @@ fn is_unsafe(character: char) -> bool {
         character,
         '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}'
     );
-    (character.is_control() && !is_layout) || is_deceptive
+    // XML does not allow these two.
+    let is_noncharacter = matches!(character, '\u{fffe}' | '\u{ffff}');
+    (character.is_control() && !is_layout) || is_deceptive || is_noncharacter
 }
 
 #[cfg(test)]
@@ -71,6 +73,7 @@ mod tests {
         assert_eq!(one_line("x\u{1b}[2J\r\u{9b}1m"), "x\\u001b[2J\\u000d\\u009b1m");
         assert_eq!(one_line("x\n  VALID    (20 checkers)"), "x\\n  VALID    (20 checkers)");
         assert_eq!(lines("a\n\tb\u{202e}c"), "a\n\tb\\u202ec");
+        assert_eq!(one_line("\u{fffe}\u{ffff}"), "\\ufffe\\uffff");
         assert!(matches!(one_line("n1 führt · ✓ 日本"), Cow::Borrowed(_)));
     }
 

@@ -17,7 +17,7 @@ use serde_json::{Value as Json, json};
 use super::RunPage;
 use super::stacks::{self, Code, StackGroup};
 use crate::os::logs;
-use crate::results::evidence::read;
+use crate::os::record;
 
 /// The number of lines of a node around the beginning of the failure: in the timeline, and in its section.
 const TIMELINE_LINES: usize = 200;
@@ -57,8 +57,9 @@ impl<'a> NodeSections<'a> {
         let time = |ms: f64| (ms * 1e6) as Time;
         let mut nodes = Vec::new();
         for id in page.plan.node_ids() {
-            let stacks = stacks::group(&read(&run.stacks(id)).unwrap_or_default());
-            let mut lines = Vec::from_iter(run.logs(id)[..2].iter().flat_map(|log| logs::timed_lines(log)));
+            let stacks = stacks::group(&record::read_text(run.path(), &run.stacks(id)).unwrap_or_default());
+            let mut lines =
+                Vec::from_iter(run.logs(id)[..2].iter().flat_map(|log| logs::timed_lines(run.path(), log)));
             for (at, _) in &mut lines {
                 *at = at.saturating_sub(evidence.history.header().origin_ns);
             }

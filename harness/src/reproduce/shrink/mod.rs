@@ -161,8 +161,9 @@ impl Shrinker<'_> {
             Error::usage(format!("{}: {reason}", self.file.display()))
                 .help("delete the file to start a new search")
         };
-        self.state = serde_json::from_str(&systems::file::read(&self.file)?)
-            .map_err(|error| refuse(error.to_string()))?;
+        self.state =
+            serde_json::from_str(&crate::os::record::read_text(&self.file.with_file_name(""), &self.file)?)
+                .map_err(|error| refuse(error.to_string()))?;
         if self.state.seed != self.original.seed || self.state.accepted.is_empty() {
             return Err(refuse("this search belongs to another run".to_owned()));
         }

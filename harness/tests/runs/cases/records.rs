@@ -1,6 +1,7 @@
 //! A record works in another checkout, and loses nothing as an incomplete copy.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 
 use super::Checkout;
 use crate::common::{object, shown};
@@ -62,4 +63,30 @@ fn an_incomplete_copy_keeps_its_violations() {
     }
     checkout.run(0, "report results/latest --save cut");
     assert_eq!(checkout.read("results/saved/cut/findings.json"), before[0]);
+}
+
+#[apply(case)]
+fn links_pipes_and_endless_files_in_a_record_are_refused() {
+    let checkout = Checkout::without_python("stranger");
+    checkout.simulate(1, "--rate 10 --scenario outage-under-clock-step.toml --check-quorum off");
+    let run = checkout.path("results/latest");
+    let require_refusal = |reason: &str| {
+        let text = checkout.run(254, "report results/latest --save theirs");
+        assert!(text.contains(reason) && !checkout.path("results/saved").exists(), "{text}");
+    };
+    for name in ["steps.jsonl", "nodes/n1/stacks.txt", "nodes/n1/stdout.log.times"] {
+        symlink("/proc/self/environ", run.join(name)).expect(name);
+        require_refusal("symbolic links");
+        fs::remove_file(run.join(name)).expect(name);
+        nix::unistd::mkfifo(&run.join(name), nix::sys::stat::Mode::S_IRWXU).expect(name);
+        require_refusal("not a regular file");
+        fs::remove_file(run.join(name)).expect(name);
+    }
+    fs::rename(run.join("nodes"), checkout.path("private")).expect("our own files");
+    symlink(checkout.path("private"), run.join("nodes")).expect("a link");
+    require_refusal("symbolic links");
+    fs::File::create(run.join("history.jsonl"))
+        .and_then(|file| file.set_len(1 << 32))
+        .expect("a sparse file");
+    require_refusal("times its size");
 }
