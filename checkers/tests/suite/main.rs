@@ -13,6 +13,7 @@ mod histories;
 mod leadership;
 mod live;
 mod oracle;
+mod overload;
 mod picture;
 mod random;
 mod restorations;

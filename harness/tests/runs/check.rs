@@ -78,6 +78,30 @@ fn standard_input_and_unreadable_files_do_not_stop_the_others() {
 }
 
 #[apply(case)]
+fn the_worst_of_several_results_is_the_exit_status_in_any_order() {
+    let scratch = Scratch::new("several");
+    let path = |name: &str| scratch.path().join(format!("{name}.edn"));
+    let (writes, read) = STALE.split_at(STALE.find("{:process 1").expect("the history has a read"));
+    write(&path("valid"), writes);
+    // The first read may show an initial value.
+    write(&path("unknown"), &[read, writes, writes].concat());
+    write(&path("empty"), "");
+    write(&path("invalid"), STALE);
+    for (worse, better, status) in [
+        ("unknown", "valid", 2),
+        ("invalid", "unknown", 1),
+        ("empty", "unknown", 254),
+        ("invalid", "empty", 1),
+    ] {
+        let [worse, better] = [worse, better].map(|name| path(name).display().to_string());
+        // With a limit, each file is judged in its own process.
+        for option in ["--json", "--max-time=10m"] {
+            expect(&check(&[option, &better, &worse, &better], b""), status, &[]);
+        }
+    }
+}
+
+#[apply(case)]
 fn a_limit_is_named_if_it_ends_a_check() {
     // No selection of the even amounts adds up to the odd result, and the search would try nearly all selections.
     let mut text = String::new();

@@ -11,3 +11,4 @@ mod links;
 mod maintenance;
 mod members;
 mod processes;
+mod settings;

@@ -217,6 +217,45 @@ fn segments_are_deleted_after_a_snapshot_and_the_vote_is_kept() {
     assert_eq!(log(&opened), []);
 }
 
+/// Gives each write its own segment, with and without restarts between them, and checks what is recovered.
+fn after_rotations(writes: &[Write], check: impl Fn(&Opened)) {
+    for per_start in [1, writes.len()] {
+        let dir = Dir::new();
+        for batch in writes.chunks(per_start) {
+            open(&dir.path, 1).unwrap().storage.write(batch.to_vec()).unwrap();
+        }
+        check(&dir.open().unwrap());
+    }
+}
+
+#[test]
+fn a_vote_outlives_its_segment_but_not_its_term() {
+    let term = || Write { hard_state: Some(HardState { term: 5, vote: None }), ..Write::default() };
+    for (writes, kept) in [
+        ([term(), vote(5, 3), installed(1, 4)], Some(3)),
+        ([vote(4, 3), term(), installed(1, 4)], None),
+        ([vote(4, 3), entries(1..=1, 4), installed(2, 5)], None),
+    ] {
+        after_rotations(&writes, |opened| {
+            assert_eq!(opened.recovered.hard_state, HardState { term: 5, vote: kept })
+        });
+    }
+}
+
+#[test]
+fn a_new_segment_continues_a_truncated_or_replaced_log() {
+    let cut = Write { truncate_from: Some(1), ..Write::default() };
+    for (change, next) in [(cut, 1), (installed(5, 2), 6)] {
+        let writes = [entries(1..=9, 1), change, entries(next..=next, 2)];
+        after_rotations(&writes, |opened| assert_eq!(log(opened), [(next, 2)]));
+    }
+}
+
+#[test]
+fn a_segment_is_kept_for_one_entry_after_the_snapshot() {
+    after_rotations(&[entries(1..=3, 1), snapshot(2, 1)], |opened| assert_eq!(log(opened), [(3, 1)]));
+}
+
 #[test]
 fn only_the_last_segment_has_zeros_after_its_records() {
     let dir = Dir::new();

@@ -126,3 +126,29 @@ async fn connect(address: SocketAddr, version: Version) -> Result<Sender, String
     tokio::spawn(connection);
     Ok(Sender::Http1(sender))
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_request_may_have_an_effect_wherever_its_response_breaks_off() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let mut connection = Connection::new(listener.local_addr().expect("its address"));
+        let deadline = Instant::now() + std::time::Duration::from_secs(60);
+        for answer in
+            ["", "nonsense\r\n\r\n", "HTTP/1.1 200", "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{"]
+        {
+            let server = async {
+                let (mut stream, _) = listener.accept().await.expect("the client connects");
+                assert!(stream.read(&mut [0; 4096]).await.expect("a request") > 0);
+                stream.write_all(answer.as_bytes()).await.expect("the client waits");
+            };
+            let (response, ()) =
+                tokio::join!(connection.ask(Request::new(Full::default()), deadline), server);
+            assert!(response.is_err_and(|error| error.may_have_effect), "{answer:?}");
+        }
+    }
+}

@@ -206,3 +206,18 @@ async fn a_timeout_after_sending_is_info_for_a_write_and_fail_for_a_read() {
     assert!(matches!(client.invoke(&cas()).await, Completion::Info { .. }));
     assert!(is_fail(&client.invoke(&Op::Read { key: key() }).await));
 }
+
+#[tokio::test]
+async fn an_update_fails_only_if_the_gateway_has_not_tried_it() {
+    for (status, body, fails) in [
+        (400, json!({}), true),
+        (408, json!({}), false),
+        (500, json!({}), false),
+        (503, json!({ "effect": "none" }), true),
+        (503, json!({ "error": "rpc not supported for learner" }), true),
+    ] {
+        let (address, _) = gateway(&[(status, body)]).await;
+        let completion = client(address, Object::Register, Reads::ReadIndex).invoke(&cas()).await;
+        assert_eq!(is_fail(&completion), fails, "{completion:?}");
+    }
+}

@@ -82,4 +82,18 @@ mod tests {
             assert!(reply(text.as_bytes(), &mut Parser::new()).await.is_err(), "{text:?}");
         }
     }
+
+    #[tokio::test]
+    async fn only_a_command_that_was_written_may_have_an_effect() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("its address");
+        let later = Instant::now() + std::time::Duration::from_secs(60);
+        let mut connection = RedisConnection::open(address, later).await.expect("it listens");
+        // The write does not block, so only the reply misses this deadline.
+        assert!(
+            connection.ask(&["DEL", "k"], Instant::now()).await.is_err_and(|error| error.may_have_effect)
+        );
+        connection.stream.shutdown().await.expect("it is open");
+        assert!(connection.ask(&["DEL", "k"], later).await.is_err_and(|error| !error.may_have_effect));
+    }
 }

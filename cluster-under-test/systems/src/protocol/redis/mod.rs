@@ -460,4 +460,36 @@ mod tests {
         let (_, unknown) = command_and_completion(register, write, "-ERR lost the leader\r\n").await;
         assert!(matches!(unknown, Completion::Info { .. }), "{unknown:?}");
     }
+
+    #[tokio::test]
+    async fn a_broken_reply_is_info_for_a_write_and_fail_for_a_read() {
+        for answer in ["", "+O", "?\r\n"] {
+            let write = Op::Write { key: "k".to_owned(), value: 7 };
+            let (_, write) = command_and_completion(Object::Register, write, answer).await;
+            let (_, read) =
+                command_and_completion(Object::Register, Op::Read { key: "k".to_owned() }, answer).await;
+            assert!(
+                matches!((write, read), (Completion::Info { .. }, Completion::Fail { .. })),
+                "{answer:?}"
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn a_write_is_info_unless_enough_replicas_acknowledge_it() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("its address");
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let mut connection = RedisConnection::open(address, deadline).await.expect("it listens");
+        let (mut server, _) = listener.accept().await.expect("the client connects");
+        server.write_all(b":2\r\n:1\r\n-READONLY\r\n").await.expect("it is open");
+        server.shutdown().await.expect("it is open");
+        assert_eq!(wait(&mut connection, 2, deadline).await, Ok(()));
+        for reply in ["too few", "an error", "none"] {
+            assert!(
+                matches!(wait(&mut connection, 2, deadline).await, Err(Completion::Info { .. })),
+                "{reply}"
+            );
+        }
+    }
 }
