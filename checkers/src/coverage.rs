@@ -37,6 +37,12 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     for text in invalid_responses(history).into_iter().chain(undeclared_replies(evidence)) {
         doubt(UnknownReason::UnreadableResponse, text);
     }
+    for (_, event) in history.incidents() {
+        if let Event::NotSteppable { text, .. } = event {
+            let text = format!("the system cannot be stepped: {text}; use --mode real-time");
+            doubt(UnknownReason::NotSteppable, text);
+        }
+    }
     if let Some(gap) = gaps::in_logs(evidence) {
         doubt(UnknownReason::MissingEvidence, format!("a log is late or silent: {gap}"));
     }

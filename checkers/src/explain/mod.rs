@@ -119,7 +119,10 @@ impl<'a> AnomalyCase<'a> {
         let core = Counterexample::of(evidence, anomaly);
         let mut times = core.times();
         let incidents = evidence.history.incidents().iter().filter_map(|(index, event)| {
-            let (Event::Death { time, node, .. } | Event::NodeError { time, node, .. }) = *event else {
+            let (Event::Death { time, node, .. }
+            | Event::NodeError { time, node, .. }
+            | Event::ChildCrash { time, node, .. }) = *event
+            else {
                 return None;
             };
             let event = evidence.history.locate(*index);
@@ -219,7 +222,7 @@ impl<'a> AnomalyCase<'a> {
         let until = self.last_event()?.at;
         // If a write was lost long after it was acknowledged, the whole period would be too long to show. So the period
         // covers at most the last `PERIOD_MAX_NS` before the end of the anomaly.
-        let first = self.from.saturating_add(LEAD_NS).max(until.saturating_sub(PERIOD_MAX_NS));
+        let first = self.from.saturating_add(LEAD_NS).max(until.saturating_sub(PERIOD_MAX_NS)).min(until);
         let election = self.last_election().map(|leader| leader.from);
         let election = election.filter(|from| until - from <= PERIOD_MAX_NS);
         Some((election.map_or(first, |from| from.min(first)), until))
@@ -332,6 +335,8 @@ impl<'a> AnomalyCase<'a> {
                 Some((*at, format!("{what} {fault} of {}{doubt}", joined(nodes, "+"))))
             }
             Event::Death { time, node, .. } => Some((*time, format!("{node} exits on its own"))),
+            Event::ChildCrash { time, node, .. } => Some((*time, format!("a process of {node} crashes"))),
+            Event::Spin { began, node, .. } => Some((*began, format!("{node} begins to spin"))),
             Event::NodeError { time, node, panic: true, .. } => Some((*time, format!("{node} panics"))),
             _ => None,
         };

@@ -142,6 +142,7 @@ pub enum AnomalyKind {
     // Liveness.
     NodePanicked,
     NodeCrashed,
+    NodeSpins,
 
     NodeDidNotRecover,
     NodeDidNotRecoverInTime,

@@ -68,6 +68,8 @@ pub enum UnknownReason {
     Overload,
     /// A log, a trace or a response that the system should have given is missing.
     MissingEvidence,
+    /// The system cannot be stepped, even while it is healthy: it never sleeps, or it has a timer in real time.
+    NotSteppable,
     /// The run or its record ended early.
     Incomplete,
     /// Nothing speaks against the system, but the run did not exercise what it was meant to. This is the only reason

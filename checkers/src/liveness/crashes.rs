@@ -1,4 +1,4 @@
-//! Crashes: no node may exit on its own.
+//! Crashes: no node may exit on its own, lose a process to a crash, or spin.
 //!
 //! If a node panics, the run is invalid, even if its process keeps running. A node often panics because another violation
 //! has corrupted its state. If a node exits for another reason, for example because the machine has no memory left, the run
@@ -15,7 +15,8 @@ use evidence::text::{identity, seconds};
 use evidence::{Evidence, Exception};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, Suspect, Symptom, UnknownReason,
+    Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, Stall, Suspect, Symptom,
+    UnknownReason,
 };
 
 /// The time that a node may need to stop after an error of its disk or a skew of its clock. It may print a backtrace first.
@@ -25,7 +26,7 @@ const RETRIES_MAX: usize = 10;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "crashes",
-    about: "no node panics, crashes or exits on its own",
+    about: "no node panics, crashes, spins or exits on its own",
     symptom: Symptom::Crash,
     suspect: Some(Suspect::SkewedClock),
     needs_plan: false,
@@ -44,6 +45,27 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             Event::Fault { .. } => retries.clear(),
             Event::NodeError { time, node, panic: true, text } if !is_fatal(evidence, *node, *time, text) => {
                 crashes.push(survived_panic(evidence, index, *time, *node, text));
+            }
+            Event::ChildCrash { time, node, text } => {
+                let line = format!("a process of {node} had crashed by {}: {text}", seconds(*time));
+                crashes.push(Anomaly {
+                    at: Some(*time),
+                    identity: text.clone(),
+                    ..Anomaly::new(AnomalyKind::NodeCrashed, vec![line], vec![evidence.history.locate(index)])
+                });
+            }
+            // The node has had its processor time, so no overload excuses this.
+            &Event::Spin { time, node, began, cpu_ms } => {
+                let line = format!(
+                    "{node} has computed without a pause or an answer since {}, for {} s of processor time; see nodes/{node}/stacks.txt",
+                    seconds(began),
+                    cpu_ms / 1000
+                );
+                crashes.push(Anomaly {
+                    at: Some(began),
+                    stall: Some(Stall { node: Some(node), from: began.min(time), until: time }),
+                    ..Anomaly::new(AnomalyKind::NodeSpins, vec![line], vec![evidence.history.locate(index)])
+                });
             }
             Event::Death { time, node, status, crash, cause, intent, log } => {
                 let retries = retries.entry(*node).or_default();

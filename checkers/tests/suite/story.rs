@@ -31,6 +31,7 @@
 //! fault demote inject installed n3    (makes it a learner; `remove-stale` leaves a request at a former leader)
 //! panic n1 assertion failed           (or: error n1 …, a line of its log)
 //! death n1 crash signal 6 (SIGABRT)   (or: death n1 machine …)
+//! spin n1 2.5 20000                   (since this time in seconds, with these milliseconds of a processor)
 //! overload 2.5 12                     (since this time in seconds, with this slowdown)
 //! n1: boot term=1 vote=n2 snapshot=0 last=3@1
 //! n1: term 2 | role leader 2 | vote 2 n1 | truncate 3 | durable 3@1 | commit 3@1 in 2
@@ -311,6 +312,9 @@ impl<'a> StoryLine<'a> {
                 }
                 let effect = Box::new(FaultEffect { backup, ..effect });
                 Event::Fault { time, began, injection, fault, phase, nodes, receipt, effect }
+            }
+            "spin" => {
+                Event::Spin { time, node: self.node(), began: self.time(), cpu_ms: self.parse("a time") }
             }
             "overload" => Event::Overload { time, began: self.time(), slowdown: self.parse("a slowdown") },
             word @ ("error" | "panic") => {

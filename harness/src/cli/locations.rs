@@ -12,7 +12,6 @@ use nemesis::net::{self, Request, Sandbox};
 use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
-use crate::report::print_progress;
 use crate::results::run_dir::{Purpose, RunDir};
 
 #[derive(Clone, Debug, clap::Args)]
@@ -23,30 +22,24 @@ pub(super) struct Locations {
 }
 
 impl Locations {
-    /// Enters the sandbox and creates the run directory, which also gets the log of the harness. If a stepped run turns out to be
-    /// impossible, even much later, this function returns a second time, with a plan for real time.
+    /// Enters the sandbox and creates the run directory, which also gets the log of the harness.
     pub(super) fn enter(
         &self,
-        plan: &mut Admitted<Plan>,
+        plan: &Admitted<Plan>,
         purpose: Purpose,
         host_listeners: Vec<SocketAddr>,
     ) -> Result<(Sandbox, RunDir)> {
-        let request = Request { tun: crate::spec::faults::tun(), host_listeners: host_listeners.clone() };
+        let request = Request { tun: crate::spec::faults::tun(), host_listeners };
         let refused = |error: net::SandboxError| Error::harness(&error).help(error.help());
         let enter_sandbox = net::prepare(&request).map_err(refused)?;
-        // The stepper must know the directory. Otherwise, a sandbox that fails should leave none.
-        let early = plan.stepped.then(|| RunDir::create(&self.results, plan, purpose)).transpose()?;
-        if let Some(run) = early.clone()
-            && let Err(reason) =
-                stepped::enter(plan.nodes.into(), plan.seed, plan.schedule.needs(Needs::Disks))
-        {
-            run.remove()?;
-            *plan = plan.admit(plan.without_steps(&reason.to_string())?)?;
-            print_progress(&format!("cannot step, because {reason}; starting again in real time"));
-            return self.enter(plan, purpose, host_listeners);
+        if plan.stepped {
+            stepped::enter(plan.nodes.into(), plan.seed, plan.date, plan.schedule.needs(Needs::Disks))
+                .map_err(|error| {
+                    Error::harness(format!("failed to step the run: {error}")).help("use --mode real-time")
+                })?;
         }
         let sandbox = enter_sandbox().map_err(refused)?;
-        let run = early.map_or_else(|| RunDir::create(&self.results, plan, purpose), Ok)?;
+        let run = RunDir::create(&self.results, plan, purpose)?;
         let file = File::create(run.log()).map_err(|error| Error::io("create", &run.log(), &error))?;
         let level = std::env::var("RUST_LOG").ok().and_then(|level| level.parse().ok());
         tracing_subscriber::fmt()

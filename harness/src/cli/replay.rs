@@ -82,7 +82,7 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     plan.check_machine()?;
     plan.commands().iter().for_each(|command| print_progress(command));
     if let Some(step) = args.until {
-        return stand(&recorded, plan, step, &args.locations);
+        return stand(&recorded, &plan, step, &args.locations);
     }
     let mut replayed = replay(&recorded, &plan, &runner, args.runs.unwrap_or(1), args.as_planned)?;
     let mut object = replayed.to_json();
@@ -93,28 +93,20 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
 }
 
 /// Repeats a stepped run in this process, up to a step.
-fn stand(
-    recorded: &RunDir,
-    mut plan: Admitted<Plan>,
-    step: usize,
-    locations: &Locations,
-) -> Result<ExitCode> {
+fn stand(recorded: &RunDir, plan: &Admitted<Plan>, step: usize, locations: &Locations) -> Result<ExitCode> {
     let steps = steps::read(recorded)?;
     let Some(until) = steps.get(..step).filter(|_| step > 0) else {
         return Err(Error::usage(format!("--until {step}: the run has the steps 1 to {}", steps.len())));
     };
     let listeners = vec![SocketAddr::from(([127, 0, 0, 1], 0)); plan.nodes.into()];
     let (sandbox, run) =
-        Locations { results: locations.results.join("replay") }.enter(&mut plan, Purpose::Test, listeners)?;
-    if !plan.stepped {
-        return Err(Error::harness("--until: the run cannot be stepped here"));
-    }
+        Locations { results: locations.results.join("replay") }.enter(plan, Purpose::Test, listeners)?;
     let runtime = crate::os::runtime()?;
     let stop = StopRequest::on_signals(&runtime)?;
     let options =
         RunOptions { keep_pcap: true, keep_going: true, always_reports: true, until_step: Some(until) };
     runtime.block_on(crate::run::run(
-        &plan,
+        plan,
         &run,
         &sandbox,
         options,

@@ -123,11 +123,11 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
             None => program.verify()?,
         }
     }
-    let mut plan = admitted.admit(plan)?;
+    let plan = admitted.admit(plan)?;
     if !args.localized {
         plan.check_machine()?;
     }
-    let (sandbox, directory) = locations.enter(&mut plan, Purpose::Test, Vec::new())?;
+    let (sandbox, directory) = locations.enter(&plan, Purpose::Test, Vec::new())?;
     let progress = ProgressView::new("drive", 0);
     directory.make_latest(&locations.results).unwrap_or_else(|error| progress.warn(&error.message));
     progress.phase("plan", &describe(&plan));

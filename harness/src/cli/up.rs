@@ -18,6 +18,7 @@ use crate::plan::consent::Admitted;
 use crate::report::ProgressView;
 use crate::results::run_dir::Purpose;
 use crate::run::boot::boot;
+use crate::run::cluster::RunningCluster;
 use crate::spec::{ClusterSpec, RunSpec};
 use crate::{run, workload};
 
@@ -68,17 +69,18 @@ pub(super) fn run(args: &UpArgs) -> Result<ExitCode> {
         Error::usage(format!("{}: the port for clients of its nodes is not known", plan.system))
             .help("add `port` to the table [client.lines] of its description")
     })?;
-    let mut plan = Admitted::plan(plan, true)?;
+    let plan = Admitted::plan(plan, true)?;
     plan.check_machine()?;
     let endpoints = args.endpoints()?;
-    let (sandbox, directory) = args.locations.enter(&mut plan, Purpose::Up, endpoints)?;
+    let (sandbox, directory) = args.locations.enter(&plan, Purpose::Up, endpoints)?;
 
     let runtime = crate::os::runtime()?;
     let stop = StopRequest::on_signals(&runtime)?;
     runtime.block_on(async {
         let progress = ProgressView::new("drive", 0);
         let network = run::network(&plan, &sandbox, None)?;
-        let cluster = boot(&plan, &directory, network, &progress, &stop).await?;
+        let cluster = RunningCluster::new(&plan, &directory, network)?;
+        boot(&plan, &cluster, &progress, &stop).await?;
         for (node, address) in cluster.publish(&sandbox.host_listeners)? {
             super::print(&format!("  {node}       {address}\n"))?;
         }

@@ -41,7 +41,6 @@ pub(crate) use search::STEPPED;
 pub use search::{Covered, Dimension, Variations, draw_options};
 
 use nemesis::actor::{Execution, Failover};
-use nemesis::faults::Needs;
 use nemesis::net::Tcp;
 use nemesis::script::Schedule;
 use serde::{Deserialize, Serialize};
@@ -49,9 +48,8 @@ use systems::program::Program;
 use systems::{ClientOptions, DescriptionFile, Padding, Settings, System, file, shell};
 
 use crate::error::{Error, Result};
-use crate::spec::faults::this_machine;
-use crate::spec::left_out::{LeftOut, Omitted};
-use crate::spec::{Mode, RunSpec, scenario};
+use crate::spec::left_out::LeftOut;
+use crate::spec::{Mode, RunSpec};
 use crate::workload::{self};
 
 /// The version of the format of plans.
@@ -72,6 +70,9 @@ pub struct Plan {
     pub harness: String,
     /// The seed from which all random choices come.
     pub seed: u64,
+    /// The time of day at which a stepped run begins, in seconds since 1970.
+    #[serde(default)]
+    pub date: u64,
     /// The options as the user gave them. A replay finds the description and the programs by them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spec: Option<RunSpec>,
@@ -215,30 +216,6 @@ impl Plan {
             self.expectations.speed = None;
         }
         self.with_raft_settings()
-    }
-
-    /// The plan that replaces a stepped one if the system cannot be stepped. Drawn scripts that conduct are left out.
-    ///
-    /// # Errors
-    ///
-    /// The user has named a scenario that conducts.
-    pub(crate) fn without_steps(&self, reason: &str) -> Result<Self> {
-        let mut plan = self.clone().in_mode(Mode::RealTime);
-        plan.left_out.add(Omitted::Mode, "stepped time", format!("{reason}; the run uses real time"));
-        if plan.schedule.needs(Needs::Steps) {
-            if let Some(name) = &plan.scenario {
-                return Err(Error::harness(format!("{name} needs a stepped run, but {reason}"))
-                    .help("choose a scenario without `hold`; see docs/stepped.md"));
-            }
-            plan.schedule.0.retain(|script| !script.conducts());
-            plan.expectations.bounds.clear();
-            if plan.schedule.0.is_empty() {
-                plan.schedule = stage::Stage::new(std::slice::from_ref(&plan), this_machine)
-                    .by_weight(&scenario::select("all")?)?;
-            }
-            plan.expect_drawn_scripts();
-        }
-        Ok(plan)
     }
 
     /// The system with its version, in the format of `--system`, for example `etcd@3.4.23`.

@@ -133,6 +133,7 @@ pub(super) fn resolve(
     let recovery_s = system.defaults.recovery_limit_s.unwrap_or(RECOVERY_LIMIT_S);
     let mut plan = Plan {
         format: FORMAT,
+        date: std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs()),
         harness: env!("CARGO_PKG_VERSION").to_owned(),
         spec: Some(given.clone()),
         system: programs.system.clone(),

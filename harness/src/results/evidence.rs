@@ -65,8 +65,15 @@ fn check_belongs(run: &RunDir, plan: &Plan, history: &History) -> Result<()> {
     let operation_nodes = history.operations().iter().filter_map(|operation| operation.node);
     let affected_nodes = history.incidents().iter().flat_map(|(_, event)| match event {
         Event::Fault { nodes, .. } => &nodes[..],
-        Event::Death { node, .. } | Event::NodeError { node, .. } => std::slice::from_ref(node),
-        Event::Invoke { .. } | Event::Complete { .. } | Event::Overload { .. } | Event::Phase { .. } => &[],
+        Event::Death { node, .. }
+        | Event::NodeError { node, .. }
+        | Event::ChildCrash { node, .. }
+        | Event::Spin { node, .. } => std::slice::from_ref(node),
+        Event::Invoke { .. }
+        | Event::Complete { .. }
+        | Event::Overload { .. }
+        | Event::NotSteppable { .. }
+        | Event::Phase { .. } => &[],
     });
     let last = operation_nodes.chain(affected_nodes.copied()).max().filter(|node| node.0 > plan.nodes);
     let describe =

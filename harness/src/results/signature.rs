@@ -105,13 +105,17 @@ impl Problem {
             ProblemKind::Unknown(UnknownReason::Death)
                 | ProblemKind::Violation(
                     AnomalyKind::NodeCrashed
+                        | AnomalyKind::NodeSpins
                         | AnomalyKind::NodeDidNotRecover
                         | AnomalyKind::WritesDidNotRecover
                         | AnomalyKind::FollowerDoesNotCatchUp
                 )
         );
         match reason {
-            UnknownReason::Death | UnknownReason::UnreadableResponse | UnknownReason::CheckerFailed => false,
+            UnknownReason::Death
+            | UnknownReason::UnreadableResponse
+            | UnknownReason::CheckerFailed
+            | UnknownReason::NotSteppable => false,
             UnknownReason::Undecided => ended_early,
             // A node that is down answers no request, and cannot be healed.
             UnknownReason::UnprovenHeal | UnknownReason::Overload | UnknownReason::MissingEvidence => {

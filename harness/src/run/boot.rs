@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use checkers::history::{Completion, ExitIntent, NodeId};
 use checkers::log_lines::{is_logged_error, printable};
-use nemesis::net::{Endpoint, Network, foreign};
+use nemesis::net::{Endpoint, foreign};
 use systems::{Action, Client, NodeSpec};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -18,9 +18,7 @@ use crate::error::{Error, ErrorOrigin, Result};
 use crate::os::logs;
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;
-use crate::plan::consent::Admitted;
 use crate::report::{ProgressView, leads};
-use crate::results::run_dir::RunDir;
 use crate::run::cluster::{Death, RunningCluster};
 use crate::workload::{self, Workload};
 
@@ -43,14 +41,12 @@ const REFUSING_FOLLOWERS: &str = "another node serves. If followers neither forw
 /// Fails if a node ends or does not serve requests in time. The error contains the last error of the client and
 /// excerpts of the nodes' logs.
 pub async fn boot(
-    plan: &Admitted<Plan>,
-    run: &RunDir,
-    network: Network,
+    plan: &Plan,
+    cluster: &RunningCluster,
     progress: &ProgressView,
     stop: &StopRequest,
-) -> Result<RunningCluster> {
-    let cluster = RunningCluster::new(plan, run, network)?;
-    check_client_port(&cluster)?;
+) -> Result<()> {
+    check_client_port(cluster)?;
     let began = Instant::now();
     let mut nodes = cluster.node_ids();
     let late = plan.schedule.late_founder();
@@ -66,7 +62,7 @@ pub async fn boot(
             }
             let is_last = nodes.last() == Some(&node);
             tokio::select! {
-                served = wait_until_serving(plan, &cluster, (node, is_last), began, progress, stop) => served?,
+                served = wait_until_serving(plan, cluster, (node, is_last), began, progress, stop) => served?,
                 never = progress.remind() => never,
             }
         }
@@ -108,7 +104,7 @@ pub async fn boot(
             began.elapsed().as_secs_f64()
         ),
     );
-    Ok(cluster)
+    Ok(())
 }
 
 /// Without namespaces, the nodes share the ports of this machine. They would report a conflict later, and less clearly.

@@ -14,7 +14,7 @@ use checkers::timeline::NodeState;
 use nemesis::clock::{NodeClock, stepped};
 use nemesis::cluster::Request;
 use nemesis::disk::{Disk, FaultyDisk};
-use nemesis::net::{Endpoint, LATENCY, Link, Network};
+use nemesis::net::{Endpoint, LATENCY_MAX, Link, Network};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -149,7 +149,7 @@ impl Conductor {
     }
 
     pub(super) fn deliver(&self, link: Link, all: bool) {
-        self.shared.lock().deliver(link, all.then(|| Instant::now() + LATENCY));
+        self.shared.lock().deliver(link, all.then(|| Instant::now() + LATENCY_MAX));
     }
 
     pub(super) fn lose(&self, link: Link) {
@@ -234,7 +234,7 @@ impl Podium {
                     self.deliver_together(links, now);
                     has_settled = true;
                 }
-                Some(&(due, _)) if due <= now + LATENCY => {
+                Some(&(due, _)) if due <= now + LATENCY_MAX => {
                     self.trips += 1;
                     self.rests_until =
                         now + (STORM_LATENCY * self.trips.saturating_sub(STORM_TRIPS)).min(self.latency_max);

@@ -22,7 +22,7 @@ use checkers::history::{Completion, NodeId, Op, Phase, Reply};
 use checkers::timeline::Moment;
 use checkers::{Consistency, overload};
 use nemesis::clock::stepped;
-use nemesis::cluster::Request;
+use nemesis::cluster::{Processes, Request};
 use nemesis::script::Schedule;
 use nemesis::{actor, mutant};
 use parking_lot::Mutex;
@@ -95,7 +95,6 @@ impl Driver {
         }
         let packets = self.packets_sent() - sent_before;
         let mut has_recovered = true;
-        let has_written = self.cluster.observer().counts().last_write_request > 0;
         if !stop.requested() {
             let healed =
                 if plan.schedule.injections().next().is_none() { "" } else { "all faults are healed; " };
@@ -103,9 +102,6 @@ impl Driver {
             let probes = self.ready(self.probes()).await;
             recorder.phase(Phase::Recovery);
             has_recovered = self.probe_all_nodes(probes).await;
-            if !has_written && plan.schedule.injections().next().is_none() {
-                stepped::give_up("no write has succeeded, although there was no fault");
-            }
         }
         end_of_clients.request();
         clients.join_all().await;
@@ -146,24 +142,21 @@ impl Driver {
         let examine = move |is_last: bool| {
             let observer = driver.cluster.observer();
             let counts = observer.counts();
-            let mut progress = vec![counts.last_write_request];
-            // Without a fault, each node must answer.
+            let mut progress = vec![(None, counts.last_write_request)];
+            let mut running = driver.cluster.node_ids();
+            running.retain(|&node| driver.cluster.pid(node).is_some());
+            // Without a fault, each node that has a client must answer. No timer can help one that has exited.
             if driver.recorder.in_force().is_empty() {
-                progress.extend(
-                    driver
-                        .cluster
-                        .node_ids()
-                        .into_iter()
-                        .take(driver.plan.concurrency as usize)
-                        .map(|node| counts.get("answers", Some(node))),
-                );
+                let asked = running.iter().filter(|node| u32::from(node.0) <= driver.plan.concurrency);
+                progress.extend(asked.map(|&node| (Some(node), counts.get("answers", Some(node)))));
             }
-            if is_last || !observer.has_majority() || driver.cluster.is_comparing_states() {
+            let has_majority = observer.has_majority() && 2 * running.len() > driver.plan.nodes.into();
+            if is_last || !has_majority || driver.cluster.is_comparing_states() {
                 samples.clear();
             }
             let earlier: Vec<_> =
                 if samples.len() < OUTAGE_TIMEOUTS { None } else { samples.pop_front() }.unwrap_or_default();
-            let is_outage = earlier.iter().zip(&progress).any(|(then, now)| then == now);
+            let is_outage = earlier.iter().any(|then| progress.contains(then));
             paced_ms = if is_outage { paced_ms + driver.plan.settings.election_ms } else { 0 };
             // A longer timer would be too late in real time too.
             stepped::pace(is_outage && paced_ms <= driver.plan.recovery_limit_ms);
@@ -354,7 +347,7 @@ impl Driver {
             () = async { while probes.join_next().await.is_some() {} } => (),
             () = async { while !is_late() && self.stop.sleep(PROBE_PERIOD).await {} } => (),
         }
-        let have_all_written = probes.is_empty();
+        let have_all_written = probes.is_empty() && self.cluster.exited().is_empty();
         // If a probe is aborted here, its last operation has no completion in the history, so the outcome of this operation
         // is unknown.
         probes.shutdown().await;
@@ -378,7 +371,8 @@ impl Driver {
                 reports.any(|report| report.is_some())
             }
         };
-        while !have_reported() && !is_late() && self.stop.sleep(PROBE_PERIOD).await {}
+        let can_report = || self.cluster.exited().len() < nodes.len();
+        while !have_reported() && can_report() && !is_late() && self.stop.sleep(PROBE_PERIOD).await {}
     }
 
     /// Waits until every node reports the highest index that any node has reported so far, or until the recovery limit has
@@ -393,7 +387,8 @@ impl Driver {
         let has_reached =
             |&node: &NodeId| observer.reached(node).is_some_and(|(index, at)| index >= target && at > began);
         let is_late = self.recovery_timer();
-        while !nodes.iter().all(has_reached) && !is_late() && self.stop.sleep(PROBE_PERIOD).await {}
+        let is_awaited = |node| !has_reached(node) && !self.cluster.exited().contains(node);
+        while nodes.iter().any(is_awaited) && !is_late() && self.stop.sleep(PROBE_PERIOD).await {}
         nodes.iter().all(has_reached)
     }
 
@@ -499,6 +494,9 @@ impl ClientProcess {
             if matches!(completion, Completion::Ok(_)) && written && self.holds().is_none() {
                 return;
             }
+            if self.driver.cluster.exited().contains(&self.node) {
+                return;
+            }
             sleep(PROBE_PERIOD).await;
         }
     }
@@ -519,6 +517,9 @@ impl ClientProcess {
                 if matches!(self.perform(read).await, Completion::Ok(_)) {
                     is_late = driver.recovery_timer();
                     break;
+                }
+                if driver.cluster.exited().contains(&self.node) {
+                    return None;
                 }
                 if is_late() {
                     return Some(self.node);

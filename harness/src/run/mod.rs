@@ -14,12 +14,12 @@ pub(crate) mod reread;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
 use checkers::history::Header;
 use checkers::model::Object;
 use checkers::{Consistency, Verdict};
 use nemesis::capability::DEFECT_HELP;
-use nemesis::clock::stepped;
 use nemesis::faults::Needs;
 use nemesis::net::{Network, NetworkOptions, Sandbox, Tcp};
 
@@ -35,7 +35,7 @@ use crate::results::judgement::Judgement;
 use crate::results::run_dir::RunDir;
 use crate::results::steps::{self, Agreement, StepRecord};
 use crate::run::boot::boot;
-use crate::run::cluster::RunningCluster;
+use crate::run::cluster::{RunningCluster, SpinWatch};
 use crate::run::conductor::Conductor;
 use crate::run::ledger::Ledger;
 use crate::run::recorder::Recorder;
@@ -55,7 +55,8 @@ pub struct RunOptions<'a> {
     pub until_step: Option<&'a [StepRecord]>,
 }
 
-/// Runs a plan in a sandbox and judges the run. After Ctrl-C, the events recorded so far are judged.
+/// Runs a plan in a sandbox and judges the run. Whatever ends it early, such as Ctrl-C or a failed boot, the events
+/// recorded so far are judged.
 pub async fn run(
     plan: &Admitted<Plan>,
     run: &RunDir,
@@ -73,9 +74,16 @@ pub async fn run(
     };
     let recorder = Arc::new(Recorder::create(&run.history(), &header, stop.clone())?);
     let phases = Phases { plan, run, sandbox, options, progress, stop, recorder };
-    let cluster = phases.boot(&real).await?;
-    let driven = tokio::select! { biased; Err(error) = phases.stand(&cluster) => Err(error), driven = phases.drive(&real, &cluster) => driven,
-    never = progress.remind() => never, };
+    let cluster = RunningCluster::new(&real, run, network(&real, sandbox, Some(run.pcap()))?)?;
+    let driven = match phases.boot(&real, &cluster).await {
+        Ok(()) if !cluster.cannot_be_stepped() => tokio::select! {
+            biased;
+            Err(error) = phases.stand(&cluster) => Err(error),
+            driven = phases.drive(&real, &cluster) => driven,
+            never = progress.remind() => never,
+        },
+        booted => cluster.record_failed_boot(Arc::clone(&phases.recorder)).and(booted),
+    };
     let has_switch = cluster.network().is_running();
     let stopped = phases.stop(cluster);
     if !has_switch {
@@ -99,23 +107,28 @@ struct Phases<'a> {
 }
 
 impl Phases<'_> {
-    /// Starts the nodes, and waits until all serve. `real` is the plan in real time.
-    async fn boot(&self, real: &Admitted<Plan>) -> Result<RunningCluster> {
-        let network = network(real, self.sandbox, Some(self.run.pcap()))
-            .inspect_err(|error| stepped::give_up(&error.message))?;
-        let mut booted = boot(real, self.run, network, self.progress, self.stop).await;
-        if let (Err(error), speed @ 2..) = (&mut booted, real.speed()) {
-            error.message += &format!(" (the clocks ran {speed} times faster; try --speed 1)");
+    /// Starts the nodes, and waits until all serve, or until they turn out not to be steppable. `real` is the plan in real time.
+    async fn boot(&self, real: &Plan, cluster: &RunningCluster) -> Result<()> {
+        let booted = tokio::select! {
+            biased;
+            () = cluster.await_obstacle_to_stepping(), if real.stepped => return Ok(()),
+            booted = boot(real, cluster, self.progress, self.stop) => booted,
+        };
+        if let Err(mut error) = booted {
+            if real.stepped {
+                // A certificate or a licence may not be valid on that day.
+                let date = UNIX_EPOCH + Duration::from_secs(real.date.min(u32::MAX.into()));
+                let date = humantime::format_rfc3339_seconds(date);
+                error.message += &format!(" (the run was stepped, and its clocks began at {date})");
+            } else if real.speed() > 1 {
+                error.message += &format!(" (the clocks ran {} times faster; try --speed 1)", real.speed());
+            }
+            return Err(error);
         }
-        if let Err(error) = &booted
-            && !self.stop.requested()
-        {
-            // A boot in real time shows whether stepping was the cause.
-            stepped::give_up(&error.message);
+        if cluster.system().node.sync_after_boot {
+            cluster.sync_disks()?;
         }
-        let cluster = booted?;
-        cluster.sync_disks()?;
-        Ok(cluster)
+        Ok(())
     }
 
     /// Runs the clients and the nemesis, and then asks the nodes for their final states.
@@ -130,6 +143,7 @@ impl Phases<'_> {
         }
         // A node can also crash while it answers the last requests.
         let supervisor = cluster.supervise(Arc::clone(&self.recorder))?;
+        let spins = SpinWatch::start(cluster, &self.recorder)?;
         let driver = drive::Driver {
             plan: real.clone(),
             duration: self.plan.duration(),
@@ -146,10 +160,11 @@ impl Phases<'_> {
         if cluster.system().file.has(systems::Action::Members) && !self.stop.requested() {
             cluster.record_configurations()?;
         }
+        let spinning = spins.finish(self.stop).await;
         // A program of Go ends with its dump, which is no crash.
         drop(supervisor);
-        if is_stuck {
-            self.warn(cluster.record_stacks());
+        if is_stuck || !spinning.is_empty() {
+            self.warn(cluster.record_stacks(&spinning));
         }
         Ok(())
     }
@@ -209,7 +224,10 @@ impl Phases<'_> {
         let judgement = judge_new_run(self.run, ledger, self.options.always_reports)?;
         if judgement.verdict == Verdict::Invalid {
             // The recorded events prove a violation, whatever went wrong afterwards.
-            self.warn(ended);
+            if let Err(Error { message, help, .. }) = ended {
+                self.progress.warn(&message);
+                help.iter().flat_map(|help| help.lines()).for_each(|line| self.progress.phase("", line));
+            }
         } else {
             ended?;
         }

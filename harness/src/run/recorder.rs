@@ -166,6 +166,12 @@ impl Recorder {
         self.writer.lock().file.as_ref().map_err(failed)?.sync_all().map_err(|error| failed(&error))
     }
 
+    /// Records an event after which the run cannot go on, and ends the run.
+    pub(super) fn record_and_stop(&self, event: impl FnOnce(Time) -> Event) {
+        self.record(event);
+        self.stop.request();
+    }
+
     /// Records an event, which gets the current time.
     pub(super) fn record(&self, event: impl FnOnce(Time) -> Event) {
         let mut writer = self.writer.lock();

@@ -28,8 +28,6 @@ pub enum Omitted {
 
     /// A bound on a counter that is not checked.
     Bound,
-    /// The mode that was requested.
-    Mode,
     /// Something that a node tried during the run, and that the sandbox does not provide.
     Feature,
 }
@@ -74,16 +72,10 @@ impl LeftOut {
                 .into_iter()
                 .chain(other.0)
                 .filter(|item| {
-                    matches!(item.kind, Omitted::Mode | Omitted::Feature)
-                        || both.contains(&(item.kind, item.name.clone()))
+                    item.kind == Omitted::Feature || both.contains(&(item.kind, item.name.clone()))
                 })
                 .collect(),
         )
-    }
-
-    /// The reason for the first thing of this kind.
-    pub(crate) fn reason(&self, kind: Omitted) -> Option<&str> {
-        self.0.iter().find(|item| item.kind == kind).map(|item| &*item.reason)
     }
 
     /// Whether nothing was left out.

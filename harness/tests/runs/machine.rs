@@ -38,7 +38,7 @@ fn run(name: &str, (first, again): (&str, &str), fault: &str, options: &str) -> 
 fn links_and_special_files_survive_a_power_loss_but_temporary_files_do_not() {
     require(Needs::Disks);
     let first = "echo a > file; ln file hard; ln -s file soft; mkfifo fifo; mknod device c 0 0 2>&- || true; \
-                 [ ! -e /tmp/mine ]; touch /tmp/mine /dev/shm/mine; uname -n; getent hosts n2 | tr -s ' '";
+                 [ ! -e /tmp/mine ]; touch /tmp/mine /dev/shm/mine; sync; uname -n; getent hosts n2 | tr -s ' '";
     let again = "cat hard soft; stat -c '%h %F' file fifo; ls /tmp/mine /dev/shm/mine 2>&- || echo gone";
     let [output, history, left_out] = run("machine-files", (first, again), "power-loss", "");
     assert_eq!(output, "n1\n10.77.0.2 n2\na\na\n2 regular file\n1 fifo\ngone\n");
@@ -50,7 +50,7 @@ fn links_and_special_files_survive_a_power_loss_but_temporary_files_do_not() {
 #[ignore = "second tier"]
 fn sync_and_syncfs_reach_the_disk() {
     require(Needs::Disks);
-    // The harness syncs the disks after the boot. So the power loss waits for a second start, at which the script writes.
+    // The power loss waits for a second start, at which the script writes.
     for (command, expected) in [("sync", "kept\n"), ("sync -f .", "kept\n"), ("true", "")] {
         let scratch = Scratch::new("machine-sync");
         let [system, scenario] = ["system.toml", "scenario.toml"].map(|name| scratch.path().join(name));
@@ -58,7 +58,7 @@ fn sync_and_syncfs_reach_the_disk() {
             "if [ -e {{files}}/written ]; then cat file; else echo kept > file; {command}; touch {{files}}/written; fi"
         );
         let steps = "[a]\nnodes = [1]\nprefers = 'rate=20'\nsteps = '''kill n1\nheal\nuntil 20 answers within 60s\npower-loss n1\nuntil injected'''";
-        std::fs::write(&system, DESCRIPTION.replace("FIRST", "touch file").replace("AGAIN", &again))
+        std::fs::write(&system, DESCRIPTION.replace("FIRST", "touch file; sync").replace("AGAIN", &again))
             .expect("our own file");
         std::fs::write(&scenario, steps).expect("our own file");
         let mut test = harness(scratch.path(), &["test", "--seed=1"]);

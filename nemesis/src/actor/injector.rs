@@ -33,6 +33,10 @@ pub trait Injector: Sized {
     }
     /// See [`Cluster::between_scripts`](crate::cluster::Cluster::between_scripts).
     fn between_scripts(&mut self) {}
+    /// See [`Cluster::has_lost_a_node`](crate::cluster::Cluster::has_lost_a_node).
+    fn has_lost_a_node(&mut self) -> bool {
+        false
+    }
 
     /// Starts an injection.
     fn inject(&mut self, fault: &'static Fault, injection: InjectionParams<'_>, rng: Rng) -> TaskState<Self>;

@@ -174,14 +174,18 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         let mut nodes = self.faults.injector.nodes();
         nodes.truncate(clients);
         let before = self.faults.injector.counts();
-        self.wait_for(limit_ms, &|faults| {
+        let has_ended = self.wait_for(limit_ms, &|faults| {
+            if faults.injector.has_lost_a_node() {
+                return true;
+            }
             let now = faults.injector.counts();
             let has_answered = |&node: &NodeId| {
                 now.get("answers", Some(node)) > before.get("answers", Some(node))
                     && now.has_caught_up(node, &before)
             };
             nodes.iter().all(has_answered) && (!shows_leader || faults.injector.leader().is_some())
-        })
+        })?;
+        Ok(has_ended && !self.faults.injector.has_lost_a_node())
     }
 
     fn run_script(&mut self, script: &'a Script) -> Result<(), Halt> {

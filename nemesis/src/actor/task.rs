@@ -116,6 +116,10 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
         self.cluster().counts()
     }
 
+    fn has_lost_a_node(&mut self) -> bool {
+        self.cluster().has_lost_a_node()
+    }
+
     fn between_scripts(&mut self) {
         self.cluster().between_scripts();
     }

@@ -59,6 +59,14 @@ impl NodeClock {
         match self.0 {}
     }
 
+    pub fn notices(&self) -> Vec<super::Notice> {
+        match self.0 {}
+    }
+
+    pub fn busy(&self) -> std::time::Duration {
+        match self.0 {}
+    }
+
     pub fn is_mapped_by(&self, _pid: Pid) -> io::Result<bool> {
         match self.0 {}
     }
@@ -67,7 +75,7 @@ impl NodeClock {
 /// No run is stepped on this machine.
 #[allow(missing_docs, reason = "documented in `node/stepped/mod.rs`")]
 pub mod stepped {
-    pub fn enter(_nodes: usize, _seed: u64, _has_disks: bool) -> std::io::Result<()> {
+    pub fn enter(_nodes: usize, _seed: u64, _date: u64, _has_disks: bool) -> std::io::Result<()> {
         Err(std::io::Error::other(crate::clock::probe::UNSUPPORTED))
     }
 
@@ -89,7 +97,13 @@ pub mod stepped {
 
     pub fn pace(_is_paced: bool) {}
 
-    pub fn give_up(_reason: &str) {}
+    pub fn skip(_time: std::time::Duration) {}
+
+    pub(crate) fn withhold(_replies: i64) {}
+
+    pub(crate) fn reading_ns(_machine: usize, _id: i32) -> Option<i64> {
+        None
+    }
 
     pub(crate) fn now_ns(_id: i32) -> Option<i64> {
         None

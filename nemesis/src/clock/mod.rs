@@ -191,6 +191,24 @@ pub fn step_ms(changes: impl IntoIterator<Item = (Clock, ClockChange)>) -> Optio
     size_ms
 }
 
+/// In a stepped run, a machine may compute for this processor time without a pause while the clocks almost stand still. The start
+/// of a JVM takes a few seconds. Any further computing takes as long as on a real machine.
+pub const FREE_COMPUTING: std::time::Duration = std::time::Duration::from_secs(10);
+
+/// Something that only the tracer of a node can see.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Notice {
+    /// A signal has ended a process of the node. SIGKILL is not reported.
+    Signalled {
+        /// The name of the process.
+        program: String,
+        /// The number of the signal.
+        signal: i32,
+    },
+    /// The node does not follow stepped time, for this reason.
+    NotSteppable(String),
+}
+
 /// At a higher speed, the usual timers of nodes are shorter than the kernel can wait.
 pub const SPEED_MAX: u32 = 50;
 
@@ -201,18 +219,23 @@ pub struct ClusterTime {
     speed: u32,
     /// The readings of the machine's clocks, by id, at which they equal those of the cluster.
     origins_ns: [i64; 16],
+    /// In a stepped run, each machine has its own correct time. This is the position of its control page.
+    machine: usize,
 }
 
 impl ClusterTime {
     /// Returns the time that runs `speed` times faster from now on.
     pub fn new(speed: u32) -> Self {
-        Self { speed, origins_ns: std::array::from_fn(|id| now_ns(id as i32).unwrap_or(0)) }
+        Self { speed, machine: 0, origins_ns: std::array::from_fn(|id| now_ns(id as i32).unwrap_or(0)) }
     }
 
-    /// Converts a reading of the machine's clock with this id.
-    fn of(&self, id: i32, real_ns: i64) -> i64 {
-        let origin_ns = self.origins_ns[id as usize];
-        origin_ns + (real_ns - origin_ns) * i64::from(self.speed)
+    /// Returns what a clock shows now without a fault.
+    fn now_ns(&self, clock: Clock) -> io::Result<i64> {
+        if let Some(ns) = stepped::reading_ns(self.machine, clock.id()) {
+            return Ok(ns);
+        }
+        let origin_ns = self.origins_ns[clock.id() as usize];
+        Ok(origin_ns + (clock.now_ns()? - origin_ns) * i64::from(self.speed))
     }
 }
 

@@ -130,9 +130,9 @@ impl ProbeProcess {
     ///
     /// The probe has ended.
     pub fn read(&mut self, clock: Clock) -> io::Result<ClockReading> {
-        let after_ns = self.time.of(clock.id(), clock.now_ns()?);
+        let after_ns = self.time.now_ns(clock)?;
         let response = self.query(&clock.to_string())?;
-        let before_ns = self.time.of(clock.id(), clock.now_ns()?);
+        let before_ns = self.time.now_ns(clock)?;
         let fake_ns = response.parse();
         let fake_ns = fake_ns
             .map_err(|_| io::Error::other(format!("unexpected response of the clock probe: `{response}`")))?;

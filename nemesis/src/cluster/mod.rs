@@ -270,6 +270,10 @@ pub trait Cluster {
     }
     /// Examines the nodes when they have recovered from one script, before the next one can repair its damage.
     fn between_scripts(&mut self) {}
+    /// Whether a node has ended by itself and stays down, so that a wait for the service of all nodes would be in vain.
+    fn has_lost_a_node(&self) -> bool {
+        false
+    }
     /// The current time, for the measurement of time limits. In tests, this time advances only in [`Cluster::wait`].
     fn now(&self) -> Duration {
         static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);

@@ -63,6 +63,10 @@ pub trait FaultyDisk: Send + Sync {
     fn counts(&self) -> Counts;
     /// Whether the directory `data` has ever contained a file with content.
     fn is_used(&self) -> bool;
+    /// Whether the harness has synced what the node wrote during its boot.
+    fn was_synced_after_boot(&self) -> bool {
+        false
+    }
     /// The data that a power loss would discard now.
     fn unsynced(&self, mode: Mode) -> Losses;
     /// Simulates a power loss. Kill the node before this call. Otherwise the node could write the lost data again.

@@ -126,12 +126,13 @@ impl Disk {
         self.shared.lock().logs.push((Pattern::new(&format!("{DATA}/{pattern}")), copy));
     }
 
-    /// Makes everything durable that programs have written.
+    /// Makes everything durable that programs have written. The receipts of later power losses mention it.
     ///
     /// # Errors
     ///
     /// A fault makes the sync fail.
     pub fn sync(&self) -> io::Result<()> {
+        self.shared.lock().was_synced_after_boot = true;
         probe::sync_all(&self.root)
     }
 
@@ -284,6 +285,10 @@ impl FaultyDisk for Disk {
             }
             _ => None,
         }
+    }
+
+    fn was_synced_after_boot(&self) -> bool {
+        self.shared.lock().was_synced_after_boot
     }
 
     fn is_used(&self) -> bool {

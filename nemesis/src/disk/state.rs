@@ -14,6 +14,7 @@ use super::journal::{Journal, OperationResult};
 use super::rules::{ArmedRules, DiskAction, DiskOperation, Pattern};
 use super::tree::Tree;
 use crate::Rng;
+use crate::clock::stepped;
 
 /// The directory for the node's data, relative to the root of the disk.
 pub(super) const DATA: &str = "data";
@@ -35,6 +36,7 @@ pub(super) struct DiskState {
     pub(super) rules: ArmedRules,
     /// Whether the harness is writing, so that the rules do not apply.
     pub(super) are_faults_suspended: bool,
+    pub(super) was_synced_after_boot: bool,
     pub(super) journal: Journal,
     /// The operation before which a rule has frozen the disk, and the path of its file; `None` if the disk is not
     /// frozen.
@@ -75,6 +77,7 @@ impl SharedDisk {
             tree,
             rules,
             are_faults_suspended: false,
+            was_synced_after_boot: false,
             journal,
             frozen_at: None,
             logs: Vec::new(),
@@ -93,6 +96,7 @@ impl SharedDisk {
     /// Makes all operations that wait because of a freeze fail with EIO.
     pub(super) fn fail_held(&self) {
         let held = std::mem::take(&mut self.lock().held);
+        stepped::withhold(-(held.len() as i64));
         held.into_iter().for_each(|fail| fail(Errno::EIO));
     }
 
@@ -180,7 +184,10 @@ impl DiskState {
         match result {
             Ok(value) => answer(Ok(value)),
             Err(NotExecuted::Failed(errno)) => answer(Err(errno)),
-            Err(NotExecuted::Held) => self.held.push(Box::new(move |errno| answer(Err(errno)))),
+            Err(NotExecuted::Held) => {
+                stepped::withhold(1);
+                self.held.push(Box::new(move |errno| answer(Err(errno))));
+            }
         }
     }
 }

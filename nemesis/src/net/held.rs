@@ -10,12 +10,21 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
+use rand::{RngExt, SeedableRng};
+use rand_pcg::Pcg64Mcg;
 
 use super::packet::{self, Segment};
 use super::{Link, Network};
 
-/// The least time of a message. Nodes that answer each other endlessly could otherwise keep the time still.
-pub const LATENCY: Duration = Duration::from_millis(1);
+/// The longest time of a message without a fault.
+pub const LATENCY_MAX: Duration = Duration::from_millis(3);
+
+/// Draws the time of the messages that enter a link at `now`. It does not depend on earlier messages, so one more of them does not
+/// change the rest of a replay. It is at least 1 ms, because nodes that answer each other endlessly would keep the time still.
+pub(super) fn latency(seed: u64, link: usize, now: Duration) -> Duration {
+    let mut rng = Pcg64Mcg::seed_from_u64(seed ^ ((link as u64) << 32) ^ now.as_millis() as u64);
+    Duration::from_millis(rng.random_range(1..=LATENCY_MAX.as_millis() as u64))
+}
 
 /// The queues of all links.
 pub(super) struct HeldSegments {

@@ -34,7 +34,7 @@ mod switched;
 mod tcp;
 
 pub use capture::CaptureState;
-pub use held::{LATENCY, Waiting};
+pub use held::{LATENCY_MAX, Waiting};
 pub(crate) use namespace::become_root_of;
 pub use network::{Network, NetworkError, NetworkOptions};
 pub use relay::foreign;

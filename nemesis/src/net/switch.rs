@@ -61,6 +61,7 @@ pub(super) struct Switch {
     /// The delayed packets with their links, by due time. A sequence number orders packets with the same time.
     waiting: BTreeMap<(Duration, u64), (usize, Vec<u8>)>,
     sequence: u64,
+    seed: u64,
     started: Instant,
     capture: Option<Capture<File>>,
     captured: Arc<Mutex<CaptureState>>,
@@ -78,7 +79,7 @@ impl Switch {
             .map(|link| LinkState { link, waiting_bytes: 0, kept: KeptSegments::default() })
             .collect();
         let (waiting, started) = (BTreeMap::new(), Instant::now());
-        Self { ports, links, table, waiting, sequence: 0, started, capture, captured }
+        Self { ports, links, table, waiting, sequence: 0, seed, started, capture, captured }
     }
 
     /// Forwards packets until another thread writes to `stop`.
@@ -217,7 +218,7 @@ impl Switch {
                 number,
                 segment,
                 packet,
-                Instant::now() + delay.max(super::held::LATENCY),
+                Instant::now() + delay.max(super::held::latency(self.seed, number, now)),
                 must_wait,
             ) {
                 deliver(&self.ports[to].tun, counted, packet);

@@ -43,6 +43,11 @@ pub struct Stat {
 }
 
 impl Stat {
+    /// The processor time. Linux reports it in ticks of 10 ms, whatever the frequency of its timer is.
+    pub fn cpu(self) -> std::time::Duration {
+        std::time::Duration::from_millis(10 * self.cpu_ticks)
+    }
+
     /// Whether the process or thread can still run. A zombie cannot.
     pub fn is_alive(self) -> bool {
         !matches!(self.state, 'Z' | 'X' | 'x')

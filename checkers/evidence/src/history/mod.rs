@@ -599,6 +599,33 @@ pub enum Event {
         /// The line of the log; for a panic, its message and place.
         text: String,
     },
+    /// A process of a node crashed without a fault, and the node kept running.
+    ChildCrash {
+        /// The time when the harness recorded the crash.
+        time: Time,
+        /// The node.
+        node: NodeId,
+        /// The name of the process and the signal.
+        text: String,
+    },
+    /// A node that used to sleep has computed for its recovery limit, without a pause, an answer or a fault. The run ends.
+    Spin {
+        /// The time when the limit had passed.
+        time: Time,
+        /// The node.
+        node: NodeId,
+        /// The last time at which the node was seen asleep, had answered, or was under a fault.
+        began: Time,
+        /// The processor time that it has used since.
+        cpu_ms: u64,
+    },
+    /// The system does not follow stepped time. The run ends.
+    NotSteppable {
+        /// The time when the harness recorded this.
+        time: Time,
+        /// The reason.
+        text: String,
+    },
     /// The machine was overloaded: a computation of the harness waited for a processor most of the time.
     Overload {
         /// The end of the measurement.

@@ -259,6 +259,9 @@ impl Event {
             | Event::Fault { time, .. }
             | Event::Death { time, .. }
             | Event::NodeError { time, .. }
+            | Event::ChildCrash { time, .. }
+            | Event::Spin { time, .. }
+            | Event::NotSteppable { time, .. }
             | Event::Overload { time, .. }
             | Event::Phase { time, .. } => time,
         }

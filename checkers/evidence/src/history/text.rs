@@ -78,6 +78,13 @@ pub fn write_line(event: &Event) -> String {
         Event::NodeError { node, panic, text, .. } => {
             format!(r#""type":"node-error","node":"{node}","panic":{panic},"text":{}"#, to_json(text))
         }
+        Event::ChildCrash { node, text, .. } => {
+            format!(r#""type":"child-crash","node":"{node}","text":{}"#, to_json(text))
+        }
+        Event::Spin { node, began, cpu_ms, .. } => {
+            format!(r#""began":{began},"type":"spin","node":"{node}","cpu_ms":{cpu_ms}"#)
+        }
+        Event::NotSteppable { text, .. } => format!(r#""type":"not-steppable","text":{}"#, to_json(text)),
         Event::Overload { began, slowdown, .. } => {
             format!(r#""began":{began},"type":"overload","slowdown":{slowdown}"#)
         }
@@ -228,6 +235,14 @@ fn read_event(line: &Line<'_>) -> Result<Event, Malformed> {
             panic: line.field("panic")?,
             text: line.field("text")?,
         }),
+        "child-crash" => Ok(Event::ChildCrash { time, node: line.field("node")?, text: line.field("text")? }),
+        "spin" => Ok(Event::Spin {
+            time,
+            node: line.field("node")?,
+            began: line.field("began")?,
+            cpu_ms: line.field("cpu_ms")?,
+        }),
+        "not-steppable" => Ok(Event::NotSteppable { time, text: line.field("text")? }),
         "overload" => {
             Ok(Event::Overload { time, began: line.field("began")?, slowdown: line.field("slowdown")? })
         }
@@ -235,7 +250,7 @@ fn read_event(line: &Line<'_>) -> Result<Event, Malformed> {
         unknown => Err(line.malformed(
             "type",
             format!(
-                "`{unknown}` is not a type; expected invoke, ok, fail, info, fault, death, node-error, overload or phase"
+                "`{unknown}` is not a type; expected invoke, ok, fail, info, fault, death, node-error, child-crash, spin, not-steppable, overload or phase"
             ),
         )),
     }

@@ -239,6 +239,9 @@ pub struct NodeTable {
     /// Whether a panic or an abort is a crash even after an error of the disk, because the node handles such errors.
     #[serde(default)]
     pub handles_disk_errors: bool,
+    /// Whether the harness syncs the disks once the cluster serves, so that no power loss takes what the first start has written.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sync_after_boot: bool,
     /// The events that the node writes to `{trace}`; by default, all.
     pub trace: Option<TraceCoverage>,
     /// The ports that the node opens at `{listen_address}`. With them, the relay needs no seccomp notifications.

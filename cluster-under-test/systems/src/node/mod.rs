@@ -150,9 +150,17 @@ pub(crate) fn write_file(path: &Path, text: &str) -> io::Result<()> {
     }
     let directory = path.parent().unwrap_or(path);
     let write = || {
-        fs::create_dir_all(directory)?;
+        create_directory(directory)?;
         fs::write(path, text)?;
         [path, directory].into_iter().try_for_each(|path| fs::File::open(path)?.sync_all())
     };
     write().map_err(|error| io::Error::new(error.kind(), format!("write {}: {error}", path.display())))
+}
+
+/// Creates a directory and its missing parents durably. A node is not to blame if a power loss takes what the harness has made.
+pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
+    let Some(parent) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };
+    create_directory(parent)?;
+    fs::create_dir_all(path)?;
+    fs::File::open(path.join(".."))?.sync_all()
 }

@@ -30,9 +30,7 @@ impl System {
         let directory = values.working_directory();
         let table = &self.node;
         std::fs::create_dir_all(node.files())?;
-        if !directory.exists() {
-            std::fs::create_dir_all(&directory)?;
-        }
+        crate::node::create_directory(&directory)?;
         if self.passes("shared") {
             std::fs::create_dir_all(node.shared())?;
         }

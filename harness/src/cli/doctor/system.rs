@@ -20,7 +20,6 @@ use crate::plan::{FaultSource, Plan, Planner};
 use crate::results::evidence::read_evidence;
 use crate::run::child::{RunResult, Runner};
 use crate::spec::faults::{check_machine, check_support, machine};
-use crate::spec::left_out::Omitted;
 use crate::spec::scenario::{self, Scenario};
 use crate::spec::{ClusterSpec, RunSpec};
 use checkers::history::OpKind;
@@ -208,17 +207,16 @@ fn stepping(programs: &Admitted<Plan>, runner: &Runner) -> Result<String> {
         "kill one".to_owned()
     };
     let text = format!("[trial]\nprefers = 'mode=stepped,nodes=3'\nsteps = '''{steps}\nheal\nwait 3'''");
-    let mut plan = Planner::with_programs(
+    let plan = Planner::with_programs(
         programs,
         &RunSpec::default(),
         FaultSource::Named(scenario::read("trial", &text)?),
     )?
     .plan(1)?;
-    // Only a run without a named scenario continues in real time, and records why.
-    plan.scenario = None;
     let ran = runner.run(&programs.admit(plan)?)?;
-    if let Some(reason) = ran.run.read_plan()?.left_out.reason(Omitted::Mode) {
-        return Ok(format!("NO: {reason}"));
+    let mut doubts = ran.found.findings.iter().flat_map(|finding| &finding.doubts);
+    if let Some(doubt) = doubts.find(|doubt| doubt.reason == checkers::UnknownReason::NotSteppable) {
+        return Ok(format!("NO: {}", doubt.text));
     }
     let (evidence, _) = read_evidence(&ran.run)?;
     let changes = checkers::counters(&evidence).get("leader_changes").copied().unwrap_or(0);

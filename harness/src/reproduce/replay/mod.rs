@@ -8,9 +8,10 @@ mod failure;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use checkers::Verdict;
 use checkers::plain::one_line;
+use checkers::{Finding, Verdict};
 pub(crate) use failure::{Failure, REPETITIONS, with_recorded_roles};
+use nemesis::faults::Needs;
 use serde_json::json;
 
 use crate::error::{Error, Result};
@@ -23,6 +24,7 @@ use crate::results::findings::{read_findings, sought_kinds};
 use crate::results::run_dir::RunDir;
 use crate::results::steps::{self, Agreement};
 use crate::run::child::Runner;
+use crate::spec::Mode;
 
 /// The result of repeating a recorded run.
 #[derive(Debug)]
@@ -37,8 +39,10 @@ pub struct Replayed {
     pub plan: Plan,
     /// The error of a repetition that ended without a verdict. After this error, no further repetition was started.
     pub error: Option<Error>,
-    /// One more repetition at normal speed, for a failure at a higher speed.
+    /// One more repetition in real time at normal speed, for a failure at a higher speed, or an outage in stepped time.
     pub at_normal_speed: Option<Box<Self>>,
+    /// Whether a stepped outage lacks that repetition, because its script holds messages.
+    needs_steps: bool,
 }
 
 #[derive(Debug, serde::Serialize)]
@@ -124,16 +128,32 @@ pub fn replay(
     }
     let runs = runs.into_values().collect();
     // Fast clocks make everything else slow, so a failure counts for more if it does not need them.
+    // The same holds for stepped time, in which a node may wait for a timer that the stepper does not see.
+    let is_outage = |finding: &Finding| finding.violations().any(|anomaly| anomaly.stall.is_some());
+    let is_stepped_outage = plan.stepped && original.findings.iter().any(is_outage);
+    let needs_steps = is_stepped_outage && plan.schedule.needs(Needs::Steps);
     let mut at_normal_speed = None;
-    if plan.speed() > 1 && !original_kinds.is_empty() && error.is_none() {
-        print_progress("once more, at normal speed");
-        let normal = admitted.admit(plan.clone().at_speed(1))?;
-        match replay(recorded, &normal, runner, 1, true) {
+    if (plan.speed() > 1 || is_stepped_outage)
+        && !needs_steps
+        && !original_kinds.is_empty()
+        && error.is_none()
+    {
+        print_progress("once more, in real time at normal speed");
+        let normal = admitted.admit(plan.clone().in_mode(Mode::RealTime).at_speed(1))?;
+        match replay(recorded, &normal, runner, 1, as_planned || !plan.stepped) {
             Ok(replayed) => at_normal_speed = Some(Box::new(replayed)),
             Err(failed) => error = Some(failed),
         }
     }
-    Ok(Replayed { original_kinds, original_verdict: original.verdict, runs, plan, error, at_normal_speed })
+    Ok(Replayed {
+        original_kinds,
+        original_verdict: original.verdict,
+        runs,
+        plan,
+        error,
+        at_normal_speed,
+        needs_steps,
+    })
 }
 
 impl Replayed {
@@ -173,7 +193,10 @@ impl Replayed {
             text += &format!("  steps      {runs} of {times}: {agreement}\n");
         }
         if let Some(normal) = &self.at_normal_speed {
-            text += &format!("  speed 1  {} of {}\n", normal.hits(), normal.runs.len());
+            let label = if self.plan.stepped { "real time" } else { "speed 1" };
+            text += &format!("  {label}  {} of {}\n", normal.hits(), normal.runs.len());
+        } else if self.needs_steps {
+            text += "  real time  not tried, because only a stepped run can `hold` messages\n";
         }
         text
     }

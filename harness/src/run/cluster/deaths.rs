@@ -1,5 +1,6 @@
 //! Detects nodes that end by themselves, reports them, and decides whether the end was a crash.
 
+use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::ExitStatus;
@@ -8,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use checkers::Quirk;
 use checkers::history::{Event, ExitIntent, NodeId};
+use nemesis::clock::{NodeClock, Notice};
 use nemesis::cluster::{ClusterError, Processes};
 use nemesis::disk::FaultyDisk;
 use nemesis::net::SandboxKind;
@@ -17,7 +19,7 @@ use regex::Regex;
 
 use super::RunningCluster;
 use super::crash_report::Severity;
-use super::errors::{Errors, LoggedEnd};
+use super::errors::{Errors, LoggedEnd, is_crash_signal};
 use super::machine::{NodeEnd, RunningNode};
 use crate::error::Result;
 use crate::os::logs;
@@ -60,6 +62,8 @@ pub struct Death {
     pub status: String,
     /// Whether the node panicked or crashed.
     pub crash: bool,
+    /// Whether it ended as a program does that rejects its configuration: without a signal or a panic, at most with a fatal error.
+    may_be_refusal: bool,
     /// The message and the place with which the node ended; empty if its log shows none.
     pub cause: String,
     /// Why the node may have ended on purpose.
@@ -101,10 +105,30 @@ impl RunningCluster {
         deaths
     }
 
+    /// Records all that has happened to the nodes of a run that ends with its boot. Nothing has shown that the description is right,
+    /// so a node that refuses to start proves no bug.
+    pub(crate) fn record_failed_boot(&self, recorder: Arc<Recorder>) -> Result<()> {
+        self.deaths_while_booting();
+        // Any later end would be recorded as that of a node that has served.
+        self.states().restarts.clear();
+        self.stop_all();
+        for death in &mut self.states().boot_deaths {
+            death.crash &= !death.may_be_refusal;
+            death.intent = None;
+        }
+        // A supervisor checks the nodes when it is dropped.
+        self.supervise(recorder).map(drop)
+    }
+
     /// Returns whether any node has ended or logged a panic during the boot.
     pub fn has_failed_while_booting(&self) -> bool {
-        let has_panicked = |node| self.errors(node, true).take(true).iter().any(|(panic, _)| *panic);
+        let has_panicked = |node| self.errors(node, true).has_unreported_panic();
         self.node_ids().into_iter().any(has_panicked) || !self.states().boot_deaths.is_empty()
+    }
+
+    /// The nodes that have ended by themselves and stay down, so that no wait for them can succeed.
+    pub fn exited(&self) -> BTreeSet<NodeId> {
+        self.states().exited.clone()
     }
 
     /// Detects nodes that ended by themselves.
@@ -146,6 +170,10 @@ impl RunningCluster {
             }
         });
         let crash = is_reported || is_crash(status, system.node.panic_status, may_abort);
+        // The end of the node is reported, so that of the process which has caused it is not.
+        if let Some(signal) = signal(status) {
+            self.errors(node, true).forget_children(signal);
+        }
         if was_stopped {
             self.states().terminated.insert(node, describe_status(status));
             if !crash {
@@ -162,12 +190,17 @@ impl RunningCluster {
             self.states().at_failpoint.insert(node, describe_status(status));
             return;
         }
+        if intent.is_none() && !may_abort && !was_stopped && !system.node.restart {
+            self.states().exited.insert(node);
+        }
         let mut status_seen = describe_status(status);
         if in_background {
             status_seen = format!(
                 "an unknown status, while running in the background (its main process had ended with {status_seen})"
             );
         }
+        let may_be_refusal = signal(status).is_none()
+            && matches!(logged.report, None | Some((Severity::Fatal | Severity::Traceback, _)));
         let cause = cause(status, logged);
         let may_be_ours = self.may_be_from_relay(&cause);
         if may_be_ours {
@@ -177,6 +210,7 @@ impl RunningCluster {
             node,
             status: status_seen,
             crash: crash && !may_be_ours,
+            may_be_refusal,
             intent,
             after_disk_error: may_abort,
             cause,
@@ -225,8 +259,17 @@ impl RunningCluster {
     pub(crate) fn supervise(&self, recorder: Arc<Recorder>) -> Result<Periodic> {
         let (cluster, mut stopped) = (self.clone(), Vec::new());
         let check = move |is_last| {
+            if is_last {
+                // The crash of a main process must not count as that of a child.
+                cluster.reap();
+            }
             for node in cluster.node_ids() {
-                let lines = cluster.errors(node, is_last).take(is_last);
+                let mut errors = cluster.errors(node, is_last);
+                for text in errors.take_crashed_children(is_last) {
+                    recorder.record(|time| Event::ChildCrash { time, node, text });
+                }
+                let lines = errors.take(is_last);
+                drop(errors);
                 for (panic, text) in lines {
                     if panic && cluster.may_be_from_relay(&text) {
                         // A part of the node has ended, so the run is neither valid nor a proof of a crash.
@@ -246,7 +289,7 @@ impl RunningCluster {
                 }
             }
             let earlier = std::mem::take(&mut cluster.states().boot_deaths);
-            for Death { node, status, crash, cause, intent, after_disk_error, log } in
+            for Death { node, status, crash, cause, intent, after_disk_error, log, .. } in
                 earlier.into_iter().chain(cluster.deaths())
             {
                 tracing::warn!(%node, status, "node died by itself");
@@ -254,6 +297,10 @@ impl RunningCluster {
                 if after_disk_error || intent == Some(ExitIntent::ClockSkew) {
                     stopped.push(node);
                 }
+            }
+            let obstacle = cluster.states().obstacle_to_stepping.take();
+            if let Some(text) = obstacle {
+                recorder.record_and_stop(|time| Event::NotSteppable { time, text });
             }
             // The heal of a disk fault starts only the nodes that have stopped by then, and that of a clock fault none.
             let is_healed = |node: &mut NodeId| {
@@ -266,9 +313,28 @@ impl RunningCluster {
 
     /// Returns the errors of a node, after reading its logs to their end. See [`Errors::read`] for `has_ended`.
     pub(super) fn errors(&self, node: NodeId, has_ended: bool) -> MutexGuard<'_, Errors> {
+        // A process writes its last words before it ends, so the logs must be read afterwards.
+        let signalled = self.signalled_processes(node);
         let mut errors = self.shared.errors[&node].lock();
         errors.read(has_ended, || self.shared.disks.get(&node).map_or(0, |disk| disk.counts().failed));
+        for (program, signal) in signalled {
+            errors.add_child(program, signal);
+        }
         errors
+    }
+
+    /// Reads the notices of the node's tracer, if it has one. Returns the names of the processes that a signal has ended.
+    pub(super) fn signalled_processes(&self, node: NodeId) -> Vec<(String, Signal)> {
+        let mut signalled = Vec::new();
+        for notice in self.shared.clocks.get(&node).into_iter().flat_map(NodeClock::notices) {
+            match notice {
+                Notice::Signalled { program, signal } => {
+                    signalled.extend(Signal::try_from(signal).map(|signal| (program, signal)));
+                }
+                Notice::NotSteppable(reason) => self.states().obstacle_to_stepping = Some(reason),
+            }
+        }
+        signalled
     }
 
     /// The path and the length of the log in which the cause of a node's death is expected: the one that was written last.
@@ -317,11 +383,8 @@ fn cause(status: ExitStatus, logged: LoggedEnd) -> String {
 /// from the kernel's out-of-memory killer. Any other exit status means that the node itself reported an error, such as
 /// an invalid configuration. With `may_abort`, a panic or an abort is a deliberate stop.
 fn is_crash(status: ExitStatus, panic_status: i32, may_abort: bool) -> bool {
-    const CRASH_SIGNALS: [Signal; 5] =
-        [Signal::SIGSEGV, Signal::SIGBUS, Signal::SIGILL, Signal::SIGFPE, Signal::SIGTRAP];
-    let is_ended_by = |wanted| signal(status) == Some(wanted);
-    let is_aborted = status.code() == Some(panic_status) || is_ended_by(Signal::SIGABRT);
-    (is_aborted && !may_abort) || CRASH_SIGNALS.into_iter().any(is_ended_by)
+    (status.code() == Some(panic_status) && !may_abort)
+        || signal(status).is_some_and(|signal| is_crash_signal(signal, may_abort))
 }
 
 #[cfg(test)]

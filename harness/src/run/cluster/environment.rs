@@ -131,9 +131,8 @@ impl RunningCluster {
         is_unhooked.map_err(|source| os("examine the memory of", node, source))
     }
 
-    /// Syncs all data that the nodes have written so far, if the plan contains disk faults. Without this sync, a power
-    /// loss at the beginning of a run could delete a whole directory that a node created at its first start. A run
-    /// should test a cluster that has been up for a while, in which Linux has already written old data to the disk.
+    /// Syncs all data that the nodes have written so far, if the plan contains disk faults. This hides an ID or a key that a
+    /// node does not sync, so only a description can ask for it.
     pub fn sync_disks(&self) -> Result<()> {
         self.shared
             .disks

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use checkers::STOP_LIMIT_NS;
 use checkers::log_lines::{is_logged_error, printable};
 use checkers::text::identity;
+use nix::sys::signal::Signal;
 use regex::Regex;
 use systems::{NodeSpec, System};
 
@@ -70,6 +71,8 @@ pub(super) struct Errors {
     panics: BTreeMap<String, usize>,
     /// Panics after a disk error, which count unless the process ends within [`STOP_LIMIT`].
     held_back: Vec<(Instant, String)>,
+    /// The processes that have crashed without a report, by name. They wait for [`ERROR_PERIOD`], in case the node ends with them.
+    crashed_children: Vec<(Instant, String, Signal)>,
     /// Lines that are reported at once.
     unreported: Vec<ErrorLine>,
     unreported_error: Option<String>,
@@ -90,6 +93,7 @@ impl Errors {
             last_report: None,
             panics: BTreeMap::new(),
             held_back: Vec::new(),
+            crashed_children: Vec::new(),
             unreported: Vec::new(),
             unreported_error: None,
             reported_at: None,
@@ -169,6 +173,10 @@ impl Errors {
         let (mut text, _) = report.describe();
         let severity = report.severity();
         if severity == Severity::Signal {
+            // A shell has noticed the end of its child just after the tracer.
+            self.crashed_children.pop();
+        }
+        if severity == Severity::Signal {
             match self.last_report.clone().filter(|(earlier, ..)| earlier.elapsed() < ERROR_PERIOD) {
                 Some((_, Severity::Panic | Severity::MemoryError, _)) => return,
                 Some((_, Severity::Fatal, fatal)) => text = fatal,
@@ -204,6 +212,30 @@ impl Errors {
                 self.unreported.push((true, text));
             }
         }
+    }
+
+    /// Notes that a signal has ended a process of the node. If the log has just reported a crash, this is the same one.
+    pub(super) fn add_child(&mut self, program: String, signal: Signal) {
+        let is_logged = self.last_report.as_ref().is_some_and(|(at, severity, _)| {
+            at.elapsed() < ERROR_PERIOD && !matches!(severity, Severity::Fatal | Severity::Traceback)
+        });
+        if !is_logged && is_crash_signal(signal, self.aborts_on_disk_error && self.had_disk_error()) {
+            self.crashed_children.push((Instant::now(), program, signal));
+        }
+    }
+
+    pub(super) fn forget_children(&mut self, ended_by: Signal) {
+        self.crashed_children.retain(|(.., signal)| *signal != ended_by);
+    }
+
+    /// Describes the crashes of processes that must be recorded now.
+    pub(super) fn take_crashed_children(&mut self, is_last: bool) -> Vec<String> {
+        let due = self.crashed_children.extract_if(.., |(at, ..)| is_last || at.elapsed() >= ERROR_PERIOD);
+        due.map(|(_, program, signal)| format!("{program} died of {signal}")).collect()
+    }
+
+    pub(super) fn has_unreported_panic(&self) -> bool {
+        self.unreported.iter().any(|(is_panic, _)| *is_panic)
     }
 
     fn had_disk_error(&self) -> bool {
@@ -270,4 +302,10 @@ impl Errors {
         lines.extend(error);
         lines
     }
+}
+
+/// Whether a process that this signal has ended has crashed. With `may_abort`, an abort is a deliberate stop.
+pub(super) fn is_crash_signal(signal: Signal, may_abort: bool) -> bool {
+    use Signal::{SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGTRAP};
+    matches!(signal, SIGSEGV | SIGBUS | SIGILL | SIGFPE | SIGTRAP) || (signal == SIGABRT && !may_abort)
 }

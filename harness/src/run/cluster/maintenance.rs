@@ -102,6 +102,7 @@ impl RunningCluster {
                 .iter()
                 .all(|report| report.as_deref().is_some_and(is_complete) && *report == reports[0])
                 || Instant::now() >= deadline
+                || !self.exited().is_empty()
             {
                 break reports;
             }

@@ -47,11 +47,13 @@ mod machine;
 mod maintenance;
 mod members;
 mod processes;
+mod spins;
 mod stacks;
 mod states;
 mod steps;
 
 pub use deaths::Death;
+pub(super) use spins::SpinWatch;
 
 /// A handle to the cluster of one run. Clones refer to the same cluster.
 #[derive(Clone)]
@@ -95,6 +97,10 @@ struct NodeStates {
     boot_deaths: Vec<Death>,
     /// The nodes that will be restarted as by a service manager, each with the time of its restart.
     restarts: BTreeMap<NodeId, Instant>,
+    /// The nodes that have ended by themselves, and that no service manager restarts.
+    exited: BTreeSet<NodeId>,
+    /// Why the system cannot be stepped, until the history contains it.
+    obstacle_to_stepping: Option<String>,
     /// The nodes that have ended after SIGTERM, each with its exit status.
     terminated: BTreeMap<NodeId, String>,
     /// The nodes with armed failpoints.
@@ -300,6 +306,10 @@ impl nemesis::cluster::Cluster for RunningCluster {
     fn leader(&self) -> Option<NodeId> {
         let (leader, _) = self.shared.observer.leader()?;
         self.pid(leader).map(|_| leader)
+    }
+
+    fn has_lost_a_node(&self) -> bool {
+        !self.exited().is_empty()
     }
 
     fn between_scripts(&mut self) {

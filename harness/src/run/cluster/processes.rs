@@ -58,7 +58,10 @@ impl Processes for RunningCluster {
         if self.has_ended(node, &mut machine).map_err(os)? {
             return Err(ClusterError::Down(node));
         }
+        drop(self.errors(node, false));
         let end = machine.end().map_err(os)?;
+        // The processes are killed one by one, and a later one may abort because of that.
+        self.signalled_processes(node);
         self.shared.observer.down(node);
         if end.in_background {
             self.errors(node, true).kill();
@@ -94,6 +97,7 @@ impl Processes for RunningCluster {
             return Err(ClusterError::Up(node));
         }
         machines.remove(&node);
+        self.states().exited.remove(&node);
         self.shared.network.set_power(node, true);
         let (machine, pid) = self.spawn(node).map_err(os)?;
         machines.insert(node, machine);

@@ -26,13 +26,15 @@ const GO_NOTE: &[u8] = b"\x04\0\0\0Go\0\0";
 
 impl RunningCluster {
     /// Writes `stacks.txt` for each node that can be asked: the output of `actions.stacks`, and what the node has logged since.
-    pub fn record_stacks(&self) -> Result<()> {
+    /// For a node that is `spinning` and cannot be asked, the file lists the threads.
+    pub fn record_stacks(&self, spinning: &[NodeId]) -> Result<()> {
         let logs = |node| [self.spec(node).stdout(), self.spec(node).stderr()];
         let lengths = |node| logs(node).map(|log| log.metadata().map_or(0, |log| log.len()));
         let mut asked = Vec::new();
         for node in self.node_ids() {
             let before = lengths(node);
-            asked.extend(self.ask_for_stacks(node).map(|output| (node, before, output)));
+            let threads = || spinning.contains(&node).then(|| self.list_threads(node));
+            asked.extend(self.ask_for_stacks(node).or_else(threads).map(|output| (node, before, output)));
         }
         let deadline = Instant::now() + LIMIT;
         for (node, before, mut text) in asked {
@@ -49,6 +51,25 @@ impl RunningCluster {
             crate::os::write(&self.shared.run.stacks(node), &text)?;
         }
         Ok(())
+    }
+
+    fn list_threads(&self, node: NodeId) -> String {
+        let mut text =
+            "Add `actions.stacks` to the description to see the frames of these threads.\n".to_owned();
+        for pid in self.pids(node).unwrap_or_default() {
+            for thread in proc::threads(pid).unwrap_or_default() {
+                let name =
+                    proc::text(pid, &format!("task/{}/comm", thread.id)).ok().flatten().unwrap_or_default();
+                text += &format!(
+                    "process {pid}, thread {} ({}): state {}, {:.1?} of processor time\n",
+                    thread.id,
+                    name.trim(),
+                    thread.state,
+                    thread.cpu()
+                );
+            }
+        }
+        text
     }
 
     /// Returns `None` if the node is down, or no way to ask it is known.

@@ -1,4 +1,4 @@
-//! Stepped runs of programs behind a description: their time, their moves, their replays, and their way back to real time.
+//! Stepped runs of programs behind a description: their time, their moves and their replays.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::Stdio;
@@ -12,7 +12,8 @@ use super::Checkout;
 use super::clocks::with_script;
 
 const BLACK_BOX: &str = "test --system black-box --seed 2";
-const ALONE: &str = "test --system mine.toml --mode stepped --seed 1 --nodes 1 --faults none --time-limit 3";
+pub(super) const ALONE: &str =
+    "test --system mine.toml --mode stepped --seed 1 --nodes 1 --faults none --time-limit 3";
 
 /// Returns a checkout whose `mine.toml` is a scenario for three nodes.
 fn with_steps(name: &str, steps: &str) -> Checkout {
@@ -44,30 +45,62 @@ fn the_chosen_nodes_win_by_a_delivery_from_their_voters() {
     assert!(page.contains("<code>elect n1 by n2</code>") && page.contains("n1 is leader in term"));
 }
 
+/// Requires that a scenario passes correct nodes, and fails those with the bug.
+#[track_caller]
+fn finds_only(bug: &str, scenario: &str, parameter: &str) {
+    require(Needs::Steps);
+    let checkout = Checkout::without_python(scenario);
+    let test = format!("{BLACK_BOX} --mode stepped --param {parameter} --scenario {scenario}");
+    checkout.run(0, &test);
+    checkout.run(1, &format!("{test} --bug {bug}"));
+}
+
 #[apply(case)]
 #[ignore = "second tier"]
-fn stepped_scenarios_find_their_bugs_and_nothing_else() {
-    require(Needs::Steps);
-    let checkout = Checkout::without_python("conducted");
-    for (scenario, bug) in [
-        ("figure-8", "commit-old-term"),
-        ("answer-outlives-its-term", "accept-old-ack"),
-        ("snapshot-before-a-lost-change", "snapshot-with-latest-members"),
-        ("rival-changes", "change-before-commit"),
-        ("rounds-with-a-learner", "learner-votes"),
-        ("message-outlives-its-connection", "truncate-always"),
-        ("minority-removes-the-others --mode stepped", "two-changes-at-once"),
-        ("former-member-takes-a-side --mode stepped", "removed-leader-counts-itself"),
-    ] {
-        let parameter = match scenario {
-            "figure-8" => "append_entries_max=2",
-            "answer-outlives-its-term" => "retry_writes=on",
-            _ => "retry_writes=off",
-        };
-        let test = format!("{BLACK_BOX} --param {parameter} --scenario {scenario}");
-        checkout.run(0, &test);
-        checkout.run(1, &format!("{test} --bug {bug}"));
-    }
+fn figure_8_finds_its_bug() {
+    finds_only("commit-old-term", "figure-8", "append_entries_max=2");
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn answer_outlives_its_term_finds_its_bug() {
+    finds_only("accept-old-ack", "answer-outlives-its-term", "retry_writes=on");
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn snapshot_before_a_lost_change_finds_its_bug() {
+    finds_only("snapshot-with-latest-members", "snapshot-before-a-lost-change", "retry_writes=off");
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn rival_changes_finds_its_bug() {
+    finds_only("change-before-commit", "rival-changes", "retry_writes=off");
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn rounds_with_a_learner_finds_its_bug() {
+    finds_only("learner-votes", "rounds-with-a-learner", "retry_writes=off");
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn message_outlives_its_connection_finds_its_bug() {
+    finds_only("truncate-always", "message-outlives-its-connection", "retry_writes=off");
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn minority_removes_the_others_finds_its_bug() {
+    finds_only("two-changes-at-once", "minority-removes-the-others", "retry_writes=off");
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn former_member_takes_a_side_finds_its_bug() {
+    finds_only("removed-leader-counts-itself", "former-member-takes-a-side", "retry_writes=off");
 }
 
 #[apply(case)]
@@ -173,20 +206,6 @@ print(round(time.monotonic() - began, 2), os.urandom(8), open('/dev/urandom', 'r
     });
     assert!(outputs[0].starts_with("0.25 "), "{outputs:?}");
     assert_eq!(outputs[0], outputs[1]);
-}
-
-#[apply(case)]
-#[ignore = "second tier"]
-fn a_system_that_cannot_be_stepped_gets_real_time_and_the_reason() {
-    require(Needs::Clocks);
-    for (script, reason) in
-        [("signal.alarm(1000)", "uses alarm"), ("open('done', 'w')\nwhile True: pass", "never becomes idle")]
-    {
-        let checkout = with_script("not-stepped", script);
-        let text = checkout.run(0, ALONE);
-        assert!(text.contains(&format!("{reason}; the run uses real time")), "{text}");
-        assert!(!checkout.path("results/latest/steps.jsonl").exists());
-    }
 }
 
 #[apply(case)]

@@ -13,6 +13,7 @@
 use std::arch::global_asm;
 
 use super::inject::Originals;
+use super::page::{COARSE_READINGS, TICK_NS};
 
 global_asm!(
     ".pushsection .text.nemesis_clock_hook, \"ax\", @progbits",
@@ -95,7 +96,7 @@ global_asm!(
     "call 43f",
     "jmp 8b",
     "9:",
-    // Reads the clock of the machine. In a stepped run, the control page has its reading.
+    // Reads the clock of the machine. In a stepped run, counts the reading, and computes it like `Page::reading_ns`.
     "43:",
     "cmp edi, 15",
     "ja 5f",
@@ -105,6 +106,22 @@ global_asm!(
     "mov rax, [rax + 88]",
     "test rax, rax",
     "jz 5f",
+    "mov rdx, [rip + 40b]",
+    "mov ecx, 1",
+    "lock xadd [rdx + 24], rcx",
+    "mov edx, ecx", // readings
+    "shr rcx, 32", // ticks
+    "imul rcx, rcx, {tick_ns}",
+    "add rax, rcx",
+    "mov ecx, {coarse_readings}",
+    "cmp rdx, rcx",
+    "cmovb rcx, rdx",
+    "imul rcx, rcx, 1000",
+    "add rdx, rcx",
+    "mov ecx, {tick_ns} - 1",
+    "cmp rdx, rcx",
+    "cmovb rcx, rdx",
+    "add rax, rcx",
     "xor edx, edx",
     "mov ecx, 1000000000",
     "div rcx",
@@ -170,6 +187,8 @@ global_asm!(
     "ret",
     "nemesis_clock_hook_end:",
     ".popsection",
+    tick_ns = const TICK_NS,
+    coarse_readings = const COARSE_READINGS,
 );
 
 unsafe extern "C" {

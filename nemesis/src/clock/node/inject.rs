@@ -121,7 +121,6 @@ impl<'a> MemoryLayout<'a> {
     /// Writes the copied vDSO, the hook and the thunks into the process, and maps the control page. Returns the address
     /// of the copied vDSO.
     fn build(&self, page: &Page) -> io::Result<u64> {
-        let descriptor = page.descriptor().as_raw_fd();
         let length = self.vdso.image.len() as u64;
         let hook_at = self.base + length;
         let thunks_at = hook_at + PAGE;
@@ -154,7 +153,7 @@ impl<'a> MemoryLayout<'a> {
         self.tracee.write(self.base, &image).in_step(step)?;
         self.tracee.write(hook_at, &hook.code).in_step(step)?;
         self.tracee.write(thunks_at, &thunks).in_step(step)?;
-        self.map_control_page(page_at, descriptor).in_step("map the control page in the process")?;
+        self.map_control_page(page_at, page).in_step("map the control page in the process")?;
         self.protect(self.base, length, libc::PROT_READ)?;
         self.protect(hook_at, (PAGES_BEHIND_COPY - 1) * PAGE, libc::PROT_READ | libc::PROT_EXEC)?;
         Ok(self.base)
@@ -162,13 +161,16 @@ impl<'a> MemoryLayout<'a> {
 
     /// Maps the control page at the writable address `at`. Erlang and Python close inherited descriptors before they
     /// execute a program. Such a program gets the descriptor again, or else opens that of the harness, which has the same number.
-    fn map_control_page(&self, at: u64, descriptor: RawFd) -> io::Result<()> {
+    fn map_control_page(&self, at: u64, page: &Page) -> io::Result<()> {
+        let descriptor = page.descriptor().as_raw_fd();
+        // The hook counts the readings of a stepped clock.
+        let protection = if page.is_stepped() { libc::PROT_READ | libc::PROT_WRITE } else { libc::PROT_READ };
         let shared = (libc::MAP_SHARED | libc::MAP_FIXED) as u64;
-        let map = |file| self.call(libc::SYS_mmap, [at, PAGE, libc::PROT_READ as u64, shared, file, 0]);
+        let map = |file| self.call(libc::SYS_mmap, [at, PAGE, protection as u64, shared, file, 0]);
         map(descriptor as u64).or_else(|_| {
             let harness = std::fs::canonicalize("/proc/self")?;
             self.tracee.write(at, format!("{}/fd/{descriptor}\0", harness.display()).as_bytes())?;
-            let arguments = [at, libc::O_RDONLY as u64, 0, 0, 0, 0];
+            let arguments = [at, libc::O_RDWR as u64, 0, 0, 0, 0];
             let open = || self.tracee.system_call(self.instruction, libc::SYS_open, arguments);
             let file = self.pass_descriptor(at + PAGE / 2, descriptor).or_else(|_| open())?;
             map(file).and(self.call(libc::SYS_close, [file, 0, 0, 0, 0, 0]))

@@ -33,7 +33,7 @@ use std::time::Duration;
 use nix::unistd::Pid;
 
 use super::child::{Child, Nudger};
-use super::{Clock, ClockChange, ClockLevel, ClusterTime};
+use super::{Clock, ClockChange, ClockLevel, ClusterTime, Notice};
 use crate::os::proc;
 use launch::launch;
 use mapping::{RATE_ONE, rate_of_percent};
@@ -203,6 +203,16 @@ impl NodeClock {
     /// Describes the programs and timers that do not follow a skew of MONOTONIC.
     pub fn unreached_by_faults(&self, processes: &[Pid]) -> BTreeSet<String> {
         self.page.unreached.by_faults(processes)
+    }
+
+    /// Returns what the tracers of the node have seen since the last call. With [`ClockLevel::Reads`], there is no tracer.
+    pub fn notices(&self) -> Vec<Notice> {
+        std::iter::from_fn(|| self.page.next_notice()).collect()
+    }
+
+    /// In a stepped run, the processor time that the node has used since it was last idle.
+    pub fn busy(&self) -> Duration {
+        self.page.busy()
     }
 
     fn active(&self) -> MutexGuard<'_, ActiveChanges> {

@@ -4,8 +4,10 @@
 //! ```text
 //!    0  seq: u64     sequence lock; odd during a write
 //!    8  mask: u32    one bit per clock id: whether the clock is skewed
-//! 16  last_stamp: i64
-//!   64  16 entries of 32 bytes, one per clock id: base_real, base_fake, rate (32.32), stepped time
+//!   16  last_stamp: i64
+//!   24  steps: u64   in a stepped run, the ticks so far (upper half), and the readings since the last one (lower half)
+//!   32  busy: u64
+//!   64  16 entries of 32 bytes, one per clock id: base_real, base_fake, rate (32.32), origin of the stepped time
 //! ```
 //! The hook reads the real time *between* its two checks of the sequence number. A writer reads the real time after it
 //! has made the sequence number odd. So the hook never converts a real time after a change with the mapping from before
@@ -20,28 +22,36 @@ use std::mem::offset_of;
 use std::num::NonZeroUsize;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::UnixDatagram;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering, fence};
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::mman::{MapFlags, ProtFlags, mmap};
 
 use super::mapping::{RATE_ONE, TimeMapping};
 use super::unreached::Unreached;
-use crate::clock::{Clock, ClusterTime, now_ns};
+use crate::clock::{Clock, ClusterTime, Notice, now_ns};
 
 const CLOCKS: usize = 16;
 /// The size of the control page in bytes: one memory page of x86-64.
 pub(super) const PAGE_BYTES: usize = 4096;
+/// Stepped time passes in whole milliseconds.
+pub(super) const TICK_NS: i64 = 1_000_000;
+/// Within a tick, each reading advances the clocks of its machine, because programs name things by the time, and divide by
+/// durations. This number of readings add a microsecond each, which `gettimeofday` can show. Later ones add a nanosecond, so
+/// that no clock gets a whole tick ahead of the others.
+pub(super) const COARSE_READINGS: i64 = 500;
 
 #[repr(C)]
 struct PageEntry {
     base_real_ns: AtomicI64,
     base_fake_ns: AtomicI64,
     rate: AtomicI64,
-    /// In a stepped run, the reading that replaces that of the machine's clock; otherwise 0.
-    stepped_ns: AtomicI64,
+    /// In a stepped run, the reading at its start; otherwise 0.
+    origin_ns: AtomicI64,
 }
 
 #[repr(C, align(64))]
@@ -49,7 +59,9 @@ struct Layout {
     seq: AtomicU64,
     mask: AtomicU32,
     last_stamp_ns: AtomicI64,
-    unused: [AtomicU32; 10],
+    steps: AtomicU64,
+    busy_ns: AtomicU64,
+    unused: [AtomicU32; 6],
     entries: [PageEntry; CLOCKS],
 }
 
@@ -58,6 +70,7 @@ const _: () = {
     assert!(
         offset_of!(Layout, seq) == 0 && offset_of!(Layout, mask) == 8 && offset_of!(Layout, entries) == 64
     );
+    assert!(offset_of!(Layout, steps) == 24);
     assert!(size_of::<PageEntry>() == 32 && size_of::<Layout>() <= PAGE_BYTES);
 };
 
@@ -69,6 +82,8 @@ pub(super) struct Page {
     writing: Mutex<()>,
     pub(super) time: ClusterTime,
     pub(super) unreached: Unreached,
+    /// The sender and the receiver of notices. The tracer of a stepped run is another process.
+    notices: (UnixDatagram, UnixDatagram),
 }
 
 // SAFETY: the memory is mapped as long as the `Page` exists, and all fields in this memory are atomic.
@@ -85,7 +100,11 @@ impl Page {
         let protection = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
         // SAFETY: the call maps a file of this length into unused memory, at an address that the kernel chooses.
         let layout = unsafe { mmap(None, length, protection, MapFlags::MAP_SHARED, &file, 0) }?.cast();
-        let page = Self { file, layout, writing: Mutex::default(), time, unreached: Unreached::default() };
+        let notices = UnixDatagram::pair()?;
+        notices.0.set_nonblocking(true)?;
+        notices.1.set_nonblocking(true)?;
+        let page =
+            Self { file, layout, writing: Mutex::default(), time, unreached: Unreached::default(), notices };
         Clock::ALL.into_iter().for_each(|clock| page.clear(clock));
         Ok(page)
     }
@@ -116,20 +135,59 @@ impl Page {
         }
     }
 
-    /// The time of a stepped run on the clock with this id, before any skew.
+    /// Tells the run what a tracer has seen. The queue is full only after hundreds of other notices, which decide the verdict.
+    pub(super) fn notify(&self, notice: &Notice) {
+        let _is_full =
+            self.notices.0.send(&postcard::to_stdvec(notice).expect("a notice encodes into memory"));
+    }
+
+    pub(super) fn next_notice(&self) -> Option<Notice> {
+        let mut bytes = [0; 4096];
+        self.notices.1.recv(&mut bytes).ok()?;
+        postcard::from_bytes(&bytes).ok()
+    }
+
+    /// In a stepped run, the processor time that the machine has used since it was last idle.
+    pub(super) fn busy(&self) -> Duration {
+        Duration::from_nanos(self.layout().busy_ns.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn set_busy(&self, time: Duration) {
+        self.layout().busy_ns.store(time.as_nanos() as u64, Ordering::Relaxed);
+    }
+
+    /// The beginning of the current tick of a stepped run on the clock with this id, before any skew.
     pub(super) fn stepped_ns(&self, id: i32) -> Option<i64> {
-        let entry = self.layout().entries.get(usize::try_from(id).ok()?)?;
-        Some(entry.stepped_ns.load(Ordering::Relaxed)).filter(|&ns| ns != 0)
+        let origin_ns =
+            self.layout().entries.get(usize::try_from(id).ok()?)?.origin_ns.load(Ordering::Relaxed);
+        let ticks = self.layout().steps.load(Ordering::Relaxed) >> 32;
+        (origin_ns != 0).then_some(origin_ns + ticks as i64 * TICK_NS)
+    }
+
+    /// How often programs have read a clock in the current tick.
+    pub(super) fn readings(&self) -> i64 {
+        (self.layout().steps.load(Ordering::Relaxed) as u32).into()
+    }
+
+    /// Like [`stepped_ns`](Self::stepped_ns), with the time of these readings. The hook must compute exactly the same value.
+    pub(super) fn reading_ns(&self, id: i32) -> Option<i64> {
+        let readings = self.readings();
+        Some(self.stepped_ns(id)? + (readings.min(COARSE_READINGS) * 1000 + readings).min(TICK_NS - 1))
     }
 
     pub(super) fn is_stepped(&self) -> bool {
         self.stepped_ns(libc::CLOCK_MONOTONIC).is_some()
     }
 
-    pub(super) fn set_stepped(&self, clock: Clock, ns: i64) {
+    pub(super) fn set_origin(&self, clock: Clock, ns: i64) {
         for &id in clock.ids() {
-            self.layout().entries[id as usize].stepped_ns.store(ns, Ordering::Relaxed);
+            self.layout().entries[id as usize].origin_ns.store(ns, Ordering::Relaxed);
         }
+    }
+
+    /// Begins a later tick.
+    pub(super) fn set_ticks(&self, ticks: i64) {
+        self.layout().steps.store((ticks as u64) << 32, Ordering::Relaxed);
     }
 
     /// Returns the stepped time on MONOTONIC, plus the nanoseconds that make it later than all earlier results.
@@ -141,7 +199,9 @@ impl Page {
 
     /// Like [`mapping`](Self::mapping), from the time of the kernel's timers. For these, a stepped clock stands still.
     pub(super) fn mapping_of_timers(&self, id: i32) -> Option<TimeMapping> {
-        let Some(stepped_ns) = self.stepped_ns(id) else { return self.mapping(id) };
+        // The harness sees only whole ticks, so the readings of its client programs must not lengthen its waits.
+        let now = if self.time.machine == 0 { self.stepped_ns(id) } else { self.reading_ns(id) };
+        let Some(stepped_ns) = now else { return self.mapping(id) };
         let base_fake_ns = self.mapping(id).map_or(stepped_ns, |mapping| mapping.fake_ns(stepped_ns));
         Some(TimeMapping { base_real_ns: now_ns(id).ok()? - 1_000_000_000, base_fake_ns, rate: 0 })
     }
@@ -160,7 +220,7 @@ impl Page {
             for &id in clock.ids() {
                 // Skip the alarm clocks if the machine does not have the device that they need. Programs cannot read
                 // these clocks either.
-                let Ok(real_ns) = self.stepped_ns(id).map_or_else(|| now_ns(id), Ok) else { continue };
+                let Ok(real_ns) = self.reading_ns(id).map_or_else(|| now_ns(id), Ok) else { continue };
                 let entry = &layout.entries[id as usize];
                 let before =
                     if mask >> id & 1 == 1 { entry.mapping() } else { TimeMapping::identity(real_ns) };

@@ -30,7 +30,9 @@ use super::inject;
 use super::page::Page;
 use super::timers::Timers;
 use super::tracee::Tracee;
+use super::unreached::name;
 use super::waits::Wait;
+use crate::clock::Notice;
 use crate::clock::child::{Nudger, SharedExitStatus};
 
 /// Takes a hooked process that is stopped at its first instruction, traces it with PTRACE_SEIZE, and continues it.
@@ -74,6 +76,8 @@ pub(super) struct TracedThread {
     pub wait: Option<Wait>,
     /// Whether the thread is in an exec system call that has already loaded the new program but has not returned yet.
     in_exec: bool,
+    /// For the main thread of a process that has got a signal, its name. After its end, `/proc` may no longer have that.
+    program: Option<String>,
 }
 
 impl TracedThread {
@@ -94,7 +98,7 @@ pub(super) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus
             // continued.
             let _has_ended = tracer.stopped(pid, libc::WSTOPSIG(status), status >> 16);
         } else {
-            tracer.threads.remove(&pid);
+            tracer.ended(pid, status);
             // The nudger needs another process to signal if its current process has just ended.
             nudger.choose(tracer.threads.keys().copied());
             if pid == leader {
@@ -108,6 +112,16 @@ pub(super) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus
 }
 
 impl Tracer {
+    /// Forgets a thread that has ended with this wait status. A signal ends all threads of a process, and the main one reports it.
+    pub(super) fn ended(&mut self, pid: Pid, status: i32) {
+        if let Some(TracedThread { program: Some(program), .. }) = self.threads.remove(&pid)
+            && let Some(signal) = ExitStatus::from_raw(status).signal()
+            && signal != libc::SIGKILL
+        {
+            self.page.notify(&Notice::Signalled { program, signal });
+        }
+    }
+
     /// Handles a stop of a thread, and lets the thread continue.
     pub(super) fn stopped(&mut self, pid: Pid, signal: i32, event: i32) -> io::Result<()> {
         const SYSTEM_CALL_STOP: i32 = libc::SIGTRAP | 0x80;
@@ -166,6 +180,7 @@ impl Tracer {
                     wait.was_stopped |= is_stop(signal);
                     wait.deliver(tracee, process, signal)?;
                 }
+                self.threads.entry(process).or_default().program.get_or_insert_with(|| name(process));
             }
             // The thread has started a new thread or process, which reports its own first stop later.
             _ => {}

@@ -231,6 +231,10 @@ pub(super) fn lose_power(
     } else {
         cx.active.lost_unsynced.insert(node);
     }
+    if disk.was_synced_after_boot() {
+        let seen = "the harness had synced all files after the boot, as `node.sync_after_boot` asks";
+        cx.proof.note(DiskJournal.saw(seen).on(node));
+    }
     if !losses.by_strict_mode.is_empty() {
         let names = losses.by_strict_mode.join(", ");
         cx.proof.note(DiskLoss.saw(format!("lost only because of mode=strict: {names}")).on(node));

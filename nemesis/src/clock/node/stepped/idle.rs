@@ -27,12 +27,26 @@ pub(super) struct Census {
     pub is_signalled: bool,
     /// Whether a faulty disk held a thread when the run was last idle.
     pub waits_for_faulty_disk: bool,
-    /// The processor time of the run so far.
+    /// The number of replies that frozen disks withhold.
+    pub withheld: i64,
+    /// The work of the programs on each machine, by the position of its control page.
+    pub work: Vec<Work>,
+    /// The processor time of the run so far, without overtime.
     pub used: Duration,
     /// The thread that kept the last scan from being idle. On a busy machine, it may wait long for its turn.
     running: Option<Pid>,
     /// The number of threads so far.
     serial: u64,
+}
+
+/// The processor time that the programs of a machine have used without a pause.
+#[derive(Clone, Default)]
+pub(super) struct Work {
+    pub since_idle: Duration,
+    /// The part of it in the current tick.
+    pub since_tick: Duration,
+    /// Whether the run counts as idle although these programs run.
+    pub is_in_overtime: bool,
 }
 
 pub(super) struct Thread {
@@ -56,11 +70,13 @@ pub(super) struct Process {
     /// Its processor time at the last look, and when the run was last idle.
     used: Duration,
     used_when_idle: Duration,
-    /// The processor time of the long stretches in which it has kept the run busy.
-    pub spun: Duration,
 }
 
 impl Census {
+    pub(super) fn new(machines: usize) -> Self {
+        Self { work: vec![Work::default(); machines], ..Self::default() }
+    }
+
     /// Adds a thread, unless it is known. A new process belongs to the machine of its parent.
     pub(super) fn meet(&mut self, thread: Pid) {
         if self.threads.contains_key(&thread) {
@@ -86,7 +102,6 @@ impl Census {
             clock: ClockId::pid_cpu_clock_id(process).ok(),
             used: Duration::ZERO,
             used_when_idle: Duration::ZERO,
-            spun: Duration::ZERO,
         });
         let files =
             ["wchan", "stat"].map(|name| File::open(format!("/proc/{process}/task/{thread}/{name}")).ok());
@@ -120,21 +135,29 @@ impl Census {
         }
     }
 
-    /// Returns the processor time that the run has used since the last call.
+    /// Returns the processor time that the run has used since the last call, without overtime.
     pub(super) fn measure(&mut self) -> Duration {
         let mut sum = Duration::ZERO;
         for process in self.processes.values_mut() {
             let used = process.clock.and_then(|clock| clock.now().ok()).map_or(process.used, Duration::from);
-            sum += used.saturating_sub(std::mem::replace(&mut process.used, used));
+            let added = used.saturating_sub(std::mem::replace(&mut process.used, used));
+            if process.is_program {
+                self.work[process.machine].since_idle += added;
+                self.work[process.machine].since_tick += added;
+            }
+            if !process.is_in_overtime(&self.work) {
+                sum += added;
+            }
         }
         self.used += sum;
         sum
     }
 
-    /// Whether all threads sleep, and none has run since the last [`measure`](Self::measure).
+    /// Whether all threads sleep, and none has run since the last [`measure`](Self::measure). Those in overtime do not count.
     pub(super) fn is_idle(&mut self) -> bool {
         if self
             .running
+            .filter(|&running| !self.is_in_overtime(running))
             .and_then(|running| self.threads.get_mut(&running))
             .is_some_and(|thread| matches!(thread.examine(), State::Running))
         {
@@ -155,6 +178,9 @@ impl Census {
             // These are a third of all threads, and their work matters only to one that waits for it.
             if thread.serves_disk == Some(true) && !waits_for_faulty_disk && !waits_for_kernel {
                 break;
+            }
+            if self.processes.get(&thread.process).is_some_and(|process| process.is_in_overtime(&self.work)) {
+                continue;
             }
             let has_run = || {
                 self.processes.get(&thread.process).is_some_and(|process| active.contains(&process.machine))
@@ -184,6 +210,7 @@ impl Census {
                 is_harness && DISK_THREADS.iter().any(|start| name.starts_with(start))
             });
         }
+        waits_for_faulty_disk |= waits_for_kernel && self.withheld > 0;
         // A thread in a slow sync holds locks for which others wait, and that sync needs time to pass.
         if (waits_for_kernel && !waits_for_faulty_disk) || !self.measure().is_zero() {
             return false;
@@ -196,15 +223,29 @@ impl Census {
         true
     }
 
-    /// Returns a program that has kept the run busy for this processor time, and begins its next stretch.
-    pub(super) fn spinning(&mut self, time: Duration) -> Option<(Pid, &Process)> {
-        let is_spinning = |process: &Process| {
-            process.is_program && process.used.saturating_sub(process.used_when_idle) > time
-        };
-        let (&pid, process) = self.processes.iter_mut().find(|(_, process)| is_spinning(process))?;
-        process.spun += time;
-        process.used_when_idle += time;
-        Some((pid, process))
+    pub(super) fn is_in_overtime(&self, thread: Pid) -> bool {
+        let process = self.threads.get(&thread).and_then(|thread| self.processes.get(&thread.process));
+        process.is_some_and(|process| process.is_in_overtime(&self.work))
+    }
+
+    /// Whether a machine in overtime sleeps too, while the rest of the run is idle.
+    pub(super) fn has_paused(&mut self, machine: usize) -> bool {
+        let before = self.work[machine].since_idle;
+        for thread in self.threads.values_mut() {
+            if self.processes.get(&thread.process).is_some_and(|process| process.machine == machine)
+                && matches!(thread.examine(), State::Running)
+            {
+                return false;
+            }
+        }
+        self.measure();
+        self.work[machine].since_idle == before
+    }
+}
+
+impl Process {
+    fn is_in_overtime(&self, work: &[Work]) -> bool {
+        self.is_program && work[self.machine].is_in_overtime
     }
 }
 

@@ -8,9 +8,14 @@
 //! The harness itself lives in this time, like its nodes. So every fault, client and receipt works as in real time, computing takes
 //! no time, and waiting costs nothing. A thread that wants to see all effects of what it has just done calls [`settle`].
 //!
+//! A machine that has computed for [`FREE_COMPUTING`](crate::clock::FREE_COMPUTING) without a pause is *in overtime*. Until it
+//! sleeps again, the others no longer wait for it, and time passes as fast as it uses the processor. So a run always reaches its
+//! end. The stepper never ends a run, and judges nothing: it only sends [notices](crate::clock::Notice).
+//!
 //! Each node has its own control page, on which faults skew its clocks against the stepped time. Everything else shares
 //! page 0. The threads within a process are still scheduled by the kernel, so two runs can differ.
 
+mod file_times;
 mod idle;
 mod stepper;
 
@@ -43,7 +48,7 @@ const CALL: i32 = 0x5354_4550;
 const SETTLE: u64 = 1;
 const JOIN: u64 = 2;
 const STAND: u64 = 3;
-const GIVE_UP: u64 = 4;
+const WITHHOLD: u64 = 4;
 const ADVANCE: u64 = 5;
 const PACE: u64 = 6;
 const SKIP: u64 = 7;
@@ -61,28 +66,23 @@ const FURTHER_CALLS: &[(i64, Timed)] = &[
 static PAGES: OnceLock<Vec<Arc<Page>>> = OnceLock::new();
 
 /// Continues in a child process whose time is stepped. This process becomes the stepper, and ends with the status of the child.
-/// Call it before any thread is started. The seed determines the random bytes that programs get from the kernel.
+/// Call it before any thread is started. The seed determines the random bytes that programs get from the kernel, and the
+/// offsets of the clocks. The time of day begins at `date`, in seconds since 1970.
 /// Unless the run `has_disks` that can lose data, the syncs of programs are skipped, because they would only make it wait.
 ///
 /// # Errors
 ///
-/// Returns in the original process, with the reason, if the run cannot be stepped, at any time. All its processes have then ended.
-pub fn enter(nodes: usize, seed: u64, has_disks: bool) -> io::Result<()> {
-    let pages =
-        (0..=nodes).map(|_| Page::new(ClusterTime::new(1)).map(Arc::new)).collect::<io::Result<Vec<_>>>()?;
-    let stepper = Stepper::new(&pages, seed);
+/// The machine does not allow stepping. No node has been started then.
+pub fn enter(nodes: usize, seed: u64, date: u64, has_disks: bool) -> io::Result<()> {
+    let page = |machine| Page::new(ClusterTime { machine, ..ClusterTime::new(1) }).map(Arc::new);
+    let pages = (0..=nodes).map(page).collect::<io::Result<Vec<_>>>()?;
+    let stepper = Stepper::new(&pages, seed, date);
     // SAFETY: the process has one thread.
     if let ForkResult::Parent { child } = unsafe { fork() }? {
         std::process::exit(stepper.run(child)?);
     }
-    let prepared = raise(Signal::SIGSTOP).map_err(io::Error::from).and_then(|()| prepare(pages, has_disks));
-    if let Err(error) = prepared {
-        give_up(&error.to_string());
-        // Without the filter, the stepper does not get the call.
-        eprintln!("error: failed to step the run: {error}");
-        std::process::exit(255);
-    }
-    Ok(())
+    raise(Signal::SIGSTOP)?;
+    prepare(pages, has_disks)
 }
 
 fn prepare(pages: Vec<Arc<Page>>, has_disks: bool) -> io::Result<()> {
@@ -125,6 +125,11 @@ pub(crate) fn now_ns(id: i32) -> Option<i64> {
     PAGES.get()?[0].stepped_ns(id)
 }
 
+/// What a program on this machine would read now, before any skew.
+pub(crate) fn reading_ns(machine: usize, id: i32) -> Option<i64> {
+    PAGES.get()?[machine].reading_ns(id)
+}
+
 /// The time for histories and traces: whole milliseconds, plus nanoseconds that order the events within them. A node gets the
 /// same from a direct system call for MONOTONIC.
 pub fn stamp_ns() -> Option<u64> {
@@ -157,9 +162,12 @@ pub fn stand() {
     call(STAND, 0, 0);
 }
 
-/// Ends a stepped run, and makes [`enter`] return this reason. Does nothing in any other run.
-pub fn give_up(reason: &str) {
-    call(GIVE_UP, reason.as_ptr() as u64, reason.len() as u64);
+/// Changes the number of replies that frozen disks withhold. A thread that waits for the writeback of a mapped page looks
+/// the same whether its disk is real, so that time must stand still, or frozen, so that time must pass.
+pub(crate) fn withhold(replies: i64) {
+    if replies != 0 {
+        call(WITHHOLD, replies.cast_unsigned(), 0);
+    }
 }
 
 fn call(request: u64, first: u64, second: u64) {
@@ -176,10 +184,12 @@ pub(super) fn next_page() -> Option<Arc<Page>> {
 /// Starts a program whose clocks are those of a node.
 pub(super) fn spawn(command: &mut Command, page: &Page) -> io::Result<Child> {
     let descriptor = page.descriptor().as_raw_fd() as u64;
+    // Only nodes get this filter, because the harness examines files at every step.
+    let mut filter = filter::program(&file_times::CALLS.map(|number| (number, Timed::Always)));
     let join = move || {
         call(JOIN, descriptor, 0);
-        Ok(())
+        filter::install(&mut filter)
     };
-    // SAFETY: the closure makes one system call.
+    // SAFETY: the closure makes only system calls, and does not allocate.
     Child::plain(unsafe { command.pre_exec(join) })
 }

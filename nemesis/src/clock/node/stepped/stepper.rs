@@ -1,6 +1,6 @@
 //! The process that traces a stepped run. It repeats two things: wait until the run is idle, and wake one thread.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::linux::net::SocketAddrExt;
@@ -10,39 +10,37 @@ use std::time::{Duration, Instant};
 
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::sys::ptrace;
-use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill};
+use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 use rand::RngExt;
+use rand::seq::SliceRandom;
 
 use super::super::arguments::{Registers, SECOND_NS, timespec};
 use super::super::inject::find_auxiliary;
-use super::super::page::Page;
+use super::super::page::{Page, TICK_NS};
 use super::super::timers::TimerId;
 use super::super::tracee::Tracee;
 use super::super::tracer::{Tracer, pending_events, seize_stopped};
 use super::super::unreached::name;
 use super::super::waits::Wait;
-use super::idle::Census;
-use super::{ADVANCE, GIVE_UP, JOIN, PACE, SETTLE, SKIP, STAND};
+use super::file_times::{self, FileTimes};
+use super::idle::{Census, Work};
+use super::{ADVANCE, JOIN, PACE, SETTLE, SKIP, STAND, WITHHOLD};
 use crate::Rng;
-use crate::clock::Clock;
+use crate::clock::{Clock, FREE_COMPUTING, Notice};
 
-/// The clocks show whole milliseconds. A program that rounds the rest of a timeout down would otherwise poll forever.
-const TICK_NS: i64 = 1_000_000;
 /// A clock that runs alone moves at least this far at once. No limit applies then, and the timers of a JVM wake every tick.
 const SOLO_TICKS_MIN: i64 = 10;
-/// The readings at the start of every run: twelve days after a boot, and 2027-01-01. Some programs seed their random numbers with them.
-const ORIGINS_S: [(Clock, i64); 2] = [(Clock::Monotonic, 1_000_000), (Clock::Realtime, 1_798_761_600)];
+/// MONOTONIC at the start of every run: twelve days after a boot.
+const UPTIME_S: i64 = 1_000_000;
 /// After this processor time without a pause, a program may be waiting for its clock, so a tick passes.
 const STRETCH: Duration = Duration::from_millis(500);
-/// A program that needs more in such stretches never becomes idle. The start of a JVM takes a few seconds.
-const SPIN_MAX: Duration = Duration::from_secs(10);
+/// A tick also passes after this number of readings of a clock, which take a real machine at least that long.
+const READINGS_PER_TICK: i64 = 50_000;
 /// A program can also spin through traced calls, so its time is measured after this number of events.
 const STRETCH_EVENTS: u32 = 256;
-/// Short-lived processes cannot be measured. A node that starts this number without a pause never becomes idle.
-const SPIN_STARTS_MAX: u32 = 2000;
 /// A run may use this processor time, and this multiple of its stepped time. A more costly one would seem to hang.
 const BOOT_COST_MAX: Duration = Duration::from_secs(90);
 const COST_MAX: u32 = 10;
@@ -57,6 +55,11 @@ pub(super) struct Stepper {
     /// For each control page, the waits of its threads and the source of their random bytes.
     machines: Vec<(Tracer, Rng)>,
     census: Census,
+    file_times: Vec<FileTimes>,
+    /// The threads that are in one of [`file_times::CALLS`].
+    in_file_call: BTreeSet<Pid>,
+    /// The processor time after which a busy machine is in overtime.
+    free_computing: Duration,
     /// The threads that have called `settle`.
     settling: VecDeque<Pid>,
     /// The machine whose clock runs alone, and its remaining ticks.
@@ -66,9 +69,8 @@ pub(super) struct Stepper {
     elapsed_ns: i64,
     audited_ns: i64,
     is_standing: bool,
-    /// The batches of events, and the new processes and threads, since the run was last idle.
+    /// The batches of events since the run was last idle.
     busy_events: u32,
-    busy_starts: u32,
     /// While time must not pass faster than real time, the real time that corresponds to the stepped one.
     paced: Option<Instant>,
     /// For how many further pauses the processor counts as shared with other work.
@@ -76,8 +78,8 @@ pub(super) struct Stepper {
     /// The claim to the processor of the run. It ends when the run leaves the processor idle.
     claim: Option<UnixDatagram>,
     root: Pid,
-    /// The exit status of the run, or why it cannot be stepped.
-    end: Option<io::Result<i32>>,
+    /// The exit status of the run.
+    end: Option<i32>,
 }
 
 /// What is due. The order decides between things that are due at the same time.
@@ -88,7 +90,8 @@ enum Alarm {
 }
 
 impl Stepper {
-    pub(super) fn new(pages: &[Arc<Page>], seed: u64) -> Self {
+    pub(super) fn new(pages: &[Arc<Page>], seed: u64, date: u64) -> Self {
+        set_origins(pages, seed, date);
         let machine = |(page, number): (&Arc<Page>, u64)| {
             (
                 Tracer { page: Arc::clone(page), threads: Default::default(), timers: Default::default() },
@@ -97,7 +100,10 @@ impl Stepper {
         };
         let mut stepper = Self {
             machines: pages.iter().zip(0..).map(machine).collect(),
-            census: Census::default(),
+            census: Census::new(pages.len()),
+            file_times: pages.iter().map(|_| FileTimes::default()).collect(),
+            in_file_call: BTreeSet::new(),
+            free_computing: FREE_COMPUTING,
             settling: VecDeque::new(),
             solo: None,
             solo_ticks: 0,
@@ -105,23 +111,22 @@ impl Stepper {
             audited_ns: 0,
             is_standing: false,
             busy_events: 0,
-            busy_starts: 0,
             paced: None,
             contended: 0,
             claim: None,
             root: Pid::this(),
             end: None,
         };
-        stepper.advance(0);
+        stepper.begin_tick();
         stepper
     }
 
-    /// Steps the run of a child that stops itself. Afterwards, no process of it is left, and this one is as it was before.
+    /// Steps the run of a child that stops itself. Afterwards, no process of it is left.
     pub(super) fn run(mut self, child: Pid) -> io::Result<i32> {
         self.root = child;
         let processors = sched_getaffinity(Pid::this())?;
         let forwarded = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]);
-        let mask = (forwarded | Signal::SIGCHLD).thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+        (forwarded | Signal::SIGCHLD).thread_block()?;
         self.claim = share_one_processor(child, &processors);
         let ended = self.step(&forwarded);
         let mut left: Vec<_> =
@@ -137,11 +142,6 @@ impl Stepper {
                 .map(|(thread, _)| thread)
                 .collect();
         }
-        sched_setaffinity(Pid::this(), &processors)?;
-        set_policy(Pid::this(), libc::SCHED_OTHER);
-        if ended.is_err() {
-            mask.thread_set_mask()?;
-        }
         ended
     }
 
@@ -152,69 +152,97 @@ impl Stepper {
         self.census.meet(self.root);
         loop {
             let is_idle = self.settle();
-            if let Some(end) = self.end.take() {
-                return end;
+            if let Some(status) = self.end {
+                return Ok(status);
             }
-            if let Some(signal) = signals.read_signal()? {
+            self.account(is_idle);
+            if let Ok(Some(signal)) = signals.read_signal() {
                 self.is_standing = false;
                 self.census.is_signalled = true;
+                // The run needs some time to end in order, which a busy node must not hold up.
+                self.free_computing = STRETCH;
                 // A terminal sends its signals to the run too.
                 if signal.ssi_code != libc::SI_KERNEL {
-                    kill(self.root, Signal::try_from(signal.ssi_signo as i32)?)?;
+                    let _has_ended = kill(self.root, Signal::try_from(signal.ssi_signo as i32).ok());
                 }
             } else if is_idle {
-                self.wake_next()?;
+                self.wake_next();
             } else {
                 self.advance(TICK_NS);
                 while let Some((0, _, machine, alarm)) = self.next_alarm(None) {
-                    self.ring(machine, alarm)?;
+                    self.ring(machine, alarm);
                 }
             }
-            self.audit()?;
+            self.audit();
         }
     }
 
-    /// Handles the events of the run until it is idle. Returns `false` if it has ended, or if a program spins.
+    /// Handles the events of the run until it is idle. Returns `false` if it has ended, or if a tick must pass first.
     fn settle(&mut self) -> bool {
         let mut futile = 0;
 
         while self.end.is_none() {
             self.pause(futile);
 
-            if let Some((pid, process)) = self.census.spinning(STRETCH) {
-                if process.spun > SPIN_MAX {
-                    self.end = Some(Err(io::Error::other(format!("{} never becomes idle", name(pid)))));
-                }
-                return false;
+            let mut has_woken = false;
+            for (thread, status) in pending_events(false).unwrap_or_default() {
+                let is_in_overtime = self.census.is_in_overtime(thread);
+                let _has_ended = self.handle(thread, status);
+                has_woken |= !is_in_overtime;
             }
-            if let Some(events) = pending_events(false) {
-                for (thread, status) in events {
-                    let _has_ended = self.handle(thread, status);
-                }
+            if has_woken {
                 futile = 0;
                 self.busy_events += 1;
-                if self.busy_events.is_multiple_of(STRETCH_EVENTS) {
-                    self.census.measure();
+                if !self.busy_events.is_multiple_of(STRETCH_EVENTS) {
+                    continue;
                 }
-                if self.busy_starts >= SPIN_STARTS_MAX {
-                    return false;
-                }
-                continue;
             }
             self.census.measure();
             // A thread may have stopped before that measurement.
             if self.census.is_idle() && !has_event() {
                 self.busy_events = 0;
-                self.busy_starts = 0;
                 return true;
+            }
+            for ((tracer, _), work) in self.machines.iter().zip(&self.census.work) {
+                let polls_clock = !work.is_in_overtime && tracer.page.readings() > READINGS_PER_TICK;
+                if polls_clock || work.since_tick > STRETCH {
+                    return false;
+                }
             }
             futile += 1;
         }
         false
     }
 
+    /// Begins and ends the overtime of each machine, and shows the run how long it has been busy.
+    fn account(&mut self, is_idle: bool) {
+        for machine in 0..self.machines.len() {
+            let Work { since_idle, is_in_overtime, .. } = self.census.work[machine];
+            if is_idle && (!is_in_overtime || (self.census.has_paused(machine) && !has_event())) {
+                self.census.work[machine] = Work::default();
+            } else if !is_in_overtime && since_idle >= self.free_computing {
+                self.census.work[machine].is_in_overtime = true;
+                // Otherwise, each thread that wakes would wait for the end of a time slice of that machine.
+                for &thread in self.census.threads.keys().chain([&Pid::this()]) {
+                    set_preemptive(thread, !self.census.is_in_overtime(thread));
+                }
+            }
+            self.machines[machine].0.page.set_busy(self.census.work[machine].since_idle);
+        }
+    }
+
+    /// The ticks that may pass now. A machine in overtime gets as much processor time as it would on a processor of its own,
+    /// whatever the load is.
+    fn ticks_allowed(&self) -> i64 {
+        let in_overtime = self.census.work.iter().filter(|work| work.is_in_overtime);
+        in_overtime.map(|work| work.since_tick.as_nanos() as i64 / TICK_NS).min().unwrap_or(i64::MAX)
+    }
+
     /// Lets the run use the processor. To yield is fastest, but it gives any other work a whole time slice.
     fn pause(&mut self, futile: u64) {
+        if self.census.work.iter().any(|work| work.is_in_overtime) {
+            self.contended = self.contended.max(2);
+        }
         if self.contended > 0 || futile > 8 {
             self.contended = self.contended.saturating_sub(1);
             // Each event of a traced thread comes with a SIGCHLD, but a thread that falls asleep has none.
@@ -243,16 +271,21 @@ impl Stepper {
 
     fn handle(&mut self, thread: Pid, status: i32) -> io::Result<()> {
         if !libc::WIFSTOPPED(status) {
+            // A node can also spin by starting processes that end at once.
+            if self.census.processes.contains_key(&thread) {
+                self.census.measure();
+            }
             self.census.forget(thread);
+            self.in_file_call.remove(&thread);
             for (tracer, _) in &mut self.machines {
-                tracer.threads.remove(&thread);
+                tracer.ended(thread, status);
             }
             if thread == self.root {
-                self.end = Some(Ok(if libc::WIFEXITED(status) {
+                self.end = Some(if libc::WIFEXITED(status) {
                     libc::WEXITSTATUS(status)
                 } else {
                     128 + libc::WTERMSIG(status)
-                }));
+                });
             }
             return Ok(());
         }
@@ -262,8 +295,12 @@ impl Stepper {
         let machine = process.machine;
         let tracee = Tracee(thread);
         match status >> 16 {
+            // No other stop can precede the return of the call.
+            0 if self.in_file_call.remove(&thread) => {
+                let _is_unmapped = self.file_times[machine].convert(tracee);
+                return Ok(ptrace::cont(thread, None)?);
+            }
             libc::PTRACE_EVENT_CLONE | libc::PTRACE_EVENT_FORK | libc::PTRACE_EVENT_VFORK => {
-                self.busy_starts += 1;
                 self.census.meet(Pid::from_raw(ptrace::getevent(thread)? as i32));
             }
             libc::PTRACE_EVENT_EXEC => {
@@ -291,6 +328,10 @@ impl Stepper {
                     }
                     libc::SYS_fsync | libc::SYS_fdatasync if is_program => {
                         return answer(tracee, registers, Some(0));
+                    }
+                    call if file_times::CALLS.contains(&call) => {
+                        self.in_file_call.insert(thread);
+                        return Ok(ptrace::syscall(thread, None)?);
                     }
                     libc::SYS_kill | libc::SYS_pidfd_send_signal => self.census.is_signalled = true,
                     _ => {}
@@ -328,7 +369,10 @@ impl Stepper {
             SKIP => {
                 let ticks = registers.r10 as i64;
                 let is_free = self.settling.is_empty() && self.paced.is_none() && !self.is_standing;
-                if is_free && self.next_alarm(None).is_none_or(|(due, ..)| due > ticks) {
+                if is_free
+                    && ticks <= self.ticks_allowed()
+                    && self.next_alarm(None).is_none_or(|(due, ..)| due > ticks)
+                {
                     self.advance(ticks * TICK_NS);
                 }
             }
@@ -339,19 +383,14 @@ impl Stepper {
                 self.settling.push_back(tracee.0);
                 return Ok(());
             }
-            GIVE_UP => {
-                let mut reason = vec![0; registers.r10.min(4096) as usize];
-                tracee.read(registers.rdx, &mut reason)?;
-                self.end = Some(Err(io::Error::other(String::from_utf8_lossy(&reason))));
-                return Ok(());
-            }
+            WITHHOLD => self.census.withheld += registers.rdx.cast_signed(),
             _ => {}
         }
         Ok(ptrace::cont(tracee.0, None)?)
     }
 
     /// Wakes one thread: that of a node whose timeout is due, or else one that settles, or else the one with the next timeout.
-    fn wake_next(&mut self) -> io::Result<()> {
+    fn wake_next(&mut self) {
         if let Some((machine, left)) = self.solo.take() {
             let next = self.next_alarm(Some(machine)).filter(|(ticks, ..)| *ticks <= left);
             let ticks = next
@@ -364,10 +403,14 @@ impl Stepper {
         }
         match (self.next_alarm(None), self.settling.front()) {
             _ if self.is_standing => std::thread::sleep(Duration::from_millis(10)),
-            (Some((0, false, machine, alarm)), _) => self.ring(machine, alarm)?,
+            (Some((0, false, machine, alarm)), _) => self.ring(machine, alarm),
             (_, Some(&thread)) => {
                 self.settling.pop_front();
                 let _has_ended = ptrace::cont(thread, None);
+            }
+            (Some((ticks, ..)), None) if ticks > self.ticks_allowed() => {
+                self.advance(self.ticks_allowed() * TICK_NS);
+                std::thread::sleep(Duration::from_millis(1));
             }
             (Some((ticks, _, machine, alarm)), None) => {
                 if let Some(real) = &mut self.paced {
@@ -375,12 +418,11 @@ impl Stepper {
                     std::thread::sleep(real.saturating_duration_since(Instant::now()));
                 }
                 self.advance(ticks * TICK_NS);
-                self.ring(machine, alarm)?;
+                self.ring(machine, alarm);
             }
             // The run waits for something outside, such as the reader of its output.
             (None, None) => std::thread::sleep(Duration::from_millis(1)),
         }
-        Ok(())
     }
 
     /// Returns the first alarm: the ticks until it is due, whether it belongs to no node, and its machine. With `solo`, only
@@ -423,15 +465,17 @@ impl Stepper {
         alarms.into_iter().min()
     }
 
-    fn ring(&mut self, machine: usize, alarm: Alarm) -> io::Result<()> {
+    fn ring(&mut self, machine: usize, alarm: Alarm) {
         let tracer = &mut self.machines[machine].0;
         match alarm {
-            Alarm::Timer(id) => tracer.timers.expire(id).map_err(|error| {
-                io::Error::other(format!(
-                    "{} has a timerfd, which this kernel cannot step: {error}",
-                    name(id.0)
-                ))
-            })?,
+            Alarm::Timer(id) => {
+                if let Err(error) = tracer.timers.expire(id) {
+                    self.object(format!(
+                        "{} has a timerfd, which this kernel cannot step: {error}",
+                        name(id.0)
+                    ));
+                }
+            }
             Alarm::Wait { thread, .. } => {
                 if let Some(wait) = tracer.threads.get_mut(&thread).and_then(|traced| traced.wait.as_mut()) {
                     wait.is_expired = true;
@@ -440,33 +484,38 @@ impl Stepper {
                 let _has_ended = ptrace::interrupt(thread);
             }
         }
-        Ok(())
     }
 
     fn advance(&mut self, time_ns: i64) {
-        self.elapsed_ns += time_ns;
-        for (tracer, _) in &self.machines {
-            for (clock, origin_s) in ORIGINS_S {
-                tracer.page.set_stepped(clock, origin_s * SECOND_NS + self.elapsed_ns);
+        if time_ns > 0 {
+            self.elapsed_ns += time_ns;
+            self.begin_tick();
+        }
+    }
+
+    fn begin_tick(&mut self) {
+        for (machine, (Tracer { page, .. }, _)) in self.machines.iter().enumerate() {
+            page.set_ticks(self.elapsed_ns / TICK_NS);
+            self.census.work[machine].since_tick = Duration::ZERO;
+            if let Some(mapping) = page.mapping_of_timers(libc::CLOCK_REALTIME) {
+                self.file_times[machine].tick(mapping.base_fake_ns);
             }
         }
     }
 
-    /// Fails if a node has a timer that runs in real time, which could make a correct node look stuck, or if the run is too slow.
-    fn audit(&mut self) -> io::Result<()> {
-        if self.busy_starts >= SPIN_STARTS_MAX {
-            return Err(io::Error::other("a node never becomes idle"));
-        }
+    /// Objects if a node has a timer that runs in real time, which could make a correct node look stuck, or if the run is too slow.
+    fn audit(&mut self) {
         let stepped = Duration::from_nanos((self.elapsed_ns + self.solo_ticks * TICK_NS) as u64);
         if self.census.used > BOOT_COST_MAX + stepped * COST_MAX && !self.is_standing {
-            return Err(io::Error::other(format!(
+            let used = std::mem::take(&mut self.census.used);
+            self.object(format!(
                 "the nodes are hardly ever idle: {:.0} s of their time took {:.0} s of a processor",
                 stepped.as_secs_f64(),
-                self.census.used.as_secs_f64()
-            )));
+                used.as_secs_f64()
+            ));
         }
         if self.elapsed_ns < self.audited_ns + AUDIT_NS {
-            return Ok(());
+            return;
         }
         self.audited_ns = self.elapsed_ns;
         for (machine, (tracer, _)) in self.machines.iter().enumerate().skip(1) {
@@ -474,10 +523,29 @@ impl Stepper {
             if let Some(reason) =
                 tracer.page.unreached.by_faults(&Vec::from_iter(processes.map(|(&pid, _)| pid))).pop_first()
             {
-                return Err(io::Error::other(reason));
+                self.object(reason);
             }
         }
-        Ok(())
+    }
+
+    /// Tells the run why it should end. The reason concerns all nodes, so it goes to the first one.
+    fn object(&self, reason: String) {
+        self.machines[1].0.page.notify(&Notice::NotSteppable(reason));
+    }
+}
+
+/// Sets the clocks as well as NTP would: the nodes are a few milliseconds apart, and no two show the same millisecond or the same
+/// last digits. Nodes that seed their election timeouts from equal clocks would split every vote.
+fn set_origins(pages: &[Arc<Page>], seed: u64, date: u64) {
+    let mut rng = Rng::new(seed, pages.len() as u64);
+    let date_s = date.clamp(1, u32::MAX.into()).cast_signed();
+    for (clock, origin_s) in [(Clock::Monotonic, UPTIME_S), (Clock::Realtime, date_s)] {
+        pages[0].set_origin(clock, origin_s * SECOND_NS);
+        let mut nodes = pages[1..].to_vec();
+        nodes.shuffle(&mut rng);
+        for (page, ticks) in nodes.iter().zip(0..) {
+            page.set_origin(clock, origin_s * SECOND_NS + ticks * TICK_NS + rng.random_range(0..1000));
+        }
     }
 }
 
@@ -505,7 +573,7 @@ fn share_one_processor(child: Pid, allowed: &CpuSet) -> Option<UnixDatagram> {
         one.set(processor).ok()?;
         for process in [Pid::this(), child] {
             sched_setaffinity(process, &one).ok()?;
-            set_policy(process, libc::SCHED_BATCH);
+            set_preemptive(process, false);
         }
         return Some(claim);
     }
@@ -524,7 +592,20 @@ pub fn claimed_processors() -> usize {
         .count()
 }
 
-fn set_policy(process: Pid, policy: i32) {
-    // SAFETY: the call only reads the priority, which is the only field of its parameters. A failure costs only speed.
-    unsafe { libc::syscall(libc::SYS_sched_setscheduler, process.as_raw(), policy, &0_i32) };
+/// Sets whether a thread that wakes takes the processor from the running one. Since Linux 6.12, that needs a shorter time slice.
+fn set_preemptive(thread: Pid, is_preemptive: bool) {
+    const SHORTEST_SLICE_NS: u64 = 100_000;
+    let attributes = libc::sched_attr {
+        size: size_of::<libc::sched_attr>() as u32,
+        sched_policy: if is_preemptive { libc::SCHED_OTHER } else { libc::SCHED_BATCH } as u32,
+        sched_flags: 0,
+        // SAFETY: the call takes only integers.
+        sched_nice: unsafe { libc::getpriority(libc::PRIO_PROCESS, thread.as_raw().cast_unsigned()) },
+        sched_priority: 0,
+        sched_runtime: if is_preemptive { SHORTEST_SLICE_NS } else { 0 },
+        sched_deadline: 0,
+        sched_period: 0,
+    };
+    // SAFETY: the call only reads the attributes. A failure costs only speed.
+    unsafe { libc::syscall(libc::SYS_sched_setattr, thread.as_raw(), &raw const attributes, 0) };
 }

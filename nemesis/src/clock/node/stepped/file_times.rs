@@ -1,0 +1,66 @@
+//! Shows a node the times of its files on its own clock.
+//!
+//! The kernel stamps files with the real time. A node that compares such a stamp with its stepped clock would find a new file
+//! to be old, or to come from the future. So the stepper notes when each tick began in real time, and converts the results of
+//! `stat`. Times before the run, and times that the node has set itself, stay as they are.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::mem::offset_of;
+
+use super::super::arguments::{read_timespec, timespec};
+use super::super::tracee::Tracee;
+use crate::clock::Clock;
+
+/// The system calls that read or set the times of a file.
+pub(super) const CALLS: [i64; 6] = [
+    libc::SYS_stat,
+    libc::SYS_fstat,
+    libc::SYS_lstat,
+    libc::SYS_newfstatat,
+    libc::SYS_statx,
+    libc::SYS_utimensat,
+];
+
+const STAT_TIMES_AT: u64 = offset_of!(libc::stat, st_atime) as u64;
+/// The offset of `stx_atime`. The times of statx(2) have the layout of a `timespec`, because their padding is zero.
+const STATX_TIMES_AT: u64 = 64;
+const TIMESPEC_BYTES: u64 = 16;
+
+/// The file times of one machine, in nanoseconds.
+#[derive(Default)]
+pub(super) struct FileTimes {
+    /// The beginning of each tick, in real time and on the clock of the machine.
+    ticks: Vec<(i64, i64)>,
+    set_by_node: BTreeSet<i64>,
+}
+
+impl FileTimes {
+    /// Notes that the machine has this time of day from now on.
+    pub(super) fn tick(&mut self, own_ns: i64) {
+        self.ticks.extend(Clock::Realtime.now_ns().map(|real_ns| (real_ns, own_ns)));
+    }
+
+    /// Handles the return of one of the [`CALLS`].
+    pub(super) fn convert(&mut self, tracee: Tracee) -> io::Result<()> {
+        let registers = tracee.registers()?;
+        let call = registers.orig_rax as i64;
+        let (first, count) = match call {
+            _ if registers.rax != 0 => return Ok(()),
+            libc::SYS_utimensat => (registers.rdx, 2),
+            libc::SYS_statx => (registers.r8 + STATX_TIMES_AT, 4),
+            libc::SYS_newfstatat => (registers.rdx + STAT_TIMES_AT, 3),
+            _ => (registers.rsi + STAT_TIMES_AT, 3),
+        };
+        for address in (0..count).map(|nth| first + nth * TIMESPEC_BYTES) {
+            let Some(ns) = read_timespec(tracee, address) else { continue };
+            let begun = self.ticks.partition_point(|&(real_ns, _)| real_ns <= ns);
+            if call == libc::SYS_utimensat {
+                self.set_by_node.insert(ns);
+            } else if begun > 0 && !self.set_by_node.contains(&ns) {
+                tracee.write(address, &timespec(self.ticks[begun - 1].1))?;
+            }
+        }
+        Ok(())
+    }
+}
