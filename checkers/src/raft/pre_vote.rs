@@ -8,7 +8,7 @@ use evidence::history::{NodeId, Time};
 use evidence::text::{count, names, seconds};
 use evidence::timeline::{Episode, Window};
 use evidence::{Evidence, Exception, Observable, Quirk, TraceCoverage};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::campaigns::Campaigns;
 use super::check_quorum::lacking_voters;
@@ -55,9 +55,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let shows_answers = evidence.expectations.shows(Observable::PreVoteGranted);
     let mut campaigns = 0;
     let mut others = 0;
+    let mut occasions = BTreeMap::new();
     for node in &run.steps().nodes {
         for (index, step) in node.steps.iter().enumerate() {
             let earlier = &node.steps[..index];
+            for (name, _) in judge.occasions(step, earlier).into_iter().filter(|(_, is_one)| *is_one) {
+                *occasions.entry(name).or_default() += 1;
+            }
             match step.kind {
                 StepKind::Term { previous, reason: Reason::Campaign } => {
                     campaigns += usize::from(judge.campaign(node, step, previous, earlier));
@@ -99,6 +103,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         "no node sought election after the boot, except for transfers",
     );
     let mut finding = anomalies.finding(opportunities, valid).with_checked("campaigns", campaigns);
+    for (name, times) in occasions {
+        finding = finding.with_checked(name, times);
+    }
     if !shows_answers {
         finding = finding.without(
             "nodes answer PreVotes correctly",
@@ -120,6 +127,52 @@ struct PreVoteRules<'r, 'a> {
 }
 
 impl<'a> PreVoteRules<'_, 'a> {
+    /// Says for which rules a step is an occasion: a situation in which a node with the bug would have acted differently.
+    /// Without one, the absence of a violation says nothing about that rule.
+    fn occasions(&self, step: &NodeStep<'_>, earlier: &[NodeStep<'_>]) -> Vec<(&'static str, bool)> {
+        let steps = self.run.steps();
+        let node = step.place.node();
+        let leader = || steps.tenures.iter().find(|led| led.elected.term == step.term).map(Tenure::leader);
+        let recent = Window::ending(step.at, self.run.election / 2);
+        match step.kind {
+            _ if step.at < booted_at(self.run.evidence) => Vec::new(),
+            StepKind::Answer { term, candidate, answer: PreVoteAnswer::Granted } => {
+                let asker = steps.node(candidate).and_then(|asker| asker.before(step.at));
+                vec![
+                    ("grants by pre-candidates", step.role == Role::PreCandidate),
+                    ("grants to former leaders", step.role == Role::Follower && leader() == Some(candidate)),
+                    ("late grants", asker.is_some_and(|asker| asker.term >= term)),
+                ]
+            }
+            StepKind::PreVote => {
+                let mut last = earlier.iter().rev().take_while(|other| other.at >= recent.from);
+                let has_granted = last.any(|other| {
+                    matches!(other.kind, StepKind::Answer { answer: PreVoteAnswer::Granted, .. })
+                });
+                let grant =
+                    StepKind::Answer { term: step.term + 1, candidate: node, answer: PreVoteAnswer::Granted };
+                let began = earlier.iter().rfind(|other| matches!(other.kind, StepKind::Term { .. }));
+                let has_campaigned = began.is_some_and(|began| {
+                    matches!(began.kind, StepKind::Term { reason: Reason::Campaign, .. })
+                });
+                vec![
+                    ("timeouts just after a grant", has_granted),
+                    (
+                        "rounds after a majority of old grants",
+                        step.has_majority(|voter| {
+                            voter == node || steps.latest(voter, grant, step.at).is_some()
+                        }),
+                    ),
+                    ("rounds after a lost campaign", has_campaigned && leader().is_none()),
+                ]
+            }
+            StepKind::Term { reason: Reason::Message, .. } if step.role == Role::PreCandidate => {
+                vec![("terms learned without a leader", self.is_leaderless(node, Window::ending(step.at, 0)))]
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// A campaign follows a transfer, or a round in which a majority has granted its PreVote. Returns whether it was judged.
     fn campaign(
         &mut self,

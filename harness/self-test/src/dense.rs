@@ -5,18 +5,19 @@
 //! faults, so that these kinds meet often (Groce and others, "Swarm Testing", 2012).
 
 use checkers::{MajorityService, Quirk};
+use harness::plan::Plan;
 use harness::plan::stage::{ChosenBy, Stage, same_nodes};
-use harness::plan::{Plan, Variations};
 use nemesis::faults::{self, FAULTS, Fault, Needs, Params};
 use nemesis::script::{Condition, Schedule, Script, Step};
 use nemesis::target::Target;
 use raft_kv::failpoint::FAILPOINTS;
 use rand::RngExt;
+use rand::seq::IndexedRandom;
 use std::collections::BTreeSet;
 use systems::Reads;
 
 /// The options that a seed draws. With small sizes, rare events such as a new segment happen often.
-pub(crate) const OPTIONS: Variations = &[
+const OPTIONS: &[(&str, f64, &str)] = &[
     ("nodes", 1.0, "3 3 3 4 5 5"),
     ("pre-vote", 0.2, "off"),
     ("check-quorum", 0.2, "off"),
@@ -191,4 +192,16 @@ fn harsh_params(stage: &mut Stage<'_>, fault: &Fault) -> Params {
 
 fn find(name: &str) -> &'static Fault {
     faults::find(name).expect("this file names only existing faults")
+}
+
+/// Draws options such as `nodes=5`.
+pub(crate) fn draw_options(rng: &mut rand_pcg::Pcg64Mcg) -> Vec<String> {
+    let mut options = Vec::new();
+    for (name, probability, values) in OPTIONS {
+        let values: Vec<_> = values.split(' ').collect();
+        if rng.random_bool(*probability) {
+            options.extend(values.choose(rng).map(|value| format!("{name}={value}")));
+        }
+    }
+    options
 }

@@ -3,7 +3,7 @@
 use harness::error::{Error, Result};
 use harness::plan::consent::Admitted;
 use harness::plan::stage::Stage;
-use harness::plan::{Plan, Planner, draw_options};
+use harness::plan::{Plan, Planner};
 use harness::spec::{Mode, RunSpec, Span, scenario};
 use nemesis::faults::{BEFORE, Fault, Params};
 use rand::{RngExt, SeedableRng};
@@ -97,6 +97,8 @@ impl Simulator {
             Faults::Given | Faults::Search => self.planner.plan(seed)?,
             Faults::Dense => self.dense_plan(seed, rng)?,
         };
+        // A simulation has no time of day, and its files depend only on its seed.
+        plan.date = 0;
         let expected = &mut plan.expectations;
         // No load delays a simulated node, so the checkers of timers can apply their tight limits.
         expected.raft.as_mut().expect("the planner sets them").simulated = true;
@@ -127,7 +129,7 @@ impl Simulator {
     fn dense_plan(&self, seed: u64, rng: &mut Pcg64Mcg) -> Result<Plan> {
         let time_limit = Some(Span(DENSE_TIMEOUTS * self.planner.base.settings.election_ms));
         let given = self.spec.over(&RunSpec { time_limit, ..RunSpec::default() });
-        let drawn = RunSpec::from_settings(&draw_options(dense::OPTIONS, rng).join(","))?;
+        let drawn = RunSpec::from_settings(&dense::draw_options(rng).join(","))?;
         // The drawn options may not suit the given ones, as a long heartbeat does not suit a short election timeout.
         let planner = planner(given.over(&drawn), self.faults).or_else(|_| planner(given, self.faults))?;
         let mut plan = planner.plan(seed)?;

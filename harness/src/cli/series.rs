@@ -34,7 +34,7 @@ pub(super) struct SeriesArgs {
     #[arg(long, value_name = "TIME", help_heading = HEADING)]
     pub budget: Option<Span>,
 
-    /// Number of runs at the same time [default: as many as the processors sustain]
+    /// Number of runs at the same time [default: as many as fit on the processors]
     #[arg(long, value_name = "N", value_parser = super::jobs(), help_heading = HEADING)]
     pub jobs: Option<u32>,
     /// Keep the captured packets and long logs of valid runs too, and in a series the directories of all runs

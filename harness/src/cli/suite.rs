@@ -10,7 +10,7 @@ use clap::builder::NonEmptyStringValueParser;
 use crate::error::{Error, Result};
 use crate::series::suite::{FILES, Suite, cases};
 use crate::series::{Judging, Shard};
-use crate::spec::Mode;
+use crate::spec::{ClusterSpec, Mode, RunSpec};
 
 /// The file that is used if none is named.
 const FILE: &str = "nightly.toml";
@@ -42,6 +42,8 @@ pub(super) struct SuiteArgs {
     #[arg(long, value_name = "I/N", value_parser = Shard::parse, help_heading = super::series::HEADING)]
     shard: Option<Shard>,
     #[command(flatten)]
+    cluster: ClusterSpec,
+    #[command(flatten)]
     judging: Judging,
     #[command(flatten)]
     series: super::series::SeriesArgs,
@@ -63,8 +65,11 @@ impl SuiteArgs {
         let mut suite = Suite::find(self.suite.as_deref().unwrap_or(default))?;
         suite.select(&self.entries)?;
         suite.vary(&self.vary);
-        suite.is_changed |= self.mode.is_some() || self.series.seed.is_some();
-        suite.entries.iter_mut().for_each(|entry| entry.run.mode = self.mode.or(entry.run.mode));
+        let given = RunSpec { cluster: self.cluster.clone(), mode: self.mode, ..RunSpec::default() };
+        suite.is_changed |= given != RunSpec::default() || self.series.seed.is_some();
+        for entry in &mut suite.entries {
+            entry.run = given.over(&entry.run);
+        }
         Ok(suite)
     }
 }

@@ -15,6 +15,7 @@ use crate::report::{self, JudgedRun, ProgressView};
 use crate::reproduce::local::{Replacements, localize};
 use crate::results::judgement::Judgement;
 use crate::results::run_dir::{Purpose, RunDir};
+use crate::run::calibrate::Calibrator;
 use crate::run::{self, RunOptions};
 use crate::series::suite::{Suite, SuiteEntry};
 use crate::spec::RunSpec;
@@ -106,17 +107,34 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
             plan.admit(Plan::clone(&plan).with_raft_settings())?
         }
         None => {
-            let planner = Planner::new(&Admitted::spec(args.spec.clone().or_tour(), true)?, false)?;
-            let plan = planner.plan(seed)?;
+            let mut planner = Planner::new(&Admitted::spec(args.spec.clone().or_tour(), true)?, false)?;
+            // A mistake in the options is reported before any trial.
+            planner.plan(seed)?;
+            // Printing starts no cluster, and uses only stored results.
+            let calibrator =
+                Calibrator { results: &locations.results, is_anew: false, is_over: &|| series.print_spec };
+            let calibrated = calibrator.calibrate(&planner, &planner.open_trials())?;
+            if let Some(failed) = calibrated.failures.into_iter().next() {
+                let run = failed?.run;
+                report::print_progress("the system has failed in that trial, without any fault");
+                let _is_linked = run.make_latest(&locations.results);
+                return args.conclude(&report::files::judge_run(&run)?, &run, &run.read_plan()?);
+            }
+            planner.calibrate(calibrated.calibration)?;
             if series.print_spec {
                 return super::print(&planner.to_toml()).map(|()| ExitCode::SUCCESS);
             }
-            planner.base.admit(plan)?
+            planner.base.admit(planner.plan(seed)?)?
         }
     };
     // The program file may have changed since the plan was drawn.
     let (mut plan, mut rebuilt) = (Plan::clone(&admitted), false);
-    for program in plan.program.iter_mut().chain(&mut plan.other_program).filter(|_| !args.watched) {
+    for program in plan
+        .program
+        .iter_mut()
+        .chain(&mut plan.other_program)
+        .filter(|_| args.plan.is_some() && !args.watched)
+    {
         match plan.described.as_ref().filter(|_| program.package.is_none()) {
             // For a user's own system, a changed program file is allowed: the run shows whether the new build still fails.
             Some(_) => rebuilt |= program.renew()?,

@@ -9,16 +9,14 @@ use nemesis::faults::Needs;
 use nemesis::script::Schedule;
 use rand::seq::SliceRandom;
 
-use super::search::{Covered, Dimension, STEPPED};
 use super::stage::{ChosenBy, Stage};
 use crate::error::Result;
+use crate::spec::RunSpec;
 use crate::spec::left_out::LeftOut;
 use crate::spec::scenario::Scenario;
 
-/// At most one in this number of the runs that could be stepped uses real time.
-const REAL_TIME_PERIOD: u64 = 4;
-/// It does so only after this number of stepped runs for each one in real time, which costs two to four times as much.
-const STEPPED_PER_REAL_TIME: u64 = 6;
+/// One in this number of the runs that could be stepped uses real time, which costs two to four times as much.
+const REAL_TIME_PERIOD: u64 = 7;
 
 /// A run has at most this number of repetitions of a scenario. The others wait until every scenario has had its turn.
 const REPETITIONS_MAX: u64 = 3;
@@ -46,11 +44,11 @@ pub(super) struct Batch {
 pub(super) struct Setup {
     /// `None` if the seed draws the size.
     pub nodes: Option<u16>,
-    /// The options that they prefer, if the system allows them.
-    pub wanted: String,
+    /// The options that they prefer, as far as the system allows them.
+    pub wanted: RunSpec,
     /// Whether the run must be stepped or must not; `None` if both modes are possible.
     pub is_stepped: Option<bool>,
-    pub is_fallback: bool,
+    pub is_costly: bool,
 }
 
 /// What one seed runs.
@@ -84,21 +82,7 @@ impl Agenda {
                 }
             }
         }
-        batches.sort_by_key(|batch| (batch.rank, batch.setup.is_fallback));
-        // The first run shows whether stepping pays, so it is a short one, of a size that every system allows. If that
-        // answer takes long, the second one can use real time.
-        if let Some(free) =
-            batches.iter().position(|batch| batch.setup.is_stepped != Some(true) && batch.rank == 0)
-        {
-            batches[..=free].rotate_right(1);
-        }
-        let conducted = (0..batches.len()).filter(|&position| {
-            let Batch { setup, rank, .. } = &batches[position];
-            setup.is_stepped == Some(true) && *rank == 0 && setup.nodes.is_none_or(|nodes| nodes >= 3)
-        });
-        if let Some(shortest) = conducted.min_by_key(|&position| batches[position].length_ms) {
-            batches[..=shortest].rotate_right(1);
-        }
+        batches.sort_by_key(|batch| (batch.rank, batch.setup.is_costly));
         Self { batches, left_out }
     }
 
@@ -107,34 +91,14 @@ impl Agenda {
     }
 
     /// Returns what a seed runs; `None` if the agenda is empty.
-    pub(super) fn turn(&self, seed: u64, covered: &Covered) -> Option<Turn<'_>> {
-        let is_futile = covered.is_stepping_futile();
-        let mut batches = Vec::from_iter(
-            self.batches
-                .iter()
-                .filter(|batch| is_futile != Some(true) || batch.setup.is_stepped != Some(true)),
-        );
-        if batches.is_empty() {
-            batches.extend(&self.batches);
-        }
+    pub(super) fn turn(&self, seed: u64) -> Option<Turn<'_>> {
         let number = seed.wrapping_sub(1);
-        let pass = number.checked_div(batches.len() as u64)?;
-        let position = number % batches.len() as u64;
-        let mut batch = batches[position as usize];
-        let mut expected = batch.scenarios.iter().flat_map(|scenario| &scenario.expectations);
-        if batch.setup.is_fallback
-            && expected.all(|expected| covered.times(Dimension::Counters, &expected.bound.counter) > 0)
-        {
-            batch = batches[0];
-        }
-        let stepped = covered.times(Dimension::Speeds, STEPPED);
-        let is_real_time_due = pass.wrapping_add(position).is_multiple_of(REAL_TIME_PERIOD)
-            && stepped >= STEPPED_PER_REAL_TIME * (covered.runs_in_real_time() + 1);
-        // In real time, a large cluster easily overloads the machine, so it waits until the search has made one pass.
-        let is_first_pass = stepped + covered.runs_in_real_time() < batches.len() as u64;
-        let is_too_costly = is_first_pass && batch.setup.nodes > Some(3);
-        let may_step = is_futile == Some(false) && (!is_real_time_due || is_too_costly);
-        Some(Turn { batch, pass, is_stepped: batch.setup.is_stepped.unwrap_or(may_step) })
+        let pass = number.checked_div(self.batches.len() as u64)?;
+        let position = number % self.batches.len() as u64;
+        let batch = &self.batches[position as usize];
+        // Each pass gives real time to other batches.
+        let is_real_time_due = pass.wrapping_add(position + 1).is_multiple_of(REAL_TIME_PERIOD);
+        Some(Turn { batch, pass, is_stepped: batch.setup.is_stepped.unwrap_or(!is_real_time_due) })
     }
 }
 

@@ -62,7 +62,7 @@ impl Admitted<RunSpec> {
         Ok(Self(spec))
     }
 
-    /// Returns a plan that has only the system and its programs. Downloads these, or starts them to learn their versions. Call this
+    /// Returns a plan that has only the system, its programs and the date. Downloads the programs, or starts them to learn their versions. Call this
     /// function before the process enters the sandbox, which has no access to the internet.
     pub(super) fn programs(&self) -> Result<Admitted<Plan>> {
         let (system, version) = self.cluster.system()?;
@@ -73,6 +73,7 @@ impl Admitted<RunSpec> {
                 Some(path) => Some(fetch::from_file(system, version, "--binary", Path::new(path))?),
                 None => fetch::program(system, version)?,
             },
+            date: std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs()),
             other_program: self.other_program(system)?,
             ..Plan::default()
         };

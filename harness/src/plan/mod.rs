@@ -2,13 +2,14 @@
 //!
 //! ```text
 //! options ─ consent ─▶ Planner ─ seed ─▶ options: layers of defaults, and those that a search draws
-//!                                        schedule: scenarios or random faults                     ─▶ Plan
+//!        calibration, date ─┘            schedule: scenarios or random faults                     ─▶ Plan
 //!                                        expectations of the checkers
 //! ```
 //!
 //! A plan from a file passes the same checks as the command line.
 
 mod agenda;
+mod calibration;
 pub mod consent;
 mod crash_points;
 mod endings;
@@ -29,6 +30,7 @@ mod validate;
 use std::path::Path;
 use std::time::Duration;
 
+pub use calibration::{Calibration, Trial};
 use checkers::history::NodeId;
 use checkers::model::Object;
 use checkers::text::count;
@@ -37,8 +39,6 @@ pub(crate) use options::{FaultSource, OPERATION_TIMEOUT_MS};
 pub use planner::Planner;
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-pub(crate) use search::STEPPED;
-pub use search::{Covered, Dimension, Variations, draw_options};
 
 use nemesis::actor::{Execution, Failover};
 use nemesis::net::Tcp;
@@ -87,6 +87,9 @@ pub struct Plan {
     /// The program to which the fault `change-version` changes a node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub other_program: Option<Program>,
+    /// What the planner knew about the system on the machine on which it drew this plan.
+    #[serde(default, skip_serializing_if = "Calibration::is_empty")]
+    pub calibration: Calibration,
     /// Number of nodes.
     pub nodes: u16,
     /// Name of the workload.

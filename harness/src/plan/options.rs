@@ -1,8 +1,8 @@
 //! Resolves the options of a run, once. Each option gets its value from the first of these layers that has one:
 //!
 //! 1. the command line, or the entry of a suite;
-//! 2. what the seed draws in a search;
-//! 3. `prefers` and `nodes` of the named scenarios;
+//! 2. what the seed draws in a search, or what the sides of a comparison share;
+//! 3. `prefers` and `nodes` of the named scenarios, as far as the layers above and the system allow;
 //! 4. `[defaults]` and `[settings]` of the description;
 //! 5. the workload;
 //! 6. the general defaults in this file, which depend on the source of the faults.
@@ -14,13 +14,12 @@ use serde_json::json;
 
 use super::{FORMAT, Plan};
 use crate::error::{Error, Result};
-use crate::spec::faults::machine;
 use crate::spec::scenario::{self, Scenario};
 use crate::spec::syntax::plain;
 use crate::spec::{ClientTimeouts, ClusterSpec, Mode, OnOff, RunSpec, SYSTEM, Span, refuse_unused};
 use crate::workload::{self, Workload};
+use nemesis::faults::BASIC_FAULTS;
 use nemesis::faults::selection::{self, Choice};
-use nemesis::faults::{BASIC_FAULTS, Needs};
 use nemesis::net::Tcp;
 use systems::System;
 use systems::parameters::{Assignments, Value};
@@ -38,7 +37,7 @@ const TIME_LIMIT: u64 = 30;
 const FAST_ELECTION_MS: u64 = 200;
 const DEFAULT_SPEED_MAX: u64 = 10;
 /// The requests per election timeout under drawn scenarios.
-const RATE_PER_ELECTION: u64 = 35;
+pub(super) const RATE_PER_ELECTION: u64 = 35;
 const STEPPED_RATE_PER_ELECTION: u64 = 20;
 
 /// From where the scripts of a run come.
@@ -98,31 +97,16 @@ impl RunSpec {
     }
 }
 
-/// Returns a checked plan without faults. `programs` has the system and its programs.
+/// Returns a checked plan without faults. `programs` has the system, its programs, their calibration and the date. `chosen` has
+/// the layers 2 and 3.
 pub(super) fn resolve(
     programs: &Plan,
     given: &RunSpec,
-    drawn: &RunSpec,
+    chosen: &RunSpec,
     source: &FaultSource,
 ) -> Result<Plan> {
     let system = programs.system();
-    let mut spec = given.over(drawn);
-    if let FaultSource::Named(scenarios) = source {
-        for scenario in scenarios {
-            spec = spec.over(&scenario.prefers);
-            spec.cluster.nodes = spec.cluster.nodes.or(scenario.nodes.first().copied());
-            if let (None, Some(nodes), Some(&fewest)) =
-                (given.cluster.nodes, spec.cluster.nodes, scenario.nodes.iter().min())
-                && nodes < fewest
-            {
-                return Err(Error::usage(format!(
-                    "--scenario: {} needs {fewest} nodes, but the run would have {nodes}",
-                    scenario.name
-                ))
-                .help("run the scenarios separately, or set --nodes"));
-            }
-        }
-    }
+    let spec = given.over(chosen);
     let workload = spec.workload_on(system)?;
     let consistency = match &spec.consistency {
         Some(text) => {
@@ -133,13 +117,14 @@ pub(super) fn resolve(
     let recovery_s = system.defaults.recovery_limit_s.unwrap_or(RECOVERY_LIMIT_S);
     let mut plan = Plan {
         format: FORMAT,
-        date: std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs()),
         harness: env!("CARGO_PKG_VERSION").to_owned(),
         spec: Some(given.clone()),
         system: programs.system.clone(),
         described: programs.described.clone(),
         program: programs.program.clone(),
         other_program: programs.other_program.clone(),
+        calibration: programs.calibration.clone(),
+        date: programs.date,
         nodes: spec.cluster.nodes(),
         settings: spec.cluster.settings(system),
         workload: workload.name.to_owned(),
@@ -184,11 +169,16 @@ fn speed(plan: &Plan, spec: &RunSpec, source: &FaultSource) -> Result<u32> {
     let may_be_fast = matches!(source, FaultSource::Drawn(_))
         && spec.recovery_limit.is_none()
         && plan.needs_real_time().is_none();
-    if !may_be_fast || machine()?.missing(Needs::Clocks).is_some() {
-        return Ok(1);
-    }
-    let fast = (plan.settings.election_ms / FAST_ELECTION_MS).clamp(1, DEFAULT_SPEED_MAX);
-    Ok(plan.system().defaults.speed.unwrap_or(fast as u32))
+    Ok(if may_be_fast {
+        wanted_speed(plan.system(), plan.settings.election_ms).min(plan.calibration.speed_max.unwrap_or(1))
+    } else {
+        1
+    })
+}
+
+/// The speed of drawn scenarios on a machine that is fast enough.
+pub(super) fn wanted_speed(system: &System, election_ms: u64) -> u32 {
+    system.defaults.speed.unwrap_or((election_ms / FAST_ELECTION_MS).clamp(1, DEFAULT_SPEED_MAX) as u32)
 }
 
 /// Sets the number of the clients, their rate and their timeouts.

@@ -59,7 +59,7 @@ impl Stage<'_> {
     pub fn by_weight(&mut self, scenarios: &[Arc<Scenario>]) -> Result<Schedule> {
         // Sorting by these keys draws without replacement (Efraimidis and Spirakis, 2006).
         let mut order = Vec::new();
-        for scenario in scenarios.iter().filter(|scenario| !scenario.fallback) {
+        for scenario in scenarios.iter().filter(|scenario| !scenario.costly) {
             let weight = scenario.weight.filter(|weight| *weight > 0.0).unwrap_or(1.0);
             order.push((-self.rng.random::<f64>().ln() / weight, scenario));
         }

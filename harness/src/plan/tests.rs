@@ -1,10 +1,12 @@
 //! Tests of the layers of options, and of the schedules that plans draw.
 
 use nemesis::script::Step;
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
 use systems::program::Program;
 
 use super::consent::Admitted;
-use super::{FaultSource, Plan, Planner};
+use super::{Calibration, FaultSource, Plan, Planner, Trial};
 use crate::error::Result;
 use crate::spec::RunSpec;
 
@@ -24,6 +26,48 @@ fn an_option_comes_from_the_command_line_or_else_from_the_scenario_or_else_from_
     assert_eq!(resolved("--faults kill"), (5, 300));
     assert_eq!(resolved("--scenario half-split"), (4, 100));
     assert_eq!(resolved("--scenario half-split --rate 7"), (4, 7));
+}
+
+#[test]
+fn a_preference_that_is_not_possible_is_left_out_and_named() {
+    let stepped =
+        plan("--scenario late-responses-to-old-leader --mode stepped", 1).expect("nobody gave --tcp");
+    assert!(stepped.tcp.is_default() && stepped.left_out.to_text().contains("tcp."));
+    assert_eq!(stepped.rate, 80);
+    let slow =
+        plan("--scenario leader-disk-hangs --heartbeat 200ms", 1).expect("nobody gave --election-timeout");
+    assert_eq!(slow.settings.election_ms, 1000);
+}
+
+#[test]
+fn a_search_keeps_within_its_calibration_and_gives_a_seed_the_same_plan_in_any_order() {
+    let rng = &mut rand_pcg::Pcg64Mcg::seed_from_u64(1);
+    let spec = RunSpec::from_words("--scenario all-crash,leader-cut-off,rounds,snapshot-is-lost")
+        .expect("valid options");
+    for refused in Trial::ALL {
+        let speed_max = rng.random_range(1..=4);
+        let obstacles = Trial::ALL.map(|trial| (trial, (trial == refused).then(|| "it fails".to_owned())));
+        let calibration = Calibration { speed_max: Some(speed_max), obstacles: obstacles.into() };
+        let first = rng.random_range(0..u64::MAX / 2);
+        let mut seeds = Vec::from_iter(first..first + 16);
+        let [one, other] = [(); 2].map(|()| {
+            let admitted = Admitted::spec(spec.clone(), false).expect("raft-kv");
+            let mut search = Planner::with_support(&admitted, true, |_, _| Ok(())).expect("valid options");
+            search.calibrate(calibration.clone()).expect("valid options");
+            seeds.shuffle(rng);
+            let mut plans = Vec::from_iter(
+                seeds.iter().map(|&seed| Plan { date: 0, ..search.plan(seed).expect("a plan") }),
+            );
+            plans.sort_by_key(|plan| plan.seed);
+            plans
+        });
+        assert_eq!(one, other);
+        assert_eq!(one.iter().any(|plan| plan.stepped), refused != Trial::Stepping);
+        for plan in one {
+            assert!(plan.speed() <= speed_max && Some(plan.nodes) != refused.nodes());
+            assert!(plan.calibration == calibration && plan.left_out.to_text().contains("it fails"));
+        }
+    }
 }
 
 #[test]

@@ -67,6 +67,11 @@ impl From<Vec<Finding>> for SavedFindings {
 }
 
 impl SavedFindings {
+    /// Whether something went wrong that neither an early end nor a missed aim explains. Such a record is never pruned.
+    pub(crate) fn has_failure(&self) -> bool {
+        problems(&self.findings).iter().any(|(problem, _)| problem.is_of_system() || problem.always_counts())
+    }
+
     /// Whether the run has a violation of one of these kinds; see [`super::signature::Problem::is_of_kind`].
     pub(crate) fn shows(&self, kinds: &[String]) -> bool {
         problems(&self.findings).iter().any(|(problem, _)| problem.is_of_kind(kinds))

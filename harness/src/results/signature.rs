@@ -85,6 +85,10 @@ impl Problem {
         self.kind == ProblemKind::Unknown(UnknownReason::MissedAim)
     }
 
+    pub(crate) fn is_overload(&self) -> bool {
+        self.kind == ProblemKind::Unknown(UnknownReason::Overload)
+    }
+
     /// Whether it is a violation or a death, as opposed to something that kept the run from being judged.
     pub(crate) fn is_of_system(&self) -> bool {
         matches!(self.kind, ProblemKind::Violation(_) | ProblemKind::Unknown(UnknownReason::Death))

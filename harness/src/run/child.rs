@@ -17,8 +17,6 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 
 use std::time::{Duration, Instant};
 
-use checkers::history::Phase;
-use checkers::{Evidence, MajorityService};
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::signal::{Signal, kill};
@@ -32,11 +30,10 @@ use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::print_if_silent;
-use crate::results::evidence::read_evidence;
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
 
-/// The time that an abandoned run gets to judge what it has recorded.
+/// The time that a run that is cut short gets to judge what it has recorded.
 const GRACE: Duration = Duration::from_secs(8);
 
 /// The runs that this process has in progress.
@@ -51,6 +48,15 @@ pub struct RunResult {
     pub run: RunDir,
     /// The processor time of the run and its nodes, in seconds.
     pub cpu_s: f64,
+    /// Whether the caller has ended the run early.
+    pub is_cut_short: bool,
+}
+
+impl RunResult {
+    /// Removes the record, unless it has a failure.
+    pub(crate) fn prune(self) -> Result<()> {
+        if self.found.has_failure() { Ok(()) } else { self.run.remove() }
+    }
 }
 
 /// Runs plans in child processes with these options.
@@ -97,7 +103,8 @@ impl Runner {
         self.run_child(&ChildProcesses::new(), plan)
     }
 
-    /// Like [`run`](Self::run), but ends the run as soon as `is_over` holds. Returns `None` if it had shown no violation by then.
+    /// Like [`run`](Self::run), but ends the run as soon as `is_over` holds. Returns `None` if that leaves it without a verdict,
+    /// as during its boot. Its record stays.
     pub(crate) fn run_until(
         &self,
         plan: &Admitted<Plan>,
@@ -121,7 +128,7 @@ impl Runner {
     }
 
     /// Runs the plan up to `runs` times. `judge` receives the number of each run that has ended,
-    /// counted from 0, and its result. If it returns `false`, the runs in progress are terminated and removed.
+    /// counted from 0, and its result. If it returns `false`, the runs in progress are cut short.
     ///
     /// # Errors
     ///
@@ -137,7 +144,7 @@ impl Runner {
             let ran = self.run_child(&children, plan);
             let (judge, result) = &mut *state.lock();
             if children.is_cancelled() {
-                return drop(ran.and_then(|ran| ran.run.remove()));
+                return drop(ran.and_then(RunResult::prune));
             }
             match ran.and_then(|ran| judge(nth, ran)) {
                 Ok(true) => return,
@@ -192,34 +199,14 @@ impl Runner {
             Error::harness(format!("the run of seed {} printed no verdict: {error}", plan.seed))
         })?;
         let run = RunDir::open(Path::new(printed["run"].as_str().unwrap_or_default()))?;
-        let is_invalid = output.status.code() == Some(1);
-        if (children.is_cancelled() && !is_invalid) || is_interrupted() {
-            // A scheduler signals the nodes too, so only a violation or a long outage says something about the system. The series collects both.
-            if !is_invalid && !is_stuck(&run) {
-                run.remove()?;
-            }
+        if is_interrupted() {
+            // A scheduler signals the nodes too, so only a violation says something about the system. The series collects those.
             return Err(Error::harness("interrupted"));
         }
-        Ok(RunResult { found: read_findings(run.path())?, run, cpu_s })
+        let found = read_findings(run.path())?;
+        let is_cut_short = children.is_cancelled() && found.verdict != checkers::Verdict::Valid;
+        Ok(RunResult { found, run, cpu_s, is_cut_short })
     }
-}
-
-/// Whether no request of an unfinished run has succeeded for longer than its cluster would have had to recover or fail over.
-pub(crate) fn is_stuck(run: &RunDir) -> bool {
-    let Ok((Evidence { history, expectations, .. }, _)) = read_evidence(run) else { return false };
-    let served = history.operations().iter().filter(|operation| operation.reply().is_some());
-    let last =
-        served.filter_map(|operation| operation.completed_at).max().or(history.phase_start(Phase::Drive));
-    let Some(last) = last else { return false };
-    let since_ms = |time| history.last_time().saturating_sub(time) / 1_000_000;
-    let recovery_ms = expectations.recovery_limit_ms;
-    // Until the final heal, a script may be waiting for a failover, which can take longer.
-    let mut longest_ms = recovery_ms;
-    if let MajorityService::Required(times) = &expectations.majority_service {
-        longest_ms = longest_ms.max(times.limit.total() / 1_000_000);
-    }
-    let healed = history.phase_start(Phase::Recovery);
-    since_ms(last) > longest_ms || healed.is_some_and(|healed| since_ms(last.max(healed)) > recovery_ms)
 }
 
 /// Waits for a run. While this process prints nothing else, it repeats the last line of the run.

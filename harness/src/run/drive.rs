@@ -250,8 +250,16 @@ impl Driver {
         // The start of a client can be that of a program.
         let idle = Arc::new(Mutex::new(BTreeMap::new()));
         let mut written = None;
+        // An old leader can serve a stale read only until it steps down, and the few requests of a stepped run would miss that
+        // moment. So its successor gets a write at once, which the old leader is then asked for. A script that conducts does this itself.
+        let asks_rivals = !self.plan.schedule.needs(nemesis::faults::Needs::Steps)
+            && crate::workload::find(&self.plan.workload).is_ok_and(crate::workload::Workload::is_plain);
         loop {
-            let (node, request) = conductor.next_request().await;
+            let (node, request, old_leader) = tokio::select! {
+                biased;
+                (node, request) = conductor.next_request() => (node, request, None),
+                (new, old) = self.cluster.observer().rival_leaders(), if asks_rivals => (new, Request::Write, Some(old)),
+            };
             let slot = ClientSlot::probe(self.plan.concurrency, node);
             let mut process = idle
                 .lock()
@@ -274,8 +282,16 @@ impl Driver {
             let Some(op) = op else { continue };
             let idle = Arc::clone(&idle);
             clients.spawn(async move {
-                process.perform(&op).await;
+                let driver = Arc::clone(&process.driver);
+                let is_written = matches!(process.perform(&op).await, Completion::Ok(_));
                 idle.lock().insert(node, process);
+                let Some(old) = old_leader.filter(|_| is_written) else { return };
+                let read =
+                    driver.generator.lock().final_reads().into_iter().rfind(|read| read.key() == op.key());
+                if let Some(read) = read {
+                    let slot = ClientSlot::probe(driver.plan.concurrency, old);
+                    driver.process(old, slot, driver.plan.operation_timeout_ms).perform(&read).await;
+                }
             });
         }
     }

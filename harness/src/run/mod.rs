@@ -1,6 +1,7 @@
 //! Executes a complete run: boot, drive, stop, judge.
 
 pub mod boot;
+pub(crate) mod calibrate;
 pub(crate) mod child;
 pub mod cluster;
 mod conductor;

@@ -9,17 +9,18 @@ use super::suite::{SuiteCase, SuiteEntry, cases};
 use super::{SeriesOptions, digest};
 use crate::error::{self, Error, Result};
 use crate::plan::consent::Admitted;
-use crate::plan::{Covered, FaultSource, Plan, Planner};
-use crate::report::print_progress;
+use crate::plan::{FaultSource, Plan, Planner, Trial};
+use crate::run::calibrate::{Calibrated, Calibrator};
+use crate::run::child::RunResult;
 use crate::spec::left_out::Omitted;
+use crate::spec::{Mode, RunSpec};
 
-/// The time that a run needs to boot, recover and be judged, in seconds.
-const OVERHEAD_S: f64 = 3.0;
-const STEPPED_SPEED: f64 = 5.0;
+/// A run occupies at least this part of a processor, which limits the memory of runs that mostly wait.
+const PROCESSORS_MIN: f64 = 0.2;
 
 pub(super) struct Prepared {
-    /// The expected time of a run, in seconds.
-    pub run_s: f64,
+    /// See [`Calibrated::processors_per_node`].
+    processors_per_node: Option<f64>,
     pub case: SuiteCase,
     /// The error says why this machine cannot run the case.
     pub planner: Result<Planner>,
@@ -48,20 +49,11 @@ impl Prepared {
         let specs = cases.iter().map(admit).collect::<Result<Vec<_>>>()?;
         // A defect of the probe must end the series, and not only the cases that need it.
         crate::spec::faults::machine()?;
-        if cases.iter().filter(|case| case.is_guided).count() > 1 {
-            print_progress("planning the searches, which takes up to a second for each");
-        }
         let mut all = Vec::new();
         for (case, spec) in cases.into_iter().zip(specs) {
             let seed = entries[case.entry].seed.unwrap_or_default();
-            let mut run_s = 0.0;
             let planner = Planner::new(&spec, case.is_guided).and_then(|planner| {
-                let plan = planner.plan(seed)?;
-                plan.check_machine()?;
-                // A stepped run is usually several times shorter than its time, but a search may have runs in real time too.
-                let is_short = planner.base.stepped || (plan.stepped && spec.time_limit.is_none());
-                run_s =
-                    OVERHEAD_S + plan.duration().as_secs_f64() / if is_short { STEPPED_SPEED } else { 1.0 };
+                planner.plan(seed)?.check_machine()?;
                 Ok(planner)
             });
             let planner = match planner {
@@ -71,13 +63,74 @@ impl Prepared {
                 planner => planner,
             };
             let files = planner.as_ref().map(|planner| files(&planner.base)).unwrap_or_default();
-            all.push(Self { run_s, case, planner, files });
+            all.push(Self { processors_per_node: None, case, planner, files });
         }
         if all.iter().all(|prepared| prepared.planner.is_err()) {
             let Self { case, planner, .. } = all.remove(0);
             return Err(named(&case, planner.err().expect("no case can run")));
         }
         Ok(all)
+    }
+
+    /// Calibrates the planner, and with `is_weighed`, finds out how many processors its runs need. Returns the trials that failed.
+    pub(super) fn calibrate(
+        &mut self,
+        entry: &SuiteEntry,
+        calibrator: &Calibrator<'_>,
+        is_weighed: bool,
+    ) -> Result<Vec<Result<RunResult>>> {
+        let Ok(planner) = &mut self.planner else { return Ok(Vec::new()) };
+        let mut trials = planner.open_trials();
+        let may_step = entry.prefers_stepping && self.case.spec.mode.is_none();
+        if may_step && !trials.contains(&Trial::Stepping) {
+            trials.push(Trial::Stepping);
+        }
+        let Calibrated { calibration, mut processors_per_node, mut failures } =
+            calibrator.calibrate(planner, &trials)?;
+        if !trials.is_empty() {
+            planner.calibrate(calibration)?;
+        }
+        if may_step {
+            planner.prefer(&planner.stepping())?;
+        }
+        // The planner does not get this result, because no plan may depend on the number of jobs.
+        if is_weighed && !planner.base.stepped && !trials.contains(&Trial::Speed) {
+            let weighed = calibrator.calibrate(planner, &[Trial::Speed])?;
+            processors_per_node = weighed.processors_per_node;
+            failures.extend(weighed.failures);
+        }
+        self.processors_per_node = processors_per_node;
+        Ok(failures)
+    }
+
+    /// Gives the sides of a comparison one mode, speed and rate of requests. By default, these depend on other options, such
+    /// as the election timeout, and the comparison would measure them too.
+    pub(super) fn align(sides: &mut [Self]) -> Result<()> {
+        let bases = |sides: &[Self]| Vec::from_iter(sides.iter().filter_map(Self::config).cloned());
+        let given = sides.iter().fold(RunSpec::default(), |all, side| all.over(&side.case.spec));
+        let own = bases(sides);
+        let is_stepped = own.iter().all(|plan| plan.stepped);
+        let mode = given.mode.unwrap_or(if is_stepped { Mode::Stepped } else { Mode::RealTime });
+        let slowest = own.iter().map(|plan| plan.speed()).min();
+        let shared = RunSpec::with(|spec| {
+            spec.mode = Some(mode);
+            spec.speed = given.speed.or(slowest);
+            spec.rate = own.iter().map(|plan| plan.rate).min().filter(|_| given.rate.is_none());
+        });
+        for planner in sides.iter_mut().flat_map(|side| &mut side.planner) {
+            planner.prefer(&shared)?;
+        }
+        if bases(sides).iter().all(|plan| (plan.mode(), Some(plan.speed())) == (mode, shared.speed)) {
+            return Ok(());
+        }
+        Err(Error::usage("the sides of a comparison must have one mode and one speed")
+            .help("set --mode and --speed for both"))
+    }
+
+    /// The number of processors that a run of this case occupies. A stepped run computes all the time, on one.
+    pub(super) fn processors(&self, plan: &Plan) -> f64 {
+        let per_node = self.processors_per_node.filter(|_| !plan.stepped);
+        per_node.map_or(1.0, |per_node| (per_node * f64::from(plan.nodes)).max(PROCESSORS_MIN))
     }
 
     /// Fails if this machine cannot run the case.
@@ -109,13 +162,7 @@ impl Prepared {
 
     /// Draws the plan of a seed. `all` are the cases of the entry. Those whose counters are set side by side get one
     /// schedule, so that a difference comes from their settings, and not from what the settings made of the faults.
-    pub(super) fn plan(
-        &self,
-        entry: &SuiteEntry,
-        all: &[Self],
-        seed: u64,
-        covered: &Covered,
-    ) -> Result<Plan> {
+    pub(super) fn plan(&self, entry: &SuiteEntry, all: &[Self], seed: u64) -> Result<Plan> {
         let planner = self.planner()?;
         let mut sides = Vec::new();
         for other in all {
@@ -128,7 +175,7 @@ impl Prepared {
                 sides.push(side);
             }
         }
-        let mut plan = planner.plan_among(&sides, seed, covered)?;
+        let mut plan = planner.plan_among(&sides, seed)?;
         if entry.faults_only {
             for bound in plan.expectations.bounds.drain(..) {
                 plan.left_out.add(

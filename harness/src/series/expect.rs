@@ -144,3 +144,25 @@ impl fmt::Display for Expect {
         f.write_str(if self.higher { ", or higher than the control" } else { "" })
     }
 }
+
+/// How the runs of an entry decide about a rule.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(crate) struct Rule {
+    /// The rule, as a statement.
+    pub about: String,
+    /// The kinds of violations that break it. The checker of the first one must have judged a run.
+    pub broken_by: Vec<String>,
+    /// The situations that must have occurred: counters, or entries of `checked` in the finding of that checker.
+    #[serde(default)]
+    pub needs: Vec<String>,
+}
+
+impl Rule {
+    pub(super) fn check(&self) -> Result<()> {
+        if self.broken_by.is_empty() {
+            return Err(Error::usage("rule.broken-by: name a checker"));
+        }
+        Expect { allowed: self.broken_by.clone(), ..Expect::default() }.check()
+    }
+}

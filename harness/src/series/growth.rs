@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use maud::html;
 use serde::Serialize;
 
+use super::covered::Dimension;
 use super::journal::Record;
-use crate::plan::Dimension;
 
 /// The dimensions whose growth is shown, each with its name in reports.
 const SHOWN: [(Dimension, &str); 4] = [

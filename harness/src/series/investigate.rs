@@ -18,7 +18,6 @@ use crate::results::signature::Signature;
 use crate::run::child::{self, is_interrupted};
 use checkers::{Budget, CHECKERS};
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -50,7 +49,7 @@ pub(super) fn investigate(runner: &SeriesRunner<'_>, earlier: &[Night]) -> Resul
     let results = runner.worker.journal.directory.join("repetitions");
     for (nth, (&signature, case)) in new.iter().enumerate().take_while(|_| !is_interrupted()) {
         let time = Duration::from_secs_f64((end_s - runner.elapsed_s()).max(0.0) / (new.len() - nth) as f64);
-        match repeat(runner, *case, signature, &results, time) {
+        match repeat(runner, *case, signature, &results.join(signature.directory_name()), time) {
             Ok(remarks) => {
                 for text in remarks {
                     runner.worker.journal.append(&JournalLine::Example(signature.clone(), text))?;
@@ -59,7 +58,6 @@ pub(super) fn investigate(runner: &SeriesRunner<'_>, earlier: &[Night]) -> Resul
             // The example itself is worth more than its repetitions.
             Err(error) => print_progress(&format!("warning  {signature}: {}", error.message)),
         }
-        let _ = fs::remove_dir_all(&results);
     }
     Ok(())
 }

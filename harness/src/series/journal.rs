@@ -65,7 +65,8 @@ pub(super) struct SeriesHeader {
 pub(super) struct Record {
     /// The position of the case.
     pub case: usize,
-    /// The number of the unit within its case. `None` if it repeats a failure of the last night.
+    /// The number of the unit within its case. `None` for a trial, for a run that was cut short and will be repeated, and
+    /// for the repetition of a failure of the last night.
     pub unit: Option<u64>,
     pub seed: u64,
     /// The run directory, if it was kept, relative to the directory of the series.

@@ -10,6 +10,7 @@
 
 mod case;
 mod compare;
+mod covered;
 mod document;
 mod encode;
 mod examples;
@@ -23,6 +24,7 @@ mod junit;
 mod options;
 mod picture;
 mod report;
+mod rules;
 mod runner;
 pub(crate) mod suite;
 mod summary;
@@ -48,9 +50,10 @@ use systems::program::sha256;
 
 use crate::error::{Error, Result};
 use crate::report::print_progress;
-use crate::run::child::cancel_on_signals;
+use crate::run::calibrate::Calibrator;
+use crate::run::child::{RunResult, cancel_on_signals, is_interrupted};
 use crate::series::encode::digest;
-use crate::series::work::Worker;
+use crate::series::work::{Unit, Worker};
 
 /// The budget of a suite with an entry that has no number of runs.
 const BUDGET: Duration = Duration::from_secs(3600);
@@ -78,7 +81,7 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
     let harness = sha256(Path::new("/proc/self/exe"))?;
     for restarts in 0..=RESTARTS_MAX {
         // This probes the machine, so it must come before the first thread.
-        let cases = Prepared::all(&entries, suite.is_built_in, options)?;
+        let mut cases = Prepared::all(&entries, suite.is_built_in, options)?;
         let earlier = options.judging.earlier(&options.results, &suite.name, night.as_deref())?;
         let header = SeriesHeader {
             suite: suite.name.clone(),
@@ -93,8 +96,15 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
         if restarts == 0 {
             cancel_on_signals()?;
         }
+        let attempt_began = Instant::now();
+        let is_over = || is_interrupted() || budget.is_some_and(|budget| attempt_began.elapsed() > budget);
+        let calibrator = Calibrator { results: &directory, is_anew: false, is_over: &is_over };
+        let failed_trials = calibrate(&mut cases, &entries, &calibrator, options)?;
         let worker = Worker::new(&cases, &journal, options);
-        let runner = SeriesRunner::new(&worker, done, earlier.last(), budget);
+        let runner = SeriesRunner::new(&worker, done, earlier.last(), budget, attempt_began);
+        for (unit, ran) in failed_trials {
+            runner.finish(&unit, worker.record(&unit, ran.map(Some)))?;
+        }
         worker.collect_interrupted()?;
         print_progress(&format!(
             "{}; the journal is in {}",
@@ -111,7 +121,7 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
             print_progress("a program under test has changed");
             continue;
         };
-        end.problems.extend(worker.collect_interrupted()?);
+        worker.collect_interrupted()?;
         if let Some(saved) = &suite.saved {
             end.problems.extend(investigate::check_saved(saved).unwrap_or_else(|error| vec![error.message]));
         }
@@ -120,6 +130,32 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
         return write_report(shards, Some(&directory), &options.results, &options.judging);
     }
     Err(Error::harness("the programs under test keep changing").help("test a copy of them"))
+}
+
+/// Fixes all inputs of the plans. Returns the trials that have failed, which count against their cases.
+fn calibrate(
+    cases: &mut [Prepared],
+    entries: &[suite::SuiteEntry],
+    calibrator: &Calibrator<'_>,
+    options: &SeriesOptions,
+) -> Result<Vec<(Unit, Result<RunResult>)>> {
+    let is_single = cases.len() == 1 && entries[0].runs == Some(1);
+    let mut failed = Vec::new();
+    for (case, prepared) in cases.iter_mut().enumerate() {
+        for ran in prepared.calibrate(
+            &entries[prepared.case.entry],
+            calibrator,
+            options.jobs.is_none() && !is_single,
+        )? {
+            failed.push((Unit { case, number: None, seed: 0 }, ran));
+        }
+    }
+    for sides in cases.chunk_by_mut(|one, other| one.case.entry == other.case.entry) {
+        if !entries[sides[0].case.entry].compare.is_empty() {
+            Prepared::align(sides)?;
+        }
+    }
+    Ok(failed)
 }
 
 /// Whether the name of a directory ends like that of a shard, as in `2026-12-22-2of8`.

@@ -12,7 +12,7 @@ pub(crate) struct SeriesOptions {
     pub night: String,
     pub shard: Shard,
     pub budget: Option<Duration>,
-    /// The number of runs at the same time. `None`: as many as the processors sustain.
+    /// The number of runs at the same time. `None`: as many as fit on the processors.
     pub jobs: Option<u32>,
     /// Whether every case gets all its runs, even if its entry is decided.
     pub is_exhaustive: bool,

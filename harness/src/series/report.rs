@@ -13,7 +13,8 @@ use super::history::{Recurrence, TrackedFailure};
 use super::journal::{REPORTS, Shard};
 use super::junit::junit;
 use super::picture::draw;
-use super::summary::{CaseOutcome, CaseResult, SeriesSummary};
+use super::rules::RuleState;
+use super::summary::{CaseOutcome, CaseResult, SeriesSummary, SeriesVerdict};
 use super::tally::{FailureGroup, Tally};
 use super::wording::details;
 use crate::error::{Error, Result};
@@ -151,15 +152,20 @@ impl SeriesSummary {
         if !self.problems.is_empty() {
             parts.push("INCOMPLETE".to_owned());
         }
-        if self.header.entries.len() == 1 {
-            parts.extend(self.answer(0));
+        let rules = Vec::from_iter(self.cases.iter().flat_map(|case| &case.rules));
+        for state in [RuleState::Broken, RuleState::Held, RuleState::NotChecked] {
+            let number = rules.iter().filter(|rule| rule.state == state).count();
+            parts.extend((number > 0).then(|| format!("{} {state}", count(number, "rule"))));
+        }
+        if self.header.entries.len() == 1 || !rules.is_empty() {
+            parts.extend((0..self.header.entries.len()).filter_map(|entry| self.answer(entry)));
         }
         parts.push(match (new + known + gone, self.header.night()) {
             (0, _) => format!("no failure in {runs}"),
             (_, Some(_)) => format!("{new} new, {known} known, {gone} gone in {runs}"),
             (_, None) => format!("{} of failure in {runs}", count(new as usize, "kind")),
         });
-        if found + missed > 0 {
+        if found + missed > 0 && rules.is_empty() {
             parts.push(format!("{found} of {} found", count((found + missed) as usize, "expected flaw")));
         }
         for (is_guided, method) in [(true, "the search"), (false, "chosen faults")] {
@@ -209,6 +215,7 @@ fn blocks(summary: &SeriesSummary, directory: &Path) -> Vec<ReportBlock> {
         }
         blocks.extend(items);
     };
+    section("Rules", Vec::from_iter(rule_table(summary)));
     let item = |group: &FailureGroup, lines| failure(summary, directory, group, lines);
     let new = if summary.header.night().is_some() { "New failures" } else { "Failures" };
     for (title, state) in
@@ -218,7 +225,9 @@ fn blocks(summary: &SeriesSummary, directory: &Path) -> Vec<ReportBlock> {
             |row: &&TrackedFailure| row.state == state && (row.is_news || state == Recurrence::Known);
         let items = summary.failures.iter().filter(is_shown).map(|row| {
             let mut line = format!("in {} of {}", row.failures, count(row.runs as usize, "run"));
-            if !row.group.signature.problem.is_of_system() {
+            if row.failures == 0 {
+                line = "in a trial of the calibration, or in the repetition of an earlier failure".to_owned();
+            } else if !row.group.signature.problem.is_of_system() {
                 // The runs without a result are not among those that a rate counts.
                 line = format!("in {}", count(row.failures as usize, "run"));
             } else if let Some(share) = rate(row.failures.min(row.runs) as usize, row.runs as usize) {
@@ -295,6 +304,19 @@ fn comparison_table([a, b]: [&str; 2], rows: &[compare::CounterRow]) -> ReportBl
     ReportBlock::table(&head, rows.iter().map(row).collect())
 }
 
+fn rule_table(summary: &SeriesSummary) -> Option<ReportBlock> {
+    let mut rows = Vec::new();
+    for rule in summary.cases.iter().flat_map(|case| &case.rules) {
+        let verdict = match rule.state {
+            RuleState::Held => SeriesVerdict::Valid,
+            RuleState::Broken => SeriesVerdict::Invalid,
+            RuleState::NotChecked => SeriesVerdict::Unknown,
+        };
+        rows.push((Some(verdict), vec![rule.about.clone(), rule.state.to_string(), rule.evidence.clone()]));
+    }
+    (!rows.is_empty()).then(|| ReportBlock::table(&["rule", "result", "evidence"], rows))
+}
+
 /// One row for each find that a case is known to have.
 fn find_table(summary: &SeriesSummary) -> Option<ReportBlock> {
     let mut rows = Vec::new();
@@ -351,7 +373,7 @@ fn case_table(summary: &SeriesSummary) -> ReportBlock {
 
 /// What each case has tested and what not, or the sum of all cases.
 fn tested(summary: &SeriesSummary, is_brief: bool) -> Vec<ReportBlock> {
-    let cases = summary.cases.iter().filter(|case| case.tally.runs > 0 || !case.tally.slow_boots.is_empty());
+    let cases = summary.cases.iter().filter(|case| case.tally.runs > 0 || case.tally.cut_short > 0);
     let mut blocks = vec![ReportBlock::Heading("What was covered".to_owned())];
     if is_brief {
         let mut sum = Tally::default();

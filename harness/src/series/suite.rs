@@ -7,14 +7,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
 use systems::{file, names};
 
-use super::expect::Expect;
+use super::expect::{Expect, Rule};
 use crate::error::{Error, Result};
 use crate::spec::syntax::merge;
 use crate::spec::{RunSpec, Span};
 
 /// The built-in suites, each with its text. The first is the default.
-pub(crate) const FILES: [(&str, &str); 6] = [
+pub(crate) const FILES: [(&str, &str); 7] = [
     ("nightly", include_str!("suites/nightly.toml")),
+    ("pre-vote", include_str!("suites/pre-vote.toml")),
     ("conformance", include_str!("suites/conformance.toml")),
     ("finds", include_str!("suites/finds.toml")),
     ("history", include_str!("suites/history.toml")),
@@ -61,7 +62,7 @@ pub(crate) struct SuiteEntry {
     pub budget: Option<Span>,
     /// The first seed. `None`: each night has its own.
     pub seed: Option<u64>,
-    /// The share of the processor time, relative to other entries.
+    /// The share of the runs, relative to other entries.
     pub weight: Option<u32>,
     pub search: Option<SearchKind>,
     /// The counters that the report shows.
@@ -70,6 +71,10 @@ pub(crate) struct SuiteEntry {
     pub compare: Vec<String>,
     /// Whether a run need not meet the expectations of its scenario, which assume Raft.
     pub faults_only: bool,
+    /// Whether its runs are stepped if the system and the machine allow it.
+    pub prefers_stepping: bool,
+    /// The rules of the protocol that its runs test.
+    pub rules: Vec<Rule>,
 }
 
 /// How the plans of an entry are drawn.
@@ -247,6 +252,7 @@ impl SuiteEntry {
             names::find("counter", name, checkers::COUNTERS.iter(), |counter| counter.name)?;
         }
         self.expect.iter().try_for_each(Expect::check)?;
+        self.rules.iter().try_for_each(Rule::check)?;
         for name in self.expect.iter().flat_map(|expect| expect.finds.iter().flatten()) {
             if FINDS.iter().all(|find| find.name != *name) {
                 return Err(names::unknown(
@@ -294,6 +300,7 @@ impl SuiteEntry {
         let name =
             if variation.is_empty() { self.name.clone() } else { format!("{}, {variation}", self.name) };
         let may_miss_aim = is_guided
+            || !self.rules.is_empty()
             || expect.finds.is_some()
             || expect.is_flaw()
             || !self.compare.is_empty()

@@ -10,6 +10,7 @@ use super::growth::Growth;
 use super::history::{self, Night, Recurrence, TrackedFailure};
 use super::journal::{self, JournalLine, SeriesHeader, Shard};
 use super::options::FailOn;
+use super::rules::{RuleResult, RuleState};
 use super::suite::{SuiteCase, cases};
 use super::tally::{FailureGroup, Tally, add_group};
 use crate::error::{Error, Result};
@@ -73,6 +74,8 @@ pub(super) struct CaseResult {
     pub not_checked: Vec<String>,
     /// The pairs of its entry, if that is a comparison.
     pub pairs: Option<PairCounts>,
+    /// What its runs say about the rules of its entry.
+    pub rules: Vec<RuleResult>,
     pub growth: Growth,
     #[serde(flatten)]
     pub tally: Tally,
@@ -230,7 +233,7 @@ impl SeriesSummary {
                 self.comparisons.get(&entry.name).is_some_and(|rows| rows.iter().any(|row| row.is_higher(1)));
             let unfinished = unfinished.remove(&position);
             let pairs = entry.replaces_pairs().then_some(pairs);
-            let outcome = outcome(
+            let mut outcome = outcome(
                 &case,
                 tally,
                 pairs,
@@ -238,6 +241,11 @@ impl SeriesSummary {
                 unfinished.is_some(),
                 self.header.shard == Shard::WHOLE,
             );
+            let rules = Vec::from_iter(entry.rules.iter().map(|rule| rule.judge(tally)));
+            let is_unchecked = rules.iter().any(|rule| rule.state == RuleState::NotChecked);
+            if is_unchecked && outcome == CaseOutcome::AsExpected && self.header.shard == Shard::WHOLE {
+                outcome = CaseOutcome::Untested;
+            }
             // With some planted bugs, a cluster does not even boot.
             if case.spec.cluster.bug.is_none() || !case.expect.is_flaw() || tally.runs == 0 {
                 self.problems.extend(tally.errors.iter().map(|error| format!("{}: {error}", case.name)));
@@ -255,6 +263,7 @@ impl SeriesSummary {
                 unfinished,
                 not_checked: tally.not_checked(),
                 pairs,
+                rules,
                 growth: Growth::default(),
                 tally: tally.clone(),
             });

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use checkers::{CHECKERS, Verdict};
 use serde::{Deserialize, Serialize};
 
+use super::covered::{Covered, Dimension};
 use super::suite::SuiteCase;
-use crate::plan::{Covered, Dimension};
 use crate::results::findings::SavedFindings;
 use crate::results::signature::{Problem, Signature, problems};
 use crate::spec::left_out::LeftOut;
@@ -42,8 +42,8 @@ pub(super) struct Tally {
     pub tolerated: Vec<FailureGroup>,
     /// The counters of each run, by seed, if the entry is measured.
     pub samples: BTreeMap<u64, Sample>,
-    /// The boots that a search has attempted again, at a lower speed or with more nodes.
-    pub slow_boots: BTreeSet<String>,
+    /// The number of runs that were cut short before any failure. They are not among `runs`, but what they covered counts.
+    pub cut_short: u64,
     /// The errors of runs without a verdict.
     pub errors: BTreeSet<String>,
 }
@@ -55,6 +55,8 @@ pub(super) struct CheckerTally {
     pub runs: u64,
     /// The promises that some run did not check, each with the number of the runs above that did not.
     pub lacking: BTreeMap<String, u64>,
+    /// The sums of what it has checked in them, such as `campaigns`.
+    pub checked: BTreeMap<String, u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -138,6 +140,7 @@ impl Tally {
             let own = tally.checkers.entry(finding.checker.clone()).or_default();
             if finding.verdict() != Verdict::Unknown {
                 own.runs = 1;
+                own.checked.clone_from(&finding.checked);
             } else if let Some(checker) = CHECKERS.iter().find(|checker| checker.name == finding.checker) {
                 own.lacking.insert(checker.promise().to_owned(), 0);
             }
@@ -185,10 +188,13 @@ impl Tally {
             add_group(&mut self.tolerated, group);
         }
         self.samples.extend(other.samples);
-        self.slow_boots.extend(other.slow_boots);
+        self.cut_short += other.cut_short;
         for (name, other) in other.checkers {
             let own = self.checkers.entry(name).or_default();
             own.runs += other.runs;
+            for (what, times) in other.checked {
+                *own.checked.entry(what).or_default() += times;
+            }
             for (promise, runs) in other.lacking {
                 *own.lacking.entry(promise).or_default() += runs;
             }

@@ -275,6 +275,6 @@ fn only_a_case_with_finds_tolerates_what_resembles_one() {
         let tally = Tally::of_run(&cases(&[entry]).expect("a valid entry")[0], 1, &found, false, &sign);
         assert_eq!((tally.tolerated.len(), tally.failures.len()), (tolerated, 2 - tolerated));
         assert!(tally.failures.iter().any(|group| group.signature.problem == other));
-        assert_eq!(tally.covered.times(crate::plan::Dimension::Violations, "etcd-lost-write"), 1);
+        assert_eq!(tally.covered.times(super::covered::Dimension::Violations, "etcd-lost-write"), 1);
     }
 }

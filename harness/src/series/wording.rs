@@ -1,8 +1,8 @@
 //! What all reports say about one case.
 
+use super::covered::Dimension;
 use super::summary::{CaseOutcome, CaseResult, SeriesSummary};
 use super::tally::Tally;
-use crate::plan::Dimension;
 use crate::spec::left_out::LeftOut;
 use checkers::plain::one_line;
 use checkers::text::count;
@@ -87,8 +87,8 @@ pub(super) fn details(tally: &Tally) -> Vec<String> {
     for line in tally.left_out.iter().flat_map(LeftOut::lines) {
         add("Not covered", &line);
     }
-    for error in &tally.slow_boots {
-        add("Attempted twice", error);
+    if tally.cut_short > 0 {
+        add("Runs cut short, without a failure until then", &tally.cut_short.to_string());
     }
     if !tally.errors.is_empty() {
         add("Runs without a verdict", &tally.errors.len().to_string());

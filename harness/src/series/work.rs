@@ -3,22 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use checkers::history::{Event, FaultPhase, Outcome, Phase};
-use checkers::text::count;
 use checkers::{Evidence, Expectations, Summary, TraceCoverage, UnknownReason, Verdict};
 use journal::SeriesJournal;
-use nix::time::{ClockId, clock_gettime};
 use parking_lot::Mutex;
 
+use super::covered::{Covered, Dimension};
 use super::finds::known_find;
 use super::journal::{self, JournalLine, Record};
 use super::suite::PACKETS;
 use super::tally::{Sample, Tally};
 use super::{Prepared, examples};
-use crate::error::{ErrorOrigin, Result};
-use crate::plan::{Covered, Dimension, Plan, STEPPED};
+use crate::error::Result;
+use crate::plan::consent::Admitted;
+use crate::plan::{Plan, Planner};
 use crate::report::files::judge_run;
 use crate::report::print_progress;
 use crate::results::evidence::read_evidence;
@@ -29,21 +29,13 @@ use crate::run::child;
 use crate::series::SeriesOptions;
 use crate::series::suite::SuiteEntry;
 
-/// A stepped run with more processor seconds is costly, unless its own time is longer still. A usual one takes 2 to 10.
-const COSTLY_S: f64 = 30.0;
-/// A search waits for its first stepped run, but at most this long. On a JVM with frequent timers, it can take ten minutes.
-const TRIAL_MAX: Duration = Duration::from_secs(90);
-
 /// One run of a case.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Unit {
     pub case: usize,
-    /// `None` if the unit repeats a failure of the last night.
+    /// `None` if the unit is a trial, or repeats a failure of the last night.
     pub number: Option<u64>,
     pub seed: u64,
-    /// The expected processor time, in seconds.
-    pub cpu_s: f64,
-    pub is_stepped: bool,
 }
 
 /// What the threads that perform units share.
@@ -78,115 +70,67 @@ impl<'a> Worker<'a> {
             ..self.cases.partition_point(|known| known.case.entry <= entry)
     }
 
-    /// Performs a unit. `covered` is what its case has covered so far. Its run is abandoned when `is_over` holds.
-    pub(super) fn perform(&self, unit: &Unit, mut covered: Covered, is_over: &dyn Fn() -> bool) -> Record {
-        let own_cpu =
-            || clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default();
+    /// Draws the plan of a unit.
+    pub(super) fn plan(&self, unit: &Unit) -> Result<Admitted<Plan>> {
+        let prepared = &self.cases[unit.case];
+        let all = &self.cases[self.cases_of(prepared.case.entry)];
+        prepared.planner()?.base.admit(prepared.plan(self.entry(unit.case), all, unit.seed)?)
+    }
+
+    /// Performs a unit. Its run is cut short when `is_over` holds.
+    pub(super) fn perform(
+        &self,
+        unit: &Unit,
+        plan: Result<Admitted<Plan>>,
+        is_over: &dyn Fn() -> bool,
+    ) -> Record {
+        let prepared = &self.cases[unit.case];
+        let mut runner = child::Runner::new(self.journal.directory.join("runs"), None);
+        // A known or allowed violation must not hide what the rest of the run would show.
+        runner.keep_going = self.entry(unit.case).is_measured() || !prepared.case.expect.allows_all();
+        runner.keep_files = self.options.keeps_runs;
+        runner.watches_programs = true;
         let began = Instant::now();
-        let cpu_before = own_cpu();
-        let mut record = Record {
-            case: unit.case,
-            unit: unit.number,
-            seed: unit.seed,
-            run: None,
-            ended_s: 0.0,
-            tally: Tally::default(),
-        };
-        if let Err(error) = self.attempt(unit.seed, &mut covered, &mut record, is_over) {
-            let text = format!("seed {}: {}", unit.seed, error.to_string().trim_start_matches("error: "));
-            record.tally.errors.insert(text);
+        let mut record = self.record(unit, plan.and_then(|plan| runner.run_until(&plan, is_over)));
+        record.tally.seconds = began.elapsed().as_secs_f64();
+        for name in prepared.planner.iter().flat_map(Planner::scenarios) {
+            record.tally.covered.add(Dimension::Scenarios, name, 0);
         }
-        if unit.number.is_none() {
-            // A repeated failure is no random sample, so it does not change the counts from which rates are computed.
+        record
+    }
+
+    /// Returns the line of the journal for the result of a unit.
+    pub(super) fn record(&self, unit: &Unit, ran: Result<Option<child::RunResult>>) -> Record {
+        let &Unit { case, number, seed } = unit;
+        let mut record =
+            Record { case, unit: number, seed, run: None, ended_s: 0.0, tally: Tally::default() };
+        match ran.transpose().map(|ran| self.add_run(ran?, &mut record)) {
+            Some(Ok(())) => {}
+            Some(Err(error)) => {
+                let text = format!("seed {seed}: {}", error.to_string().trim_start_matches("error: "));
+                record.tally.errors.insert(text);
+            }
+            None => record.tally.cut_short = 1,
+        }
+        if record.tally.cut_short > 0 {
+            // A higher budget repeats it.
+            record.unit = None;
+        } else if number.is_none() {
+            // This run is no random sample, so it does not change the counts from which rates are computed.
             let Tally { mut failures, errors, .. } = record.tally;
             for runs in failures.iter_mut().flat_map(|group| group.cases.values_mut()) {
                 *runs = 0;
             }
             record.tally = Tally { failures, errors, ..Tally::default() };
         }
-        record.tally.seconds = began.elapsed().as_secs_f64();
-        record.tally.cpu_s += own_cpu().saturating_sub(cpu_before).as_secs_f64();
         record
     }
 
-    /// Performs one run, and adds it to the record.
-    fn attempt(
-        &self,
-        seed: u64,
-        covered: &mut Covered,
-        record: &mut Record,
-        is_over: &dyn Fn() -> bool,
-    ) -> Result<()> {
-        let prepared = &self.cases[record.case];
-        let entry = self.entry(record.case);
-        let plan = prepared.plan(entry, &self.cases[self.cases_of(prepared.case.entry)], seed, covered)?;
-        for name in
-            prepared.planner()?.scenarios().filter(|name| covered.times(Dimension::Scenarios, name) == 0)
-        {
-            record.tally.covered.add(Dimension::Scenarios, name, 0);
-        }
-        let config = &prepared.planner()?.base;
-        let mut runner = child::Runner::new(self.journal.directory.join("runs"), None);
-        // A known or allowed violation must not hide what the rest of the run would show.
-        runner.keep_going = entry.is_measured() || !prepared.case.expect.allows_all();
-        runner.keep_files = self.options.keeps_runs;
-        runner.watches_programs = true;
-        let is_trial = plan.stepped
-            && !config.stepped
-            && prepared.case.spec.time_limit.is_none()
-            && covered.is_stepping_futile().is_none();
-        let began = Instant::now();
-        let is_too_slow = || is_trial && began.elapsed() > TRIAL_MAX;
-        let error = match runner.run_until(&config.admit(plan.clone())?, &|| is_over() || is_too_slow()) {
-            Ok(None) if is_too_slow() => {
-                record.tally.covered.add(Dimension::Strained, STEPPED, 1);
-                return Ok(());
-            }
-            Ok(None) => return Ok(()),
-            Ok(Some(result)) => return self.add_run(&plan, result, record),
-            Err(error) => error,
-        };
-        let is_small = plan.nodes < 3
-            && prepared.case.spec.cluster.nodes.is_none()
-            && covered.times(Dimension::Sizes, &plan.nodes.to_string()) == 0;
-        let (dimension, value, remedy) = match error.origin {
-            _ if !prepared.case.is_guided => return Err(error),
-            // A description need not support a size that the user has not asked for.
-            ErrorOrigin::SlowBoot | ErrorOrigin::ExitAtBoot if is_small => {
-                (Dimension::Unbootable, u32::from(plan.nodes), "with three nodes")
-            }
-            _ if is_small => {
-                let hint = format!(
-                    "with {} (`[requires]` in the description can exclude this size)",
-                    count(plan.nodes.into(), "node")
-                );
-                return Err(error.within(hint));
-            }
-            ErrorOrigin::SlowBoot if plan.speed() > 1 => {
-                (Dimension::Strained, plan.speed(), "at a lower speed")
-            }
-            // A second attempt could hide a rare crash.
-            _ => return Err(error),
-        };
-        // This counts double, so that a cluster that does not even boot gets a lower speed at once.
-        for covered in [&mut *covered, &mut record.tally.covered] {
-            covered.add(dimension, &value.to_string(), 2);
-        }
-        if !record.tally.slow_boots.is_empty() {
-            return Err(error);
-        }
-
-        let remark = format!("seed {seed}, with {}: {}", count(plan.nodes.into(), "node"), error.message);
-        print_progress(&format!("{remark}; attempting it again {remedy}"));
-        record.tally.slow_boots.insert(remark);
-        self.attempt(seed, covered, record, is_over)
-    }
-
-    /// Adds a run, saves examples of it, and removes its directory unless that is needed.
-    fn add_run(&self, plan: &Plan, result: child::RunResult, record: &mut Record) -> Result<()> {
-        let child::RunResult { found, run, cpu_s } = result;
-        let should_step = plan.stepped;
-        // The run may have changed its mode.
+    /// Adds a run, saves examples of it, and removes its directory if it has no failure and is not needed.
+    fn add_run(&self, result: child::RunResult, record: &mut Record) -> Result<()> {
+        let child::RunResult { found, run, cpu_s, is_cut_short } = result;
+        let has_failure = found.has_failure();
+        // The run has added to its plan what the nodes have missed.
         let plan = &run.read_plan()?;
         let directory = &self.journal.directory;
         // One example of what is tolerated is enough: that of the expected violation, or else of the likely cause.
@@ -197,21 +141,21 @@ impl<'a> Worker<'a> {
             .min_by_key(|problem| !problem.is_of_kind(expected));
         let evidence = &read_evidence(&run)?.0;
         let mut tally = self.tally(record.case, FinishedRun { plan, evidence, found, run: &run });
+        if is_cut_short && !has_failure {
+            // Its doubts say only that it has not ended.
+            tally =
+                Tally { cut_short: 1, covered: tally.covered, left_out: tally.left_out, ..Tally::default() };
+        }
         tally.cpu_s = cpu_s;
-        if should_step && (!plan.stepped || cpu_s > COSTLY_S.max(evidence.history.last_time() as f64 / 1e9)) {
-            tally.covered.add(Dimension::Strained, STEPPED, 1);
-        }
-        if plan.speed() > 1 && (is_overloaded(evidence) || tally.unjudged > 0) {
-            tally.covered.add(Dimension::Strained, &plan.speed().to_string(), 1);
-        }
-        let mut is_kept = self.options.keeps_runs || !self.entry(record.case).counters.is_empty();
+        let is_kept = has_failure
+            || !tally.failures.is_empty()
+            || self.options.keeps_runs
+            || !self.entry(record.case).counters.is_empty();
         let tolerated =
             tally.tolerated.iter().filter(|group| typical.as_ref() == Some(&group.signature.problem));
         for group in tally.failures.iter().chain(tolerated) {
             if self.needs_example(&group.signature) {
                 warn(examples::copy(&run, directory, &group.signature));
-                // Only the complete run has the data of the nodes.
-                is_kept |= tally.failures.contains(group);
             }
         }
         if !is_kept {
@@ -233,8 +177,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Adds the violations of runs that a signal has ended, in this attempt or in an earlier one. No unit has counted them.
-    /// Returns a problem for each other one that was stuck, because a livelock can make a run outlast any budget.
-    pub(super) fn collect_interrupted(&self) -> Result<Vec<String>> {
+    pub(super) fn collect_interrupted(&self) -> Result<()> {
         let directory = &self.journal.directory;
         let folders = |path: PathBuf| {
             std::fs::read_dir(path)
@@ -252,14 +195,8 @@ impl<'a> Worker<'a> {
             uncounted
                 .extend(folders(attempt.join("runs")).flat_map(folders).filter(|run| !counted.contains(run)));
         }
-        let mut problems = Vec::new();
         for path in uncounted {
-            let Some((case, run, tally)) = self.judge_interrupted(&path) else { continue };
-            let matters =
-                path.starts_with(directory) && tally.invalid == 0 && !self.cases[case].case.expect.is_flaw();
-            if matters && child::is_stuck(&run) {
-                problems.push(format!("an unfinished run had served nothing for longer than the recovery limit; run `harness replay {}`", path.display()));
-            }
+            let Some((run, tally)) = self.judge_interrupted(&path) else { continue };
             for group in tally.failures {
                 if group.is_violation() && !examples::exists(directory, &group.signature) {
                     let signature = group.signature.clone();
@@ -268,11 +205,11 @@ impl<'a> Worker<'a> {
                 }
             }
         }
-        Ok(problems)
+        Ok(())
     }
 
-    /// Returns the case too; `None` for a run that was killed before it had a history.
-    fn judge_interrupted(&self, path: &Path) -> Option<(usize, RunDir, Tally)> {
+    /// Returns `None` for a run that was killed before it had a history.
+    fn judge_interrupted(&self, path: &Path) -> Option<(RunDir, Tally)> {
         let run = RunDir::open(path).ok()?;
         let found =
             read_findings(path).or_else(|_| judge_run(&run).and_then(|_| read_findings(path))).ok()?;
@@ -287,7 +224,7 @@ impl<'a> Worker<'a> {
         };
         let case = (0..self.cases.len()).max_by_key(similarity)?;
         let tally = self.tally(case, FinishedRun { plan: &plan, evidence: &evidence, found, run: &run });
-        Some((case, run, tally))
+        Some((run, tally))
     }
 
     fn tally(&self, case: usize, judged: FinishedRun<'_>) -> Tally {
@@ -341,17 +278,6 @@ fn warn(result: Result<()>) {
     }
 }
 
-/// Whether the machine was overloaded for most of the run.
-fn is_overloaded(evidence: &Evidence) -> bool {
-    let mut overloaded = 0;
-    for (_, event) in evidence.history.incidents() {
-        if let Event::Overload { time, began, .. } = event {
-            overloaded += time - began;
-        }
-    }
-    2 * overloaded > evidence.history.last_time()
-}
-
 /// What one run has covered. Its faults and scenarios count only if the evidence shows them.
 fn covered(plan: &Plan, evidence: &Evidence, summary: &Summary, values: &BTreeMap<String, f64>) -> Covered {
     let mut covered = Covered::default();
@@ -369,7 +295,7 @@ fn covered(plan: &Plan, evidence: &Evidence, summary: &Summary, values: &BTreeMa
     covered.add(Dimension::Sizes, &plan.nodes.to_string(), 1);
     covered.add(Dimension::Workloads, &plan.workload, 1);
     if plan.stepped {
-        covered.add(Dimension::Speeds, STEPPED, 1);
+        covered.add(Dimension::Speeds, "stepped", 1);
     } else {
         covered.add(Dimension::Speeds, &plan.speed().to_string(), 1);
     }
@@ -403,14 +329,20 @@ fn covered(plan: &Plan, evidence: &Evidence, summary: &Summary, values: &BTreeMa
     covered
 }
 
-fn counters(&FinishedRun { evidence, run, .. }: &FinishedRun<'_>) -> BTreeMap<String, f64> {
+/// The counters of a run, in the time of its nodes.
+fn counters(&FinishedRun { plan, evidence, run, .. }: &FinishedRun<'_>) -> BTreeMap<String, f64> {
+    let speed = f64::from(plan.speed());
     let phase = |phase| evidence.history.phase_start(phase).unwrap_or_else(|| evidence.history.last_time());
     let driven_ns = phase(Phase::Recovery).saturating_sub(phase(Phase::Drive)).max(1);
-    let packets =
-        run.read_traffic().map(|packets| (PACKETS.to_owned(), packets as f64 * 1e9 / driven_ns as f64));
+    let packets = run
+        .read_traffic()
+        .map(|packets| (PACKETS.to_owned(), packets as f64 * 1e9 / driven_ns as f64 / speed));
     checkers::counters(evidence)
         .into_iter()
-        .map(|(name, value)| (name, value as f64))
+        .map(|(name, value)| {
+            let factor = if name.ends_with("_ms") { speed } else { 1.0 };
+            (name, value as f64 * factor)
+        })
         .chain(packets)
         .collect()
 }

@@ -25,7 +25,8 @@ pub enum Omitted {
     Fault,
     /// A scenario that is not part of the schedule.
     Scenario,
-
+    /// An option that a scenario or the search would have chosen.
+    Preference,
     /// A bound on a counter that is not checked.
     Bound,
     /// Something that a node tried during the run, and that the sandbox does not provide.

@@ -47,7 +47,7 @@ pub struct Scenario {
     /// What happens, in one line.
     #[serde(default)]
     pub about: String,
-    /// The defaults of options, such as `pre-vote=off`. A search sets them if the system allows.
+    /// The defaults of options, such as `pre-vote=off`. A run leaves out those that the system or the user's options do not allow.
     #[serde(default, deserialize_with = "options")]
     pub prefers: RunSpec,
     /// The sizes of clusters for which it is drawn; by default, 3 nodes or more. The first is the default of `--nodes`.
@@ -55,9 +55,9 @@ pub struct Scenario {
     pub nodes: Vec<u16>,
     /// How often it is drawn, relative to others; by default 1. With 0, it runs only by name.
     pub weight: Option<f64>,
-    /// Whether a search runs it only while no other scenario has met its expectations, because it is costly.
+    /// Whether it costs as much as many others. A search then runs it last and alone, and a single run does not draw it.
     #[serde(default)]
-    pub fallback: bool,
+    pub costly: bool,
     /// How many times in a row it runs; by default once.
     pub repeat: Option<usize>,
     /// The targets from which the definition of each role is drawn.

@@ -147,6 +147,20 @@ impl RunSpec {
         Self::from_fields(fields).expect("all fields come from valid specifications")
     }
 
+    /// A specification with only the options that `set` sets.
+    pub(crate) fn with(set: impl FnOnce(&mut Self)) -> Self {
+        let mut spec = Self::default();
+        set(&mut spec);
+        spec
+    }
+
+    /// One specification for each option that is set.
+    pub(crate) fn split(&self) -> Vec<Self> {
+        let single =
+            |field| Self::from_fields(Map::from_iter([field])).expect("it comes from a specification");
+        self.options().into_iter().map(single).collect()
+    }
+
     /// The specification as TOML, with one line per field.
     pub fn to_toml(&self) -> String {
         toml::to_string(self).expect("numbers are in range, as the specification was checked")

@@ -184,7 +184,7 @@ fn a_night_installs_partitions_kills_and_clock_skew_and_reports_them() {
     let mut drawn = plan.clone();
     drawn.left_out.set_features(&Default::default());
     assert_eq!(
-        harness::plan::Plan::read(&of_single).expect("a plan"),
+        harness::plan::Plan { date: plan.date, ..harness::plan::Plan::read(&of_single).expect("a plan") },
         drawn,
         "a seed has the same plan in a night"
     );

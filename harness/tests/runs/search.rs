@@ -106,19 +106,16 @@ fn a_search_names_the_scenarios_that_it_has_run_and_the_rest() {
 
 #[apply(case)]
 #[ignore = "it needs a boot within its budget; runs every night"]
-fn a_search_that_ends_during_a_long_outage_names_the_stuck_run() {
-    let scratch = Scratch::new("search-stuck");
-    let [scenario, suite] = ["stuck.toml", "suite.toml"].map(|name| scratch.path().join(name));
-    fs::write(&scenario, "[stuck]\nsteps = \"kill all\\nwait 600\"").expect("the file is ours");
-    for (failover_s, is_stuck) in [(8, true), (60, false)] {
-        let options = format!(
-            "scenario = '{}', nodes = 3, recovery-limit = 8, unavailable-max = '{failover_s}s'",
-            scenario.display()
-        );
-        fs::write(&suite, format!("[[entries]]\nname = 'a'\nbudget = '20s'\nrun = {{ {options} }}"))
-            .expect("the file is ours");
-        let command = format!("suite {} --jobs 1", suite.display());
-        let summary = run(&scratch.path().join("results"), &command, if is_stuck { 255 } else { 2 });
-        assert_eq!(summary.to_string().contains("had served nothing"), is_stuck, "{summary}");
+fn a_run_that_the_budget_cuts_short_counts_for_what_it_has_shown() {
+    let scratch = Scratch::new("search-cut-short");
+    let scenario = scratch.path().join("long.toml");
+    fs::write(&scenario, "[long]\nsteps = \"partition leader\\nwait 600\"").expect("the file is ours");
+    for (bug, status, cut_short) in [("", 2, 1), ("--bug no-check-quorum", 1, 0)] {
+        let command =
+            format!("test --scenario {} --nodes 3 --rate 20 --budget 20s --jobs 1 {bug}", scenario.display());
+        let summary = run(&scratch.path().join("results"), &command, status);
+        let case = &summary["cases"][0];
+        assert!(case["cut_short"] == cut_short && case["covered"]["faults"]["partition"] == 1, "{case}");
+        assert_eq!(summary["failures"][0].is_null(), bug.is_empty(), "{summary}");
     }
 }

@@ -111,6 +111,7 @@ impl Place {
     fn plans(&self) -> Vec<Json> {
         self.find("plan.json")
             .iter()
+            .filter(|path| !path.iter().any(|part| part == "calibration"))
             .map(|path| serde_json::from_slice(&fs::read(path).expect("a plan")).expect("JSON"))
             .collect()
     }
@@ -272,7 +273,8 @@ fn each_side_of_a_comparison_runs_its_own_scenario() {
             &format!("[a]\nnodes = [3]\nsteps = '''partition {node}\nwait 2'''"),
         );
     }
-    let compared = place.start("compare --a scenario=./a.toml --b scenario=./b.toml --runs 1 --rate 30");
+    let compared =
+        place.start("compare --a scenario=./a.toml --b scenario=./b.toml --runs 1 --rate 30 --jobs 2");
     assert!(shown(&compared.wait_with_output().expect("it is our child")).contains("undecided after 1 pair"));
     let targets = place
         .plans()
@@ -384,8 +386,8 @@ fn a_night_with_other_entries_starts_anew() {
 fn an_entry_without_a_run_is_not_green() {
     require(Needs::Steps);
     let place = Place::new("no-run");
-    place.write("nightly.toml", &format!("[[entries]]\nname = 'long'\nrun = {{ faults = 'kill', time-limit = '10m' }}\n[[entries]]\nname = 'b'\nruns = 1\nrun = {{ {KILLS} }}"));
-    let summary = object(&place.ends("nightly --budget 5m --json", 2, ""));
+    place.write("nightly.toml", &format!("[[entries]]\nname = 'long'\nbudget = '1s'\nrun = {{ faults = 'kill', time-limit = '10m' }}\n[[entries]]\nname = 'b'\nruns = 1\nrun = {{ {KILLS} }}"));
+    let summary = object(&place.ends("nightly --jobs 1 --json", 2, ""));
     assert_eq!(column(&summary, "outcome"), json!(["untested", "as-expected"]));
     place.entry("faults = 'kill'");
     let words = format!("HARNESS_TUN=/nonexistent/tun {} nightly --runs 1", env!("CARGO_BIN_EXE_harness"));

@@ -72,7 +72,13 @@ pub(crate) fn may_fork() -> Result<(), Defect> {
 /// The number of threads of this process; 1 if `/proc` cannot be read. The kernel makes a similar check: it does not
 /// create a user namespace for a process with several threads.
 pub(crate) fn thread_count() -> usize {
-    fs::read_dir("/proc/self/task").map_or(1, Iterator::count)
+    let count = || fs::read_dir("/proc/self/task").map_or(1, Iterator::count);
+    // The kernel lists a thread for a moment after it has been joined.
+    let deadline = std::time::Instant::now() + Duration::from_secs(2);
+    while count() > 1 && std::time::Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    count()
 }
 
 /// Runs a test in a child process, which may change its namespaces. Returns `None` if the child ends without a result.

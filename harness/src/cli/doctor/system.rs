@@ -8,7 +8,7 @@ use checkers::log_lines::printable;
 use checkers::text::count;
 use checkers::timeline::Counter;
 use checkers::{CHECKERS, Checker, Verdict};
-use nemesis::faults::{FAULTS, Needs};
+use nemesis::faults::FAULTS;
 use nemesis::script::Expectation;
 use systems::{Action, NodeSpec, Observe, System};
 
@@ -16,8 +16,9 @@ use crate::cli::locations::Locations;
 use crate::cli::{print_wrapped, short_path};
 use crate::error::Result;
 use crate::plan::consent::Admitted;
-use crate::plan::{FaultSource, Plan, Planner};
+use crate::plan::{FaultSource, Plan, Planner, Trial};
 use crate::results::evidence::read_evidence;
+use crate::run::calibrate::Calibrator;
 use crate::run::child::{RunResult, Runner};
 use crate::spec::faults::{check_machine, check_support, machine};
 use crate::spec::scenario::{self, Scenario};
@@ -75,7 +76,7 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
     let system = plan.system();
     failover(&plan, &ran)?;
     patterns(system, &plan, &ran)?;
-    line("stepping", &stepping(&plan, &runner).unwrap_or_else(|error| format!("NO: {}", error.message)))?;
+    let verdict = ran.found.verdict.max(calibrate(&plan, &spec, locations)?);
 
     let lacks_checker = |checker: &Checker| {
         let missing = OPERATIONS.iter().find(|(name, kind)| *name == checker.name && !system.supports(*kind));
@@ -112,7 +113,7 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
     problems.try_for_each(|finding| line("problem", &format!("{}: {}", finding.checker, finding.summary)))?;
     line("run", &short_path(ran.run.path()))?;
     let search = format!("harness test --system {} --budget 10m", systems::shell::quoted(name));
-    let (conclusion, next) = match ran.found.verdict {
+    let (conclusion, next) = match verdict {
         Verdict::Valid => (
             format!("the description works; search with: {search}"),
             next_step(&plan, recognized.filter(|_| lacks_library)),
@@ -127,9 +128,9 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
         ),
     };
     print_wrapped("\n")?;
-    line(&ran.found.verdict.to_string().to_uppercase(), &conclusion)?;
+    line(&verdict.to_string().to_uppercase(), &conclusion)?;
     line("next", &next)?;
-    crate::cli::conclude(ran.found.verdict, Ok(()))
+    crate::cli::conclude(verdict, Ok(()))
 }
 
 /// Returns the missing part of a description that would add most. `library` is one that the log shows, but the description lacks.
@@ -197,38 +198,28 @@ fn trial(base: &Plan, spec: &RunSpec, runner: &Runner) -> Result<(Admitted<Plan>
     Ok((plan, ran))
 }
 
-/// Steps a run in which each node is elected once, or without a visible leader, in which a node restarts.
-fn stepping(programs: &Admitted<Plan>, runner: &Runner) -> Result<String> {
-    let conducts = programs.system().shows_leader && machine()?.missing(Needs::Steps).is_none();
-    let elections = ["n1", "n2", "n3"].map(|node| format!("elect {node}"));
-    let steps = if conducts {
-        format!("hold all\ndeliver all\n{}", elections.join("\ndeliver all\n"))
-    } else {
-        "kill one".to_owned()
-    };
-    let text = format!("[trial]\nprefers = 'mode=stepped,nodes=3'\nsteps = '''{steps}\nheal\nwait 3'''");
-    let plan = Planner::with_programs(
-        programs,
-        &RunSpec::default(),
-        FaultSource::Named(scenario::read("trial", &text)?),
-    )?
-    .plan(1)?;
-    let ran = runner.run(&programs.admit(plan)?)?;
-    let mut doubts = ran.found.findings.iter().flat_map(|finding| &finding.doubts);
-    if let Some(doubt) = doubts.find(|doubt| doubt.reason == checkers::UnknownReason::NotSteppable) {
-        return Ok(format!("NO: {}", doubt.text));
+/// Repeats all trials of the calibration, and shows their results. Returns their worst verdict.
+fn calibrate(programs: &Admitted<Plan>, spec: &RunSpec, locations: &Locations) -> Result<Verdict> {
+    let planner = Planner::with_programs(programs, spec, FaultSource::Random(Vec::new()))?;
+    let calibrator = Calibrator { results: &locations.results, is_anew: true, is_over: &|| false };
+    let calibrated = calibrator.calibrate(&planner, &Trial::ALL)?;
+    let mut label = "calibrated";
+    for (&trial, obstacle) in &calibrated.calibration.obstacles {
+        let result = match (obstacle, calibrated.calibration.speed_max) {
+            (Some(reason), _) => format!("NO: {}", printable(reason, usize::MAX)),
+            (None, Some(speed)) if trial == Trial::Speed => format!("up to speed {speed}"),
+            (None, _) => "works".to_owned(),
+        };
+        line(std::mem::take(&mut label), &format!("{trial}: {result}"))?;
     }
-    let (evidence, _) = read_evidence(&ran.run)?;
-    let changes = checkers::counters(&evidence).get("leader_changes").copied().unwrap_or(0);
-    let control = if conducts {
-        format!("3 conducted elections caused {}", count(changes as usize, "leader change"))
-    } else {
-        "scenarios cannot conduct".to_owned()
-    };
-    Ok(format!(
-        "works; {control}; the trial took {:.1} processor seconds, and is {}",
-        ran.cpu_s, ran.found.verdict
-    ))
+    let mut verdict = Verdict::Valid;
+    for failed in calibrated.failures {
+        let RunResult { found, run, .. } = failed?;
+        verdict = verdict.max(found.verdict);
+        let summary = found.deciding().map_or("", |finding| &finding.summary);
+        line("problem", &format!("{summary}; see {}", short_path(&run.report())))?;
+    }
+    Ok(verdict)
 }
 
 fn failover(plan: &Plan, ran: &RunResult) -> Result<()> {

@@ -311,7 +311,8 @@ impl Shrinker<'_> {
                 .runner
                 .seeking(&self.kinds)
                 .run(&self.original.admit(self.plan(&edits[nth as usize].1)?)?)?;
-            ran.run.remove().map(|()| u32::from(ran.found.shows(&self.kinds)))
+            let hits = u32::from(ran.found.shows(&self.kinds));
+            ran.prune().map(|()| hits)
         });
         let mut accepted = None;
         for ((about, candidate), hits) in edits.into_iter().zip(results.into_values()) {
@@ -377,8 +378,11 @@ impl Shrinker<'_> {
             let is_hit = ran.found.shows(kinds);
             trial.tries += 1;
             trial.hits += u32::from(is_hit);
-            let unneeded = if is_hit { failed.replace(ran.run) } else { Some(ran.run) };
-            unneeded.map(RunDir::remove).transpose()?;
+            if is_hit {
+                *failed = Some(ran.run);
+            } else {
+                ran.prune()?;
+            }
             Ok(goes_on(trial.hits, tries - trial.tries))
         })?;
         print_progress(&format!("  {about}: failed in {} of {}", trial.hits, trial.tries));

@@ -24,6 +24,7 @@ pub(crate) use source::QUOTED_CHARS;
 use source::TraceSource;
 use systems::Observe;
 pub(crate) use tail::Tail;
+use tokio::sync::Notify;
 
 use crate::error::{Error, Result};
 use crate::os::periodic::Periodic;
@@ -108,6 +109,8 @@ pub struct ObservedFiles {
 struct ObservedCluster {
     nodes: BTreeMap<NodeId, NodeView>,
     timeline: Timeline,
+    /// Gets a notification for each won election.
+    elected: Arc<Notify>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -129,7 +132,7 @@ impl Observer {
             sources.insert(node, Mutex::new(source.map_err(|error| Error::io("create", &trace, &error))?));
         }
         let timeline = Timeline::new(&Vec::from_iter(sources.keys().copied()));
-        let view = Mutex::new(ObservedCluster { nodes: BTreeMap::new(), timeline });
+        let view = Mutex::new(ObservedCluster { nodes: BTreeMap::new(), timeline, elected: Arc::default() });
         let traces = Arc::new(Traces { view, sources, error: Mutex::default() });
         let shared = Arc::clone(&traces);
         let read = move |is_last| {
@@ -183,6 +186,20 @@ impl Observer {
     /// The leader of the highest known term, and that term. This leader may be down or isolated by now.
     pub fn leader(&self) -> Option<(NodeId, u64)> {
         self.traces.view.lock().timeline.state.leader()
+    }
+
+    /// Waits until a node is elected while another one still leads. Returns the new leader and the old one.
+    pub async fn rival_leaders(&self) -> (NodeId, NodeId) {
+        let elected = Arc::clone(&self.traces.view.lock().elected);
+        loop {
+            elected.notified().await;
+            let view = self.traces.view.lock();
+            if let Some((new, _)) = view.timeline.state.leader()
+                && let Some((old, _)) = view.timeline.state.leaders().find(|(other, _)| *other != new)
+            {
+                return (new, old);
+            }
+        }
     }
 
     /// Reads what a node has just written. Returns its state, and how often it has started or ended.
@@ -255,6 +272,9 @@ fn update_view(node: NodeId, lines: &[u8], view: &Mutex<ObservedCluster>) {
         view.nodes.entry(node).or_default().lines += 1;
         for line in parsed.iter().flat_map(|(trace, _)| trace.lines()) {
             view.timeline.follow(monotonic_ns(), Moment::Traced(node, &line.event));
+            if let TraceEvent::Role { role: checkers::history::trace::Role::Leader, .. } = line.event {
+                view.elected.notify_one();
+            }
         }
     }
 }

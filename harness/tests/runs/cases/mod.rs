@@ -21,6 +21,7 @@ mod logs;
 mod nights;
 mod own_systems;
 mod pages;
+mod plans;
 mod records;
 mod scripts;
 mod stepped;

@@ -58,6 +58,7 @@ if not os.path.exists('state'):
     log('w', 3)
 else: log('a', 4)";
     let fields = r"node.logs = 'raft.log'
+node.sync_after_boot = true
 leader = { term = 'term (\d+)', leader = 'leads', follower = 'follows' }";
     let checkout = with_toy("log-files", fields, script);
     for (test, terms) in [(&*format!("{SHORT} --nodes 1"), 3), (POWER_LOSS, 4)] {
@@ -118,10 +119,14 @@ fn a_search_skips_a_size_that_a_system_refuses_but_not_one_at_which_it_crashes()
             &checkout.command("suite suite.toml --allow-programs").output().expect("it starts"),
         )
     };
-    assert!(search().contains("attempting it again with three nodes"));
+    for is_first in [true, false] {
+        let text = search();
+        assert!(text.contains("Not covered: 1 node") && text.contains("Nodes: 3 in 2 runs"), "{text}");
+        assert_eq!(text.contains("once: 1 node"), is_first, "{text}");
+    }
     checkout.edit("mine.py", "sys.exit('give at least one peer')", "os.abort()");
     let text = search();
-    assert!(text.contains("INCOMPLETE") && text.contains("can exclude this size"), "{text}");
+    assert!(text.contains("INVALID") && text.contains("in a trial"), "{text}");
 }
 
 #[apply(case)]
@@ -129,5 +134,5 @@ fn a_search_skips_a_size_that_a_system_refuses_but_not_one_at_which_it_crashes()
 fn a_slow_boot_shows_progress_and_the_end_of_a_search_abandons_it() {
     let checkout = with_toy("slow-boot", "node.boot_limit_s = 3600", "time.sleep(100000)");
     let text = checkout.run(2, "test --system mine.toml --budget 15s --jobs 1 --speed 1");
-    assert!(text.contains("waiting for seed 1 since") && text.contains("NOT RUN"), "{text}");
+    assert!(text.contains("waiting for seed") && text.contains("NOT RUN"), "{text}");
 }

@@ -1,0 +1,66 @@
+//! What short trials have shown about one system on one machine. `run::calibrate` performs them.
+//!
+//! The planner must choose a mode, a speed and a number of nodes, and only running the system shows which of them work. If it
+//! learned that from the runs of a search, a seed would mean another experiment after each other history. So the trials come
+//! first, and their result is an input of every plan, like the options.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// A short run without faults, which answers one question of the planner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::Display)]
+#[serde(rename_all = "kebab-case")]
+pub enum Trial {
+    /// How fast can the clocks of the nodes run, and how many processors does the cluster then need?
+    #[strum(to_string = "fast clocks")]
+    Speed,
+    /// Does the system work in stepped time, at a bearable cost?
+    #[strum(to_string = "stepped time")]
+    Stepping,
+    /// Does a cluster of one node serve?
+    #[strum(to_string = "1 node")]
+    OneNode,
+    /// Does a cluster of two nodes serve?
+    #[strum(to_string = "2 nodes")]
+    TwoNodes,
+}
+
+impl Trial {
+    /// All trials, in the order in which they run.
+    pub(crate) const ALL: [Self; 4] = [Self::Speed, Self::Stepping, Self::OneNode, Self::TwoNodes];
+
+    /// The size of the cluster, if that is the question.
+    pub(crate) fn nodes(self) -> Option<u16> {
+        match self {
+            Self::OneNode => Some(1),
+            Self::TwoNodes => Some(2),
+            Self::Speed | Self::Stepping => None,
+        }
+    }
+}
+
+/// The limits within which the planner chooses. They never apply to an option that the user has given.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Calibration {
+    /// The highest speed of the clocks, from 1. Without a trial, they keep their normal speed.
+    pub speed_max: Option<u32>,
+    /// What each trial has shown: `None` if the system works that way, or else why it does not.
+    pub obstacles: BTreeMap<Trial, Option<String>>,
+}
+
+impl Calibration {
+    /// Why the system did not work in this trial.
+    pub(crate) fn obstacle(&self, trial: Trial) -> Option<&str> {
+        self.obstacles.get(&trial)?.as_deref()
+    }
+
+    /// Why a cluster of this size did not work.
+    pub(super) fn obstacle_to_size(&self, nodes: u16) -> Option<&str> {
+        self.obstacle(Trial::ALL.into_iter().find(|trial| trial.nodes() == Some(nodes))?)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.obstacles.is_empty()
+    }
+}
