@@ -12,7 +12,7 @@ use evidence::summary::{FaultCounts, OperationCounts, Summary};
 use evidence::text::log_lines::printable;
 use evidence::text::{count, joined, names, seconds};
 use evidence::timeline::{Health, Timeline, Window, leadership_intervals};
-use evidence::{Evidence, Exception, TraceCoverage, gaps, overload, receipts};
+use evidence::{Evidence, Exception, TraceCoverage, gaps, receipts};
 
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, UnknownReason};
 
@@ -224,11 +224,7 @@ fn undeclared_replies(evidence: &Evidence) -> Option<String> {
             || leaders
                 .iter()
                 .any(|leader| around.contains(&leader.until) && leader.until < history.last_time());
-        let is_overloaded = overload::counted_between(history, from, until) < until.saturating_sub(from);
-        if !has_election
-            && !is_overloaded
-            && health.acting_on_connections(Window { from, until }).next().is_none()
-        {
+        if !has_election && health.acting_on_connections(Window { from, until }).next().is_none() {
             unexplained.push((operation.complete_event?, reason));
         }
     }

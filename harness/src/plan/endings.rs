@@ -17,7 +17,8 @@ impl Stage<'_> {
         let faults = script.injections().count();
         script.steps.extend(self.step("partition healthiest"));
         script.steps.extend((faults > 0).then(|| Step::Heal((1..=faults).collect())));
-        script.steps.push(self.until(Condition::Served));
+        // The checker `availability` judges a missing write, and knows when an unfinished change of members explains it.
+        script.steps.push(self.until(Condition::Served).optional());
     }
 
     /// Ends the repetitions of a scenario with a bare majority. Many scenarios aim at the moment of their heal, so only every
@@ -29,7 +30,7 @@ impl Stage<'_> {
             // its heal, nothing would add the node again.
             let is_undecided = script.injections().any(|fault| fault.params.has_word("ask", "once"));
             let is_early = position as u64 % 2 != self.turn % 2 && !is_undecided;
-            if matches!(script.steps.last(), Some(Step::Until(Condition::Served, _)))
+            if matches!(script.steps.last().map(Step::unmarked), Some(Step::Until(Condition::Served, _)))
                 || !(is_early || position == last)
             {
                 continue;

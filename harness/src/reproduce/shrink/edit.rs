@@ -89,6 +89,10 @@ impl Candidate {
             let Script { name, roles, steps } = &same[0];
             let name = name.replace(|character: char| !character.is_ascii_alphanumeric(), "-");
             let mut lines: Vec<_> = steps.iter().map(Step::to_string).collect();
+            if lines.is_empty() {
+                // The failure needs no fault, but a scenario needs a step.
+                lines.push(Step::Wait(0).to_string());
+            }
             text += &format!("[{name}-{}]\n", position + 1);
             if position == 0 {
                 text += &field("nodes", &[self.nodes]);

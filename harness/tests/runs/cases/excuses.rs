@@ -90,3 +90,12 @@ fn repeated_errors_of_a_healthy_cluster_must_be_declared() {
         assert_eq!(text.contains("expected_errors"), status == 2, "{text}");
     }
 }
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn a_delay_on_a_cut_link_is_proven_when_the_cut_is_healed() {
+    require(Needs::Steps);
+    let checkout = with_scenario("delay-behind-a-cut", "partition n3; delay:delay_ms=100 n3; heal 1; wait 4");
+    checkout.run(0, STEPPED);
+    assert!(checkout.events("fault").iter().all(|fault| fault["receipt"]["outcome"] == "installed"));
+}

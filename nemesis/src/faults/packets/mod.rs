@@ -41,6 +41,9 @@ const RAMP: Param = Param::new("ramp_ms", Range::Optional(600_000))
 /// The time between two increases of a delay during its ramp.
 const RAMP_STEP: Duration = Duration::from_millis(20);
 
+/// The time for which a proof waits for the end of a cut of all its links.
+const REOPENED_WITHIN: Duration = Duration::from_secs(1);
+
 pub(super) fn model(nodes: &[NodeId], injection: &InjectionParams<'_>, rule: Rule) -> FaultModel {
     let (affected, ramp) =
         (links_of(&all_links(nodes).collect::<Vec<_>>(), injection), ramp(injection.params));
@@ -58,9 +61,17 @@ pub(super) fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>,
     }
     // Links that another fault has cut are left out, because they cannot be measured.
     let open = affected.iter().copied().filter(|&link| !links.rule(link).block).collect();
-    let before = counters::read(cx, &sample(open, MEASURED_MAX))?;
+    let mut before = counters::read(cx, &sample(open, MEASURED_MAX))?;
     apply(cx, &affected, own, ramp(injection.params))?;
     cx.proof.note(SwitchRules.saw(show(&affected)));
+    if before.is_empty() {
+        // A script may impair a cut link just before it heals the cut, so that no packet passes unimpaired.
+        let reopened = cx.wait_for(REOPENED_WITHIN, RAMP_STEP, |cluster| {
+            let links = cluster.links().ok_or(Needs::Links)?;
+            Ok(affected.iter().copied().find(|&link| !links.rule(link).block))
+        })?;
+        before = counters::read(cx, reopened.as_slice())?;
+    }
     if before.is_empty() {
         let observation =
             LinkProbe.saw("another fault has cut all of these links, so they cannot be measured");
