@@ -167,6 +167,21 @@ impl AnomalyKind {
         !matches!(self, Self::Undecided | Self::NodeExitedWithoutACrash | Self::WhatTheRunExercised)
     }
 
+    /// Returns whether a node or the cluster made no progress within a time limit.
+    pub fn is_lack_of_progress(self) -> bool {
+        matches!(
+            self,
+            Self::FollowerDoesNotCatchUp
+                | Self::NodeSpins
+                | Self::NodeDidNotRecover
+                | Self::NodeDidNotRecoverInTime
+                | Self::WritesDidNotRecover
+                | Self::WritesDidNotRecoverInTime
+                | Self::NoServiceByAConnectedMajority
+                | Self::UnavailableForTooLong
+        )
+    }
+
     /// Returns the kind in a few words.
     pub fn title(self) -> String {
         let name = self.to_string();

@@ -8,6 +8,7 @@ mod failure;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use checkers::finding::AnomalyKind;
 use checkers::plain::one_line;
 use checkers::{Finding, Verdict};
 pub(crate) use failure::{Failure, REPETITIONS, with_recorded_roles};
@@ -129,8 +130,8 @@ pub fn replay(
     let runs = runs.into_values().collect();
     // Fast clocks make everything else slow, so a failure counts for more if it does not need them.
     // The same holds for stepped time, in which a node may wait for a timer that the stepper does not see.
-    let is_outage = |finding: &Finding| finding.violations().any(|anomaly| anomaly.stall.is_some());
-    let is_stepped_outage = plan.stepped && original.findings.iter().any(is_outage);
+    let kinds = || original.findings.iter().flat_map(Finding::violations).map(|anomaly| anomaly.kind);
+    let is_stepped_outage = plan.stepped && kinds().any(AnomalyKind::is_lack_of_progress);
     let needs_steps = is_stepped_outage && plan.schedule.needs(Needs::Steps);
     let mut at_normal_speed = None;
     if (plan.speed() > 1 || is_stepped_outage)
