@@ -97,10 +97,14 @@ impl<'a> Conditions<'a> {
             let until = period.from;
             let led =
                 self.steps().tenures.iter().filter(|led| led.elected.at <= until && led.until() >= from);
-            let mut running = led.map(Tenure::leader).filter(|leader| {
-                period.running.contains(leader)
-                    && !period.faulty.contains(leader)
-                    && !period.has_impaired_link(*leader)
+            // The aftermath of an earlier fault must not cover the time in which a violation would show.
+            let end = Window::ending(period.until - 1, length);
+            let mut running = led.map(Tenure::leader).filter(|&leader| {
+                self.health.is_node_healthy(leader, end)
+                    && !self
+                        .health
+                        .acting(end)
+                        .any(|episode| episode.impact.slow.iter().any(|&(_, to)| to == leader))
             });
             running.any(|leader| period.lacks_majority(leader))
         })

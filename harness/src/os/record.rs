@@ -18,7 +18,7 @@ use crate::error::{Error, Result};
 
 /// The content of a file may have this many bytes, plus [`EXPANSION_MAX`] times its size on the disk. So the history of a long
 /// run has no limit, but its sender must pay for it.
-const BYTES_FREE: u64 = 256 << 20;
+const BYTES_FREE: u64 = 64 << 20;
 const EXPANSION_MAX: u64 = 32;
 
 /// Opens the regular file `path` below the directory `record`, and decompresses it if its name ends with `.gz`. Only the path of
