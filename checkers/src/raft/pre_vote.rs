@@ -355,7 +355,7 @@ impl<'a> PreVoteRules<'_, 'a> {
         };
         if step.role != Role::Follower
             || step.at.saturating_sub(since) < run.election * 12 / 10
-            || run.health.in_force(period).any(may_delay)
+            || run.health.acting(period).any(may_delay)
         {
             return;
         }

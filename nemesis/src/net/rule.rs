@@ -130,7 +130,7 @@ impl Rule {
         }
     }
 
-    /// The time within which nearly all packets arrive, in milliseconds; `None` if the rule may lose or damage packets.
+    /// The time within which all packets arrive, in milliseconds; `None` if the rule may lose or damage packets.
     pub fn delay_ms(&self) -> Option<u64> {
         let loses = self.block || self.flap.is_some() || self.bandwidth.is_some();
         if loses || self.loss + self.corrupt + self.alter > 0.0 {
@@ -138,7 +138,10 @@ impl Rule {
         }
         let deviation = match self.spread {
             Spread::Uniform => self.jitter,
-            Spread::Normal | Spread::Pareto => 3 * self.jitter,
+            // One late packet holds up its whole connection, so the checkers need the tail of the distribution. One draw in
+            // three million exceeds five deviations, and the switch cuts off the Pareto distribution below 22.
+            Spread::Normal => 5 * self.jitter,
+            Spread::Pareto => 22 * self.jitter,
         };
         Some((self.delay + deviation + self.reorder_gap_if_used().unwrap_or_default()).as_millis() as u64)
     }
