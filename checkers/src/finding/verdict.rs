@@ -56,6 +56,8 @@ impl<'a> Opportunities<'a> {
 pub enum UnknownReason {
     /// A node ended by itself, and nothing shows a crash.
     Death,
+    /// The run was ended while a node seemed to spin, but before that was proven.
+    PossibleSpin,
     /// A client could not read a response, which may contain corrupt data.
     UnreadableResponse,
     /// A checker panicked, or cannot judge operations of this kind.

@@ -37,6 +37,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let incidents = evidence.history.incidents();
     let faults = LazyCell::new(|| disturbances(evidence));
     let mut crashes = Vec::new();
+    let mut doubts = Vec::new();
     let mut exits = Vec::new();
     let mut excused = 0;
     let mut retries = BTreeMap::<NodeId, usize>::new();
@@ -61,6 +62,12 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                     seconds(began),
                     cpu_ms / 1000
                 );
+                if cpu_ms.min(time.saturating_sub(began) / 1_000_000)
+                    < evidence.expectations.recovery_limit_ms
+                {
+                    doubts.push(Doubt::new(UnknownReason::PossibleSpin, line));
+                    continue;
+                }
                 crashes.push(Anomaly {
                     at: Some(began),
                     stall: Some(Stall { node: Some(node), from: began.min(time), until: time }),
@@ -103,7 +110,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     // The nodes are supervised as long as the history is recorded.
     let events =
         Opportunities::new(incidents.len() + evidence.history.operations().len(), "the history is empty");
-    let mut finding = Finding::new(events, crashes, "no node crashed").with_checked("deaths", deaths);
+    let mut finding =
+        Finding::new(events, crashes, "no node crashed").with_checked("deaths", deaths).doubting(doubts);
     for exit in exits {
         if finding.doubts.iter().all(|doubt| doubt.identity != exit.identity) {
             finding = finding.doubting([Doubt {

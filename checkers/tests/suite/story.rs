@@ -306,7 +306,7 @@ impl<'a> StoryLine<'a> {
                 if fault == "delay" {
                     effect.packet_delay_ms = delay_ms;
                 } else if fault == "clock-step" {
-                    effect.clock_step_ms = delay_ms;
+                    effect.clock_step_ms = delay_ms.map(|back_ms| -back_ms.cast_signed());
                 } else {
                     effect.sync_delay_ms = delay_ms;
                 }

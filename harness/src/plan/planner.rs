@@ -171,7 +171,11 @@ impl Planner {
             spec.cluster.system.clone_from(&self.given.cluster.system);
             spec.cluster.binary.clone_from(&self.given.cluster.binary);
             spec.cluster.param = self.base.options().cluster.param;
-            spec.cluster.nodes = trial.nodes().or(Some(self.base.nodes.min(3)));
+            spec.cluster.nodes = trial.nodes().or(self.given.cluster.nodes).or(Some(if self.is_search {
+                3
+            } else {
+                self.base.nodes
+            }));
             spec.recovery_limit = self.given.recovery_limit;
             // One client cannot see the stale reads that some systems allow.
             spec.concurrency = Some(1);
@@ -467,7 +471,7 @@ impl Planner {
         drawn.cluster.nodes = Some(size);
         if turn.is_stepped || self.base.stepped {
             drawn.cluster.heartbeat = self.stepping().cluster.heartbeat;
-        } else {
+        } else if self.given.cluster.nodes.is_none() {
             // The speed was calibrated with three nodes.
             drawn.speed = Some((self.base.speed() * 3 / u32::from(size.max(3))).max(1));
         }

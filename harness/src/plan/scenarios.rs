@@ -201,6 +201,17 @@ impl Stage<'_> {
             {
                 *times = PROGRAM_WRITES_MAX.min(*times);
             }
+            // Without a status, only an acknowledged write shows a commit, and that of an old entry has no client any more.
+            if let Some(Step::Move(Move::Deliver { until_commit: true, .. })) = step
+                && !self.plan.system().file.has(systems::Action::Status)
+            {
+                self.left_out.add(
+                    Omitted::Bound,
+                    "until commit",
+                    "it needs `actions.status` in a description",
+                );
+                step = step.map(Step::optional);
+            }
             let Some(Step::Inject(Injection { fault, params, target })) = step else { return Ok(step) };
             match self.allows(fault, &params, chosen) {
                 Ok(()) => return Ok(Some(self.inject(fault, &params, target))),

@@ -96,8 +96,8 @@ impl Problem {
 
     /// Whether no other failure of the run can excuse it.
     pub(crate) fn always_counts(&self) -> bool {
-        use UnknownReason::{CheckerFailed, Death, UnreadableResponse};
-        matches!(self.kind, ProblemKind::Unknown(Death | UnreadableResponse | CheckerFailed))
+        use UnknownReason::{CheckerFailed, Death, PossibleSpin, UnreadableResponse};
+        matches!(self.kind, ProblemKind::Unknown(Death | PossibleSpin | UnreadableResponse | CheckerFailed))
     }
 
     /// Whether this violation or death is the likely reason why the same run is also unknown. A run that `ended_early` has
@@ -119,6 +119,7 @@ impl Problem {
             UnknownReason::Death
             | UnknownReason::UnreadableResponse
             | UnknownReason::CheckerFailed
+            | UnknownReason::PossibleSpin
             | UnknownReason::NotSteppable => false,
             UnknownReason::Undecided => ended_early,
             // A node that is down answers no request, and cannot be healed.

@@ -96,7 +96,7 @@ impl Calibrator<'_> {
         plan: &Admitted<Plan>,
         failures: &mut Vec<Result<RunResult>>,
     ) -> Result<TrialResult> {
-        let stored = open_stored(&key(trial, plan)?);
+        let stored = open_stored(&key(trial, plan)?, self.is_over);
         if let Some(file) = stored.as_ref().filter(|_| !self.is_anew)
             && let Ok(result) = serde_json::from_reader(file)
         {
@@ -138,7 +138,10 @@ impl Calibrator<'_> {
                 let result = refused(&error.message);
                 let is_refusal = match trial {
                     Trial::Speed => error.origin == ErrorOrigin::SlowBoot && plan.speed() > 1,
-                    _ => matches!(error.origin, ErrorOrigin::SlowBoot | ErrorOrigin::ExitAtBoot),
+                    Trial::Stepping => error.origin == ErrorOrigin::SlowBoot,
+                    Trial::OneNode | Trial::TwoNodes => {
+                        matches!(error.origin, ErrorOrigin::SlowBoot | ErrorOrigin::ExitAtBoot)
+                    }
                 };
                 if !is_refusal {
                     failures.push(Err(error.within(format!("the trial of {trial}"))));
@@ -175,6 +178,7 @@ fn key(trial: Trial, plan: &Plan) -> Result<String> {
     let lacks = [Needs::Packets, Needs::Clocks, Needs::Steps].map(|needs| machine.missing(needs).is_some());
     let inputs = serde_json::json!([
         (trial, &plan.system, &plan.described, &plan.program, &plan.settings.parameters, plan.nodes),
+        (&plan.workload, plan.expectations.consistency.to_string(), plan.recovery_limit_ms),
         fs::metadata("/proc/self/exe").and_then(|harness| harness.modified()).ok(),
         fs::read_to_string("/proc/version").ok(),
         cores(),
@@ -184,11 +188,16 @@ fn key(trial: Trial, plan: &Plan) -> Result<String> {
 }
 
 /// Opens and locks the file of a result, so that shards on one machine share one trial. `None` if there is no cache.
-fn open_stored(key: &str) -> Option<File> {
+fn open_stored(key: &str, is_over: &dyn Fn() -> bool) -> Option<File> {
     let directory = systems::fetch::cache().ok()?.join("calibrations");
     fs::create_dir_all(&directory).ok()?;
     let file = File::options().create(true).read(true).append(true).open(directory.join(key)).ok()?;
     // Some network file systems have no locks.
-    let _ = file.lock();
+    while let Err(fs::TryLockError::WouldBlock) = file.try_lock() {
+        if is_over() {
+            return None;
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
     Some(file)
 }

@@ -124,7 +124,10 @@ impl Runner {
             }
             run.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         });
-        if children.is_cancelled() { Ok(ran.ok()) } else { ran.map(Some) }
+        match ran {
+            Err(error) if children.is_cancelled() && error.origin == ErrorOrigin::Machine => Ok(None),
+            ran => ran.map(Some),
+        }
     }
 
     /// Runs the plan up to `runs` times. `judge` receives the number of each run that has ended,

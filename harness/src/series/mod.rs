@@ -103,7 +103,11 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
         let worker = Worker::new(&cases, &journal, options);
         let runner = SeriesRunner::new(&worker, done, earlier.last(), budget, attempt_began);
         for (unit, ran) in failed_trials {
-            runner.finish(&unit, worker.record(&unit, ran.map(Some)))?;
+            let mut record = worker.record(&unit, ran.map(Some));
+            for group in &mut record.tally.failures {
+                group.summary.insert_str(0, "in a trial of the calibration: ");
+            }
+            runner.finish(&unit, record)?;
         }
         worker.collect_interrupted()?;
         print_progress(&format!(

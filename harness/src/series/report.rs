@@ -225,9 +225,7 @@ fn blocks(summary: &SeriesSummary, directory: &Path) -> Vec<ReportBlock> {
             |row: &&TrackedFailure| row.state == state && (row.is_news || state == Recurrence::Known);
         let items = summary.failures.iter().filter(is_shown).map(|row| {
             let mut line = format!("in {} of {}", row.failures, count(row.runs as usize, "run"));
-            if row.failures == 0 {
-                line = "in a trial of the calibration, or in the repetition of an earlier failure".to_owned();
-            } else if !row.group.signature.problem.is_of_system() {
+            if !row.group.signature.problem.is_of_system() {
                 // The runs without a result are not among those that a rate counts.
                 line = format!("in {}", count(row.failures as usize, "run"));
             } else if let Some(share) = rate(row.failures.min(row.runs) as usize, row.runs as usize) {

@@ -247,7 +247,7 @@ impl<'a> Worker<'a> {
             hits: is_hit.into(),
             leader_changes: summary.leader_changes,
             covered: covered(plan, evidence, &summary, &values),
-            client_hits: (plan.described.is_some() && plan.settings.bug.is_some())
+            client_hits: (plan.described.is_some() && plan.settings.bug.is_some() && expect.is_flaw())
                 .then(|| (is_hit && is_seen_by_clients(evidence)).into()),
             left_out: Some(plan.left_out.clone()),
             ..Tally::default()

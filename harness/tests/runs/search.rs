@@ -107,12 +107,15 @@ fn a_search_names_the_scenarios_that_it_has_run_and_the_rest() {
 #[apply(case)]
 #[ignore = "it needs a boot within its budget; runs every night"]
 fn a_run_that_the_budget_cuts_short_counts_for_what_it_has_shown() {
+    require(Needs::Steps);
     let scratch = Scratch::new("search-cut-short");
     let scenario = scratch.path().join("long.toml");
-    fs::write(&scenario, "[long]\nsteps = \"partition leader\\nwait 600\"").expect("the file is ours");
+    fs::write(&scenario, "[long]\nsteps = \"partition leader\\nwait 60000\"").expect("the file is ours");
     for (bug, status, cut_short) in [("", 2, 1), ("--bug no-check-quorum", 1, 0)] {
-        let command =
-            format!("test --scenario {} --nodes 3 --rate 20 --budget 20s --jobs 1 {bug}", scenario.display());
+        let command = format!(
+            "test --scenario {} --nodes 3 --mode stepped --budget 20s --jobs 1 {bug}",
+            scenario.display()
+        );
         let summary = run(&scratch.path().join("results"), &command, status);
         let case = &summary["cases"][0];
         assert!(case["cut_short"] == cut_short && case["covered"]["faults"]["partition"] == 1, "{case}");

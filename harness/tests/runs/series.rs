@@ -237,7 +237,7 @@ fn a_comparison_ends_when_it_has_its_answer_and_its_report_fits_the_terminal() {
     require(Needs::Steps);
     let place = Place::new("answer");
     place.write("away.toml", "[away]\nnodes = [3]\nsteps = '''partition follower\nwait 3'''");
-    let command = "compare --mode stepped --a pre-vote=off --b pre-vote=on --scenario away.toml --heartbeat 250ms --rate 5 --jobs 1";
+    let command = "compare --mode stepped --a pre-vote=off --b pre-vote=on --scenario away.toml --heartbeat 250ms --rate 20 --jobs 1";
     let words = format!("COLUMNS=80 {} {command}", env!("CARGO_BIN_EXE_harness"));
     let text =
         String::from_utf8(ends(place.start_as("env".as_ref(), &words), 0, "pre-vote=on avoided").stdout)

@@ -178,15 +178,11 @@ pub enum ClockChange {
 }
 
 /// Returns the size of the step of the time of day, for the effect of a fault; `None` unless all changes are steps.
-pub fn step_ms(changes: impl IntoIterator<Item = (Clock, ClockChange)>) -> Option<u64> {
+pub fn step_ms(changes: impl IntoIterator<Item = (Clock, ClockChange)>) -> Option<i64> {
     let mut size_ms = None;
     for (clock, change) in changes {
         let ClockChange::Step { offset_ns } = change else { return None };
-        size_ms = size_ms.max(Some(if clock == Clock::Realtime {
-            offset_ns.unsigned_abs() / 1_000_000
-        } else {
-            0
-        }));
+        size_ms = if clock == Clock::Realtime { Some(offset_ns / 1_000_000) } else { size_ms.or(Some(0)) };
     }
     size_ms
 }

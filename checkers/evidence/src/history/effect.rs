@@ -33,7 +33,7 @@ pub struct FaultEffect {
     /// If these clocks were stepped once and keep their rate: the size of the step of the time of day, in milliseconds of the
     /// nodes. It is 0 if only the monotonic clock was stepped, which makes timers expire at once.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub clock_step_ms: Option<u64>,
+    pub clock_step_ms: Option<i64>,
     /// Nodes whose disks fail, are full, are slow or return wrong data.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub faulty_disk: BTreeSet<NodeId>,

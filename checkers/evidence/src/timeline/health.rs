@@ -213,10 +213,12 @@ impl<'a> Health<'a> {
 fn windows(fault: &Disturbance, relies_on_clocks: bool, speed: Time) -> Vec<Window> {
     let whole = Window { from: fault.began, until: fault.ended.unwrap_or(Time::MAX) };
     let Some(step_ms) = fault.effect.clock_step_ms.filter(|_| !relies_on_clocks) else { return vec![whole] };
-    let step =
-        Window { until: fault.injected, ..whole }.extended(step_ms.saturating_mul(MILLISECOND) / speed);
-    let heal = Window { from: fault.healing.map_or(whole.until, |(began, _)| began), ..whole };
-    if step.until < heal.from { vec![step, heal] } else { vec![whole] }
+    // A jump forward fires timers at once. Only a jump back keeps them waiting.
+    let delay = |back_ms: i64| back_ms.max(0).unsigned_abs().saturating_mul(MILLISECOND) / speed;
+    let step = Window { until: fault.injected, ..whole }.extended(delay(step_ms.saturating_neg()));
+    let heal = Window { from: fault.healing.map_or(whole.until, |(began, _)| began), ..whole }
+        .extended(delay(step_ms));
+    if step.until < heal.from { vec![step, heal] } else { vec![Window { from: step.from, ..heal }] }
 }
 
 /// Returns for how long after its heal a packet or a sync that the fault has delayed may still be on its way.

@@ -225,6 +225,7 @@ fn values_are_shown_as_recorded() {
 
 /// No input may cause a panic, whatever the model and the shape of the values.
 #[test]
+#[ignore = "second tier"]
 fn no_combination_of_values_and_models_panics() {
     let values = [
         "nil",

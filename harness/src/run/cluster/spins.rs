@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use checkers::history::{Event, NodeId, Time};
 use nemesis::clock::FREE_COMPUTING;
@@ -63,7 +63,7 @@ impl SpinWatch {
         let shared = Arc::clone(&watcher);
         Ok(Self {
             watcher,
-            thread: Periodic::start("spin watch", PERIOD, Box::new(move |_| shared.lock().look()))?,
+            thread: Periodic::start("spin watch", PERIOD, Box::new(move |_| shared.lock().look(false)))?,
         })
     }
 
@@ -71,18 +71,24 @@ impl SpinWatch {
     pub(in crate::run) async fn finish(self, stop: &StopRequest) -> Vec<NodeId> {
         drop(self.thread);
         let mut watcher = Arc::into_inner(self.watcher).expect("the thread has ended").into_inner();
+        // A node whose processes come and go may neither sleep nor add up processor time.
+        let limit = Duration::from_millis(watcher.cluster.shared.plan.recovery_limit_ms).max(FREE_COMPUTING);
+        let deadline = Instant::now() + limit * checkers::overload::SLOWDOWN;
         loop {
-            watcher.look();
+            let is_last = stop.requested() || Instant::now() > deadline;
+            watcher.look(is_last);
             watcher.nodes.retain(|_, watched| watched.busy_since.is_some());
-            if watcher.nodes.is_empty() || !stop.sleep(SHORT_PERIOD).await {
+            if watcher.nodes.is_empty() || is_last {
                 return watcher.spinning;
             }
+            stop.sleep(SHORT_PERIOD).await;
         }
     }
 }
 
 impl Watcher {
-    fn look(&mut self) {
+    /// At the last look, a long computation is recorded although its limit has not passed.
+    fn look(&mut self, is_last: bool) {
         let plan = &self.cluster.shared.plan;
         let limit = Duration::from_millis(plan.recovery_limit_ms);
         let counts = self.cluster.observer().counts();
@@ -99,9 +105,13 @@ impl Watcher {
             // The stepper counts from the last pause of the node, and `/proc` from its start.
             let (began, cpu_before) =
                 *watched.busy_since.get_or_insert((now, if plan.stepped { Duration::ZERO } else { cpu }));
-            let cpu = cpu.saturating_sub(cpu_before);
+            let Some(cpu) = cpu.checked_sub(cpu_before) else {
+                // A busy process has ended.
+                watched.busy_since = None;
+                continue;
+            };
             let is_late = Duration::from_nanos(now - began) >= limit && cpu >= limit.max(FREE_COMPUTING);
-            if is_late && !self.spinning.contains(&node) {
+            if (is_late || is_last && cpu >= FREE_COMPUTING) && !self.spinning.contains(&node) {
                 self.spinning.push(node);
                 self.recorder.record_and_stop(|time| Event::Spin {
                     time,

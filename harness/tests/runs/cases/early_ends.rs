@@ -90,6 +90,15 @@ fn a_spin_in_real_time_is_not_blamed_on_the_machine() {
 
 #[apply(case)]
 #[ignore = "second tier"]
+fn a_spin_that_the_budget_cuts_short_is_not_green_and_keeps_its_record() {
+    let checkout = at_start("cut-spin", 2, "spin()");
+    let text =
+        checkout.run(2, &format!("{RESTART} --mode stepped --recovery-limit 600 --runs 1 --budget 60s"));
+    assert!(text.contains("possible spin") && text.contains("examples/crashes"), "{text}");
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
 fn a_long_computation_is_no_spin() {
     let checkout = at_start("computation", 2, "any(iter(lambda: time.process_time() > 12, None))");
     checkout.run(0, &format!("{RESTART} --mode stepped"));
