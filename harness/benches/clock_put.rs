@@ -93,14 +93,10 @@ fn puts(
     let network = harness::run::network(&plan, sandbox, None)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     runtime.block_on(async {
-        let cluster = harness::run::boot::boot(
-            &harness::plan::consent::Admitted::plan(plan.clone(), false)?,
-            &run,
-            network,
-            &ProgressView::new("drive", 0),
-            &StopRequest::default(),
-        )
-        .await?;
+        let admitted = harness::plan::consent::Admitted::plan(plan.clone(), false)?;
+        let cluster = harness::run::cluster::RunningCluster::new(&admitted, &run, network)?;
+        harness::run::boot::boot(&plan, &cluster, &ProgressView::new("drive", 0), &StopRequest::default())
+            .await?;
         let node = cluster.spec(NodeId(1));
         let mut client = cluster.system().client(node, plan.client_options());
         let mut times = Vec::new();

@@ -5,8 +5,6 @@ use std::time::SystemTime;
 
 use super::locations::Locations;
 use crate::error::Result;
-use crate::plan::Planner;
-use crate::plan::consent::Admitted;
 use crate::results::run_dir::date;
 use crate::series::suite::{Suite, cases};
 use crate::series::{self, Finished, Judging, SeriesOptions, Shard};
@@ -79,12 +77,7 @@ impl SeriesArgs {
             "in a guided search, whose runs differ",
             &[("--print-spec", cases.iter().any(|case| case.is_guided))],
         )?;
-        let mut texts = Vec::new();
-        for case in cases {
-            let planner = Planner::new(&Admitted::spec(case.spec, options.allows_programs)?, false)?;
-            texts.push(format!("# {}\n{}", case.name, planner.to_toml()));
-        }
-        super::print(&texts.join("\n")).map(|()| ExitCode::SUCCESS)
+        super::print(&series::specifications(&suite, options)?).map(|()| ExitCode::SUCCESS)
     }
 }
 

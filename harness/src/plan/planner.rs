@@ -526,7 +526,7 @@ impl Planner {
             match self.attempt(&more, scenarios) {
                 Ok(_) => chosen = more,
                 Err(error) => {
-                    refused.add(Omitted::Preference, &option.to_settings().join(","), error.message)
+                    refused.add(Omitted::Preference, &option.to_settings().join(","), error.message);
                 }
             }
         }

@@ -136,6 +136,16 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
     Err(Error::harness("the programs under test keep changing").help("test a copy of them"))
 }
 
+/// Returns the options of each case as TOML, with all defaults. It starts no cluster, and so uses only stored calibrations.
+pub(crate) fn specifications(suite: &Suite, options: &SeriesOptions) -> Result<String> {
+    let mut cases = Prepared::all(&suite.entries, suite.is_built_in, options)?;
+    let calibrator = Calibrator { results: &options.results, is_anew: false, is_over: &|| true };
+    calibrate(&mut cases, &suite.entries, &calibrator, options)?;
+    let text =
+        |prepared: &Prepared| Ok(format!("# {}\n{}", prepared.case.name, prepared.planner()?.to_toml()));
+    Ok(cases.iter().map(text).collect::<Result<Vec<_>>>()?.join("\n"))
+}
+
 /// Fixes all inputs of the plans. Returns the trials that have failed, which count against their cases.
 fn calibrate(
     cases: &mut [Prepared],

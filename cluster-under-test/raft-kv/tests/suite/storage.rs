@@ -237,7 +237,7 @@ fn a_vote_outlives_its_segment_but_not_its_term() {
         ([vote(4, 3), entries(1..=1, 4), installed(2, 5)], None),
     ] {
         after_rotations(&writes, |opened| {
-            assert_eq!(opened.recovered.hard_state, HardState { term: 5, vote: kept })
+            assert_eq!(opened.recovered.hard_state, HardState { term: 5, vote: kept });
         });
     }
 }
