@@ -192,7 +192,10 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         self.faults.begin_script(script);
         // The counters at the last step other than `wait`.
         let mut before = self.faults.injector.counts();
+        // The counters at the first of the last faults in a row. On a slow machine, a successor can be there before the second.
+        let mut before_faults = None;
         for step in &script.steps {
+            let before_earlier_faults = before_faults.take();
             let missed = if matches!(step, Step::Optional(_)) { Source::Waived } else { Source::Expired };
             match step.unmarked() {
                 Step::Inject(injection) => {
@@ -202,6 +205,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
                         faults.nodes_of(&injection.target) != Err(TargetError::NoLeader)
                     })?;
                     before = self.faults.injector.counts();
+                    before_faults = before_earlier_faults.or_else(|| Some(before.clone()));
                     self.faults.inject(injection)?;
                     self.note_leader_loss();
                 }
@@ -213,6 +217,9 @@ impl<'a, I: Injector> Nemesis<'a, I> {
                 Step::Move(step) => self.conduct(step, missed)?,
                 Step::Optional(_) => unreachable!("a step has at most one mark"),
                 Step::Until(condition, limit_ms) => {
+                    if let Condition::Counted { counter: "successors" | "successor_writes", .. } = condition {
+                        before = before_earlier_faults.unwrap_or(before);
+                    }
                     self.until(condition, *limit_ms, &before, missed)?;
                     self.faults.draws += 1;
                     before = self.faults.injector.counts();
