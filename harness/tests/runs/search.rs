@@ -42,6 +42,7 @@ fn a_fault_on_the_leader_waits_for_its_successor_on_fast_clocks() {
     assert!(history.contains("successor, after"), "{}", shown(&output));
     let evidence = read_evidence(&recorded).expect("it can be read").0;
     assert!(checkers::counters(&evidence)["leader_changes"] >= 1);
+    assert!(evidence.expectations.recovery_limit_ms < plan.recovery_limit_ms, "the checkers get real times");
 }
 
 #[apply(case)]

@@ -45,6 +45,7 @@ tests!(
     every_impairment_is_tested,
     connections_have_the_tcp_parameters_of_the_network,
     slow_tcp_is_installed_only_if_the_kernel_shows_it,
+    the_heal_of_a_delay_leaves_a_partition_in_force,
     a_partition_heals_over_a_link_with_a_ramped_delay,
     two_impairments_on_a_link_take_effect_together,
     connections_continue_after_a_partition,
@@ -350,6 +351,14 @@ fn connections_have_the_tcp_parameters_of_the_network(sandbox: &Sandbox) {
         .expect("every kernel has reno");
     let state = network.connect(N1).expect("the link is open");
     assert_eq!((state.congestion.as_str(), state.window, state.rto.as_secs()), ("reno", 77, 5));
+}
+
+fn the_heal_of_a_delay_leaves_a_partition_in_force(sandbox: &Sandbox) {
+    let mut nodes = Nodes::new(sandbox, 2);
+    let (_, mut delay) = injected(&mut nodes, "delay:delay_ms=5:direction=both", &[1]);
+    let (_, partition) = injected(&mut nodes, "partition", &[1]);
+    let receipt = crate::common::healed_with_others(&mut nodes, &mut delay, &partition);
+    assert_outcome(&receipt, Outcome::Installed, "stays affected by other faults");
 }
 
 fn slow_tcp_is_installed_only_if_the_kernel_shows_it(sandbox: &Sandbox) {
