@@ -36,12 +36,12 @@ pub(super) fn limit(evidence: &Evidence) -> Time {
 /// Adds an anomaly for each member and period in which it did not advance. Returns how many of these pairs were judged.
 pub(super) fn judge<'a>(evidence: &'a Evidence, anomalies: &mut Anomalies<'a>) -> usize {
     let history = &evidence.history;
-    // A history that ends earlier may lack a fault whose injection was in progress.
-    let (Some(began), Some(healed)) =
-        (history.phase_start(Phase::Drive), history.phase_start(Phase::Recovery))
+    let Some(began) =
+        history.phase_start(Phase::Drive).filter(|_| super::conditions::has_all_faults(evidence))
     else {
         return 0;
     };
+    let healed = history.phase_start(Phase::Recovery).unwrap_or(history.last_time());
     // A link or a disk that is still faulty after its heal can keep any node behind.
     if history.incidents().iter().any(|(_, event)| receipts::failed_heal(event).is_some()) {
         return 0;

@@ -19,10 +19,14 @@ pub(super) const SECOND: Time = 1000 * MILLISECOND;
 /// The minimum slack of a run on real processes: a machine that stands still for a third of it is [noticed](Conditions::is_steady).
 const REAL_SLACK_MIN: Time = 10 * SECOND;
 
-/// A history that ends before the recovery phase may lack the fault that explains a later line of a trace.
+/// A history that ends before the final heal may lack the fault that explains a later line of a trace. A run that is cut short
+/// still records that heal, although it has no recovery phase.
 pub(super) fn has_all_faults(evidence: &Evidence) -> bool {
     let has = |phase| evidence.history.phase_start(phase).is_some();
-    has(Phase::Recovery) || !has(Phase::Drive)
+    let is_final_heal = |event: &Event| matches!(event, Event::Fault { fault, .. } if fault == "heal");
+    has(Phase::Recovery)
+        || !has(Phase::Drive)
+        || evidence.history.incidents().iter().any(|(_, event)| is_final_heal(event))
 }
 
 /// The timing and the faults of a run. The steps are computed when they are first needed.
