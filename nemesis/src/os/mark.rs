@@ -7,8 +7,6 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 
 use nix::sys::resource::{Resource, setrlimit};
-use procfs_core::FromRead;
-use procfs_core::process::{LimitValue, Limits};
 
 /// The lowest byte of a mark is the number of a node. A limit can only be lowered, so the sandbox has the highest value.
 const WHOLE_SANDBOX: u64 = 0xff;
@@ -34,8 +32,10 @@ impl ProcessMark {
 
     /// Whether the process with this pid in `/proc` has the mark. A zombie still has it.
     pub(super) fn is_on(self, number: i32) -> bool {
-        let limit =
-            Limits::from_file(format!("/proc/{number}/limits")).map(|all| all.max_file_locks.hard_limit);
-        matches!(limit, Ok(LimitValue::Value(mark)) if mark == self.0 || mark | WHOLE_SANDBOX == self.0)
+        // Each kill and each pause asks this many times for every process of the machine. Parsing all limits would take seconds.
+        let limits = std::fs::read_to_string(format!("/proc/{number}/limits")).unwrap_or_default();
+        let columns = limits.lines().find_map(|line| line.strip_prefix("Max file locks"));
+        let hard = columns.and_then(|columns| columns.split_ascii_whitespace().nth(1)?.parse::<u64>().ok());
+        hard.is_some_and(|mark| mark == self.0 || mark | WHOLE_SANDBOX == self.0)
     }
 }
