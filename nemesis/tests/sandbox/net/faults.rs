@@ -355,9 +355,9 @@ fn connections_have_the_tcp_parameters_of_the_network(sandbox: &Sandbox) {
 
 fn the_heal_of_a_delay_leaves_a_partition_in_force(sandbox: &Sandbox) {
     let mut nodes = Nodes::new(sandbox, 2);
-    let (_, mut delay) = injected(&mut nodes, "delay:delay_ms=5:direction=both", &[1]);
+    let (_, mut delay) = injected(&mut nodes, "delay:delay_ms=10:jitter_ms=0:direction=both", &[1]);
     let (_, partition) = injected(&mut nodes, "partition", &[1]);
-    let receipt = crate::common::healed_with_others(&mut nodes, &mut delay, &partition);
+    let receipt = healed_with_others(&mut nodes, &mut delay, &partition);
     assert_outcome(&receipt, Outcome::Installed, "stays affected by other faults");
 }
 
