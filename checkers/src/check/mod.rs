@@ -8,7 +8,7 @@ use evidence::restorations::{Restored, restorations, view};
 
 use crate::explain::{cause, diagnosis};
 use crate::finding::{
-    Budget, Checker, Clusters, Doubt, Finding, Symptom, UnknownReason, Verdict, exceptions,
+    Budget, Checker, Clusters, Concern, Doubt, Finding, UnknownReason, Verdict, exceptions,
 };
 
 use crate::{client, coverage, linearizable, liveness, raft};
@@ -116,6 +116,7 @@ pub fn completed(evidence: &Evidence, mut findings: Vec<Finding>) -> Vec<Finding
         diagnosis::order(evidence, &mut findings, [one.name, other.name]);
     }
     diagnosis::refine_kinds(evidence, &mut findings);
+    diagnosis::locate(evidence, &mut findings);
     cause::add(evidence, &mut findings);
     findings.into_iter().map(Finding::escaped).collect()
 }
@@ -158,10 +159,10 @@ fn discount_outages(evidence: &Evidence, findings: &mut [Finding]) {
         return;
     };
     for finding in findings {
-        if finding.verdict() != Verdict::Invalid || !finding.symptom.depends_on_heals() {
+        if finding.verdict() != Verdict::Invalid || !finding.concern.depends_on_heals() {
             continue;
         }
-        let is_outage = finding.symptom == Symptom::Outage;
+        let is_outage = finding.concern == Concern::Outage;
         finding.anomalies.retain(|anomaly| {
             is_outage && diagnosis::completed_at(evidence, anomaly).is_some_and(|at| at < failed_at)
         });
@@ -192,7 +193,7 @@ mod tests {
         };
         let header = Header { origin_ns: 0, system: "test".into(), workload: "register".into(), seed: 0 };
         let mut findings = [&liveness::recovery::CHECKER, &linearizable::CHECKER].map(|checker| Finding {
-            symptom: checker.symptom,
+            concern: checker.concern,
             anomalies: vec![Anomaly::new(AnomalyKind::NodeDidNotRecover, Vec::new(), Vec::new())],
             ..Finding::default()
         });

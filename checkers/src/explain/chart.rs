@@ -18,7 +18,7 @@ use serde::Serialize;
 use crate::explain::AnomalyCase;
 use crate::explain::counterexample::{Counterexample, describe};
 use crate::explain::diagnosis::Diagnosis;
-use crate::finding::{Finding, Symptom, Verdict};
+use crate::finding::{Concern, Finding, Verdict};
 
 /// The maximum number of characters of a text. Values from a history can be megabytes long.
 const TEXT_MAX: usize = 300;
@@ -182,7 +182,7 @@ impl Chart {
         // Nodes report their states after the last event of the history.
         let last = history.last_time().max(case.as_ref().map_or(0, |case| case.until));
         // The states are compared only at the end, so they may have diverged at any time.
-        let is_timeless = invalid.is_some_and(|finding| finding.symptom == Symptom::DifferenceAtTheEnd);
+        let is_timeless = invalid.is_some_and(|finding| finding.concern == Concern::DifferenceAtTheEnd);
         let period = case
             .as_ref()
             .filter(|_| !is_timeless)

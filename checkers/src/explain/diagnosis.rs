@@ -19,7 +19,7 @@ use evidence::text::{count, names, seconds};
 use serde::Serialize;
 
 use crate::explain::{AnomalyCase, PERIOD_MAX_NS};
-use crate::finding::{Anomaly, AnomalyKind, Finding, Stall, Suspect, Symptom, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Concern, Finding, Stall, Suspect, Verdict};
 
 /// Maximum number of nodes whose lost data the sentence about a power loss describes.
 const LOSSES_MAX: usize = 2;
@@ -57,7 +57,7 @@ impl Diagnosis {
         let mut invalid = findings.iter().filter(|finding| finding.verdict() == Verdict::Invalid);
         let first = invalid.next()?;
         let others = invalid.map(|finding| (finding.checker.clone(), finding.summary.clone())).collect();
-        let (checker, symptom) = (first.checker.clone(), first.symptom);
+        let (checker, concern) = (first.checker.clone(), first.concern);
         let Some(anomaly) = first.anomalies.first() else {
             let (title, cause, errors) = (first.summary.clone(), sentence(&first.summary), Vec::new());
             return Some(Self { checker, title, cause, fault: None, errors, event: None, others });
@@ -67,18 +67,18 @@ impl Diagnosis {
         let event = case.event_at(anomaly.at);
         let at = event.as_ref().map_or_else(|| evidence.history.last_time(), |event| event.at);
         let mut nodes = case.involved();
-        if nodes.is_empty() || symptom == Symptom::Outage {
+        if nodes.is_empty() || concern == Concern::Outage {
             nodes.clone_from(&evidence.expectations.nodes);
         }
         let faults = likely_faults(evidence, &case, first, &nodes, at);
         // States are compared only now and then, so any earlier restart can be the cause.
-        let is_timeless = symptom == Symptom::OutOfBounds
-            || (symptom == Symptom::DifferenceAtTheEnd
+        let is_timeless = concern == Concern::OutOfBounds
+            || (concern == Concern::DifferenceAtTheEnd
                 && faults.iter().all(|fault| fault.effect.lost_unsynced.is_empty()));
         let fault = match &faults[..] {
             _ if is_timeless => all_faults(&case.faults),
             // This checker reports only events that no fault explains.
-            _ if symptom == Symptom::NeedlessElection => None,
+            _ if concern == Concern::NeedlessElection => None,
             [] => None,
             faults => Some(faults_sentence(&case, faults)),
         };
@@ -88,10 +88,10 @@ impl Diagnosis {
             &nodes,
             from,
             at.max(case.stall.map_or(0, |stall| stall.until)),
-            symptom,
+            concern,
         ));
         if let Some(Stall { node: Some(node), from, .. }) =
-            case.stall.filter(|_| symptom == Symptom::NoRecovery)
+            case.stall.filter(|_| concern == Concern::NoRecovery)
         {
             errors.insert(0, format!("The last progress of {node} was at {}.", seconds(from)));
         }
@@ -109,8 +109,8 @@ impl Diagnosis {
         {
             errors.push(format!("The system relies on a limited drift of its clocks, which {} has not kept; this violation may need that drift.", skew.fault));
         }
-        if symptom.is_failure() {
-            errors.extend(client_error(evidence, &nodes, symptom, case.first_event()));
+        if concern.is_failure() {
+            errors.extend(client_error(evidence, &nodes, concern, case.first_event()));
         }
         let replaced_leader =
             if anomaly.kind == AnomalyKind::StaleRead { case.replaced_leader() } else { None };
@@ -142,7 +142,7 @@ fn node_error(
     nodes: &[NodeId],
     from: Time,
     until: Time,
-    symptom: Symptom,
+    concern: Concern,
 ) -> Option<String> {
     let errors = evidence.history.incidents().iter().filter_map(|(_, event)| match event {
         Event::NodeError { time, node, panic, text } if *panic || is_logged_error(text) => {
@@ -154,20 +154,20 @@ fn node_error(
         _ => None,
     });
     // A later error may describe a failure, but it cannot have caused a wrong answer.
-    let period = from..=until.saturating_add(if symptom.is_failure() { ERROR_DELAY_NS } else { 0 });
+    let period = from..=until.saturating_add(if concern.is_failure() { ERROR_DELAY_NS } else { 0 });
     let (panic, time, node, text) =
         errors.filter(|(_, time, node, _)| period.contains(time) && nodes.contains(node)).max()?;
     let (what, quote) = (if panic { "Panic" } else { "Last error" }, printable(text, QUOTE_CHARS));
-    (!(panic && symptom == Symptom::Crash))
+    (!(panic && concern == Concern::Crash))
         .then(|| format!("{what} of {node}, at {}: {quote}", seconds(time)))
 }
 
 /// Quotes the most frequent error that the clients of the nodes received since the failure began.
-fn client_error(evidence: &Evidence, nodes: &[NodeId], symptom: Symptom, began: Time) -> Option<String> {
+fn client_error(evidence: &Evidence, nodes: &[NodeId], concern: Concern, began: Time) -> Option<String> {
     let healed = evidence.history.phase_start(Phase::Recovery);
-    let period = match (symptom, healed) {
-        (Symptom::NoRecovery, Some(healed)) => healed..Time::MAX,
-        (Symptom::Outage, Some(healed)) => began..healed,
+    let period = match (concern, healed) {
+        (Concern::NoRecovery, Some(healed)) => healed..Time::MAX,
+        (Concern::Outage, Some(healed)) => began..healed,
         _ => began..Time::MAX,
     };
     let mut errors = BTreeMap::<&str, usize>::new();
@@ -185,6 +185,20 @@ fn client_error(evidence: &Evidence, nodes: &[NodeId], symptom: Symptom, began: 
         count(times, "time"),
         printable(reason, QUOTE_CHARS)
     ))
+}
+
+/// Adds the extent to each violation and death.
+pub(crate) fn locate(evidence: &Evidence, findings: &mut [Finding]) {
+    for finding in findings {
+        for anomaly in finding.anomalies.iter_mut().filter(|anomaly| anomaly.kind.is_symptom()) {
+            let mut extent = AnomalyCase::new(evidence, anomaly).extent(anomaly);
+            // States are compared only now and then, so they may have diverged at any time.
+            if finding.concern == Concern::DifferenceAtTheEnd {
+                extent.onset_ns = 0;
+            }
+            anomaly.extent = Some(extent);
+        }
+    }
 }
 
 /// Puts the findings of two checkers in causal order: the violation that happened first is the cause.
@@ -225,16 +239,16 @@ pub(crate) fn refine_kinds(evidence: &Evidence, findings: &mut [Finding]) {
 fn likely_faults<'a>(
     evidence: &Evidence,
     case: &'a AnomalyCase<'_>,
-    &Finding { symptom, suspect, .. }: &Finding,
+    &Finding { concern, suspect, .. }: &Finding,
     nodes: &[NodeId],
     at: Time,
 ) -> Vec<&'a Disturbance> {
     let size = evidence.expectations.nodes.len();
     let depends_on_disk = suspect == Some(Suspect::LostData);
-    let (from, at) = match (case.period_from_onset(), symptom) {
+    let (from, at) = match (case.period_from_onset(), concern) {
         (Some(period), _) if case.stall.is_some() => period,
         (Some((from, _)), _) => (from, at),
-        (None, Symptom::DifferenceAtTheEnd) => (0, at),
+        (None, Concern::DifferenceAtTheEnd) => (0, at),
         (None, _) => (case.first_event().max(at.saturating_sub(PERIOD_MAX_NS)), at),
     };
     let replaced = case.last_replaced(from, at);
@@ -259,7 +273,7 @@ fn likely_faults<'a>(
         let is_active = fault.ended.is_none_or(|ended| ended >= at);
         // A compaction affects the watches on all nodes.
         let concerns_nodes = fault.nodes.iter().any(concerns)
-            || (symptom == Symptom::WrongEvents && !effect.compacting.is_empty());
+            || (concern == Concern::WrongEvents && !effect.compacting.is_empty());
         let cut_off = |node: &NodeId| effect.cut.iter().filter(|(_, to)| to == node).count();
         let cuts_links = effect.cut.iter().any(|(from, to)| concerns(from) && concerns(to))
             || nodes.iter().any(|node| cut_off(node) > 0 && 2 * cut_off(node) >= size);
@@ -272,14 +286,14 @@ fn likely_faults<'a>(
     let earlier = case
         .faults
         .iter()
-        .filter(|fault| fault.began <= at && !(fault.is_death() && symptom == Symptom::Crash));
+        .filter(|fault| fault.began <= at && !(fault.is_death() && concern == Concern::Crash));
     let mut ranked = earlier.filter_map(|fault| Some((relevance(&fault)?, fault))).collect::<Vec<_>>();
     let last = ranked.last().map(|(_, fault)| *fault);
     ranked.retain(|(_, fault)| fault.touches(from, at));
     ranked.sort_by_key(|(relevance, _)| Reverse(*relevance));
     let mut faults = ranked.into_iter().map(|(_, fault)| fault).collect::<Vec<_>>();
     // A node can fail long after its last fault was healed.
-    if faults.is_empty() && (symptom.is_failure() || case.stall.is_some()) {
+    if faults.is_empty() && (concern.is_failure() || case.stall.is_some()) {
         faults.extend(last);
     }
     faults

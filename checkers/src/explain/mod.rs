@@ -16,7 +16,7 @@ use evidence::{Evidence, TraceCoverage};
 
 use crate::explain::counterexample::{CoreEvent, CoreOperation, Counterexample};
 use crate::explain::diagnosis::Diagnosis;
-use crate::finding::{Anomaly, AnomalyKind, Checker, Finding, Stall, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Checker, Extent, Finding, Harm, Stall, Verdict};
 
 pub(crate) mod cause;
 pub mod chart;
@@ -249,6 +249,32 @@ impl<'a> AnomalyCase<'a> {
             return stall.node.map_or_else(|| self.evidence.expectations.nodes.clone(), |node| vec![node]);
         }
         self.events().filter_map(|event| event.node).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// Returns where and when the anomaly occurred.
+    fn extent(&self, anomaly: &Anomaly) -> Extent {
+        let mut onset_ns = self.events().map(|event| event.at).min().unwrap_or(0);
+        let shown_by = self.event_at(anomaly.at).and_then(|event| event.node);
+        let mut nodes = self.involved();
+        if let Some(stall) = self.stall {
+            onset_ns = stall.from;
+        } else if let (Some(at), Some(node)) = (anomaly.at, shown_by) {
+            // One step of one node is wrong, and the earlier events only prove that. But what a node lacks after a restart,
+            // it lost when it went down.
+            let restart = self
+                .faults
+                .iter()
+                .rfind(|fault| fault.effect.down.contains(&node) && (onset_ns..=at).contains(&fault.began));
+            if anomaly.kind.harm() == Harm::State {
+                onset_ns = restart.map_or(at, |fault| fault.began);
+            }
+            nodes = vec![node];
+        }
+        if nodes.is_empty() {
+            nodes.clone_from(&self.evidence.expectations.nodes);
+        }
+        nodes.sort_by_key(|node| Some(*node) != shown_by);
+        Extent { nodes, onset_ns, proven_ns: self.until }
     }
 
     /// Returns the leaders between two times, by term.

@@ -26,7 +26,7 @@ pub struct Checker {
     /// The field of `[settings]` that a system without a trace must state.
     pub(crate) setting: Option<StatedSetting>,
     pub(crate) clusters: Clusters,
-    pub(crate) symptom: Symptom,
+    pub(crate) concern: Concern,
     pub(crate) suspect: Option<Suspect>,
     pub(crate) judge: fn(&Evidence, Budget) -> Finding,
 }
@@ -47,7 +47,7 @@ pub(crate) enum Clusters {
 /// What a violation looks like. It determines which faults and errors the diagnosis names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the name of each variant is its description")]
-pub enum Symptom {
+pub enum Concern {
     #[default]
     WrongResult,
     WrongEvents,
@@ -59,7 +59,7 @@ pub enum Symptom {
     Outage,
 }
 
-impl Symptom {
+impl Concern {
     /// Returns whether nodes do not work, as opposed to giving wrong results.
     pub(crate) fn is_failure(self) -> bool {
         matches!(self, Self::Crash | Self::NoRecovery | Self::Outage)
@@ -97,7 +97,7 @@ impl Checker {
             needs_times: false,
             setting: None,
             clusters: Clusters::Together,
-            symptom: Symptom::WrongResult,
+            concern: Concern::WrongResult,
             suspect: None,
             judge,
         }
@@ -134,7 +134,7 @@ impl Checker {
             None if self.needs_times && gaps::in_logs(evidence).is_some() => {
                 Finding::skipped("a log is late or silent")
             }
-            None if self.symptom.depends_on_heals() && gaps::real_time(evidence).is_some() => {
+            None if self.concern.depends_on_heals() && gaps::real_time(evidence).is_some() => {
                 Finding::skipped("a timer did not follow the speed")
             }
             None => judge(evidence, budget),
@@ -146,6 +146,6 @@ impl Checker {
             finding = finding.without(self.promise(), &missing);
         }
         finding.not_checked.iter_mut().for_each(|promise| self.name.clone_into(&mut promise.checker));
-        Finding { checker: self.name.to_owned(), symptom: self.symptom, suspect: self.suspect, ..finding }
+        Finding { checker: self.name.to_owned(), concern: self.concern, suspect: self.suspect, ..finding }
     }
 }

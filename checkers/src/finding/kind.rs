@@ -9,23 +9,21 @@ use serde::{Deserialize, Serialize};
 
 /// A kind of anomaly. Its name in files and on the command line is the variant in kebab case: `stale-read`. To reword a
 /// title, change [`AnomalyKind::title`] and keep the name.
+///
+/// The section of a kind decides what can follow from it in a [failure](super::failures). Add a new kind at the end of its section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray)]
 #[serde(rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "the name of each variant is its description")]
 pub enum AnomalyKind {
-    // The rules of Raft, which the traces of the nodes show.
+    // Damaged state: the rules of Raft, which the traces of the nodes show.
     RequestAppliedTwice,
     DifferentStatesAfterTheSameIndex,
     VoteWithoutACandidate,
-    TermWithoutACandidate,
     VoteForAnOutdatedLog,
     LeaderWithoutAMajority,
-    TransferToANodeThatIsBehind,
-    FollowerDoesNotCatchUp,
     DifferentEntriesAppliedAtTheSameIndex,
     EntriesOfDifferentTermsCommittedAtTheSameIndex,
     AppliedOutOfOrder,
-    LeaderWithoutAQuorum,
     ElectedTwiceInOneTerm,
     TwoLeadersInOneTerm,
     LatestConfigurationNotInUse,
@@ -33,10 +31,6 @@ pub enum AnomalyKind {
     MembershipChangedBeforeThePreviousChangeWasCommitted,
     MembershipChangedBeforeAnEntryOfTheTermWasCommitted,
     RemovedConfigurationStillInUse,
-    NewLeaderAppendedNoNoOp,
-    ReadBeforeAnEntryOfTheTermWasCommitted,
-    ReadOfAnOlderStateAfterARestart,
-    LeaseReadAfterALeadershipTransfer,
     CommittedBeforeAMajorityHadItOnDisk,
     LeaderCommittedAnEntryOfAnEarlierTerm,
     FollowerCommittedAnEntryThatNoLeaderHadCommitted,
@@ -51,8 +45,6 @@ pub enum AnomalyKind {
     CommitIndexDecreased,
     DurableEntriesLost,
     DurableSnapshotLost,
-    ReadWithoutAQuorum,
-    LeaseForgottenAtARestart,
     CommittedEntryRemoved,
     EntryRemovedWithoutAConflict,
     ReplacedEntriesKeptAfterASnapshot,
@@ -60,17 +52,6 @@ pub enum AnomalyKind {
     TermsDecreaseInALog,
     DifferentEntriesWithTheSameIndexAndTerm,
     LogsDifferBeforeACommonEntry,
-    CampaignWithoutPreVote,
-    CampaignWithStalePreVotes,
-    CampaignWithoutAPreVoteMajority,
-    PreVoteGrantedDespiteALeader,
-    PreVoteRefusedWithoutALeader,
-    PreVoteResetsTheElectionTimer,
-    PreCandidateMissesANewerTerm,
-    TermJump,
-    StepDownWithoutACause,
-    ElectionTimeoutWithoutACause,
-    CampaignAgainstAWorkingLeader,
     LeaderWithoutACommittedEntry,
     DifferentMembers,
     WrongMembers,
@@ -82,56 +63,58 @@ pub enum AnomalyKind {
     VoteSentBeforeItWasDurable,
     TwoVotesInOneTerm,
 
-    // Registers, lists and other objects.
-    StaleRead,
+    // Damaged state: the data, as clients see it.
     LostWrite,
+    LostUpdate,
+    LostElement,
+    LostAddition,
+    DuplicateElement,
+    UpdatesNotLinearizable,
+    WriteMissingAfterARestoration,
+    OperationRepeatedInTheLog,
+    IncompatibleOrder,
+
+    // Wrong answers: the rules of Raft for reads.
+    NewLeaderAppendedNoNoOp,
+    ReadBeforeAnEntryOfTheTermWasCommitted,
+    ReadOfAnOlderStateAfterARestart,
+    LeaseReadAfterALeadershipTransfer,
+    ReadWithoutAQuorum,
+    LeaseForgottenAtARestart,
+
+    // Wrong answers: registers, lists and other objects.
+    StaleRead,
     StaleReadOrLostWrite,
     ValueFromNowhere,
     AbortedRead,
     ReadFromTheFuture,
-    LostUpdate,
     NotLinearizable,
     NotSequential,
-    UpdatesNotLinearizable,
     ReadTooOld,
     ImpossibleRead,
-    WriteMissingAfterARestoration,
     TwoLeadersAtTheSameTime,
     LeaseEndedEarly,
-    OperationRepeatedInTheLog,
     FailedOperationInTheLog,
     RejectedRequestAcknowledgedLater,
     AcknowledgementContradictedLater,
 
-    // Sets, counters and queues.
-    DuplicateElement,
+    // Wrong answers: sets, counters and queues.
     FailedAddition,
     ElementFromNowhere,
-    LostElement,
     ContradictingReads,
     AdditionsOutOfOrder,
     ValueTooLow,
     ValueTooHigh,
-    LostAddition,
     ImpossibleValue,
     DequeueFromTheFuture,
     FailedEnqueue,
     WrongOrder,
     QueueNotEmpty,
 
-    // Watches.
-    LostEvent,
-    DuplicatedEvent,
-    EventsOutOfOrder,
-    EventBeforeTheRequestedRevision,
-    DifferentEventsAtOneRevision,
-    EventWithoutAnUpdate,
-
-    // Transactions. The cycles have the names of Adya and of Elle.
+    // Wrong answers: transactions. The cycles have the names of Adya and of Elle.
     InternalInconsistency,
     FutureRead,
     IntermediateRead,
-    IncompatibleOrder,
     ReorderedAppends,
     G0,
     G1c,
@@ -139,22 +122,54 @@ pub enum AnomalyKind {
     GNonadjacent,
     G2Item,
 
-    // Liveness.
+    // The events of watches.
+    LostEvent,
+    DuplicatedEvent,
+    EventsOutOfOrder,
+    EventBeforeTheRequestedRevision,
+    DifferentEventsAtOneRevision,
+    EventWithoutAnUpdate,
+
+    // Timers, and other rules on which safety does not depend.
+    LeaderWithoutAQuorum,
+    TransferToANodeThatIsBehind,
+    TermWithoutACandidate,
+    CampaignWithoutPreVote,
+    CampaignWithStalePreVotes,
+    CampaignWithoutAPreVoteMajority,
+    PreVoteGrantedDespiteALeader,
+    PreVoteRefusedWithoutALeader,
+    PreVoteResetsTheElectionTimer,
+    PreCandidateMissesANewerTerm,
+
+    // Needless elections.
+    TermJump,
+    StepDownWithoutACause,
+    ElectionTimeoutWithoutACause,
+    CampaignAgainstAWorkingLeader,
+
+    // Crashes. An exit without a crash only makes the verdict unknown.
     NodePanicked,
     NodeCrashed,
     NodeSpins,
+    NodeExitedWithoutACrash,
 
+    // A node that lags.
+    FollowerDoesNotCatchUp,
     NodeDidNotRecover,
     NodeDidNotRecoverInTime,
+
+    // Outages.
     WritesDidNotRecover,
     WritesDidNotRecoverInTime,
     NoServiceByAConnectedMajority,
     UnavailableForTooLong,
+
+    // The bounds of a scenario.
     OutOfBounds,
 
     // The details of a verdict that is unknown.
     Undecided,
-    NodeExitedWithoutACrash,
     WhatTheRunExercised,
 }
 
@@ -165,21 +180,6 @@ impl AnomalyKind {
     /// Returns false for the details of an unknown verdict.
     pub fn is_violation(self) -> bool {
         !matches!(self, Self::Undecided | Self::NodeExitedWithoutACrash | Self::WhatTheRunExercised)
-    }
-
-    /// Returns whether a node or the cluster made no progress within a time limit.
-    pub fn is_lack_of_progress(self) -> bool {
-        matches!(
-            self,
-            Self::FollowerDoesNotCatchUp
-                | Self::NodeSpins
-                | Self::NodeDidNotRecover
-                | Self::NodeDidNotRecoverInTime
-                | Self::WritesDidNotRecover
-                | Self::WritesDidNotRecoverInTime
-                | Self::NoServiceByAConnectedMajority
-                | Self::UnavailableForTooLong
-        )
     }
 
     /// Returns the kind in a few words.

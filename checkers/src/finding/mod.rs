@@ -9,6 +9,7 @@
 
 mod builder;
 mod checker;
+mod failure;
 mod kind;
 mod verdict;
 
@@ -22,7 +23,9 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use builder::FindingBuilder;
 pub(crate) use checker::Clusters;
-pub use checker::{Checker, Suspect, Symptom};
+pub use checker::{Checker, Concern, Suspect};
+pub(crate) use failure::Harm;
+pub use failure::{Extent, Symptom, failures};
 pub use kind::AnomalyKind;
 pub use verdict::{Doubt, Opportunities, UnknownReason, Verdict, verdict};
 
@@ -53,9 +56,9 @@ pub struct Finding {
     /// The number of anomalies, including those that are not in the list.
     #[serde(skip)]
     pub total: usize,
-    /// The symptom that the checker looks for.
+    /// What the checker looks for.
     #[serde(skip)]
-    pub symptom: Symptom,
+    pub concern: Concern,
     /// The kind of fault that the checker suspects.
     #[serde(skip)]
     pub suspect: Option<Suspect>,
@@ -87,6 +90,9 @@ pub struct Anomaly {
     pub text: Vec<String>,
     /// The events that prove the anomaly.
     pub events: Vec<EventRef>,
+    /// Where and when it occurred. [`completed`](crate::completed) derives this from the events.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub extent: Option<Extent>,
     /// The time that the first line of the text mentions, if it mentions the time of the violation.
     #[serde(skip)]
     pub(crate) at: Option<Time>,
@@ -109,7 +115,21 @@ pub struct Stall {
 impl Anomaly {
     /// Creates an anomaly with the title of its kind. The first line of `text` must be understandable on its own.
     pub fn new(kind: AnomalyKind, text: Vec<String>, events: Vec<EventRef>) -> Anomaly {
-        Anomaly { kind, identity: String::new(), title: kind.title(), text, events, at: None, stall: None }
+        Anomaly {
+            kind,
+            identity: String::new(),
+            title: kind.title(),
+            text,
+            events,
+            extent: None,
+            at: None,
+            stall: None,
+        }
+    }
+
+    /// Returns the time at which its proof was complete.
+    pub fn proven(&self) -> Option<Time> {
+        self.extent.as_ref().map(|extent| extent.proven_ns)
     }
 
     /// Returns the title and the first line of the text.

@@ -17,14 +17,14 @@ use evidence::history::{Event, History, Source, is_update};
 use evidence::text::{count, seconds};
 use evidence::{Evidence, MajorityService, TimeLimit};
 
-use crate::finding::{Budget, Checker, Doubt, Finding, Opportunities, Suspect, Symptom, UnknownReason};
+use crate::finding::{Budget, Checker, Concern, Doubt, Finding, Opportunities, Suspect, UnknownReason};
 use crate::liveness::service::Service;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "availability",
     about: "a connected majority serves clients within a few election timeouts, whatever happens to the other nodes",
     promise: Some("a connected majority serves clients"),
-    symptom: Symptom::Outage,
+    concern: Concern::Outage,
     suspect: Some(Suspect::SkewedClock),
     ..Checker::new(check)
 };

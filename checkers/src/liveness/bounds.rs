@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 
 use crate::client::lost_writes;
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, Symptom, UnknownReason,
+    Anomaly, AnomalyKind, Budget, Checker, Concern, Doubt, Finding, Opportunities, UnknownReason,
 };
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "bounds",
     about: "the run stays within the limits of its scenario, such as the rise of the term or the number of leader changes",
     applies: |evidence| !evidence.expectations.bounds.is_empty(),
-    symptom: Symptom::OutOfBounds,
+    concern: Concern::OutOfBounds,
     ..Checker::new(check)
 };
 

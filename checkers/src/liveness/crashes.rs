@@ -15,8 +15,8 @@ use evidence::text::{identity, seconds};
 use evidence::{Evidence, Exception};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, Stall, Suspect, Symptom,
-    UnknownReason,
+    Anomaly, AnomalyKind, Budget, Checker, Concern, Doubt, Finding, Opportunities, Stall, Suspect,
+    UnknownReason, listed,
 };
 
 /// The time that a node may need to stop after an error of its disk or a skew of its clock. It may print a backtrace first.
@@ -27,7 +27,7 @@ const RETRIES_MAX: usize = 10;
 pub(crate) const CHECKER: Checker = Checker {
     name: "crashes",
     about: "no node panics, crashes, spins or exits on its own",
-    symptom: Symptom::Crash,
+    concern: Concern::Crash,
     suspect: Some(Suspect::SkewedClock),
     needs_plan: false,
     ..Checker::new(check)
@@ -112,15 +112,15 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         Opportunities::new(incidents.len() + evidence.history.operations().len(), "the history is empty");
     let mut finding =
         Finding::new(events, crashes, "no node crashed").with_checked("deaths", deaths).doubting(doubts);
-    for exit in exits {
+    for exit in listed(exits, |exit| exit.identity.clone()) {
         if finding.doubts.iter().all(|doubt| doubt.identity != exit.identity) {
             finding = finding.doubting([Doubt {
                 reason: UnknownReason::Death,
                 identity: exit.identity.clone(),
                 text: exit.headline(),
             }]);
-            finding.anomalies.push(exit);
         }
+        finding.anomalies.push(exit);
     }
     finding.excusing(Exception::ExpectedExit, excused)
 }

@@ -16,13 +16,13 @@ use evidence::timeline::leadership_intervals;
 use evidence::{Evidence, Exception};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, Stall, Suspect, Symptom, UnknownReason,
+    Anomaly, AnomalyKind, Budget, Checker, Concern, Finding, Opportunities, Stall, Suspect, UnknownReason,
 };
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "recovery",
     about: "within a time limit after the heal, every node acknowledges a write and answers a read",
-    symptom: Symptom::NoRecovery,
+    concern: Concern::NoRecovery,
     suspect: Some(Suspect::SkewedClock),
     ..Checker::new(check)
 };

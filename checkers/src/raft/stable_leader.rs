@@ -15,7 +15,7 @@ use super::repeated::Repeated;
 use super::steps::{NodeStep, Reason, StepKind, Tenure};
 use super::{Anomalies, NO_EXACT_TIMES, without_settings};
 use crate::Verdict;
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Symptom};
+use crate::finding::{AnomalyKind, Budget, Checker, Concern, Finding, Opportunities};
 
 /// A fault explains an event for this number of election timeouts.
 const EXPLAINED_TIMEOUTS: u64 = 2;
@@ -24,7 +24,7 @@ pub(crate) const CHECKER: Checker = Checker {
     name: "stable-leader",
     about: "a working leader is not deposed; unless time is real, each election has a fault, a transfer or a removal as its cause",
     promise: Some("no needless elections"),
-    symptom: Symptom::NeedlessElection,
+    concern: Concern::NeedlessElection,
     needs: TraceCoverage::Leadership,
     observables: &[Observable::Candidate],
     needs_times: true,

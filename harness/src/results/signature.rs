@@ -6,7 +6,8 @@
 use std::fmt;
 
 use checkers::finding::{Anomaly, AnomalyKind};
-use checkers::{Finding, UnknownReason, Verdict};
+use checkers::history::{NodeId, Time};
+use checkers::{Diagnosis, Evidence, Finding, UnknownReason, Verdict};
 use serde::{Deserialize, Serialize};
 
 /// A kind of violation, or a reason for an unknown verdict.
@@ -64,12 +65,59 @@ pub(crate) fn problems(findings: &[Finding]) -> Vec<(Problem, String)> {
     all
 }
 
+/// A violation or a death, as a part of a failure.
+#[derive(Clone, Debug)]
+#[allow(dead_code)]
+pub(crate) struct Symptom {
+    pub problem: Problem,
+    /// One line about its earliest instance.
+    pub text: String,
+    /// The affected nodes; all nodes for an outage.
+    pub nodes: Vec<NodeId>,
+    /// The onset of its earliest instance, and the time at which that was proven.
+    pub period: Option<(Time, Time)>,
+}
+
+/// Returns the violations and deaths of a run, [grouped](checkers::finding::failures) into failures. The first symptom of each
+/// one leads, and the earliest failure comes first.
+#[allow(dead_code)]
+pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<Symptom>> {
+    let owned = |symptom: checkers::finding::Symptom<'_>| Symptom {
+        problem: Problem::of(symptom.finding, symptom.anomaly),
+        text: symptom.anomaly.headline(),
+        period: symptom.period(),
+        nodes: symptom.nodes,
+    };
+    let mut all = Vec::from_iter(
+        checkers::finding::failures(findings)
+            .into_iter()
+            .map(|failure| Vec::from_iter(failure.into_iter().map(owned))),
+    );
+    // A finding may state a death only as a doubt.
+    for (problem, text) in problems(findings) {
+        if problem.is_of_system() && all.iter().flatten().all(|known| known.problem != problem) {
+            all.push(vec![Symptom { problem, text, nodes: Vec::new(), period: None }]);
+        }
+    }
+    all
+}
+
+/// Returns at most five sentences on the affected node before this problem, the most telling first.
+#[allow(dead_code)]
+pub(crate) fn story(evidence: &Evidence, findings: &[Finding], problem: &Problem) -> Vec<String> {
+    let own = Vec::from_iter(findings.iter().filter(|finding| finding.checker == problem.checker).cloned());
+    Diagnosis::of(evidence, &own).map(|diagnosis| diagnosis.errors).unwrap_or_default()
+}
+
 impl Problem {
-    /// Returns the problem of one violation in a finding.
+    /// Returns the problem of one violation or death in a finding.
     pub(crate) fn of(finding: &Finding, violation: &Anomaly) -> Self {
         Self {
             checker: finding.checker.clone(),
-            kind: ProblemKind::Violation(violation.kind),
+            kind: match violation.kind {
+                AnomalyKind::NodeExitedWithoutACrash => ProblemKind::Unknown(UnknownReason::Death),
+                kind => ProblemKind::Violation(kind),
+            },
             identity: violation.identity.clone(),
         }
     }

@@ -1,0 +1,163 @@
+//! Groups the violations and deaths of a run into failures.
+//!
+//! One bug often violates many rules: a node forgets its term, so a term has two leaders, so a write is lost, so a node
+//! panics. Each of these is a *symptom*. A *failure* is a leading symptom with those that can be its consequences.
+//!
+//! A person who accepts a failure also accepts what follows it. So a symptom counts by itself, unless it was proven after the
+//! lead began, and the table in [`Symptom::can_cause`] connects the two. Only findings are needed, not the evidence.
+
+use evidence::history::{NodeId, Time};
+use serde::{Deserialize, Serialize};
+
+use super::{Anomaly, AnomalyKind, Finding};
+
+/// Where and when an anomaly occurred.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Extent {
+    /// The affected nodes, beginning with the one that showed the anomaly. All nodes for an outage.
+    pub nodes: Vec<NodeId>,
+    /// The earliest time at which it can have begun, such as that of the lost write or of the last progress.
+    pub onset_ns: Time,
+    /// The time at which its proof was complete.
+    pub proven_ns: Time,
+}
+
+/// The anomalies of one checker that have the same kind and identity.
+#[derive(Clone, Debug)]
+pub struct Symptom<'a> {
+    /// The finding that contains them.
+    pub finding: &'a Finding,
+    /// The one that was proven first.
+    pub anomaly: &'a Anomaly,
+    /// The nodes that any of them affects.
+    pub nodes: Vec<NodeId>,
+    /// When the last one was proven.
+    until: Time,
+}
+
+/// Returns the failures of a run, the earliest first. The first symptom of each one leads.
+pub fn failures(findings: &[Finding]) -> Vec<Vec<Symptom<'_>>> {
+    let mut rest = symptoms(findings);
+    let mut failures = Vec::new();
+    while !rest.is_empty() {
+        // If each of two symptoms can be the consequence of the other, the causal order of the findings decides. Which one was
+        // noticed first differs between the runs of one bug.
+        let is_lead =
+            |one: &Symptom<'_>| rest.iter().all(|other| !other.can_cause(one) || one.can_cause(other));
+        let mut failure = vec![rest.remove(rest.iter().position(is_lead).unwrap_or(0))];
+        while let Some(next) = rest
+            .iter()
+            .position(|next| failure[0].precedes(next) && failure.iter().any(|known| known.can_cause(next)))
+        {
+            failure.push(rest.remove(next));
+        }
+        failures.push(failure);
+    }
+    failures.sort_by_key(|failure| failure[0].anomaly.proven());
+    failures
+}
+
+fn symptoms(findings: &[Finding]) -> Vec<Symptom<'_>> {
+    let mut symptoms = Vec::new();
+    for finding in findings {
+        let mut rest = Vec::from_iter(finding.anomalies.iter().filter(|anomaly| anomaly.kind.is_symptom()));
+        while let Some(&first) = rest.first() {
+            let mut same = Vec::from_iter(
+                rest.extract_if(.., |other| other.kind == first.kind && other.identity == first.identity),
+            );
+            same.sort_by_key(|anomaly| anomaly.proven());
+            let mut symptom = Symptom { finding, anomaly: same[0], nodes: Vec::new(), until: 0 };
+            for extent in same.iter().flat_map(|anomaly| &anomaly.extent) {
+                symptom.nodes.extend(&extent.nodes);
+                symptom.until = extent.proven_ns;
+            }
+            symptom.nodes.sort_unstable();
+            symptom.nodes.dedup();
+            symptoms.push(symptom);
+        }
+    }
+    symptoms
+}
+
+impl Symptom<'_> {
+    /// Returns the onset of the first anomaly, and the time at which it was proven.
+    pub fn period(&self) -> Option<(Time, Time)> {
+        self.anomaly.extent.as_ref().map(|extent| (extent.onset_ns, extent.proven_ns))
+    }
+
+    fn precedes(&self, other: &Self) -> bool {
+        self.period().zip(other.period()).is_some_and(|((onset, _), (_, proven))| onset <= proven)
+    }
+
+    /// Returns whether the other symptom can be a consequence of this one.
+    fn can_cause(&self, other: &Self) -> bool {
+        use Harm::{Answer, Bound, Crash, Election, Events, Lag, Outage, State, Timer};
+        let shares_a_node = other.nodes.iter().any(|node| self.nodes.contains(node));
+        let has_all_nodes = other.nodes.iter().all(|node| self.nodes.contains(node));
+        let overlaps = other.period().is_some_and(|(onset, _)| onset <= self.until);
+        let is_possible = match (self.anomaly.kind.harm(), other.anomaly.kind.harm()) {
+            // Replication spreads a damaged state. Elections, outages and bounds concern the whole cluster.
+            (State, _)
+            | (Timer | Election, Election)
+            | (Crash, Outage)
+            | (Timer | Election | Crash | Lag | Outage, Bound) => true,
+            (Answer, Answer) | (Events, Events) | (Timer, Timer) => shares_a_node,
+            (Crash, Lag) => has_all_nodes,
+            // These leave nothing behind when they end.
+            (Timer | Lag | Outage, Lag) => overlaps && has_all_nodes,
+            (Timer | Election | Outage, Outage) => overlaps,
+            _ => false,
+        };
+        is_possible && self.precedes(other)
+    }
+}
+
+/// What a kind of anomaly shows to be wrong.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Harm {
+    /// A term, a vote, a log, the members or the data are damaged or forgotten.
+    State,
+    /// A response is wrong or unsafe, but the state may be intact.
+    Answer,
+    /// The events of a watch are wrong.
+    Events,
+    /// A rule of PreVote or CheckQuorum is broken. Safety does not depend on them.
+    Timer,
+    /// An election was needless.
+    Election,
+    /// A node panics, dies or spins.
+    Crash,
+    /// A node makes no progress.
+    Lag,
+    /// The cluster makes no progress.
+    Outage,
+    /// A measure of the whole run is out of bounds.
+    Bound,
+}
+
+impl AnomalyKind {
+    /// Returns whether it is a violation or a death.
+    pub fn is_symptom(self) -> bool {
+        self.is_violation() || self == Self::NodeExitedWithoutACrash
+    }
+
+    /// Returns whether a node or the cluster made no progress within a time limit.
+    pub fn is_lack_of_progress(self) -> bool {
+        self == Self::NodeSpins || matches!(self.harm(), Harm::Lag | Harm::Outage)
+    }
+
+    /// The kinds are declared in sections, one for each harm.
+    pub(crate) fn harm(self) -> Harm {
+        let sections = [
+            (Self::NewLeaderAppendedNoNoOp, Harm::Answer),
+            (Self::LostEvent, Harm::Events),
+            (Self::LeaderWithoutAQuorum, Harm::Timer),
+            (Self::TermJump, Harm::Election),
+            (Self::NodePanicked, Harm::Crash),
+            (Self::FollowerDoesNotCatchUp, Harm::Lag),
+            (Self::WritesDidNotRecover, Harm::Outage),
+            (Self::OutOfBounds, Harm::Bound),
+        ];
+        sections.iter().rfind(|(first, _)| *first <= self).map_or(Harm::State, |(_, harm)| *harm)
+    }
+}
