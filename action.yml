@@ -1,5 +1,5 @@
 name: harness nightly
-description: Runs Raft clusters with injected faults, and fails if there is a failure that earlier nights did not have.
+description: Runs Raft clusters with injected faults, and fails while a failure is neither fixed nor accepted.
 branding:
   icon: moon
   color: blue
@@ -19,9 +19,6 @@ inputs:
   merge:
     description: With `true`, the action combines the shards of this workflow run, and tests nothing.
     default: "false"
-  fail-on:
-    description: Failures that make the job fail, `new` or `any`.
-    default: new
   history:
     description: Directory for the results of earlier nights. Two nightlies in one repository need different directories.
     default: results/nightly/history
@@ -81,7 +78,6 @@ runs:
         BUDGET: ${{ inputs.budget }}
         SHARD: ${{ inputs.shard }}
         MERGE: ${{ inputs.merge }}
-        FAIL_ON: ${{ inputs.fail-on }}
         HISTORY: ${{ inputs.history }}
       run: |
         artifact=nightly
@@ -95,7 +91,7 @@ runs:
             unset GITHUB_STEP_SUMMARY
           fi
         fi
-        set -- "$RUNNER_TEMP/harness/harness" "$@" --history "$HISTORY" --fail-on "$FAIL_ON"
+        set -- "$RUNNER_TEMP/harness/harness" "$@" --history "$HISTORY"
         # As root if possible: on Ubuntu, AppArmor denies ordinary users the namespaces that packet and disk faults need.
         has_sudo() { [ "$(id -u)" -ne 0 ] && sudo -n true 2>/dev/null; }
         if has_sudo; then set -- sudo -E env "PATH=$PATH" "$@"; fi

@@ -26,7 +26,7 @@ jobs:
           budget: 2h
           shard: ${{ matrix.shard }}
 
-  # Combines the four parts into one report, and fails if there is a new failure.
+  # Combines the four parts into one report, and fails while a failure is neither fixed nor accepted.
   report:
     needs: runs
     if: ${{ !cancelled() && needs.runs.result != 'skipped' }}

@@ -55,12 +55,12 @@ enum Command {
     Test(Box<test::TestArgs>),
     /// Run two configurations with the same seeds and report the differences
     Compare(Box<compare::CompareArgs>),
-    /// Run the entries of a file or of a built-in suite, and report which failures are new
+    /// Run the entries of a file or of a built-in suite, and report which failures are new, open or fixed
     #[command(visible_alias = "nightly")]
     Suite(Box<suite::SuiteArgs>),
-    /// Repeat a recorded run, and report how often it fails
+    /// Test whether a failure is fixed, or repeat any recorded run
     Replay(replay::ReplayArgs),
-    /// Find the smallest plan that still fails
+    /// Find the smallest scenario that still fails, and the faults that it needs
     Shrink(shrink::ShrinkArgs),
     /// Explain an invalid run: its cause, the evidence, and what happened before
     Explain(explain::ExplainArgs),

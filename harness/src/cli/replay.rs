@@ -1,37 +1,42 @@
-//! `harness replay`: repeats a recorded run, once or many times.
+//! `harness replay`: tests whether a failure is fixed, or repeats any recorded run.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
+
+use checkers::Verdict;
+use serde_json::json;
 
 use super::locations::Locations;
 use crate::error::{Error, Result};
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
-use crate::report::{ProgressView, print_progress};
-use crate::reproduce::local::{Replacements, localize};
-use crate::reproduce::replay::replay;
+use crate::report::{ProgressView, labelled, print_progress};
+use crate::reproduce::failure::Failure;
+use crate::reproduce::local::{Replacements, localize, with_programs};
+use crate::reproduce::record::FailureRecord;
+use crate::reproduce::replay::{REPLAYS, Replay, ReplayOutcome, Replays, in_normal_time, varied};
 use crate::results::run_dir::{Purpose, RunDir};
-use crate::results::steps;
+use crate::results::steps::{self, Agreement};
 use crate::run::RunOptions;
 use crate::run::child::Runner;
 use crate::spec::Mode;
 
+/// The exit status if the replays say nothing about the failure. `git bisect run` then skips the commit.
+const INCONCLUSIVE: u8 = 125;
+
 #[derive(clap::Args)]
 pub(super) struct ReplayArgs {
-    /// Run directory, such as results/latest or results/saved/stale-read
+    /// Run directory, such as results/latest, or the file of a failure
     #[arg(value_name = "RUN")]
     run: PathBuf,
-    /// Number of runs [default: 1]
+    /// Number of runs, of which all but the first have new randomness [default: until the failure recurs, or enough have passed]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     runs: Option<u32>,
     /// Number of runs at the same time [default: number of cores]
     #[arg(long, value_name = "N", value_parser = super::jobs())]
     jobs: Option<u32>,
-    /// Run the plan unchanged, instead of aiming at the recorded roles and repeating the scenario that failed
-    #[arg(long)]
-    as_planned: bool,
     /// Run the clocks of all nodes N times faster [default: as recorded; a failure is also replayed once at speed 1]
     #[arg(long, value_name = "N")]
     speed: Option<u32>,
@@ -56,40 +61,157 @@ pub(super) struct ReplayArgs {
     json: bool,
 }
 
+impl ReplayArgs {
+    /// Returns the plan in the mode and at the speed that the user has chosen.
+    fn adapted(&self, mut plan: Plan) -> Result<Plan> {
+        if let Some(mode) = self.mode.filter(|mode| *mode != plan.mode()) {
+            plan = plan.in_mode(mode);
+        }
+        super::refuse_unused("except in real time", &[("--speed", self.speed.is_some() && plan.stepped)])?;
+        if let Some(speed) = self.speed {
+            plan = plan.at_speed(speed);
+        }
+        Ok(plan)
+    }
+}
+
 pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
-    let recorded = RunDir::open(&args.run)?;
-    let runner = Runner::new(args.locations.results.join("replay"), args.jobs);
-    let runner = Runner { keep_going: args.keep_going, ..runner };
-    let mut plan = recorded.read_plan()?;
-    let mode = args.mode.unwrap_or(plan.mode());
+    // A run is fixed when none of its failures recurs.
+    let failure =
+        FailureRecord::named(&args.run)?.into_iter().map(|record| record.failure).reduce(|mut all, other| {
+            all.add_symptoms(&other);
+            all
+        });
+    let failure = failure.as_ref();
+    let run = RunDir::open(&args.run);
+    let recorded = match (&run, failure) {
+        (Err(_), Some(failure)) => failure.recorded.as_ref().unwrap_or(&failure.plan).read()?,
+        _ => RunDir::open(&args.run)?.read_plan()?,
+    };
+    let aimed = failure.map_or(Ok(recorded.clone()), |failure| failure.plan.read())?;
     super::refuse_unused(
         "unless the run was stepped",
-        &[("--until", args.until.is_some() && !plan.stepped)],
+        &[("--until", args.until.is_some() && !recorded.stepped)],
     )?;
-    super::refuse_unused(
-        "except in real time",
-        &[("--speed", args.speed.is_some() && mode != Mode::RealTime)],
-    )?;
-    if mode != plan.mode() {
-        plan = plan.in_mode(mode);
-        plan.check_system()?;
-    }
-    if let Some(speed) = args.speed {
-        plan = plan.at_speed(speed);
-        plan.check(&args.run)?;
-    }
-    let (plan, local) = localize(&plan, &args.run, &args.replacements, args.allow_programs)?;
-    plan.check_machine()?;
-    plan.commands().iter().for_each(|command| print_progress(command));
+    let (recorded, local) =
+        localize(&args.adapted(recorded)?, &args.run, &args.replacements, args.allow_programs)?;
+    recorded.check_machine()?;
+    recorded.commands().iter().for_each(|command| print_progress(command));
     if let Some(step) = args.until {
-        return stand(&recorded, &plan, step, &args.locations);
+        return stand(&run?, &recorded, step, &args.locations);
     }
-    let mut replayed = replay(&recorded, &plan, &runner, args.runs.unwrap_or(1), args.as_planned)?;
-    let mut object = replayed.to_json();
-    object["ran"] = serde_json::json!(local);
-    let text = local.to_text() + &replayed.to_text();
-    let printed = super::print_report(args.json, object, &text, &replayed.plan.left_out);
-    super::conclude(replayed.verdict(), replayed.error.take().map_or(printed, Err))
+    let aimed = with_programs(&args.adapted(aimed)?, &recorded)?;
+    let recorded_steps = run.map_or(Ok(Vec::new()), |run| steps::read(&run))?;
+    let mut runner = Runner::new(args.locations.results.join("replay"), args.jobs);
+    runner.keep_going = args.keep_going || !failure.is_some_and(|failure| failure.ends_early);
+
+    let needed = failure.map_or(0, |failure| failure.rate.passes_for_fix().unwrap_or(REPLAYS));
+    let runs = args.runs.unwrap_or(if failure.is_some() { u32::MAX } else { 1 });
+    let plans = (0..runs).map(|nth| (nth > 0, varied(if nth > 0 { &aimed } else { &recorded }, nth)));
+    let mut replays = Replays::default();
+    let mut verdict = Verdict::Valid;
+    let mut agreement = None;
+    print_progress(&recorded.summary());
+    runner.run_each(&recorded, plans, &|| false, &mut |is_varied, ran| {
+        let replay = Replay::of(failure, is_varied, &ran);
+        print_progress(&format!("run {} · {}", replays.0.len() + 1, replay.to_text()));
+        replays.0.push(replay);
+        verdict = verdict.max(ran.as_ref().map_or(Verdict::Unknown, |ran| ran.found.verdict));
+        if let Ok(ran) = ran
+            && !is_varied
+            && recorded.stepped
+            && !recorded_steps.is_empty()
+        {
+            agreement = Some(Agreement::of(&recorded_steps, &steps::read(&ran.run)?));
+        }
+        let is_answered = replays.has_recurred() || replays.rate().runs >= needed || replays.are_futile();
+        Ok(args.runs.is_some() || !is_answered)
+    })?;
+    let mut normal = None;
+    if let Some(plan) =
+        failure.filter(|_| replays.has_recurred()).and_then(|failure| in_normal_time(failure, &aimed))
+    {
+        print_progress("once more, in real time at normal speed");
+        normal = Some(Replay::of(failure, false, &runner.run(&aimed.admit(plan)?)));
+    }
+
+    let is_exact = agreement.as_ref().is_some_and(|steps| steps.difference.is_none());
+    let exactness = match &agreement {
+        Some(steps) => steps.to_string(),
+        None if recorded.stepped => "there are no recorded steps to compare".to_owned(),
+        None => "real time does not repeat the order of events".to_owned(),
+    };
+    let (status, word, answer) = answer(failure, &replays, verdict, args.runs.is_none().then_some(needed));
+    let sections = [
+        ("failure", Vec::from_iter(failure.map(|failure| failure.signature.to_string()))),
+        ("replays", replays.lines()),
+        (
+            "exact",
+            vec![format!(
+                "{}: {exactness}",
+                if is_exact { "the one with the recorded randomness" } else { "none" }
+            )],
+        ),
+        (
+            "speed 1",
+            Vec::from_iter(normal.iter().map(|replay| format!("in real time, {}", replay.to_text()))),
+        ),
+        (word, vec![answer]),
+    ];
+    let text: String = sections.iter().map(|(label, lines)| labelled(label, 9, lines)).collect();
+    let reproduced = replays.0.iter().filter(|replay| replay.outcome == ReplayOutcome::Recurred).count();
+    let object = json!({
+        "format": 2, "verdict": verdict, "reproduced": reproduced, "rate": replays.rate(), "runs": replays, "steps": agreement,
+        "speed": recorded.speed(), "at_normal_speed": normal, "ran": local,
+    });
+    match super::print_report(
+        args.json,
+        object,
+        &(local.to_text() + &checkers::plain::lines(&text)),
+        &recorded.left_out,
+    ) {
+        Err(error) if status != 1 => Err(error),
+        _ => Ok(ExitCode::from(status)),
+    }
+}
+
+/// Returns the exit status, with a word and a sentence. `needed` replays with new randomness must have passed, unless the user
+/// has chosen their number.
+fn answer(
+    failure: Option<&Failure>,
+    replays: &Replays,
+    worst: Verdict,
+    needed: Option<u32>,
+) -> (u8, &'static str, String) {
+    let Some(failure) = failure else {
+        let (status, word) = match worst {
+            Verdict::Valid => (0, "VALID"),
+            Verdict::Invalid => (1, "INVALID"),
+            Verdict::Unknown => (2, "UNKNOWN"),
+        };
+        return (status, word, "the recorded run had no failure".to_owned());
+    };
+    if replays.has_recurred() {
+        return (1, "INVALID", "not fixed: the failure has recurred".to_owned());
+    }
+    let passes = replays.rate().runs;
+    let has_passed = replays.0.iter().any(|replay| replay.outcome == ReplayOutcome::Passed);
+    if !has_passed || needed > Some(passes) || worst == Verdict::Invalid {
+        return (
+            INCONCLUSIVE,
+            "UNKNOWN",
+            "it has not recurred, but some replays could not show it".to_owned(),
+        );
+    }
+    let rate = failure.rate;
+    let proof = match rate.passes_for_fix() {
+        Some(enough) if passes >= enough => format!("in enough replays for its rate of {rate}"),
+        Some(enough) => {
+            format!("but at its rate of {rate}, a fix needs {enough} replays with new randomness")
+        }
+        None => "but its rate is not known; `harness shrink` measures it on a build that fails".to_owned(),
+    };
+    (0, "VALID", format!("it has not recurred, {proof}"))
 }
 
 /// Repeats a stepped run in this process, up to a step.

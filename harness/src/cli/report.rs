@@ -3,9 +3,12 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use checkers::plain::one_line;
+
 use crate::error::{Error, Result};
 use crate::report::files::judge_and_report;
-use crate::report::index;
+use crate::report::{index, labelled};
+use crate::reproduce::record::Status;
 use crate::reproduce::saved;
 use crate::results::run_dir::RunDir;
 use crate::series::{self, JOURNAL, Judging};
@@ -16,9 +19,15 @@ pub(super) struct ReportArgs {
     /// directory, for an index of its runs
     #[arg(default_value = "results", value_name = "DIR")]
     directories: Vec<PathBuf>,
-    /// Save the failed run under this name in RESULTS/saved, so that later versions check it again
+    /// Save the failed run under this name in RESULTS/saved; with --accept or --close, as one small file to commit
     #[arg(long, value_name = "NAME")]
     save: Option<String>,
+    /// Accept the failure: nights are green although it occurs, until it is fixed or its rate jumps
+    #[arg(long, value_name = "REASON", requires = "save")]
+    accept: Option<String>,
+    /// Close the failure: nights still replay it, and are red only if it occurs again
+    #[arg(long, value_name = "REASON", requires = "save", conflicts_with = "accept")]
+    close: Option<String>,
     /// Directory for merged series and saved failures [default: results]
     #[arg(long, value_name = "DIR", value_parser = super::directory)]
     results: Option<PathBuf>,
@@ -36,20 +45,29 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
         let merged = series::write_report(&args.directories, None, results, &args.judging)?;
         return super::series::print(&merged, args.json);
     }
-    let Judging { history, fail_on } = &args.judging;
     let unused = [
-        ("--history", history.is_some()),
-        ("--fail-on", fail_on.is_some()),
+        ("--history", args.judging.history.is_some()),
         ("--json", args.json),
         ("--results", args.results.is_some() && args.save.is_none()),
     ];
     super::refuse_unused("here, because no directory is a shard with a journal", &unused)?;
-    match (&args.directories[..], &args.save) {
-        ([run], Some(name)) => {
+    let decision =
+        Some(Status::Accepted).zip(args.accept.as_ref()).or(Some(Status::Closed).zip(args.close.as_ref()));
+    match (&args.directories[..], &args.save, decision) {
+        ([failure], Some(name), Some((status, reason))) => {
+            let (file, record) = saved::decide(failure, results, name, status, reason)?;
+            let mut text = format!("  saved    {}; commit this file\n", super::path_argument(&file));
+            if let Some(decision) = record.decision.filter(|_| status == Status::Accepted) {
+                let lines = decision.symptoms.into_iter().chain([record.failure.cause()]);
+                text += &labelled("covers", 9, &Vec::from_iter(lines.map(|line| one_line(&line).into())));
+            }
+            super::print(&text)?;
+        }
+        ([run], Some(name), None) => {
             let saved = super::path_argument(&saved::save(&RunDir::open(run)?, results, name)?);
             super::print(&format!("  saved    {saved}\n  check    {} check {saved}\n", super::program()))?;
         }
-        (paths, None) => paths
+        (paths, None, _) => paths
             .iter()
             .try_for_each(|path| super::print(&format!("{}\n", super::short_path(&write(path)?))))?,
         _ => return Err(Error::usage("--save takes one directory")),

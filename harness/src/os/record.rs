@@ -63,6 +63,17 @@ pub(crate) fn read_text(record: &Path, path: &Path) -> Result<String> {
     open(record, path).and_then(io::read_to_string).map_err(|error| unreadable(path, &error))
 }
 
+/// Returns the paths in a directory, sorted. A missing directory is empty, but one that cannot be read is an error.
+pub(crate) fn list(directory: &Path) -> Result<Vec<std::path::PathBuf>> {
+    let paths = fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut paths = match paths {
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        paths => paths.map_err(|error| unreadable(directory, &error))?,
+    };
+    paths.sort();
+    Ok(paths)
+}
+
 /// Copies a file out of a record, and compresses it if the name `to` ends with `.gz`. Creates its directory if necessary.
 pub(crate) fn copy(record: &Path, from: &Path, to: &Path) -> Result<()> {
     let mut content: Box<dyn Read> = Box::new(open(record, from).map_err(|error| unreadable(from, &error))?);

@@ -31,6 +31,9 @@ impl Plan {
                 require(&format!("inject {}", fault.name), machine.missing(fault.needs))?;
             }
         }
+        if self.stepped {
+            require("step a run", machine.missing(Needs::Steps))?;
+        }
         if self.speed() > 1 {
             require("speed up clocks", machine.missing(Needs::Clocks))?;
         }

@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use serde::Serialize;
 use serde_json::json;
-use systems::program::Program;
+use systems::program::{Program, sha256, sha256_of};
 use systems::{DescriptionFile, System, fetch, shell};
 
 use crate::error::{Error, Result};
@@ -68,22 +69,7 @@ pub(crate) fn localize(
         None => (find_system(recorded, record)?, None),
     };
 
-    let mut plan = recorded.clone();
-    env!("CARGO_PKG_VERSION").clone_into(&mut plan.harness);
-    system.name.clone_into(&mut plan.system);
-    plan.described = system.recorded().cloned();
-    if plan.described != recorded.described {
-        let shown = system.evidence();
-        plan.expectations.trace_coverage = shown.trace_coverage;
-        plan.expectations.observables = shown.observables;
-        let exceptions = &mut plan.expectations.exceptions;
-        if let Some(old) = &recorded.described {
-            exceptions.retain(|exception, _| !old.description.quirks().contains_key(exception));
-        }
-        if let Some(new) = system.recorded() {
-            exceptions.extend(new.description.quirks());
-        }
-    }
+    let mut plan = with_system(recorded, system);
 
     // Until the plan is admitted, only paths are looked up, because asking a program for its version starts it.
     let own = |path: PathBuf| Program { path, ..Program::default() };
@@ -148,6 +134,46 @@ pub(crate) fn localize(
         differences: differences(recorded, &plan),
     };
     Ok((admitted.admit(plan)?, local))
+}
+
+/// Returns the plan with another description, and with the evidence and the quirks that this one declares.
+fn with_system(recorded: &Plan, system: &System) -> Plan {
+    let mut plan = recorded.clone();
+    env!("CARGO_PKG_VERSION").clone_into(&mut plan.harness);
+    system.name.clone_into(&mut plan.system);
+    plan.described = system.recorded().cloned();
+    if plan.described != recorded.described {
+        let shown = system.evidence();
+        plan.expectations.trace_coverage = shown.trace_coverage;
+        plan.expectations.observables = shown.observables;
+        let exceptions = &mut plan.expectations.exceptions;
+        if let Some(old) = &recorded.described {
+            exceptions.retain(|exception, _| !old.description.quirks().contains_key(exception));
+        }
+        if let Some(new) = system.recorded() {
+            exceptions.extend(new.description.quirks());
+        }
+    }
+    plan
+}
+
+/// Admits a recorded plan with the description and the programs of another one. Fails if they or this machine cannot run it.
+pub(crate) fn with_programs(recorded: &Plan, programs: &Admitted<Plan>) -> Result<Admitted<Plan>> {
+    let mut plan = with_system(recorded, programs.system());
+    plan.program.clone_from(&programs.program);
+    plan.other_program.clone_from(&programs.other_program);
+    plan.check(Path::new("the plan of the failure"))?;
+    plan.check_system()?;
+    plan.check_machine()?;
+    programs.admit(plan)
+}
+
+/// A digest of the description and the programs of a plan, which is the same in every checkout.
+pub(crate) fn build_of(plan: &Plan) -> String {
+    static HARNESS: LazyLock<Option<String>> = LazyLock::new(|| sha256(Path::new("/proc/self/exe")).ok());
+    let built_in = plan.program.is_none().then(|| &*HARNESS);
+    let files = BTreeSet::from_iter(digests(plan).into_values());
+    sha256_of(json!([plan.system().file.description, files, built_in]).to_string().as_bytes())
 }
 
 /// Whether the program was given with `--binary` or by an edit of the plan, so that the description does not lead to it.

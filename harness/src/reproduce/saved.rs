@@ -1,6 +1,6 @@
-//! Saved failures: the files of a failed run that are needed to judge it again, in a small permanent directory.
+//! Saved runs: the files of a failed run that are needed to judge it again, in a small permanent directory.
 //!
-//! Saved failures are regression tests: every later build of harness must find the same failure. The directory of a
+//! They test the harness itself: every later build of harness must find the same failure. The directory of a
 //! saved failure contains the plan, the history, the traces and the findings. For each saved failure, `harness check`
 //! must report the saved findings again. Logs, packets and data directories are not saved.
 
@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use checkers::Verdict;
 
+use super::record::{FailureRecord, Status, is_toml};
 use crate::error::{Error, Result};
 use crate::os::record;
 use crate::report::files::judge_run;
@@ -24,11 +25,7 @@ pub const DIRECTORY: &str = "saved";
 ///
 /// Fails if the verdict of the run is not `invalid`, or if the name is invalid or already used.
 pub fn save(run: &RunDir, results: &Path, name: &str) -> Result<PathBuf> {
-    let plain = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.@".contains(c));
-    if !plain || name.starts_with('.') {
-        return Err(Error::usage(format!("`{name}` is not a valid name"))
-            .help("use letters, digits and hyphens, as in stale-read-after-partition"));
-    }
+    check_name(name)?;
     // Judge the run with this build, so that the saved findings match the current checkers.
     let verdict = judge_run(run)?.verdict;
     if verdict != Verdict::Invalid {
@@ -44,6 +41,40 @@ pub fn save(run: &RunDir, results: &Path, name: &str) -> Result<PathBuf> {
     })?;
     copy(run, &place, true)?;
     Ok(place)
+}
+
+/// Saves the file of a failure with the decision of a person, as `name` if that is a path. Returns the path and the record.
+pub(crate) fn decide(
+    failure: &Path,
+    results: &Path,
+    name: &str,
+    status: Status,
+    reason: &str,
+) -> Result<(PathBuf, FailureRecord)> {
+    if reason.trim().is_empty() {
+        return Err(Error::usage("the reason is missing").help("say why, as in --accept 'issue 1234'"));
+    }
+    let mut file = PathBuf::from(name);
+    if !is_toml(&file) {
+        check_name(name)?;
+        file = results.join(DIRECTORY).join(format!("{name}.toml"));
+    }
+    let mut record = FailureRecord::first_of(failure)?;
+    if file.exists() && FailureRecord::first_of(&file)?.failure.name != record.failure.name {
+        return Err(
+            Error::usage(format!("{} has another failure", file.display())).help("choose another name")
+        );
+    }
+    record.decide(status, reason);
+    record.write(&file).map(|()| (file, record))
+}
+
+fn check_name(name: &str) -> Result<()> {
+    if systems::names::is_plain_name(name) {
+        return Ok(());
+    }
+    Err(Error::usage(format!("`{name}` is not a valid name"))
+        .help("use letters, digits and hyphens, as in stale-read-after-partition"))
 }
 
 /// Copies the files that are needed to judge a run into an existing directory, and judges the copy. Files that
@@ -79,9 +110,7 @@ pub(crate) fn copy(run: &RunDir, place: &Path, compresses: bool) -> Result<()> {
 ///
 /// Fails if the directory cannot be read.
 pub fn all(directory: &Path) -> Result<Vec<PathBuf>> {
-    let entries = fs::read_dir(directory).map_err(|error| Error::io("read", directory, &error))?.flatten();
-    let mut places =
-        entries.map(|entry| entry.path()).filter(|path| path.join("plan.json").is_file()).collect::<Vec<_>>();
-    places.sort();
+    let mut places = record::list(directory)?;
+    places.retain(|path| path.join("plan.json").is_file());
     Ok(places)
 }

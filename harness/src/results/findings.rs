@@ -6,7 +6,7 @@ use checkers::finding::AnomalyKind;
 use checkers::{Finding, NotChecked, Verdict};
 use serde::Deserialize;
 
-use super::signature::{Signature, problems};
+use super::signature::problems;
 use crate::error::{Error, Result};
 use crate::os::record;
 
@@ -36,29 +36,6 @@ pub fn read_findings(place: &Path) -> Result<SavedFindings> {
 /// The file in which the example of a series names the failure that it stands for.
 pub(crate) const EXAMPLE_OF: &str = "signature.json";
 
-/// Returns the kinds of violations of which a repetition of this run must show one. The example of a new failure may
-/// also have a known one, which must not pass for it.
-///
-/// # Errors
-///
-/// Fails if the findings cannot be read.
-pub(crate) fn sought_kinds(place: &Path) -> Result<Vec<String>> {
-    let signature = record::read_text(place, &place.join(EXAMPLE_OF))
-        .ok()
-        .and_then(|text| serde_json::from_str::<Signature>(&text).ok());
-    match signature {
-        // Whether a wrong read is known to be stale or lost depends on the reads after it.
-        Some(signature)
-            if signature.problem.checker == checkers::LINEARIZABLE.name
-                && signature.problem.is_of_system() =>
-        {
-            Ok(vec![signature.problem.checker])
-        }
-        Some(signature) => Ok(Vec::from_iter(signature.problem.to_kind())),
-        None => Ok(read_findings(place)?.kinds()),
-    }
-}
-
 impl From<Vec<Finding>> for SavedFindings {
     fn from(findings: Vec<Finding>) -> Self {
         let not_checked = checkers::finding::not_checked(&findings).into_iter().cloned().collect();
@@ -77,16 +54,6 @@ impl SavedFindings {
         problems(&self.findings).iter().any(|(problem, _)| problem.is_of_kind(kinds))
     }
 
-    /// Whether the run has the verdict of another one, and all its reasons for an unknown verdict.
-    pub(crate) fn resembles(&self, other: &Self) -> bool {
-        let own = problems(&self.findings);
-        let mut doubts = problems(&other.findings)
-            .into_iter()
-            .filter(|(problem, _)| problem.verdict() == Verdict::Unknown);
-        self.verdict == other.verdict
-            && doubts.all(|(doubt, _)| own.iter().any(|(problem, _)| *problem == doubt))
-    }
-
     /// The first finding that has the verdict of the run. `None` for a valid run.
     pub(crate) fn deciding(&self) -> Option<&Finding> {
         self.findings
@@ -98,11 +65,6 @@ impl SavedFindings {
     pub fn failed_checkers(&self) -> Vec<String> {
         let invalid = self.findings.iter().filter(|finding| finding.verdict() == Verdict::Invalid);
         invalid.map(|finding| finding.checker.clone()).collect()
-    }
-
-    /// Each kind of violation once, as [`shows`](Self::shows) takes them.
-    pub(crate) fn kinds(&self) -> Vec<String> {
-        problems(&self.findings).iter().filter_map(|(problem, _)| problem.to_kind()).collect()
     }
 
     /// The part of the findings that must not change between builds: the checkers that found a violation, and the

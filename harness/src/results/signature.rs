@@ -10,6 +10,8 @@ use checkers::history::{NodeId, Time};
 use checkers::{Diagnosis, Evidence, Finding, UnknownReason, Verdict};
 use serde::{Deserialize, Serialize};
 
+use crate::plan::Plan;
+
 /// A kind of violation, or a reason for an unknown verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(untagged)]
@@ -67,7 +69,6 @@ pub(crate) fn problems(findings: &[Finding]) -> Vec<(Problem, String)> {
 
 /// A violation or a death, as a part of a failure.
 #[derive(Clone, Debug)]
-#[allow(dead_code)]
 pub(crate) struct Symptom {
     pub problem: Problem,
     /// One line about its earliest instance.
@@ -80,7 +81,6 @@ pub(crate) struct Symptom {
 
 /// Returns the violations and deaths of a run, [grouped](checkers::finding::failures) into failures. The first symptom of each
 /// one leads, and the earliest failure comes first.
-#[allow(dead_code)]
 pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<Symptom>> {
     let owned = |symptom: checkers::finding::Symptom<'_>| Symptom {
         problem: Problem::of(symptom.finding, symptom.anomaly),
@@ -103,7 +103,6 @@ pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<Symptom>> {
 }
 
 /// Returns at most five sentences on the affected node before this problem, the most telling first.
-#[allow(dead_code)]
 pub(crate) fn story(evidence: &Evidence, findings: &[Finding], problem: &Problem) -> Vec<String> {
     let own = Vec::from_iter(findings.iter().filter(|finding| finding.checker == problem.checker).cloned());
     Diagnosis::of(evidence, &own).map(|diagnosis| diagnosis.errors).unwrap_or_default()
@@ -191,11 +190,19 @@ impl Problem {
         })
     }
 
-    /// Returns the narrowest kind for [`is_of_kind`](Self::is_of_kind); `None` if it is no violation.
-    pub(crate) fn to_kind(&self) -> Option<String> {
-        let ProblemKind::Violation(kind) = self.kind else { return None };
+    /// Returns the problem as people write it in files. For a violation, that is its narrowest [kind](Self::is_of_kind).
+    pub(crate) fn key(&self) -> String {
+        let kind = match self.kind {
+            ProblemKind::Violation(kind) => kind.to_string(),
+            ProblemKind::Unknown(reason) => reason.to_string(),
+        };
         let separator = if self.identity.is_empty() { "" } else { ": " };
-        Some(format!("{}: {kind}{separator}{}", self.checker, self.identity))
+        format!("{}: {kind}{separator}{}", self.checker, self.identity)
+    }
+
+    /// Whether it breaks an `assert` of a scenario, and no rule that holds in every run.
+    pub(crate) fn is_assertion(&self) -> bool {
+        self.checker == "bounds"
     }
 
     fn title(&self) -> String {
@@ -213,7 +220,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// A problem of one system. A night knows a failure if an earlier night had its signature.
+/// A problem of one system.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Signature {
     /// The system without its version, and its planted bug.
@@ -225,13 +232,27 @@ pub(crate) struct Signature {
     pub like: Option<String>,
 }
 
+/// The system of a plan, as a signature names it.
+pub(crate) fn system_of(plan: &Plan) -> String {
+    plan.settings.bug.as_ref().map_or(plan.system.clone(), |bug| format!("{} with {bug}", plan.system))
+}
+
 impl Signature {
+    pub(crate) fn of(plan: &Plan, problem: Problem) -> Self {
+        Self { system: system_of(plan), problem, like: None }
+    }
+
     /// A name for the directory of an example.
     pub(crate) fn directory_name(&self) -> String {
-        let digest = systems::program::sha256_of(self.to_string().as_bytes());
+        self.name_in("")
+    }
+
+    /// A name for its occurrence in one run.
+    pub(crate) fn name_in(&self, run: &str) -> String {
+        let digest = systems::program::sha256_of(format!("{self}{run}").as_bytes());
         let plain = |character: char| if character.is_ascii_alphanumeric() { character } else { '-' };
         let name = format!("{}-{}", self.problem.checker, self.problem.title());
-        format!("{}-{}", name.chars().map(plain).take(60).collect::<String>(), &digest[..6])
+        format!("{}-{}", name.chars().map(plain).take(50).collect::<String>(), &digest[..10])
     }
 }
 

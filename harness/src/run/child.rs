@@ -41,7 +41,7 @@ static ALL: ChildProcesses = ChildProcesses::new();
 
 /// The outcome of a run in a child process.
 #[derive(Debug)]
-pub struct RunResult {
+pub(crate) struct RunResult {
     /// The verdict and the findings.
     pub found: SavedFindings,
     /// The run directory.
@@ -61,7 +61,7 @@ impl RunResult {
 
 /// Runs plans in child processes with these options.
 #[derive(Clone, Debug)]
-pub struct Runner {
+pub(crate) struct Runner {
     /// The directory in which run directories are created.
     pub results: PathBuf,
 
@@ -77,7 +77,7 @@ pub struct Runner {
 
 impl Runner {
     /// A runner that ends a run at its first violation. By default, it repeats a plan on all processors.
-    pub fn new(results: PathBuf, jobs: Option<u32>) -> Self {
+    pub(crate) fn new(results: PathBuf, jobs: Option<u32>) -> Self {
         Self {
             results,
             keep_going: false,
@@ -87,19 +87,13 @@ impl Runner {
         }
     }
 
-    /// Returns a runner whose runs do not end early at a violation of linearizability, unless that is one of these kinds.
-    pub(crate) fn seeking(&self, kinds: &[String]) -> Self {
-        let ends_at_it = kinds.iter().any(|kind| kind.starts_with(checkers::LINEARIZABLE.name));
-        Self { keep_going: self.keep_going || !ends_at_it, ..self.clone() }
-    }
-
     /// Runs the plan and waits for its verdict.
     ///
     /// # Errors
     ///
     /// Fails if the run is interrupted, or ends without a verdict. The help of the error then contains the last lines that
     /// the run wrote to standard error.
-    pub fn run(&self, plan: &Admitted<Plan>) -> Result<RunResult> {
+    pub(crate) fn run(&self, plan: &Admitted<Plan>) -> Result<RunResult> {
         self.run_child(&ChildProcesses::new(), plan)
     }
 
@@ -130,32 +124,34 @@ impl Runner {
         }
     }
 
-    /// Runs the plan up to `runs` times. `judge` receives the number of each run that has ended,
-    /// counted from 0, and its result. If it returns `false`, the runs in progress are cut short.
+    /// Runs plans that have the programs of `admitted`, several at a time. `judge` receives the label and the result of each, and
+    /// returns whether further ones start. When `is_over` holds, the runs in progress are cut short, and `judge` receives only
+    /// those that have failed.
     ///
     /// # Errors
     ///
-    /// Fails if a run ends without a verdict, or if `judge` returns an error. This ends the other runs too.
-    pub fn repeat(
+    /// Returns the first error of `judge`.
+    pub(crate) fn run_each<T>(
         &self,
-        plan: &Admitted<Plan>,
-        runs: u32,
-        judge: &mut (dyn FnMut(u32, RunResult) -> Result<bool> + Send),
+        admitted: &Admitted<Plan>,
+        plans: impl Iterator<Item = (T, Plan)> + Send,
+        is_over: &(dyn Fn() -> bool + Sync),
+        judge: &mut (dyn FnMut(T, Result<RunResult>) -> Result<bool> + Send),
     ) -> Result<()> {
-        let (children, state) = (ChildProcesses::new(), Mutex::new((judge, Ok(()))));
-        pool::work_on((0..runs).take_while(|_| !children.is_cancelled()), self.jobs as usize, |nth| {
-            let ran = self.run_child(&children, plan);
+        let state = Mutex::new((judge, Ok(true)));
+        let goes_on = || matches!(state.lock().1, Ok(true)) && !is_over() && !is_interrupted();
+        pool::work_on(plans.take_while(|_| goes_on()), self.jobs as usize, |(label, plan)| {
+            let ran = match admitted.admit(plan).and_then(|plan| self.run_until(&plan, is_over)).transpose() {
+                Some(Ok(ran)) if ran.is_cut_short && !ran.found.has_failure() => return drop(ran.prune()),
+                Some(ran) if !is_interrupted() => ran,
+                _ => return,
+            };
             let (judge, result) = &mut *state.lock();
-            if children.is_cancelled() {
-                return drop(ran.and_then(RunResult::prune));
+            if result.is_ok() {
+                *result = judge(label, ran);
             }
-            match ran.and_then(|ran| judge(nth, ran)) {
-                Ok(true) => return,
-                ended => *result = ended.map(drop),
-            }
-            children.cancel();
         });
-        state.into_inner().1
+        state.into_inner().1.map(drop)
     }
 
     fn run_child(&self, children: &ChildProcesses, plan: &Admitted<Plan>) -> Result<RunResult> {

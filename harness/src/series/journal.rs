@@ -11,16 +11,17 @@ use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use checkers::text::ParseError;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use systems::names::is_plain_name;
 
 use super::suite::{SuiteEntry, cases};
-use super::tally::{FailureGroup, Tally, add_group};
+use super::tally::Tally;
+use super::tracker::{Observation, Occurrence, Source, Tracker};
 use crate::error::{Error, Result};
 use crate::os::record;
 use crate::report::print_progress;
 use crate::results::run_dir::fresh_directory;
-use crate::results::signature::Signature;
 
 pub(crate) const FILE: &str = "journal.jsonl";
 
@@ -39,10 +40,7 @@ pub(crate) struct Shard {
 pub(super) enum JournalLine {
     Header(SeriesHeader),
     Work(Box<Record>),
-    /// A failure that no unit of this journal has, and that no report has named: see [`SeriesJournal::take_over`].
-    Carried(Box<FailureGroup>),
-    /// What the repetitions of an example have shown.
-    Example(Signature, String),
+    Failures(Observation),
     End(SeriesEnd),
 }
 
@@ -58,6 +56,8 @@ pub(super) struct SeriesHeader {
     /// A digest of the programs under test of each case; `None` if this machine cannot run the case.
     pub programs: Vec<Option<String>>,
     pub entries: Vec<SuiteEntry>,
+    /// The directory of saved failures, if the suite names one.
+    pub saved: Option<PathBuf>,
 }
 
 /// A finished unit: one run, or the error that prevented it.
@@ -65,8 +65,7 @@ pub(super) struct SeriesHeader {
 pub(super) struct Record {
     /// The position of the case.
     pub case: usize,
-    /// The number of the unit within its case. `None` for a trial, for a run that was cut short and will be repeated, and
-    /// for the repetition of a failure of the last night.
+    /// The number of the unit within its case. `None` for a trial, and for a run that was cut short and will be repeated.
     pub unit: Option<u64>,
     pub seed: u64,
     /// The run directory, if it was kept, relative to the directory of the series.
@@ -93,6 +92,8 @@ pub(super) struct SeriesJournal {
     /// The directories of the earlier attempts whose failures this one has taken over.
     pub replaced: Vec<PathBuf>,
     file: File,
+    /// The sum of its observations.
+    tracker: Mutex<Tracker>,
 }
 
 impl SeriesJournal {
@@ -117,7 +118,13 @@ impl SeriesJournal {
             return Err(Error::usage(format!("{}: another process runs this series", directory.display()))
                 .help("wait for it, or choose another directory with --results"));
         }
-        let mut journal = Self { directory: directory.to_owned(), header, replaced: Vec::new(), file };
+        let mut journal = Self {
+            directory: directory.to_owned(),
+            header,
+            replaced: Vec::new(),
+            file,
+            tracker: Mutex::default(),
+        };
         if journal.file.metadata().map_err(failed)?.len() == 0 {
             journal.append(&JournalLine::Header(journal.header.clone()))?;
             for killed in journal.killed_nights() {
@@ -159,8 +166,10 @@ impl SeriesJournal {
         }
         let mut done = Vec::new();
         for line in lines {
-            if let JournalLine::Work(record) = line {
-                done.push(*record);
+            match line {
+                JournalLine::Work(record) => done.push(*record),
+                JournalLine::Failures(observation) => self.tracker().add(observation),
+                JournalLine::Header(_) | JournalLine::End(_) => {}
             }
         }
         let runs: u64 = done.iter().map(|record| record.tally.runs).sum();
@@ -206,28 +215,39 @@ impl SeriesJournal {
             return Ok(());
         }
         self.replaced.push(replaced.to_owned());
-        let mut groups = Vec::new();
-        for line in lines {
-            match line {
-                JournalLine::Work(record) => {
-                    for group in record.tally.failures {
-                        add_group(&mut groups, group);
-                    }
-                }
-                JournalLine::Carried(group) => add_group(&mut groups, *group),
-                _ => {}
+        let mut earlier = Tracker::default();
+        for line in lines.into_iter().filter(JournalLine::has_plain_names) {
+            if let JournalLine::Failures(observation @ Observation::Occurred(_)) = line {
+                earlier.add(observation);
             }
         }
-        for group in groups.into_iter().filter(|group| group.signature.problem.is_of_system()) {
-            let signature = group.signature.clone();
-            self.append(&JournalLine::Carried(group.into()))?;
-            let mut remark =
+        for entry in earlier.entries(&self.header.label, &BTreeMap::new()) {
+            let mut text =
                 format!("found by an earlier attempt, whose results are in {}", replaced.display());
-            if let Err(error) = super::examples::gather(&[replaced.to_owned()], &signature, &self.directory) {
-                remark += &format!("; no example: {}", error.message);
+            if let Err(error) =
+                super::examples::write(&[replaced.to_owned()], &earlier, &entry, &self.directory)
+            {
+                text += &format!("; no example: {}", error.message);
             }
-            self.append(&JournalLine::Example(signature, remark))?;
+            self.observe(Observation::Remark { name: entry.name().clone(), text })?;
         }
+        // The runs of that attempt do not count for a rate.
+        for occurrence in earlier.occurrences {
+            let source =
+                if occurrence.source == Source::Search { Source::Other } else { occurrence.source.clone() };
+            self.observe(Observation::Occurred(Occurrence { source, ..occurrence }.into()))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn tracker(&self) -> MutexGuard<'_, Tracker> {
+        self.tracker.lock()
+    }
+
+    pub(super) fn observe(&self, observation: Observation) -> Result<()> {
+        let mut tracker = self.tracker();
+        self.append(&JournalLine::Failures(observation.clone()))?;
+        tracker.add(observation);
         Ok(())
     }
 
@@ -280,7 +300,7 @@ pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, 
                 || !record.tally.samples.values().flat_map(|sample| &sample.run).all(is_inside)
         }
         JournalLine::Header(_) => true,
-        JournalLine::Carried(_) | JournalLine::Example(..) | JournalLine::End(_) => false,
+        JournalLine::Failures(_) | JournalLine::End(_) => !line.has_plain_names(),
     };
     let is_digest = header.label.len() == 8 && header.label.bytes().all(|digit| digit.is_ascii_hexdigit());
     // The names become names of files.
@@ -294,6 +314,19 @@ pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, 
     Ok((header, lines.collect(), complete.map(|line| line.len() as u64).sum()))
 }
 
+impl JournalLine {
+    /// Whether its failures have names that are safe for files.
+    fn has_plain_names(&self) -> bool {
+        match self {
+            Self::Failures(Observation::Occurred(occurrence)) => is_plain_name(&occurrence.failure.name),
+            Self::Failures(Observation::Start { history, saved, .. }) => {
+                history.iter().chain(saved).all(|record| is_plain_name(&record.failure.name))
+            }
+            _ => true,
+        }
+    }
+}
+
 impl SeriesHeader {
     /// The date, if the series is a night.
     pub(super) fn night(&self) -> Option<&str> {
@@ -304,7 +337,7 @@ impl SeriesHeader {
     pub(super) fn difference(&self, other: &Self) -> &'static str {
         if self.label != other.label {
             "the night or the entries"
-        } else if self.suite != other.suite || self.entries != other.entries {
+        } else if self.suite != other.suite || self.entries != other.entries || self.saved != other.saved {
             "the entries"
         } else if self.shard.of != other.shard.of {
             "the number of shards"

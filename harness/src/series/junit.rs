@@ -6,7 +6,7 @@ use checkers::plain::{self, one_line};
 use maud::html;
 
 /// The JUnit XML, with one test case per case. The names are the same every night, so that CI servers can show a history.
-/// It has a failure or an error exactly if the exit status is not 0. A case with only known failures is skipped.
+/// It has a failure or an error exactly if the exit status is not 0. A case with only accepted failures is skipped.
 pub(super) fn junit(summary: &SeriesSummary) -> String {
     let suite = &summary.header.suite;
     let cases = summary.cases.iter().filter(|case| case.outcome != CaseOutcome::Open).collect::<Vec<_>>();
@@ -16,11 +16,13 @@ pub(super) fn junit(summary: &SeriesSummary) -> String {
     let text = |lines: &[String]| lines.iter().map(|line| one_line(line)).collect::<Vec<_>>().join("\n");
     let xml = html! { testsuites name="harness" { testsuite name=(suite) tests=(tests) failures=(with(SeriesVerdict::Invalid)) errors=(errors) skipped=(with(SeriesVerdict::Known)) {
         @for case in &cases { testcase name=(one_line(&case.name)) classname=(suite) time=(format!("{:.3}", case.tally.seconds)) {
-            @let failures = case.tally.failures.iter().map(|group| format!("{}: {}", group.signature, group.summary)).collect::<Vec<_>>();
+            @let entries = case.entries.iter().map(|&position| &summary.failures[position]);
+            @let entries = entries.flat_map(|entry| [entry.title()].into_iter().chain(entry.lines(summary)));
+            @let failures = Vec::from_iter(entries.chain(case.tally.doubts().map(|group| format!("{}: {}", group.signature, group.summary))));
             @match case.outcome.verdict() {
                 SeriesVerdict::Invalid => failure message=(text(&failures[..1])) { (text(&failures)) },
                 SeriesVerdict::Unknown => error message=(case.result()) { (text(&[failures, case.expectation(summary)].concat())) },
-                SeriesVerdict::Known => skipped message={ "known: " (text(&failures[..1])) } { (text(&failures)) },
+                SeriesVerdict::Known => skipped message={ "accepted: " (text(&failures[..1])) } { (text(&failures)) },
                 SeriesVerdict::Valid => {},
             }
             system-out { (text(&details(&case.tally))) }

@@ -3,6 +3,8 @@
 //! ```text
 //! suite ─ cases ─ runner ─ work ─ journal ─ summary ─ report
 //!  data   plans    order   runs    lines    outcomes   text
+//!                   └─ triage ──────┴─ tracker ─ history
+//!                      replay, shrink  failures  the next night
 //! ```
 //!
 //! Each finished unit of work is one line of the journal, and all reports are made from journals alone. So a series that
@@ -18,7 +20,6 @@ mod expect;
 mod finds;
 mod growth;
 mod history;
-mod investigate;
 mod journal;
 mod junit;
 mod options;
@@ -31,6 +32,8 @@ mod summary;
 mod tally;
 #[cfg(test)]
 mod tests;
+mod tracker;
+mod triage;
 mod wording;
 mod work;
 
@@ -42,18 +45,25 @@ use checkers::text::count;
 pub(crate) use compare::DECISIVE;
 pub(crate) use journal::{FILE as JOURNAL, Shard};
 use journal::{JournalLine, SeriesHeader, SeriesJournal};
+use nemesis::faults::FAULTS;
 pub(crate) use options::{Judging, SeriesOptions};
 pub(crate) use report::{Finished, write as write_report};
 use runner::SeriesRunner;
 use suite::Suite;
 use systems::program::sha256;
+use tracker::Observation;
+use triage::Triage;
 
 use crate::error::{Error, Result};
 use crate::report::print_progress;
+use crate::reproduce::record::FailureRecord;
+use crate::reproduce::saved;
+use crate::results::signature::system_of;
 use crate::run::calibrate::Calibrator;
 use crate::run::child::{RunResult, cancel_on_signals, is_interrupted};
 use crate::series::encode::digest;
 use crate::series::work::{Unit, Worker};
+use crate::spec::faults::check_machine;
 
 /// The budget of a suite with an entry that has no number of runs.
 const BUDGET: Duration = Duration::from_secs(3600);
@@ -82,7 +92,7 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
     for restarts in 0..=RESTARTS_MAX {
         // This probes the machine, so it must come before the first thread.
         let mut cases = Prepared::all(&entries, suite.is_built_in, options)?;
-        let earlier = options.judging.earlier(&options.results, &suite.name, night.as_deref())?;
+        let start = night.as_ref().map(|_| start_of_night(suite, &cases, options)).transpose()?;
         let header = SeriesHeader {
             suite: suite.name.clone(),
             label: label.clone(),
@@ -90,9 +100,19 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
             harness: harness.clone(),
             programs: cases.iter().map(Prepared::digest).collect(),
             entries: entries.clone(),
+            saved: suite.saved.clone(),
         };
         let budget = budget.map(|all| if restarts == 0 { all } else { all.saturating_sub(began.elapsed()) });
         let (journal, done) = SeriesJournal::open(&directory, header, budget)?;
+        if let Some(mut start) = start {
+            // The report of an interrupted attempt has written into the history what this journal still has.
+            if let Observation::Start { has_history, history, .. } = &mut start
+                && !journal.tracker().machines.is_empty()
+            {
+                (*has_history, *history) = (false, Vec::new());
+            }
+            journal.observe(start)?;
+        }
         if restarts == 0 {
             cancel_on_signals()?;
         }
@@ -101,39 +121,69 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
         let calibrator = Calibrator { results: &directory, is_anew: false, is_over: &is_over };
         let failed_trials = calibrate(&mut cases, &entries, &calibrator, options)?;
         let worker = Worker::new(&cases, &journal, options);
-        let runner = SeriesRunner::new(&worker, done, earlier.last(), budget, attempt_began);
+        let runner = SeriesRunner::new(&worker, done, budget, attempt_began);
         for (unit, ran) in failed_trials {
-            let mut record = worker.record(&unit, ran.map(Some));
-            for group in &mut record.tally.failures {
-                group.summary.insert_str(0, "in a trial of the calibration: ");
-            }
-            runner.finish(&unit, record)?;
+            runner.finish(&unit, worker.record(&unit, ran.map(Some)))?;
         }
-        worker.collect_interrupted()?;
+        worker.collect_interrupted(true)?;
         print_progress(&format!(
             "{}; the journal is in {}",
             count(cases.len(), "case"),
             journal.directory.display()
         ));
-        let mut end = runner.run(examples::SHARE)?;
-        if end.is_some() {
-            investigate::investigate(&runner, &earlier)?;
-            // The examples may have left some of their share.
-            end = runner.run(0.0)?;
-        }
-        let Some(mut end) = end else {
+        let triage = Triage::new(&worker, runner.left(), shrink_time(suite, &cases, options, budget));
+        triage.replay_known()?;
+        let Some(mut end) = runner.run(&triage)? else {
             print_progress("a program under test has changed");
             continue;
         };
-        worker.collect_interrupted()?;
+        worker.collect_interrupted(is_interrupted())?;
+        triage.shrink_new()?;
+        end.is_interrupted |= is_interrupted();
         if let Some(saved) = &suite.saved {
-            end.problems.extend(investigate::check_saved(saved).unwrap_or_else(|error| vec![error.message]));
+            end.problems.extend(triage::check_saved(saved).unwrap_or_else(|error| vec![error.message]));
         }
         journal.append(&JournalLine::End(end))?;
         let shards = std::slice::from_ref(&directory);
         return write_report(shards, Some(&directory), &options.results, &options.judging);
     }
     Err(Error::harness("the programs under test keep changing").help("test a copy of them"))
+}
+
+/// Reads what earlier nights and people have left for a night.
+fn start_of_night(suite: &Suite, cases: &[Prepared], options: &SeriesOptions) -> Result<Observation> {
+    let history = options.judging.history(&options.results, &suite.name)?;
+    let mut saved =
+        FailureRecord::all(&suite.saved.clone().unwrap_or(options.results.join(saved::DIRECTORY)))?;
+    // Suites for several systems may share the directory.
+    saved.retain(|FailureRecord { failure, .. }| {
+        cases.iter().filter_map(Prepared::config).any(|plan| system_of(plan) == failure.signature.system)
+            || history.records.iter().any(|known| known.failure.name == failure.name)
+    });
+    let faults =
+        FAULTS.iter().filter(|fault| check_machine(fault).is_ok()).map(|fault| fault.name.to_owned());
+    Ok(Observation::Start {
+        has_history: !history.nights.is_empty(),
+        history: history.records,
+        saved,
+        faults: faults.collect(),
+    })
+}
+
+/// The longest time for shrinking one failure. A series that only repeats or measures chosen runs has none.
+fn shrink_time(
+    suite: &Suite,
+    cases: &[Prepared],
+    options: &SeriesOptions,
+    budget: Option<Duration>,
+) -> Duration {
+    let searches =
+        |prepared: &Prepared| prepared.case.is_guided && suite.entries[prepared.case.entry].budget.is_none();
+    options.shrink_budget.unwrap_or(match budget {
+        Some(budget) => (budget / 3).clamp(Duration::from_mins(1), Duration::from_mins(10)),
+        None if suite.is_night() || cases.iter().any(searches) => Duration::from_mins(2),
+        None => Duration::ZERO,
+    })
 }
 
 /// Returns the options of each case as TOML, with all defaults. It starts no cluster, and so uses only stored calibrations.

@@ -1,6 +1,6 @@
 //! The options of a series that do not change its runs.
 
-use super::history::{self, Night};
+use super::history::History;
 use crate::error::Result;
 use crate::series::Shard;
 use std::path::{Path, PathBuf};
@@ -12,6 +12,8 @@ pub(crate) struct SeriesOptions {
     pub night: String,
     pub shard: Shard,
     pub budget: Option<Duration>,
+    /// The longest time for shrinking one failure. `None`: it follows from the budget.
+    pub shrink_budget: Option<Duration>,
     /// The number of runs at the same time. `None`: as many as fit on the processors.
     pub jobs: Option<u32>,
     /// Whether every case gets all its runs, even if its entry is decided.
@@ -22,40 +24,21 @@ pub(crate) struct SeriesOptions {
     pub judging: Judging,
 }
 
-/// Which failures determine the exit status.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum FailOn {
-    /// Failures that earlier nights did not have
-    New,
-    /// All failures
-    Any,
-}
-
-/// How the failures of a night are compared with earlier nights.
+/// Where a night finds the earlier ones.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Judging {
-    /// Directory with one small file per night, which shows whether a failure is new [default: RESULTS/SUITE/history]
+    /// Directory in which nights keep their failures [default: RESULTS/SUITE/history]
     #[arg(long, value_name = "DIR")]
     pub history: Option<PathBuf>,
-    /// Failures that determine the exit status of a night [default: new]
-    #[arg(long, value_name = "new|any", hide_possible_values = true)]
-    pub fail_on: Option<FailOn>,
 }
 
 impl Judging {
-    /// Refuses the options that need earlier nights, unless the series `is_night`. `case` describes any other series.
+    /// Refuses a history, unless the series `is_night`. `case` describes any other series.
     pub(crate) fn check(&self, case: &str, is_night: bool) -> Result<()> {
-        let options =
-            [("--history", self.history.is_some()), ("--fail-on new", self.fail_on == Some(FailOn::New))];
-        crate::spec::refuse_unused(case, if is_night { &[] } else { &options })
+        crate::spec::refuse_unused(case, &[("--history", self.history.is_some() && !is_night)])
     }
 
-    pub(super) fn history(&self, results: &Path, suite: &str) -> PathBuf {
-        self.history.clone().unwrap_or_else(|| results.join(suite).join("history"))
-    }
-
-    /// The nights before this one, oldest first. A series that is no night has none.
-    pub(super) fn earlier(&self, results: &Path, suite: &str, night: Option<&str>) -> Result<Vec<Night>> {
-        night.map_or(Ok(Vec::new()), |night| history::read(&self.history(results, suite), night))
+    pub(super) fn history(&self, results: &Path, suite: &str) -> Result<History> {
+        History::read(&self.history.clone().unwrap_or_else(|| results.join(suite).join("history")))
     }
 }

@@ -5,20 +5,22 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use checkers::text::count;
+use systems::shell::quoted;
 
 use super::compare::{self, answer, number};
 use super::document::{self, ReportBlock};
 use super::examples;
-use super::history::{Recurrence, TrackedFailure};
 use super::journal::{REPORTS, Shard};
 use super::junit::junit;
 use super::picture::draw;
 use super::rules::RuleState;
 use super::summary::{CaseOutcome, CaseResult, SeriesSummary, SeriesVerdict};
 use super::tally::{FailureGroup, Tally};
+use super::tracker::{Entry, State};
 use super::wording::details;
 use crate::error::{Error, Result};
-use crate::report::statistics::{Estimate, median, rate};
+use crate::report::statistics::{Estimate, median};
+use crate::reproduce::saved;
 use crate::series::Judging;
 use crate::spec::left_out::LeftOut;
 
@@ -48,10 +50,21 @@ pub(crate) fn write(
     let mut summary = SeriesSummary::of(shards, own.is_none(), results, judging)?;
     let header = &summary.header;
     let directory = &own.map_or_else(|| results.join(&header.suite).join(&header.label), Path::to_owned);
+    // The failures of a single shard would hide those of the others.
+    if header.night().is_some() && header.shard == Shard::WHOLE {
+        summary.history.write(&summary.night, summary.failures.iter().map(|entry| &entry.record))?;
+    }
+    for entry in &mut summary.failures {
+        if let Err(error) = examples::write(shards, &summary.tracker, entry, directory) {
+            entry.remarks.push(format!("no example: {}", error.message));
+        }
+    }
     for case in &summary.cases {
-        for FailureGroup { signature, .. } in case.tally.failures.iter().chain(&case.tally.tolerated) {
-            if let Err(error) = examples::gather(shards, signature, directory) {
-                summary.remarks.push((signature.clone(), format!("no example: {}", error.message)));
+        for FailureGroup { signature, .. } in case.tally.doubts().chain(&case.tally.tolerated) {
+            let name = signature.directory_name();
+            if let Err(error) = examples::gather(shards, &examples::path(&name), signature, directory, &name)
+            {
+                crate::report::print_progress(&format!("warning  no example: {}", error.message));
             }
         }
     }
@@ -61,7 +74,7 @@ pub(crate) fn write(
     if !searches.is_empty() {
         pictures.push(("coverage.svg", "Coverage over time", super::growth::draw(&searches)));
     }
-    let mut blocks = blocks(&summary, directory);
+    let mut blocks = blocks(&summary, directory, results);
     for (file, about, _) in &pictures {
         // The picture of a comparison is its answer, and follows the title.
         let position = if *file == "leaders.svg" { 1 } else { blocks.len() };
@@ -80,12 +93,6 @@ pub(crate) fn write(
         if header.shard == Shard::WHOLE { String::new() } else { format!(", shard {}", header.shard) };
     let page = document::page(&format!("{} {}{shard}", header.suite, header.label), &blocks);
     let texts = [document::markdown(&blocks), junit(&summary), page, super::encode::json(&summary) + "\n"];
-    // The failures of a single shard would hide those of the others.
-    if let Some(night) =
-        summary.nights.last().filter(|_| header.night().is_some() && header.shard == Shard::WHOLE)
-    {
-        night.write(&judging.history(results, &header.suite))?;
-    }
     for (name, text) in
         REPORTS.into_iter().zip(&texts).chain(pictures.iter().map(|(file, _, svg)| (*file, svg)))
     {
@@ -122,10 +129,6 @@ impl SeriesSummary {
     }
 
     fn headline(&self) -> String {
-        let of = |state| self.failures.iter().filter(|row| row.state == state && row.is_news).count() as u64;
-        let new = of(Recurrence::New);
-        let known = of(Recurrence::Known);
-        let gone = of(Recurrence::Gone);
         let runs = count(self.cases.iter().map(|case| case.tally.runs).sum::<u64>() as usize, "run");
         let with = |outcome| self.cases.iter().filter(move |case| case.outcome == outcome);
         // A flaw stays found if another run of its case is unknown.
@@ -160,11 +163,19 @@ impl SeriesSummary {
         if self.header.entries.len() == 1 || !rules.is_empty() {
             parts.extend((0..self.header.entries.len()).filter_map(|entry| self.answer(entry)));
         }
-        parts.push(match (new + known + gone, self.header.night()) {
+        let states = self.failures.chunk_by(|one, other| one.state == other.state);
+        let states = Vec::from_iter(states.map(|same| format!("{} {}", same.len(), same[0].state)));
+        parts.push(match (self.failures.len(), self.header.night()) {
             (0, _) => format!("no failure in {runs}"),
-            (_, Some(_)) => format!("{new} new, {known} known, {gone} gone in {runs}"),
-            (_, None) => format!("{} of failure in {runs}", count(new as usize, "kind")),
+            (_, Some(_)) => format!("{} in {runs}", states.join(", ")),
+            (failures, None) => format!("{} in {runs}", count(failures, "failure")),
         });
+        if self.header.night().is_some() && !self.tracker.has_history {
+            parts.push("no history of earlier nights".to_owned());
+        }
+        if !self.lost_faults.is_empty() {
+            parts.push(format!("{} lost", count(self.lost_faults.len(), "fault")));
+        }
         if found + missed > 0 && rules.is_empty() {
             parts.push(format!("{found} of {} found", count((found + missed) as usize, "expected flaw")));
         }
@@ -201,7 +212,7 @@ fn interval(Estimate { value, low, high }: Estimate) -> String {
     if low == high { number(value) } else { format!("{} [{}, {}]", number(value), number(low), number(high)) }
 }
 
-fn blocks(summary: &SeriesSummary, directory: &Path) -> Vec<ReportBlock> {
+fn blocks(summary: &SeriesSummary, directory: &Path, results: &Path) -> Vec<ReportBlock> {
     let mut blocks = vec![ReportBlock::Title(summary.verdict, summary.headline())];
     for line in summary.problems.iter().flat_map(|problem| problem.lines().enumerate()) {
         blocks.push(ReportBlock::Text(match line {
@@ -216,28 +227,24 @@ fn blocks(summary: &SeriesSummary, directory: &Path) -> Vec<ReportBlock> {
         blocks.extend(items);
     };
     section("Rules", Vec::from_iter(rule_table(summary)));
-    let item = |group: &FailureGroup, lines| failure(summary, directory, group, lines);
-    let new = if summary.header.night().is_some() { "New failures" } else { "Failures" };
-    for (title, state) in
-        [(new, Recurrence::New), ("Known failures", Recurrence::Known), ("Gone", Recurrence::Gone)]
-    {
-        let is_shown =
-            |row: &&TrackedFailure| row.state == state && (row.is_news || state == Recurrence::Known);
-        let items = summary.failures.iter().filter(is_shown).map(|row| {
-            let mut line = format!("in {} of {}", row.failures, count(row.runs as usize, "run"));
-            if !row.group.signature.problem.is_of_system() {
-                // The runs without a result are not among those that a rate counts.
-                line = format!("in {}", count(row.failures as usize, "run"));
-            } else if let Some(share) = rate(row.failures.min(row.runs) as usize, row.runs as usize) {
-                line += &format!(" ({:.1} % to {:.1} %)", share.low * 100.0, share.high * 100.0);
-            }
-            if summary.header.night().is_some() {
-                line += &format!(", first on {}, last on {}", row.first, row.last);
-            }
-            item(&row.group, vec![line])
-        });
-        section(title, items.collect());
+    for same in summary.failures.chunk_by(|one, other| one.state == other.state) {
+        let title = match same[0].state {
+            State::New if summary.header.night().is_none() => "Failures",
+            State::New => "New failures",
+            State::Returned => "Failures that have returned",
+            State::Worse => "No longer accepted, because the rate has jumped",
+            State::Open => "Open failures",
+            State::Accepted => "Accepted failures",
+            State::Closed => "Closed failures",
+            State::Fixed => "Fixed failures",
+        };
+        section(title, same.iter().map(|entry| entry_item(summary, entry, directory, results)).collect());
     }
+    let item = |group| group_item(summary, directory, group);
+    section(
+        "Runs that could not be judged",
+        summary.cases.iter().flat_map(|case| case.tally.doubts()).map(item).collect(),
+    );
     let unclear = summary.cases.iter().filter(|case| case.is_incomplete);
     section(
         "Not shown",
@@ -248,10 +255,7 @@ fn blocks(summary: &SeriesSummary, directory: &Path) -> Vec<ReportBlock> {
         .iter()
         .flat_map(|case| &case.tally.tolerated)
         .filter(|_| summary.cases.len() <= TOLERATED_CASES_MAX);
-    let runs = |group: &FailureGroup| {
-        vec![format!("in {}", count(group.cases.values().sum::<u64>() as usize, "run"))]
-    };
-    section("Expected or tolerated", tolerated.map(|group| item(group, runs(group))).collect());
+    section("Expected or tolerated", tolerated.map(item).collect());
     section("Known finds", Vec::from_iter(find_table(summary)));
     section("Cases", vec![case_table(summary)]);
     for (position, entry) in summary.header.entries.iter().enumerate() {
@@ -267,24 +271,43 @@ fn blocks(summary: &SeriesSummary, directory: &Path) -> Vec<ReportBlock> {
     blocks
 }
 
-/// Describes a group of failures, with further `lines` about it, its seed and its example.
-fn failure(
-    summary: &SeriesSummary,
-    directory: &Path,
-    group: &FailureGroup,
-    mut lines: Vec<String>,
-) -> ReportBlock {
+/// Describes a failure, with the commands that a person needs next.
+fn entry_item(summary: &SeriesSummary, entry: &Entry, directory: &Path, results: &Path) -> ReportBlock {
+    let name = entry.name();
+    let example = quoted(directory.join(examples::path(name)));
+    let mut lines = entry.lines(summary);
+    if entry.state.is_red() {
+        let is_tested = entry.record.failure.shrunk.as_ref().is_some_and(|shrunk| shrunk.untested.is_empty());
+        let (purpose, command) = if is_tested { ("a fix", "replay") } else { ("its cause", "shrink") };
+        lines.push(format!("$ harness {command} {example}  # tests {purpose}"));
+    }
+    let saved = summary.header.saved.clone().unwrap_or(results.join(saved::DIRECTORY));
+    let save = format!("harness report {example} --save {}", quoted(saved.join(format!("{name}.toml"))));
+    if summary.header.night().is_some() && entry.state.is_red() {
+        lines.push(format!("$ {save} --accept REASON"));
+    } else if entry.state == State::Fixed && entry.record.decision.is_none() {
+        lines.push(format!("$ {save} --close fixed  # keeps it without the history"));
+    }
+    ReportBlock::Item(entry.title(), lines, example_of(directory, name))
+}
+
+fn example_of(directory: &Path, name: &str) -> Option<String> {
+    examples::exists(directory, name).then(|| examples::path(name).display().to_string())
+}
+
+/// Describes findings that are tolerated, or have kept runs from being judged.
+fn group_item(summary: &SeriesSummary, directory: &Path, group: &FailureGroup) -> ReportBlock {
     let FailureGroup { signature, seeds, .. } = group;
-    lines.insert(0, group.summary.clone());
+    let mut lines = vec![
+        group.summary.clone(),
+        format!("in {}", count(group.cases.values().sum::<u64>() as usize, "run")),
+    ];
     for (name, seed) in seeds.iter().take(1) {
         let options = summary.cases.iter().find(|result| result.name == *name && !result.case.is_guided);
         let command = options.map(|result| format!(": harness test {} --seed {seed}", result.options));
         lines.push(format!("seed {seed} of {name}{}", command.unwrap_or_default()));
     }
-    let remarks = summary.remarks.iter().filter(|(known, _)| known == signature);
-    lines.extend(remarks.map(|(_, remark)| remark.clone()));
-    let example =
-        examples::exists(directory, signature).then(|| examples::path(signature).display().to_string());
+    let example = example_of(directory, &signature.directory_name());
     ReportBlock::Item(format!("{}: {signature}", group.verdict), lines, example)
 }
 
@@ -396,16 +419,17 @@ fn tested(summary: &SeriesSummary, is_brief: bool) -> Vec<ReportBlock> {
     blocks
 }
 
-fn trend(SeriesSummary { nights, .. }: &SeriesSummary) -> Vec<ReportBlock> {
-    let rows = nights.iter().rev().take(NIGHTS_MAX).map(|night| {
-        let violations = night.failures.iter().filter(|group| group.is_violation()).count();
-        let counts =
-            [night.runs.values().sum::<u64>() as usize, violations, night.failures.len() - violations];
-        (None, [night.night.clone()].into_iter().chain(counts.map(|count| count.to_string())).collect())
-    });
-    let table = ReportBlock::table(
-        &["night", "runs", "different violations", "different unknown results"],
-        rows.collect(),
-    );
-    if nights.len() > 1 { vec![ReportBlock::Heading("Nights".to_owned()), table] } else { Vec::new() }
+fn trend(SeriesSummary { history, night, .. }: &SeriesSummary) -> Vec<ReportBlock> {
+    let earlier = history.nights.iter().rev().filter(|earlier| earlier.night < night.night);
+    let rows = Vec::from_iter([night].into_iter().chain(earlier).take(NIGHTS_MAX).map(|night| {
+        let runs: u64 = night.runs.values().sum();
+        (None, vec![night.night.clone(), runs.to_string(), night.failures.len().to_string()])
+    }));
+    if rows.len() == 1 {
+        return Vec::new();
+    }
+    vec![
+        ReportBlock::Heading("Nights".to_owned()),
+        ReportBlock::table(&["night", "runs", "red failures"], rows),
+    ]
 }

@@ -2,7 +2,7 @@
 //!
 //! Entries and their cases take turns, so that a change in the load of the machine affects them equally. The next unit starts as
 //! soon as there is room for it: one of `--jobs`, or else the processors that its calibration asks for. The end of the budget cuts
-//! the runs in progress short. Nothing here changes a plan.
+//! the runs in progress short. After a failure, no unit starts until it has been shrunk. Nothing here changes a plan.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,9 +13,9 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::case::Prepared;
 use super::covered::Dimension;
-use super::history::Night;
 use super::journal::{JournalLine, Record, SeriesEnd};
-use super::tally::{FailureGroup, Tally};
+use super::tally::Tally;
+use super::triage::Triage;
 use super::work::{Unit, Worker};
 use super::{compare, print_progress};
 use crate::error::{Error, Result};
@@ -28,9 +28,9 @@ use crate::run::child::is_interrupted;
 const ERRORS_MAX: u32 = 3;
 
 pub(super) struct SeriesRunner<'a> {
-    pub worker: &'a Worker<'a>,
+    worker: &'a Worker<'a>,
     cases: &'a [Prepared],
-    pub budget: Option<Duration>,
+    budget: Option<Duration>,
     began: Instant,
     /// The time that earlier attempts have used, in seconds.
     used_s: f64,
@@ -38,11 +38,11 @@ pub(super) struct SeriesRunner<'a> {
 }
 
 #[derive(Default)]
-pub(super) struct RunnerState {
-    pub tallies: Vec<Tally>,
+struct RunnerState {
+    tallies: Vec<Tally>,
     cases: Vec<CaseProgress>,
-    /// Failures of the last night, which are tried first: case and seed.
-    retries: BTreeSet<(usize, u64)>,
+    /// Whether the triage has seen all failures so far.
+    is_triaged: bool,
     /// The units in progress, each with the room that it occupies.
     running: Vec<(Unit, f64)>,
     /// The entries that need no further round of runs.
@@ -65,24 +65,13 @@ impl<'a> SeriesRunner<'a> {
     pub(super) fn new(
         worker: &'a Worker<'a>,
         done: Vec<Record>,
-        last_night: Option<&Night>,
         budget: Option<Duration>,
         began: Instant,
     ) -> Self {
-        let Worker { cases, journal, options, .. } = *worker;
-        let failed = last_night.into_iter().flat_map(|night| &night.failures).flat_map(|group| &group.seeds);
-        let failed = failed.filter_map(|(name, seed)| {
-            Some((cases.iter().position(|known| known.case.name == *name)?, *seed))
-        });
-        let is_open = |&(case, seed): &(usize, u64)| {
-            options.shard.has(case, seed % 10_000)
-                && cases[case].planner.is_ok()
-                && !done.iter().any(|record| (record.case, record.seed) == (case, seed))
-        };
+        let Worker { cases, journal, .. } = *worker;
         let state = RunnerState {
             tallies: vec![Tally::default(); cases.len()],
             cases: vec![CaseProgress::default(); cases.len()],
-            retries: failed.filter(is_open).collect(),
             ..RunnerState::default()
         };
         let used_s = done.iter().map(|record| record.ended_s).fold(0.0, f64::max);
@@ -104,17 +93,21 @@ impl<'a> SeriesRunner<'a> {
         runner
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, RunnerState> {
+    fn state(&self) -> MutexGuard<'_, RunnerState> {
         self.state.lock()
     }
 
-    pub(super) fn elapsed_s(&self) -> f64 {
+    fn elapsed_s(&self) -> f64 {
         self.used_s + self.began.elapsed().as_secs_f64()
     }
 
-    /// Performs units until none is left, or the budget has ended. Returns `None` if a program under test has changed. After a violation, this
-    /// part of the budget is `reserved`.
-    pub(super) fn run(&self, reserved: f64) -> Result<Option<SeriesEnd>> {
+    /// The rest of the budget.
+    pub(super) fn left(&self) -> Option<Duration> {
+        Some(self.budget?.saturating_sub(Duration::from_secs_f64(self.elapsed_s())))
+    }
+
+    /// Performs units until none is left, or the budget has ended. Returns `None` if a program under test has changed.
+    pub(super) fn run(&self, triage: &Triage<'_>) -> Result<Option<SeriesEnd>> {
         let all_runs = (0..self.cases.len()).filter_map(|case| self.worker.entry(case).runs).sum::<u64>()
             / self.worker.options.shard.of;
         let parts = self.budget.map_or(all_runs, |budget| budget.as_secs());
@@ -123,7 +116,14 @@ impl<'a> SeriesRunner<'a> {
         let has_ended = Condvar::new();
         let perform = |unit: Unit, plan| {
             let perform = AssertUnwindSafe(|| {
-                self.finish(&unit, self.worker.perform(&unit, plan, &|| self.is_over(unit.case)))
+                let record = self.worker.perform(&unit, plan, &|| self.is_over(unit.case));
+                let has_failed = !record.tally.failures.is_empty();
+                self.finish(&unit, record)?;
+                if has_failed {
+                    triage.attribute()?;
+                    self.state().is_triaged = false;
+                }
+                Ok(())
             });
             let finished = catch_unwind(perform)
                 .unwrap_or_else(|_| Err(Error::harness("a thread of the series has panicked")));
@@ -141,7 +141,13 @@ impl<'a> SeriesRunner<'a> {
         std::thread::scope(|scope| {
             let mut state = self.state();
             while !is_interrupted() && !state.has_changed && state.error.is_none() {
-                if let Some(unit) = self.select(&state, reserved) {
+                if !std::mem::replace(&mut state.is_triaged, true) {
+                    let shrunk = MutexGuard::unlocked(&mut state, || triage.shrink_new());
+                    state.error = state.error.take().or(shrunk.err());
+                    state.has_changed |= self.cases.iter().any(Prepared::has_changed);
+                    continue;
+                }
+                if let Some(unit) = self.select(&state) {
                     let plan = self.worker.plan(&unit);
                     if let Some(room) = self.room_for(&state, &unit, plan.as_deref().ok()) {
                         self.start(&mut state, &unit, room);
@@ -171,12 +177,7 @@ impl<'a> SeriesRunner<'a> {
         let mut state = self.state();
         state.has_changed |= has_changed;
         if is_interrupted() || has_changed {
-            // The unit will be repeated, but a failure may not recur.
-            for group in record.tally.failures {
-                if group.signature.problem.is_of_system() {
-                    self.worker.journal.append(&JournalLine::Carried(group.into()))?;
-                }
-            }
+            // The unit will be repeated. Its failures are in the journal already.
             return Ok(());
         }
         let now_s = self.elapsed_s();
@@ -232,9 +233,6 @@ impl<'a> SeriesRunner<'a> {
     }
 
     fn start(&self, state: &mut RunnerState, unit: &Unit, room: f64) {
-        if unit.number.is_none() {
-            state.retries.remove(&(unit.case, unit.seed));
-        }
         state.cases[unit.case].began_s.get_or_insert(self.elapsed_s());
         state.cases[unit.case].started.extend(unit.number);
         self.advance(state, unit.case);
@@ -242,11 +240,8 @@ impl<'a> SeriesRunner<'a> {
     }
 
     /// The time that the series and the case itself have left, in seconds.
-    fn left_s(&self, state: &RunnerState, case: usize, reserved: f64) -> f64 {
-        let has_failures =
-            state.tallies.iter().any(|tally| tally.failures.iter().any(FailureGroup::is_violation));
-        let share = if has_failures { 1.0 - reserved } else { 1.0 };
-        let end_s = self.budget.map_or(f64::INFINITY, |budget| budget.as_secs_f64() * share);
+    fn left_s(&self, state: &RunnerState, case: usize) -> f64 {
+        let end_s = self.budget.map_or(f64::INFINITY, |budget| budget.as_secs_f64());
         let own = self.worker.entry(case).budget.zip(state.cases[case].began_s);
         let own_end_s =
             own.map_or(f64::INFINITY, |(budget, began_s)| began_s + Duration::from(budget).as_secs_f64());
@@ -256,15 +251,12 @@ impl<'a> SeriesRunner<'a> {
     fn is_over(&self, case: usize) -> bool {
         let state = self.state();
         let is_found = self.has_shown_flaw(&state, case) && !self.worker.options.is_exhaustive;
-        is_found || self.left_s(&state, case, 0.0) <= 0.0
+        is_found || self.left_s(&state, case) <= 0.0
     }
 
-    /// Returns the head of the queue: a failure of the last night, or else the next seed of the case that is furthest behind.
-    fn select(&self, state: &RunnerState, reserved: f64) -> Option<Unit> {
-        let has_time = |case: usize| self.left_s(state, case, reserved) > 0.0;
-        if let Some(&(case, seed)) = state.retries.iter().find(|(case, _)| has_time(*case)) {
-            return Some(Unit { case, number: None, seed });
-        }
+    /// Returns the head of the queue: the next seed of the case that is furthest behind.
+    fn select(&self, state: &RunnerState) -> Option<Unit> {
+        let has_time = |case: usize| self.left_s(state, case) > 0.0;
         let order = |&case: &usize| {
             let entry = self.worker.entry(case);
             let started = state.cases[case].started.len();

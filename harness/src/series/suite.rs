@@ -34,7 +34,7 @@ pub(crate) struct Suite {
     /// The name of its directory in the results.
     pub name: String,
     pub about: String,
-    /// The directory of saved failures that are checked again.
+    /// The directory of accepted and closed failures, and of saved runs, which are checked again.
     pub saved: Option<PathBuf>,
     pub entries: Vec<SuiteEntry>,
     /// Whether the harness contains it. An entry that this machine cannot run is then no mistake of the user.

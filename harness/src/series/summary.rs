@@ -3,18 +3,20 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use checkers::Verdict;
+use checkers::text::joined;
 use serde::Serialize;
 
 use super::compare::{self, PairCounts};
 use super::growth::Growth;
-use super::history::{self, Night, Recurrence, TrackedFailure};
+use super::history::{self, History, Night};
 use super::journal::{self, JournalLine, SeriesHeader, Shard};
-use super::options::FailOn;
 use super::rules::{RuleResult, RuleState};
 use super::suite::{SuiteCase, cases};
-use super::tally::{FailureGroup, Tally, add_group};
+use super::tally::Tally;
+use super::tracker::{Entry, State, Tracker};
 use crate::error::{Error, Result};
-use crate::results::signature::Signature;
+use crate::reproduce::failure::FaultNames;
 use crate::series::Judging;
 
 /// The result of a series. It determines the exit status, which is 0 for the first two.
@@ -23,7 +25,7 @@ use crate::series::Judging;
 #[strum(serialize_all = "lowercase")]
 pub(super) enum SeriesVerdict {
     Valid,
-    /// There are failures, but earlier nights had all of them.
+    /// There are failures, but a person has accepted all of them.
     Known,
     Unknown,
     Invalid,
@@ -34,7 +36,7 @@ pub(super) enum SeriesVerdict {
 #[serde(rename_all = "kebab-case")]
 pub(super) enum CaseOutcome {
     AsExpected,
-    /// The case has only failures that earlier nights had.
+    /// The case has only accepted failures.
     Known,
     /// A run has a violation that the case does not allow.
     Violated,
@@ -77,6 +79,9 @@ pub(super) struct CaseResult {
     /// What its runs say about the rules of its entry.
     pub rules: Vec<RuleResult>,
     pub growth: Growth,
+    /// The positions of its failures among those of the series.
+    #[serde(skip)]
+    pub entries: Vec<usize>,
     #[serde(flatten)]
     pub tally: Tally,
 }
@@ -93,14 +98,18 @@ pub(super) struct SeriesSummary {
     /// What the harness could not do, and the shards that are missing.
     pub problems: Vec<String>,
     pub cases: Vec<CaseResult>,
-    pub failures: Vec<TrackedFailure>,
+    pub failures: Vec<Entry>,
     /// The rows of each entry that is a comparison.
     pub comparisons: BTreeMap<String, Vec<compare::CounterRow>>,
-    /// What the repetitions of examples have shown.
-    pub remarks: Vec<(Signature, String)>,
-    /// The history, which ends with this series.
+    /// The faults that earlier nights could inject, but some machine of this one cannot.
+    pub lost_faults: FaultNames,
     #[serde(skip)]
-    pub nights: Vec<Night>,
+    pub tracker: Tracker,
+    /// The earlier nights, and this series as one of them.
+    #[serde(skip)]
+    pub history: History,
+    #[serde(skip)]
+    pub night: Night,
 }
 
 /// The sum of the journals of a series.
@@ -108,8 +117,7 @@ pub(super) struct SeriesSummary {
 struct Journals {
     headers: Vec<SeriesHeader>,
     problems: Vec<String>,
-    remarks: Vec<(Signature, String)>,
-    carried: Vec<FailureGroup>,
+    tracker: Tracker,
     /// By the position of the case.
     unfinished: BTreeMap<usize, String>,
     tallies: BTreeMap<usize, Tally>,
@@ -148,8 +156,7 @@ impl Journals {
                     self.growths.entry(record.case).or_default().add(&record);
                     self.tallies.entry(record.case).or_default().add(record.tally);
                 }
-                JournalLine::Carried(group) => self.carried.push(*group),
-                JournalLine::Example(signature, remark) => self.remarks.push((signature, remark)),
+                JournalLine::Failures(observation) => self.tracker.add(observation),
                 JournalLine::Header(_) | JournalLine::End(_) => (),
             }
         }
@@ -170,8 +177,7 @@ impl SeriesSummary {
         for directory in directories {
             journals.add(directory)?;
         }
-        let Journals { headers, mut problems, remarks, carried, unfinished, mut tallies, mut growths } =
-            journals;
+        let Journals { headers, mut problems, tracker, unfinished, mut tallies, mut growths } = journals;
         let Some(mut header) = headers.first().cloned() else {
             return Err(Error::usage(problems.join("\n")).help("name the directories of the shards"));
         };
@@ -186,15 +192,18 @@ impl SeriesSummary {
         let cases = cases(&header.entries)?;
         let mut tallies: Vec<_> =
             (0..cases.len()).map(|case| tallies.remove(&case).unwrap_or_default()).collect();
-        for group in carried {
-            // The case may have been renamed since.
-            let case = cases.iter().position(|case| group.cases.contains_key(&case.name)).unwrap_or(0);
-            add_group(&mut tallies[case].failures, group);
-        }
         judging.check("for a series that is no night", header.night().is_some())?;
-        let nights = judging.earlier(results, &header.suite, header.night())?;
+        let mut history = History::default();
+        if header.night().is_some() {
+            history = judging.history(results, &header.suite)?;
+            // Among hundreds of seeds, some miss their aim. The case still needs a result in most of its runs.
+            for Tally { failures, tolerated, .. } in &mut tallies {
+                tolerated.extend(failures.extract_if(.., |group| group.signature.problem.is_missed_aim()));
+            }
+        }
         let mut summary = Self {
-            format: 1,
+            format: 2,
+            night: Night { night: header.label.clone(), ..Night::default() },
             verdict: SeriesVerdict::Valid,
             status: 0,
             header,
@@ -202,25 +211,27 @@ impl SeriesSummary {
             cases: Vec::new(),
             failures: Vec::new(),
             comparisons: BTreeMap::new(),
-            remarks,
-            nights,
+            lost_faults: FaultNames::new(),
+            tracker,
+            history,
         };
         summary.add_cases(cases, &tallies, unfinished);
         for (position, case) in summary.cases.iter_mut().enumerate() {
             case.growth = growths.remove(&position).unwrap_or_default();
         }
-        summary.decide(judging);
+        summary.add_history();
+        summary.add_failures();
+        summary.decide();
         Ok(summary)
     }
 
-    /// Compares each case with its expectation, and adds the series to the nights.
+    /// Compares each case with its expectation.
     fn add_cases(
         &mut self,
         cases: Vec<SuiteCase>,
         tallies: &[Tally],
         mut unfinished: BTreeMap<usize, String>,
     ) {
-        let mut night = Night { night: self.header.label.clone(), ..Night::default() };
         let mut pairs = PairCounts::default();
         for (position, (case, tally)) in cases.into_iter().zip(tallies).enumerate() {
             let entry = &self.header.entries[case.entry];
@@ -250,10 +261,7 @@ impl SeriesSummary {
             if case.spec.cluster.bug.is_none() || !case.expect.is_flaw() || tally.runs == 0 {
                 self.problems.extend(tally.errors.iter().map(|error| format!("{}: {error}", case.name)));
             }
-            night.runs.insert(case.name.clone(), tally.runs.saturating_sub(tally.unjudged));
-            for group in &tally.failures {
-                add_group(&mut night.failures, group.clone());
-            }
+            self.night.runs.insert(case.name.clone(), tally.runs.saturating_sub(tally.unjudged));
             self.cases.push(CaseResult {
                 name: case.name.clone(),
                 options: case.spec.to_options(),
@@ -265,35 +273,91 @@ impl SeriesSummary {
                 pairs,
                 rules,
                 growth: Growth::default(),
+                entries: Vec::new(),
                 tally: tally.clone(),
             });
         }
-        self.nights.push(night);
     }
 
-    /// Sorts the failures into new and known ones, and derives the verdict and the exit status.
-    fn decide(&mut self, judging: &Judging) {
-        self.failures = history::rows(&self.nights);
-        let is_known = |group: &FailureGroup| {
-            let has_it = |row: &TrackedFailure| {
-                row.state == Recurrence::Known && row.group.signature == group.signature
-            };
-            judging.fail_on != Some(FailOn::Any) && self.failures.iter().any(has_it)
-        };
+    /// Adds what the history of this machine has, and the shards may have lacked.
+    fn add_history(&mut self) {
+        let Self { tracker, history, night, .. } = self;
+        tracker.has_history |= history.nights.iter().any(|earlier| earlier.night < night.night);
+        for record in &history.records {
+            // If these shards were reported before, the history has their observations already.
+            let name = &record.failure.name;
+            let is_own = tracker.history.contains_key(name)
+                || tracker.occurrences.iter().any(|own| own.failure.name == *name);
+            if record.nights.updated < night.night || !is_own {
+                tracker.remember(record.clone());
+            }
+        }
+        for faults in &tracker.machines {
+            self.lost_faults.extend(&history.faults - faults);
+        }
+        // Where machines differ, a night can count only on what all of them have.
+        history
+            .faults
+            .extend(tracker.machines.iter().cloned().reduce(|all, own| &all & &own).unwrap_or_default());
+        if !self.lost_faults.is_empty() {
+            self.problems.push(format!(
+                "earlier nights had faults that this machine has lost: {}\n`harness doctor` says why; to do without them, delete {}",
+                joined(&Vec::from_iter(&self.lost_faults), ", "),
+                history.directory.join(history::FAULTS).display()
+            ));
+        }
+        for name in history
+            .nights
+            .iter()
+            .rfind(|earlier| earlier.night < night.night)
+            .iter()
+            .flat_map(|last| &last.failures)
+        {
+            if !tracker.history.contains_key(name)
+                && history.records.iter().all(|record| record.failure.name != *name)
+            {
+                self.problems.push(format!("the history has lost the record of the open failure {name}"));
+            }
+        }
+    }
+
+    fn add_failures(&mut self) {
+        self.failures = self.tracker.entries(&self.night.night, &self.night.runs);
+        if self.header.shard != Shard::WHOLE {
+            // Another shard may just have proven their fixes.
+            self.failures
+                .retain(|entry| entry.members.len() + entry.replays.0.len() + entry.remarks.len() > 0);
+        }
+        for (position, entry) in
+            self.failures.iter().enumerate().filter(|(_, entry)| entry.state <= State::Accepted)
+        {
+            self.night.failures.extend(entry.state.is_red().then(|| entry.name().clone()));
+            // If its cases have been renamed or removed, it counts against the first.
+            let has = |case: &CaseResult| entry.record.nights.cases.contains(&case.name);
+            let is_orphan = !self.cases.iter().any(has);
+            for (_, case) in
+                self.cases.iter_mut().enumerate().filter(|(nth, case)| has(case) || (is_orphan && *nth == 0))
+            {
+                case.entries.push(position);
+            }
+        }
+    }
+
+    /// Derives the verdict and the exit status.
+    fn decide(&mut self) {
         if !self.problems.is_empty() {
             self.verdict = SeriesVerdict::Unknown;
         }
         for case in &mut self.cases {
-            // The failure that decides comes first in all reports.
-            case.tally.failures.sort_by_key(|group| (is_known(group), !group.is_violation()));
-            let of_failures = match case.tally.failures.first() {
-                None => case.outcome,
-                Some(group) if is_known(group) => CaseOutcome::Known,
-                Some(group) if group.is_violation() => CaseOutcome::Violated,
-                Some(_) => CaseOutcome::Unknown,
-            };
-            if of_failures.verdict() > case.outcome.verdict() {
-                case.outcome = of_failures;
+            let of_entries = case.entries.iter().map(|&position| match &self.failures[position] {
+                entry if !entry.state.is_red() => CaseOutcome::Known,
+                entry if entry.verdict() == Verdict::Invalid => CaseOutcome::Violated,
+                _ => CaseOutcome::Unknown,
+            });
+            for outcome in of_entries.chain(case.tally.doubts().map(|_| CaseOutcome::Unknown)) {
+                if outcome.verdict() > case.outcome.verdict() {
+                    case.outcome = outcome;
+                }
             }
             self.verdict = self.verdict.max(case.outcome.verdict());
         }

@@ -155,6 +155,11 @@ impl Tally {
         tally
     }
 
+    /// The findings that have kept runs from being judged. The tracker has the other ones that count.
+    pub(super) fn doubts(&self) -> impl Iterator<Item = &FailureGroup> {
+        self.failures.iter().filter(|group| !group.signature.problem.is_of_system())
+    }
+
     /// Returns the promises that none of the runs has checked.
     pub(super) fn not_checked(&self) -> Vec<String> {
         let mut promises = Vec::new();

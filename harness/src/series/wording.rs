@@ -1,11 +1,13 @@
-//! What all reports say about one case.
+//! What all reports say about one case, and about one failure.
 
 use super::covered::Dimension;
 use super::summary::{CaseOutcome, CaseResult, SeriesSummary};
 use super::tally::Tally;
+use super::tracker::{Entry, Source, State};
+use crate::reproduce::record::FailureRecord;
 use crate::spec::left_out::LeftOut;
 use checkers::plain::one_line;
-use checkers::text::count;
+use checkers::text::{count, joined};
 
 impl CaseResult {
     pub(super) fn label(&self) -> &str {
@@ -27,7 +29,7 @@ impl CaseResult {
         let words = match self.outcome {
             CaseOutcome::AsExpected if hits > 0 => return format!("found in {hits} of {runs}"),
             CaseOutcome::AsExpected => "as expected",
-            CaseOutcome::Known => "known failures",
+            CaseOutcome::Known => "accepted failures",
             CaseOutcome::Violated => "INVALID",
             CaseOutcome::Unknown => "UNKNOWN",
             CaseOutcome::Missed => "MISSED",
@@ -45,6 +47,67 @@ impl CaseResult {
             format!("expected: {}{}{about}", self.case.expect, if about.is_empty() { "" } else { "; " });
         let errors = self.tally.errors.iter().filter(|_| self.case.spec.cluster.bug.is_some());
         [expected].into_iter().chain(self.unfinished.iter().chain(errors).cloned()).collect()
+    }
+}
+
+impl Entry {
+    pub(super) fn title(&self) -> String {
+        let label = if self.state.is_red() { self.verdict().to_string() } else { self.state.to_string() };
+        format!("{label}: {}", self.record.failure.signature)
+    }
+
+    /// Its cause and its nodes come first, then what happened, and then what the series has done about it.
+    pub(super) fn lines(&self, summary: &SeriesSummary) -> Vec<String> {
+        let FailureRecord { failure, nights, decision, .. } = &self.record;
+        let member = self.members.first().map(|&member| &summary.tracker.occurrences[member]);
+        let example = member.map_or(failure, |member| &member.failure);
+        let mut lines = vec![failure.cause()];
+        if self.state <= State::Accepted {
+            if !example.nodes.is_empty() {
+                lines[0] += &format!("; affects {}", joined(&example.nodes, ", "));
+            }
+            lines.push(example.summary.clone());
+            lines.extend(example.story.iter().cloned());
+            lines.extend(failure.followed.iter().map(|symptom| format!("also: {symptom}")));
+            lines.push(format!("in {} runs of this series", self.search));
+        }
+        lines.extend(member.map(|member| match member.source {
+            Source::Trial => format!("in a trial of the calibration of {}", member.case),
+            _ => format!("seed {} of {}", example.seed, member.case),
+        }));
+        if failure.shrunk.is_some() && failure.rate.runs > 0 {
+            lines.push(format!("its smallest scenario has failed in {} runs", failure.rate));
+        }
+        if summary.header.night().is_some() {
+            let fixed = nights.fixed.as_ref().map(|date| format!(", fixed on {date}")).unwrap_or_default();
+            lines.push(format!("first on {}, last on {}{fixed}", nights.first, nights.last));
+        }
+        lines.extend(decision.iter().map(|decision| format!("reason: {}", decision.reason)));
+        lines.extend(self.replays.lines().iter().map(|line| format!("replay {line}")));
+        lines.extend(
+            self.why_not_fixed(summary.tracker.has_history).map(|reason| format!("not fixed: {reason}")),
+        );
+        [lines, self.remarks.clone()].concat()
+    }
+
+    /// Why a failure that has not occurred tonight does not count as fixed.
+    fn why_not_fixed(&self, has_history: bool) -> Option<String> {
+        let FailureRecord { failure, nights, .. } = &self.record;
+        if self.state > State::Accepted || !self.members.is_empty() || self.replays.has_recurred() {
+            return None;
+        }
+        let reason = match failure.rate.passes_for_fix() {
+            _ if !self.replays.have_both_kinds() => "too few of its replays have ended with a result",
+            None => {
+                "it has never recurred with new randomness, so replays cannot prove a fix; a person can close it"
+            }
+            _ if !self.has_changed => "neither the description nor a file that it names has changed",
+            _ if !has_history => "a night without a history calls nothing fixed",
+            Some(needed) => {
+                &format!("{} of the {needed} replays that its rate requires have passed", nights.passes)
+            }
+        };
+        Some(reason.to_owned())
     }
 }
 

@@ -15,16 +15,18 @@ use super::finds::known_find;
 use super::journal::{self, JournalLine, Record};
 use super::suite::PACKETS;
 use super::tally::{Sample, Tally};
+use super::tracker::{Observation, Occurrence, Source};
 use super::{Prepared, examples};
 use crate::error::Result;
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, Planner};
 use crate::report::files::judge_run;
 use crate::report::print_progress;
+use crate::reproduce::failure::Failure;
 use crate::results::evidence::read_evidence;
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
-use crate::results::signature::{Signature, problems};
+use crate::results::signature::{Problem, Signature, problems};
 use crate::run::child;
 use crate::series::SeriesOptions;
 use crate::series::suite::SuiteEntry;
@@ -33,7 +35,7 @@ use crate::series::suite::SuiteEntry;
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Unit {
     pub case: usize,
-    /// `None` if the unit is a trial, or repeats a failure of the last night.
+    /// `None` if the unit is a trial.
     pub number: Option<u64>,
     pub seed: u64,
 }
@@ -45,19 +47,21 @@ pub(super) struct Worker<'a> {
     pub options: &'a SeriesOptions,
     /// The signatures for which some thread has begun to save an example.
     examples: Mutex<BTreeSet<Signature>>,
+    /// The interrupted runs that have been judged.
+    collected: Mutex<BTreeSet<PathBuf>>,
 }
 
 /// A judged run.
 struct FinishedRun<'a> {
     plan: &'a Plan,
     evidence: &'a Evidence,
-    found: SavedFindings,
+    found: &'a SavedFindings,
     run: &'a RunDir,
 }
 
 impl<'a> Worker<'a> {
     pub(super) fn new(cases: &'a [Prepared], journal: &'a SeriesJournal, options: &'a SeriesOptions) -> Self {
-        Self { cases, journal, options, examples: Mutex::default() }
+        Self { cases, journal, options, examples: Mutex::default(), collected: Mutex::default() }
     }
 
     pub(super) fn entry(&self, case: usize) -> &'a SuiteEntry {
@@ -77,6 +81,72 @@ impl<'a> Worker<'a> {
         prepared.planner()?.base.admit(prepared.plan(self.entry(unit.case), all, unit.seed)?)
     }
 
+    pub(super) fn runner(&self) -> child::Runner {
+        let runner = child::Runner::new(self.journal.directory.join("runs"), None);
+        child::Runner { keep_files: self.options.keeps_runs, watches_programs: true, ..runner }
+    }
+
+    /// Returns the failures of a run that its case does not tolerate.
+    pub(super) fn occurrences(
+        &self,
+        case: usize,
+        run: &RunDir,
+        found: &SavedFindings,
+        source: &Source,
+    ) -> Result<Vec<Occurrence>> {
+        if !found.has_failure() {
+            return Ok(Vec::new());
+        }
+        let judged = FinishedRun { plan: &run.read_plan()?, evidence: &read_evidence(run)?.0, found, run };
+        self.occurrences_in(case, &self.tally(case, &judged), &judged, source)
+    }
+
+    fn occurrences_in(
+        &self,
+        case: usize,
+        tally: &Tally,
+        judged: &FinishedRun<'_>,
+        source: &Source,
+    ) -> Result<Vec<Occurrence>> {
+        let group =
+            |problem: &Problem| tally.failures.iter().find(|group| group.signature.problem == *problem);
+        let failures = Failure::all(judged.run, &judged.found.findings, &|problem| group(problem).is_some())?;
+        let occurrence = |mut failure: Failure| {
+            failure.signature.like = group(failure.lead()).and_then(|group| group.signature.like.clone());
+            let run = self.relative(judged.run).unwrap_or_default();
+            Occurrence {
+                failure,
+                case: self.cases[case].case.name.clone(),
+                run,
+                source: source.clone(),
+                needs: None,
+            }
+        };
+        Ok(failures.into_iter().map(occurrence).collect())
+    }
+
+    /// Writes the [`occurrences`](Self::occurrences) of a run into the journal.
+    pub(super) fn observe(
+        &self,
+        case: usize,
+        run: &RunDir,
+        found: &SavedFindings,
+        source: &Source,
+    ) -> Result<()> {
+        self.write(self.occurrences(case, run, found, source)?)
+    }
+
+    fn write(&self, occurrences: Vec<Occurrence>) -> Result<()> {
+        occurrences
+            .into_iter()
+            .try_for_each(|occurrence| self.journal.observe(Observation::Occurred(occurrence.into())))
+    }
+
+    /// The path of a run within the directory of the series.
+    fn relative(&self, run: &RunDir) -> Option<PathBuf> {
+        run.path().strip_prefix(self.journal.directory.canonicalize().ok()?).ok().map(Path::to_owned)
+    }
+
     /// Performs a unit. Its run is cut short when `is_over` holds.
     pub(super) fn perform(
         &self,
@@ -85,11 +155,9 @@ impl<'a> Worker<'a> {
         is_over: &dyn Fn() -> bool,
     ) -> Record {
         let prepared = &self.cases[unit.case];
-        let mut runner = child::Runner::new(self.journal.directory.join("runs"), None);
+        let mut runner = self.runner();
         // A known or allowed violation must not hide what the rest of the run would show.
         runner.keep_going = self.entry(unit.case).is_measured() || !prepared.case.expect.allows_all();
-        runner.keep_files = self.options.keeps_runs;
-        runner.watches_programs = true;
         let began = Instant::now();
         let mut record = self.record(unit, plan.and_then(|plan| runner.run_until(&plan, is_over)));
         record.tally.seconds = began.elapsed().as_secs_f64();
@@ -140,7 +208,11 @@ impl<'a> Worker<'a> {
             .map(|(problem, _)| problem)
             .min_by_key(|problem| !problem.is_of_kind(expected));
         let evidence = &read_evidence(&run)?.0;
-        let mut tally = self.tally(record.case, FinishedRun { plan, evidence, found, run: &run });
+        let judged = FinishedRun { plan, evidence, found: &found, run: &run };
+        let mut tally = self.tally(record.case, &judged);
+        // These are written at once. If the series is interrupted, the unit is repeated, but a failure may not recur.
+        let source = if record.unit.is_some() { Source::Search } else { Source::Trial };
+        self.write(self.occurrences_in(record.case, &tally, &judged, &source)?)?;
         if is_cut_short && !has_failure {
             // Its doubts say only that it has not ended.
             tally =
@@ -153,15 +225,15 @@ impl<'a> Worker<'a> {
             || !self.entry(record.case).counters.is_empty();
         let tolerated =
             tally.tolerated.iter().filter(|group| typical.as_ref() == Some(&group.signature.problem));
-        for group in tally.failures.iter().chain(tolerated) {
+        for group in tally.doubts().chain(tolerated) {
             if self.needs_example(&group.signature) {
-                warn(examples::copy(&run, directory, &group.signature));
+                warn(examples::copy(&run, &group.signature, directory, &group.signature.directory_name()));
             }
         }
         if !is_kept {
             warn(run.remove());
-        } else if let Ok(root) = directory.canonicalize() {
-            record.run = run.path().strip_prefix(root).ok().map(Path::to_owned);
+        } else {
+            record.run = self.relative(&run);
         }
         for sample in tally.samples.values_mut() {
             sample.run.clone_from(&record.run);
@@ -173,11 +245,12 @@ impl<'a> Worker<'a> {
     /// Returns `true` once for each signature that has no example.
     fn needs_example(&self, signature: &Signature) -> bool {
         self.examples.lock().insert(signature.clone())
-            && !examples::exists(&self.journal.directory, signature)
+            && !examples::exists(&self.journal.directory, &signature.directory_name())
     }
 
-    /// Adds the violations of runs that a signal has ended, in this attempt or in an earlier one. No unit has counted them.
-    pub(super) fn collect_interrupted(&self) -> Result<()> {
+    /// Adds the failures of the runs that no line of a journal has, because they were killed. After a signal from outside, only
+    /// violations count: a scheduler signals the nodes too, which explains their deaths. The end of the budget does not.
+    pub(super) fn collect_interrupted(&self, was_signalled: bool) -> Result<()> {
         let directory = &self.journal.directory;
         let folders = |path: PathBuf| {
             std::fs::read_dir(path)
@@ -190,26 +263,47 @@ impl<'a> Worker<'a> {
         let mut uncounted = Vec::new();
         for attempt in self.journal.replaced.iter().chain([directory]) {
             let lines = journal::read(attempt).map(|(_, lines, _)| lines).unwrap_or_default();
-            let kept = |line| if let JournalLine::Work(record) = line { record.run } else { None };
+            let kept = |line| match line {
+                JournalLine::Work(record) => record.run,
+                JournalLine::Failures(Observation::Occurred(occurrence)) => Some(occurrence.run),
+                _ => None,
+            };
             let counted = Vec::from_iter(lines.into_iter().filter_map(kept).map(|run| attempt.join(run)));
             uncounted
                 .extend(folders(attempt.join("runs")).flat_map(folders).filter(|run| !counted.contains(run)));
         }
+        uncounted.retain(|path| self.collected.lock().insert(path.clone()));
         for path in uncounted {
-            let Some((run, tally)) = self.judge_interrupted(&path) else { continue };
-            for group in tally.failures {
-                if group.is_violation() && !examples::exists(directory, &group.signature) {
-                    let signature = group.signature.clone();
-                    self.journal.append(&JournalLine::Carried(group.into()))?;
-                    warn(examples::copy(&run, directory, &signature));
-                }
+            let Some((case, run, found, plan, evidence)) = self.judge_interrupted(&path) else { continue };
+            let judged = FinishedRun { plan: &plan, evidence: &evidence, found: &found, run: &run };
+            let mut failures = self.tally(case, &judged).failures;
+            failures.retain(|group| {
+                group.is_violation() || (!was_signalled && group.signature.problem.always_counts())
+            });
+            let tally = Tally { failures, ..Tally::default() };
+            let occurrences = self.occurrences_in(case, &tally, &judged, &Source::Other)?;
+            // No report could find the run of a replaced attempt.
+            for Occurrence { failure, .. } in occurrences.iter().filter(|_| self.relative(&run).is_none()) {
+                warn(examples::copy(&run, &failure.signature, directory, &failure.name));
+            }
+            self.write(occurrences)?;
+            if tally.doubts().next().is_some() {
+                let record = Record {
+                    case,
+                    unit: None,
+                    seed: plan.seed,
+                    run: self.relative(&run),
+                    ended_s: 0.0,
+                    tally,
+                };
+                self.journal.append(&JournalLine::Work(record.into()))?;
             }
         }
         Ok(())
     }
 
-    /// Returns `None` for a run that was killed before it had a history.
-    fn judge_interrupted(&self, path: &Path) -> Option<(RunDir, Tally)> {
+    /// Returns the case of a run, and its files; `None` if it was killed before it had a history.
+    fn judge_interrupted(&self, path: &Path) -> Option<(usize, RunDir, SavedFindings, Plan, Evidence)> {
         let run = RunDir::open(path).ok()?;
         let found =
             read_findings(path).or_else(|_| judge_run(&run).and_then(|_| read_findings(path))).ok()?;
@@ -223,23 +317,19 @@ impl<'a> Worker<'a> {
             })
         };
         let case = (0..self.cases.len()).max_by_key(similarity)?;
-        let tally = self.tally(case, FinishedRun { plan: &plan, evidence: &evidence, found, run: &run });
-        Some((run, tally))
+        Some((case, run, found, plan, evidence))
     }
 
-    fn tally(&self, case: usize, judged: FinishedRun<'_>) -> Tally {
+    fn tally(&self, case: usize, judged: &FinishedRun<'_>) -> Tally {
         let entry = self.entry(case);
         let known = &self.cases[case].case;
         let expect = &known.expect;
-        let values = counters(&judged);
-        let FinishedRun { plan, evidence, found, run } = judged;
+        let values = counters(judged);
+        let FinishedRun { plan, evidence, found, run } = *judged;
 
-        let label = plan.system_label();
-        let bug = plan.settings.bug.as_ref().map(|bug| format!(" with {bug}")).unwrap_or_default();
-        let sign = |problem| Signature {
-            system: format!("{}{bug}", label.split('@').next().unwrap_or_default()),
+        let sign = |problem: Problem| Signature {
             like: known_find(plan, &problem, &found.findings, evidence, run).map(str::to_owned),
-            problem,
+            ..Signature::of(plan, problem)
         };
         let summary = Summary::of(evidence);
         let is_hit = found.shows(&expect.violations) && expect.fits(&found.findings, evidence, run);
@@ -252,7 +342,7 @@ impl<'a> Worker<'a> {
             left_out: Some(plan.left_out.clone()),
             ..Tally::default()
         };
-        tally.add(Tally::of_run(known, plan.seed, &found, is_hit, &sign));
+        tally.add(Tally::of_run(known, plan.seed, found, is_hit, &sign));
         if entry.is_measured() {
             let verdict = checkers::verdict(&found.findings);
             let mut doubts = found.findings.iter().flat_map(|finding| &finding.doubts);

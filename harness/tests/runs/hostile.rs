@@ -135,7 +135,7 @@ const CALLS: &[Call] = &[
     (&["report", "valid", "--save", "name"], USAGE, "only invalid runs can be saved"),
     (&["report", "invalid", "--save", "../name"], USAGE, "is not a valid name"),
     (&["report", "invalid", "--save", "name", "--results", "empty"], ERROR, "failed to create"),
-    (&["shrink", "valid"], USAGE, "not an invalid run"),
+    (&["shrink", "valid"], USAGE, "has no failure"),
     // Evidence that is damaged, incomplete or from another run.
     (&["check", "valid"], VALID, "VALID"),
     (&["check", "invalid"], INVALID, "INVALID"),

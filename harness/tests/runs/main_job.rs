@@ -324,7 +324,8 @@ fn the_replay_of_a_failure_injects_its_fault_again_and_finds_the_same_violation(
     fs::write(&file, KILL).expect("the directory is ours");
     let args = ["test", "--bug", "forget-vote", "--scenario", file.to_str().expect("a path of ours")];
     let failed = result(start(scratch.path(), &args), 1);
-    let replayed = result(start(scratch.path(), &["replay", failed["run"].as_str().expect("a path")]), 1);
+    let replayed =
+        result(start(scratch.path(), &["replay", "--jobs=1", failed["run"].as_str().expect("a path")]), 1);
     assert_eq!(replayed["reproduced"], 1, "{replayed}");
     assert_ne!(run_of(&failed), run_of(&replayed["runs"][0]));
     for run in [run_of(&failed), run_of(&replayed["runs"][0])] {

@@ -15,7 +15,7 @@ use crate::common::{Scratch, object, shown, wait_for};
 /// The options of a short, valid run on real processes.
 const CALM: &str = "faults=none,nodes=3,time-limit=2s,rate=30";
 const CALM_WORDS: &str = "--faults none --nodes 3 --time-limit 2s --rate 30";
-const NIGHT: &str = "nightly --night 2026-12-05 --runs 3";
+const NIGHT: &str = "nightly --night 2026-12-05 --runs 3 --shrink-budget 0";
 /// Every leader has voted for itself, so these runs fail with every seed.
 const FAILING: &str = "mode = 'stepped', heartbeat = '250ms', bug = 'forget-vote', faults = 'kill:leader', nodes = 3, time-limit = '5s', rate = 10";
 const KILLS: &str = "mode = 'stepped', heartbeat = '250ms', faults = 'kill:follower', nodes = 3, time-limit = '5s', rate = 10";
@@ -293,12 +293,12 @@ fn shards_have_the_result_of_the_whole_night_and_the_next_night_knows_its_failur
     let place = Place::new("whole");
     place.failing_entry();
     let result = |output: Output| {
-        let mut summary = object(&output);
-        // The text of a failure contains times, which real processes need not repeat.
-        for failure in summary["failures"].as_array_mut().expect("a list") {
-            failure["summary"].take();
-        }
-        (column(&summary, "invalid"), summary["failures"].take())
+        let summary = object(&output);
+        let failures = summary["failures"].as_array().expect("a list").iter();
+        (
+            column(&summary, "invalid"),
+            Vec::from_iter(failures.map(|failure| json!([failure["signature"], failure["search"]]))),
+        )
     };
     let whole = result(place.ends(&format!("{NIGHT} --json --results whole"), 1, "durable-votes"));
     for shard in 1..=3 {
@@ -313,23 +313,11 @@ fn shards_have_the_result_of_the_whole_night_and_the_next_night_knows_its_failur
     place.ends(
         &format!("replay {}", example.expect("it was copied").parent().expect("a run").display()),
         1,
-        "recurred 1 of 1",
+        "has recurred",
     );
-    place.ends("nightly --night 2026-12-06 --runs 1", 0, "0 new, 1 known");
-    place.ends(
-        "nightly --night 2026-12-06 --runs 1 --fail-on any",
-        1,
-        "has ended before, so the series starts anew",
-    );
-    // A short night does not erase the history of its date, and a known failure does not hide a missed flaw.
-    place.ends("nightly --night 2026-12-05 --budget 0", 2, "NOT RUN");
-    place.ends("nightly --night 2026-12-05 --budget 0 --shard 2/2", 2, "NOT RUN");
-    assert!(place.read("results/nightly/history/2026-12-05.json").contains("durable-votes"));
-    place.write(
-        "nightly.toml",
-        &place.read("nightly.toml").replace("'valid'", "{ violations = ['membership'] }"),
-    );
-    place.ends("nightly --night 2026-12-07 --runs 1", 2, "1 known");
+    place.ends("nightly --night 2026-12-06 --runs 1 --shrink-budget 0", 1, "INVALID  1 open");
+    // Neither a night without any run nor the repetition of a date forgets it.
+    place.ends("nightly --night 2026-12-06 --budget 0", 1, "no time for its replays");
 }
 
 #[apply(case)]
@@ -353,7 +341,7 @@ fn a_missing_repeated_foreign_or_killed_shard_is_never_green() {
         (r#""label":"2026-12-05""#, r#""label":"../../../x""#, "is not a shard"),
         (r#""suite":"nightly""#, r#""suite":"../../x""#, "is not a shard"),
         (r#""case":0"#, r#""case":7"#, "is not a shard"),
-        (r#""case":0"#, r#""case":"#, "line 2 is damaged"),
+        (r#""case":0"#, r#""case":"#, "line 3 is damaged"),
         ("2026-12-05", "2026-12-06", "in the night"),
         (r#""of":2"#, r#""of":3"#, "number of shards"),
         ("kill:follower", "pause", "in the entries"),
@@ -480,7 +468,7 @@ fn a_suite_starts_no_program_without_consent() {
 }
 
 #[apply(case)]
-fn the_state_of_a_search_starts_no_other_program() {
+fn the_file_of_a_failure_starts_no_other_program() {
     let place = Place::new("shrink");
     write_marker(&place, "");
     place.ends(
@@ -489,17 +477,22 @@ fn the_state_of_a_search_starts_no_other_program() {
         "ended while booting",
     );
     fs::remove_file(place.path("ran")).expect("the program has run");
+    fs::remove_dir_all(place.path("cache")).expect("it has the consent");
     let plan: Json = serde_json::from_str(&place.read("made/latest/plan.json")).expect("it is JSON");
-    let state = json!({
-        "format": 4, "kinds": ["linearizable: stale read"], "first_hits": 1, "first_tries": 1, "first": "-", "best": plan, "before": [],
-        "spent_ms": 0, "candidates": 0, "log": [], "refused": [],
-    });
-    place.write("results/shrink/forget-vote/shrink.json", &state.to_string());
-    place.ends(
-        concat!("shrink ", env!("CARGO_MANIFEST_DIR"), "/../results/saved/forget-vote --budget 0"),
-        254,
-        "shrink.json",
+    let save = concat!(
+        "report ",
+        env!("CARGO_MANIFEST_DIR"),
+        "/../results/saved/half-a-quorum --save forged.toml --accept yes"
     );
+    place.ends(save, 0, "commit this file");
+    let mut file: toml::Value = toml::from_str(&place.read("forged.toml")).expect("it is TOML");
+    for field in ["plan", "recorded"] {
+        file["failure"][field] = plan.to_string().into();
+    }
+    place.write("forged.toml", &toml::to_string(&file).expect("it is a table"));
+    for command in ["shrink", "replay"] {
+        place.ends(&format!("{command} forged.toml"), 254, "--allow-programs");
+    }
     assert!(!place.path("ran").exists());
 }
 

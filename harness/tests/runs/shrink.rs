@@ -28,6 +28,7 @@ wait 3.3s
 "#;
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_failure_is_replayed_in_parallel_and_an_interrupted_shrink_is_resumed() {
     let scratch = Scratch::new("shrink");
     let early_kill = scratch.path().join("early-kill.toml");
@@ -51,12 +52,11 @@ fn a_failure_is_replayed_in_parallel_and_an_interrupted_shrink_is_resumed() {
     );
 
     // Interrupt the search as soon as a candidate has been judged.
-    let shrink = ["shrink", &run, "--runs", "1", "--jobs", "2"];
+    let shrink = ["shrink", &run, "--jobs", "2"];
     let mut first = harness(scratch.path(), &shrink).stderr(Stdio::null()).spawn().expect("it starts");
-    let name = run.rsplit('/').next().expect("a path has a name");
-    let place = scratch.path().join("shrink").join(name);
+    let place = || Some(fs::read_dir(scratch.path().join("shrink")).ok()?.next()?.ok()?.path());
     let judged_candidates = || {
-        let text = fs::read_to_string(place.join("shrink.json")).ok()?;
+        let text = fs::read_to_string(place()?.join("shrink.json")).ok()?;
         let search =
             serde_json::from_str::<serde_json::Value>(&text).expect("the file is replaced atomically");
         Some(search["accepted"].as_array().expect("a list").len())
@@ -70,14 +70,11 @@ fn a_failure_is_replayed_in_parallel_and_an_interrupted_shrink_is_resumed() {
     assert_eq!(second.status.code(), Some(0), "{}", shown(&second));
     let output = String::from_utf8_lossy(&second.stderr).into_owned();
     assert!(output.contains("continuing after "), "{output}");
-    assert!(
-        !output.contains("reproducing the failure"),
-        "the first search has already confirmed the failure: {output}"
-    );
+    assert!(!output.contains("failed in"), "no run fits into the budget: {output}");
     let text = String::from_utf8_lossy(&second.stdout).into_owned();
-    assert!(text.contains("fails        1 of 1 run,"), "{text}");
+    assert!(text.contains("reached the time limit"), "{text}");
 
-    let file = place.join("scenario.toml").display().to_string();
+    let file = place().expect("it exists").join("scenario.toml").display().to_string();
     let options = fs::read_to_string(&file).expect("it was written");
     let options = options.lines().next().and_then(|line| line.split_once("scenario.toml "));
     let (_, options) = options.expect("the first line contains the command");

@@ -2,66 +2,96 @@
 
 use checkers::Bound;
 use checkers::text::joined;
+use nemesis::faults::{FAULTS, Params};
 use nemesis::script::{Injection, Move, Schedule, Script, Step};
 use nemesis::target::Target;
 use serde::{Deserialize, Serialize};
 
-/// A wait is not halved below this time.
-const WAIT_MIN_MS: u64 = 200;
+use crate::reproduce::failure::FaultNames;
+
+/// A wait is not halved below this time, and a scenario keeps it in all. Otherwise, a run after the fix would test too little.
+const WAIT_MIN_MS: u64 = 1000;
 
 /// Everything that a scenario file says about a run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Candidate {
-    /// The options that differ from their defaults, such as `pre-vote=off`.
+    /// The options that differ from their defaults, such as `pre-vote=off`. No edit changes them, because the promises of the
+    /// system rest on them: without `sync=on`, a correct one loses writes too.
     pub options: Vec<String>,
     pub nodes: u16,
     pub schedule: Schedule,
     pub assertions: Vec<Bound>,
 }
 
-/// A smaller candidate, with a description such as `without kill leader`.
-pub(super) type Edit = (String, Candidate);
+/// A smaller candidate.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Edit {
+    /// For example, `without kill`.
+    pub about: String,
+    /// The fault that it removes everywhere, if it tests a cause.
+    pub removes: Option<String>,
+    pub candidate: Candidate,
+}
 
 impl Candidate {
-    /// Returns all edits. Those that make later runs cheaper come first, and those that only make the result easier to read last.
+    pub(super) fn faults(&self) -> FaultNames {
+        self.schedule.injections().map(|injection| injection.fault.name.to_owned()).collect()
+    }
+
+    /// Returns all edits: first those that make later runs much cheaper, then those that find the cause, and last those that
+    /// only make the result easier to read.
     pub(super) fn edits(&self) -> Vec<Edit> {
         let mut edits = Vec::new();
-        // An assertion is written for its steps and options. With others, a correct system may break it too.
+        // An assertion is written for its steps. With others, a correct system may break it too.
         if !self.assertions.is_empty() {
             return edits;
         }
-        let mut add = |about: String, change: &dyn Fn(&mut Self)| {
-            let mut smaller = self.clone();
-            change(&mut smaller);
-            if smaller != *self && !smaller.schedule.0.is_empty() {
-                edits.push((about, smaller));
+        let mut add = |about: String, removes: Option<&String>, change: &dyn Fn(&mut Self)| {
+            let mut candidate = self.clone();
+            change(&mut candidate);
+            let is_too_short = candidate.schedule.length_ms(0) < self.schedule.length_ms(0).min(WAIT_MIN_MS);
+            if candidate != *self && !candidate.schedule.0.is_empty() && !is_too_short {
+                edits.push(Edit { about, removes: removes.cloned(), candidate });
             }
         };
         let scripts = &self.schedule.0;
-        // The cause of a failure is usually shortly before it (Zeller and Hildebrandt, "Simplifying and Isolating", 2002).
-        for removed in [scripts.len().saturating_sub(1), scripts.len() / 2] {
-            add(format!("without the first {removed} of {} scripts", scripts.len()), &|own| {
-                drop(own.schedule.0.drain(..removed));
+        // Halves first (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input", 2002). The last script failed.
+        for part in [0..scripts.len() / 2, scripts.len() / 2..scripts.len().saturating_sub(1)] {
+            let about =
+                format!("without the scripts {} to {} of {}", part.start + 1, part.end, scripts.len());
+            add(about, None, &|own| drop(own.schedule.0.drain(part.clone())));
+        }
+        for name in &self.faults() {
+            add(format!("without {name}"), Some(name), &|own| {
+                remove_faults(&mut own.schedule, &|other| other == name)
             });
+        }
+        for name in &self.faults() {
+            if let Some(simpler) = simpler_fault(name) {
+                add(format!("with {simpler} in place of {name}"), None, &|own| {
+                    own.replace_fault(name, simpler)
+                });
+            }
+        }
+        // A cluster of 4 nodes tolerates no more crashes than one of 3. Parameters, such as quorums, may be meant for the size.
+        if !self.options.iter().any(|option| option.starts_with("param")) {
+            add("on 3 nodes".to_owned(), None, &|own| own.nodes = own.nodes.min(3));
         }
         let mut different = scripts.clone();
         different.dedup();
         for script in &different {
-            add(format!("without {}", script.name), &|own| own.schedule.0.retain(|other| other != script));
+            add(format!("without the script {}", script.name), None, &|own| {
+                own.schedule.0.retain(|other| other != script)
+            });
             let length = script.steps.len();
             let halves = [0..length / 2, length / 2..length].into_iter().filter(|half| half.len() > 3);
             for part in halves.chain((0..length).map(|position| position..position + 1)) {
-                let about = format!("without `{}`", joined(&script.steps[part.clone()], "; "));
-                add(about, &|own| own.replace(script, &without(script, part.clone())));
-            }
-        }
-        // A cluster of 4 nodes tolerates no more crashes than one of 3.
-        add("on 3 nodes".to_owned(), &|own| own.nodes = own.nodes.min(3));
-        for option in &self.options {
-            // Without these, a run would only take longer.
-            if !["mode=", "speed=", "rate="].iter().any(|name| option.starts_with(name)) {
-                add(format!("without {option}"), &|own| own.options.retain(|other| other != option));
+                let steps = &script.steps[part.clone()];
+                let nth = script.steps[..part.end].windows(steps.len()).filter(|same| *same == steps).count();
+                let nth = if nth > 1 { format!(" number {nth}") } else { String::new() };
+                let about = format!("without `{}`{nth} of {}", joined(steps, "; "), script.name);
+                add(about, None, &|own| own.replace(script, &without(script, part.clone())));
             }
         }
         for script in &different {
@@ -69,10 +99,23 @@ impl Candidate {
                 let Some(simpler) = simpler(step) else { continue };
                 let mut changed = script.clone();
                 changed.steps[position] = simpler;
-                add(format!("with `{}`", changed.steps[position]), &|own| own.replace(script, &changed));
+                add(format!("with `{}`", changed.steps[position]), None, &|own| {
+                    own.replace(script, &changed)
+                });
             }
         }
         edits
+    }
+
+    fn replace_fault(&mut self, old: &str, new: &str) {
+        for step in self.schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
+            if let Step::Inject(injection) = step
+                && injection.fault.name == old
+            {
+                injection.fault = FAULTS.iter().find(|fault| fault.name == new).expect("it is a fault");
+                injection.params = Params::default();
+            }
+        }
     }
 
     /// Replaces a script in all its repetitions.
@@ -117,8 +160,39 @@ fn field(name: &str, value: &impl Serialize) -> String {
     toml::Value::try_from(value).map(|value| format!("{name} = {value}\n")).unwrap_or_default()
 }
 
+/// The plainer fault that does the main part of this one. A bug in restarts shows under each fault that ends a process, and it is
+/// one failure because all of them shrink to `kill`.
+fn simpler_fault(name: &str) -> Option<&'static str> {
+    match name {
+        "disk-crash" | "torn-write" => Some("power-loss"),
+        "power-loss" | "stop" | "restart-storm" | "crash-at" | "disk-eio" | "fsync-error" | "disk-full" => {
+            Some("kill")
+        }
+        "flap" | "constrained-election" | "hold" => Some("partition"),
+        _ => name.starts_with("partition-").then_some("partition"),
+    }
+}
+
+/// Whether a fault is another one, or does all that the other one does.
+pub(crate) fn includes(fault: &str, other: &str) -> bool {
+    fault == other || simpler_fault(fault).is_some_and(|simpler| includes(simpler, other))
+}
+
+/// Removes faults by their names, with their heals, and with the moves that need them.
+pub(crate) fn remove_faults(schedule: &mut Schedule, is_meant: &dyn Fn(&str) -> bool) {
+    let is_meant = |step: &Step| matches!(step, Step::Inject(injection) if is_meant(injection.fault.name));
+    for script in &mut schedule.0 {
+        while let Some(position) = script.steps.iter().position(is_meant) {
+            *script = without(script, position..position + 1);
+        }
+        if !script.conducts() {
+            script.steps.retain(|step| !matches!(step.unmarked(), Step::Move(_)));
+        }
+    }
+}
+
 /// Removes the steps at these positions, and the heals of their faults.
-pub(super) fn without(script: &Script, positions: std::ops::Range<usize>) -> Script {
+fn without(script: &Script, positions: std::ops::Range<usize>) -> Script {
     let faults_before =
         |end| script.steps[..end].iter().filter(|step| matches!(step, Step::Inject(_))).count();
     let mut smaller = script.clone();

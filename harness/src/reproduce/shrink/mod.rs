@@ -1,61 +1,74 @@
-//! Finds the smallest scenario that still fails, by delta debugging for failures that do not occur in every run.
+//! Finds the smallest scenario that still shows a failure, and with it the faults that the failure needs.
 //!
-//! Each candidate is written as a scenario file and planned from that text, so the result is exactly what was tested. A
-//! candidate must keep three quarters of the failure rate of the first one; a comparison with the previous one would
-//! let the rate fall step by step. The runs that have selected the smallest candidate are biased, so further runs measure its
-//! rate, and revert the last edit if it is too low.
+//! This is delta debugging for failures that do not occur in every run. The first candidate shows how often the failure recurs,
+//! and so how many runs an edit needs. The runs that have selected the smallest candidate are biased, so new ones measure its rate.
 //!
-//! Each result is written to `shrink.json` at once, so that an interrupted search can continue.
+//! Each candidate is written as a scenario file and planned from that text, so the result is what was tested. It has the options,
+//! limits and exceptions of the original, so a correct system passes it. Each result is written to `shrink.json` at once, so
+//! that an interrupted search can continue.
 
 mod edit;
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use checkers::plain::one_line;
 use checkers::text::count;
+use edit::{Candidate, Edit};
+pub(crate) use edit::{includes, remove_faults};
+use nemesis::faults::Needs;
+use nemesis::script::{Schedule, Script, Step};
 use serde::{Deserialize, Serialize};
 use systems::program::Program;
 
+use super::failure::{Failure, FaultNames, Shrunk, StoredPlan};
 use super::local::was_given;
-use super::replay::{Failure, REPETITIONS, with_recorded_roles};
+use super::rate::Rate;
+use super::replay::{HITS_FOR_RATE, REPLAYS, varied};
 use crate::error::{Error, Result};
-use crate::os::pool::sweep;
 use crate::plan::consent::Admitted;
 use crate::plan::{FaultSource, Plan, Planner};
-use crate::report::{ProgressView, labelled, print_progress};
-use crate::results::evidence::read_evidence;
-use crate::results::findings::{read_findings, sought_kinds};
-use crate::results::run_dir::RunDir;
-use crate::run::child::Runner;
-use crate::spec::{RunSpec, SYSTEM, scenario};
-use edit::{Candidate, Edit};
-use nemesis::faults::Needs;
-use nemesis::script::{Schedule, Script, Step};
+use crate::report::print_progress;
+use crate::run::child::{RunResult, Runner, is_interrupted};
+use crate::spec::{Mode, RunSpec, SYSTEM, scenario};
 
 /// The file with the result.
 pub(crate) const FILE: &str = "scenario.toml";
-/// The least failure rate of an accepted candidate, as a share of that of the first one.
-const KEPT: f64 = 0.75;
-/// The least number of runs that measure the failure rate of the first candidate.
-const FIRST_TRIES: u32 = 4;
+/// The accepted probability that a failure misses all runs without a fault that it does not need.
+const WRONG_CAUSE: f64 = 0.05;
+/// The runs that select candidates have their own randomness, from this number on.
+const FIRST_VARIATION: u32 = 1_000_000;
 
-/// The limits of a search.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Effort {
-    /// The most runs per candidate.
-    pub tries: u32,
-    /// The runs of the smallest candidate at the end.
-    pub confirmations: u32,
+/// What to shrink, and with which means.
+pub(crate) struct Shrinking<'a> {
+    pub failure: &'a Failure,
+    /// The plan of the failure, with the programs that run.
+    pub plan: &'a Admitted<Plan>,
+    /// It gets the state of the search, and the runs.
+    pub directory: &'a Path,
+    pub jobs: Option<u32>,
     pub budget: Duration,
+    /// The search ends early if only these faults are left, because it is then known which failure this is.
+    pub known: &'a [FaultNames],
+    /// Receives each run with a failure that does not resemble this one.
+    pub on_other: &'a (dyn Fn(&RunResult) -> Result<()> + Sync),
 }
 
-/// The state of a search.
+/// The result of a search.
+pub(crate) struct Smallest {
+    /// The failure, with its smallest scenario.
+    pub failure: Failure,
+    /// The further options of `harness test` with which the scenario fails, and a run in which it did.
+    pub options: String,
+    pub run: PathBuf,
+    /// How the search has ended, for people.
+    pub end: String,
+}
+
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ShrinkState {
-    /// The seed of the failed run, by which the search of another run is recognized.
-    seed: u64,
     /// The first candidate and each accepted edit, ending with the smallest.
     accepted: Vec<Trial>,
     /// The candidates that failed too rarely.
@@ -63,110 +76,61 @@ struct ShrinkState {
 }
 
 /// The runs of a candidate.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Trial {
-    about: String,
-    candidate: Candidate,
-    /// The number of runs that have shown the failure, and of all runs.
-    hits: u32,
-    tries: u32,
-}
-
-/// The result of a search.
-pub(crate) struct Shrunk {
-    /// The scenario file, and the further options of `harness test` with which it fails.
-    pub scenario: String,
-    pub options: String,
-    /// A run of it that has failed.
-    pub run: Option<RunDir>,
-    /// The report for the terminal.
-    pub text: String,
+    edit: Edit,
+    rate: Rate,
+    /// The last run that has failed: its directory, its seed, and the faults before the failure.
+    failed: Option<(PathBuf, u64, FaultNames)>,
 }
 
 struct Shrinker<'a> {
-    original: &'a Admitted<Plan>,
-    /// The kinds of violations that count as the same failure.
-    kinds: Vec<String>,
-    runner: &'a Runner,
-    effort: Effort,
+    task: &'a Shrinking<'a>,
+    /// The failure, with the further symptoms that its repetitions have shown.
+    failure: Failure,
     file: PathBuf,
     began: Instant,
-    progress: ProgressView,
+    /// When the current stage ends.
+    deadline: Instant,
     state: ShrinkState,
-    /// The last run that has failed.
-    failed: Option<RunDir>,
 }
 
-/// Shrinks a failed run. `directory` gets the state of the search and the result.
-///
-/// # Errors
-///
-/// Fails if the run is not invalid, if it does not fail again, or if a run ends without a verdict.
-pub(crate) fn shrink(
-    failed: &RunDir,
-    original: &Admitted<Plan>,
-    directory: &Path,
-    runner: &Runner,
-    effort: Effort,
-) -> Result<Shrunk> {
-    let mut kinds = sought_kinds(failed.path())?;
-    // A broken rule can be shrunk, but an assertion cannot.
-    if !kinds.iter().all(|kind| kind.starts_with("bounds")) {
-        kinds.retain(|kind| !kind.starts_with("bounds"));
-    }
-    if kinds.is_empty() {
-        return Err(Error::usage(format!("{} is not an invalid run", failed.path().display()))
-            .help("`harness check` shows its verdict"));
-    }
-    let mut shrinker = Shrinker {
-        original,
-        kinds,
-        runner,
-        effort,
-        file: directory.join("shrink.json"),
-        began: Instant::now(),
-        progress: ProgressView::new("shrink", effort.budget.as_secs()),
-        state: ShrinkState { seed: original.seed, ..ShrinkState::default() },
-        failed: None,
-    };
-    if shrinker.file.exists() {
-        shrinker.resume()?;
-    } else {
-        shrinker.begin(failed)?;
-    }
-    loop {
-        let is_minimal = shrinker.search()?;
-        let smallest = shrinker.smallest().candidate.clone();
-        let end = shrinker.began + effort.budget;
-        let confirmed =
-            shrinker.run("the smallest scenario", smallest, effort.confirmations, &|hits, _| {
-                hits == 0 || Instant::now() < end
-            })?;
-        // A scenario that never fails is no result, even if the time is over.
-        let needed = if is_minimal { shrinker.needed_hits(confirmed.tries) } else { 1 };
-        if confirmed.hits >= needed || shrinker.state.accepted.len() == 1 {
-            let shrunk = shrinker.finish(&confirmed, is_minimal);
-            crate::os::write(&directory.join(FILE), &shrunk.scenario)?;
-            return Ok(shrunk);
+impl Shrinking<'_> {
+    /// Returns `None` if the failure has not recurred within the budget.
+    pub(crate) fn run(&self) -> Result<Option<Smallest>> {
+        let began = Instant::now();
+        let mut shrinker = Shrinker {
+            task: self,
+            failure: self.failure.clone(),
+            file: self.directory.join("shrink.json"),
+            began,
+            deadline: began + self.budget,
+            state: ShrinkState::default(),
+        };
+        if shrinker.file.exists() {
+            shrinker.resume()?
+        } else {
+            shrinker.begin()?
         }
-        shrinker.state.refused.extend(shrinker.state.accepted.pop());
-        shrinker.save()?;
+        if shrinker.state.accepted.is_empty() {
+            return Ok(None);
+        }
+        // The last quarter of the time is for measuring.
+        shrinker.deadline = began + self.budget * 3 / 4;
+        let is_minimal = shrinker.search()?;
+        shrinker.deadline = began + self.budget;
+        let measured = shrinker.measure()?;
+        shrinker.finish(measured, is_minimal)
     }
 }
 
 impl Shrinker<'_> {
     fn resume(&mut self) -> Result<()> {
-        let refuse = |reason: String| {
-            Error::usage(format!("{}: {reason}", self.file.display()))
+        let text = crate::os::record::read_text(self.task.directory, &self.file)?;
+        self.state = serde_json::from_str(&text).map_err(|error| {
+            Error::usage(format!("{}: {error}", self.file.display()))
                 .help("delete the file to start a new search")
-        };
-        self.state =
-            serde_json::from_str(&crate::os::record::read_text(&self.file.with_file_name(""), &self.file)?)
-                .map_err(|error| refuse(error.to_string()))?;
-        if self.state.seed != self.original.seed || self.state.accepted.is_empty() {
-            return Err(refuse("this search belongs to another run".to_owned()));
-        }
+        })?;
         print_progress(&format!("continuing after {}", self.candidates()));
         Ok(())
     }
@@ -186,158 +150,192 @@ impl Shrinker<'_> {
         self.state.accepted.last().expect("a search begins with a candidate")
     }
 
-    /// Selects the first candidate: the shortest part of the schedule that fails in half of its runs, or else the best one.
-    fn begin(&mut self, failed: &RunDir) -> Result<()> {
-        print_progress(&format!("reproducing the failure ({})", self.kinds.join("; ")));
-        let (evidence, _) = read_evidence(failed)?;
-        let whole = self.candidate(with_recorded_roles(self.original, &evidence))?;
-        let mut schedules = Vec::new();
-        if whole.assertions.is_empty()
-            && let Some(failure) = Failure::first(&evidence, &read_findings(failed.path())?, &self.kinds)
-        {
-            schedules.push(("the script that failed", failure.repeated(&whole.schedule, 0, 1)));
-            if whole.schedule.0.len() > 1 {
-                schedules.push(("the same, repeated", failure.repeated(&whole.schedule, 0, REPETITIONS)));
-                schedules.push((
-                    "the same after the one before",
-                    failure.repeated(&whole.schedule, 1, REPETITIONS),
-                ));
-            }
-        }
-        schedules.push(("the whole schedule", self.candidate(self.original.schedule.clone())?.schedule));
-        let tries = self.effort.tries.max(FIRST_TRIES);
-        for (about, schedule) in schedules {
-            let trial = self.run(about, Candidate { schedule, ..whole.clone() }, tries, &|hits, left| {
-                hits > 0 || 2 * left >= tries
-            })?;
-            let is_frequent = 2 * trial.hits >= trial.tries;
-            if trial.hits > self.state.accepted.first().map_or(0, |best| best.hits) {
+    fn is_over(&self) -> bool {
+        Instant::now() >= self.deadline || is_interrupted()
+    }
+
+    fn is_known(&self) -> bool {
+        self.task.known.contains(&self.smallest().edit.candidate.faults())
+    }
+
+    /// Selects the first candidate: the cheapest one that fails in half of its runs, or else the best one.
+    fn begin(&mut self) -> Result<()> {
+        let starts = self.starts()?;
+        let last = starts.len() - 1;
+        for (position, start) in starts.into_iter().enumerate() {
+            // A guess is dropped soon. The plan of the failure itself is the last chance.
+            let patience = if position == last && self.state.accepted.is_empty() { REPLAYS } else { 2 };
+            let goes_on = |rate: Rate| rate.runs < if rate.hits == 0 { patience } else { HITS_FOR_RATE };
+            let trial = self.run(start, patience.max(HITS_FOR_RATE), false, &goes_on)?;
+            let Rate { hits, runs } = trial.rate;
+            if hits > self.state.accepted.first().map_or(0, |best| best.rate.hits) {
                 self.state.accepted = vec![trial];
+                self.save()?;
             }
-            if is_frequent || self.began.elapsed() >= self.effort.budget {
+            if (hits > 0 && 2 * hits >= runs) || self.is_over() {
                 break;
             }
         }
-        if self.state.accepted.is_empty() {
-            return Err(Error::usage("the run did not fail again").help(
-                "measure the failure rate with `harness replay --runs 20`, and increase --runs or --budget",
-            ));
-        }
-        self.save()
+        Ok(())
     }
 
-    /// Returns the original run with this schedule, as a candidate.
-    fn candidate(&self, mut schedule: Schedule) -> Result<Candidate> {
-        let plan = self.original;
-        // The clients continue after the last script until the time limit.
-        let rest_ms = plan.time_limit_ms.saturating_sub(schedule.length_ms(0));
-        if schedule.0.is_empty() {
-            schedule.0.push(Script { name: "no-faults".to_owned(), ..Script::default() });
+    /// Returns the guesses at a small candidate, the cheapest first, and at last the whole plan.
+    fn starts(&self) -> Result<Vec<Edit>> {
+        let plan = self.task.plan;
+        let whole = self.candidate(plan)?;
+        let scripts = &whole.schedule.0;
+        let mut parts = Vec::new();
+        if whole.assertions.is_empty() {
+            let injection = self.failure.injection;
+            let failed = injection.and_then(|number| whole.schedule.script_of(number)).unwrap_or(0);
+            let earlier = scripts[..failed].iter().flat_map(Script::injections).count();
+            // The faults after the failure have not caused it.
+            let mut script = scripts[failed].clone();
+            let mut faults =
+                (0..script.steps.len()).filter(|&step| matches!(script.steps[step], Step::Inject(_)));
+            if let Some(next) = faults.nth(injection.map_or(0, |number| number + 1 - earlier)) {
+                script.steps.truncate(next);
+            }
+            // Earlier scripts have given the cluster its data.
+            if failed > 0 {
+                script.steps.insert(0, Step::Wait(2 * plan.settings.election_ms));
+            }
+            parts.push(("the script that failed", vec![script]));
+            if failed > 0 {
+                parts.push(("the same after the one before", scripts[failed - 1..=failed].to_vec()));
+            }
         }
-        if rest_ms > 0
-            && let Some(last) = schedule.0.last_mut()
+        parts.push(("the whole plan", scripts.clone()));
+        parts.dedup_by(|one, other| one.1 == other.1);
+
+        // A stepped run does not wait, and its failures recur more reliably.
+        let mut modes = vec![("", whole.clone())];
+        if !plan.stepped
+            && let Ok(stepped) = self.candidate(&Plan::clone(plan).in_mode(Mode::Stepped))
+        {
+            modes.insert(0, (", stepped", stepped));
+        }
+        let mut starts = Vec::new();
+        for (about, scripts) in parts {
+            for (mode, candidate) in &modes {
+                let candidate = Candidate { schedule: Schedule(scripts.clone()), ..candidate.clone() };
+                if candidate == whole || self.plan(&candidate).is_ok() {
+                    starts.push(Edit { about: format!("{about}{mode}"), removes: None, candidate });
+                }
+            }
+        }
+        Ok(starts)
+    }
+
+    /// Returns a plan as a candidate. Fails if a scenario file cannot give a run on this machine the same options.
+    fn candidate(&self, plan: &Plan) -> Result<Candidate> {
+        let idle = Script { name: "no-faults".to_owned(), ..Script::default() };
+        let mut candidate = Candidate {
+            options: plan.options().to_settings(),
+            nodes: plan.nodes,
+            schedule: Schedule(vec![idle]),
+            assertions: Vec::new(),
+        };
+        let has_options =
+            |candidate: &Candidate| self.plan(candidate).map(|own| own.options() == plan.options());
+        if !has_options(&candidate)? {
+            return Err(Error::usage("a scenario cannot have the options of this run"));
+        }
+        // The file names only what differs from the defaults.
+        for option in candidate.options.clone() {
+            let mut shorter = candidate.clone();
+            shorter.options.retain(|other| *other != option);
+            if has_options(&shorter).unwrap_or(false) {
+                candidate = shorter;
+            }
+        }
+        if !plan.schedule.0.is_empty() {
+            candidate.schedule = plan.schedule.clone();
+        }
+        // The clients continue after the last script until the time limit.
+        if let rest_ms @ 2.. = plan.time_limit_ms.saturating_sub(plan.schedule.length_ms(0))
+            && let Some(last) = candidate.schedule.0.last_mut()
         {
             last.steps.extend([Step::Heal([].into()), Step::Wait(rest_ms)]);
         }
         // An edit may remove the cause of the event for which a step waits. The result must still be valid after a fix.
-        for step in schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
+        for step in candidate.schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
             *step = step.clone().optional();
         }
-        let mut assertions = plan.expectations.bounds.clone();
-        assertions
-            .retain(|bound| bound.is_asserted && self.kinds.iter().any(|kind| kind.starts_with("bounds")));
-        let options = plan.options().to_settings();
-        let mut candidate = Candidate { options: options.clone(), nodes: plan.nodes, schedule, assertions };
-        self.plan(&candidate)?;
-        // A `hold` implies the mode, but an edit may remove it.
-        for option in options.iter().filter(|option| !option.starts_with("mode=")) {
-            let mut shorter = candidate.clone();
-            shorter.options.retain(|other| other != option);
-            if self.plan(&shorter).is_ok_and(|same| same.options() == plan.options()) {
-                candidate = shorter;
-            }
+        if self.failure.lead().is_assertion() {
+            candidate
+                .assertions
+                .extend(plan.expectations.bounds.iter().filter(|bound| bound.is_asserted).cloned());
         }
         Ok(candidate)
     }
 
-    /// Tries edits until none is accepted. Returns `false` if the time ends first. The last runs get a fifth of it.
+    /// The number of runs without a fault that must pass before it is called a cause.
+    fn runs_for_cause(&self) -> u32 {
+        self.state.accepted[0].rate.passes_needed(WRONG_CAUSE).unwrap_or(REPLAYS)
+    }
+
+    /// The faults without which the failure has vanished.
+    fn needed(&self) -> FaultNames {
+        let complete = self
+            .state
+            .refused
+            .iter()
+            .filter(|trial| trial.rate.hits == 0 && trial.rate.runs >= self.runs_for_cause());
+        complete.filter_map(|trial| trial.edit.removes.clone()).collect()
+    }
+
+    /// Tries edits until none is accepted. Returns `false` if it ends before that.
     fn search(&mut self) -> Result<bool> {
-        let deadline = self.began + self.effort.budget * 4 / 5;
-        let tries = self.effort.tries;
-        let needed = self.needed_hits(tries);
-        // Half of the runs suffice if they all fail, because the last runs revert a wrong decision.
-        let is_clear =
-            move |hits: u32, left: u32| hits >= needed || (hits + left == tries && hits >= left.max(3));
-        let is_undecided = |hits, left| !is_clear(hits, left) && hits + left >= needed;
-        loop {
-            let refused = &self.state.refused;
-            let mut edits = self.smallest().candidate.edits();
-            edits.retain(|(_, candidate)| refused.iter().all(|trial| trial.candidate != *candidate));
-            // An edit that was refused for a larger candidate will probably be refused again.
-            edits.sort_by_key(|(about, _)| refused.iter().filter(|trial| trial.about == *about).count());
-            let first = &self.state.accepted[0];
-            let is_reliable = self.original.stepped && first.hits == first.tries;
-            let at_once = if is_reliable { self.runner.jobs as usize } else { 1 };
-            let mut edits: Vec<_> = edits
-                .into_iter()
-                .filter(|(_, candidate)| self.plan(candidate).is_ok())
-                .take(at_once)
-                .collect();
-            if edits.is_empty() || Instant::now() >= deadline {
-                return Ok(edits.is_empty());
-            }
-            if is_reliable {
-                self.run_each_once(edits)?;
-                continue;
-            }
-            let (about, candidate) = edits.remove(0);
-            let trial = self.run(&about, candidate, tries, &|hits, left| {
-                is_undecided(hits, left) && Instant::now() < deadline
-            })?;
-            let left = tries.saturating_sub(trial.tries);
-            if is_clear(trial.hits, left) {
+        let first = self.state.accepted[0].rate;
+        while !self.is_over() && !self.is_known() {
+            // An edit that was refused for a larger candidate is not tried again, and none removes a needed fault.
+            let smallest = &self.smallest().edit.candidate;
+            let needed = &self.needed() & &smallest.faults();
+            let is_open = |edit: &Edit| {
+                let left = edit.candidate.faults();
+                self.state.refused.iter().all(|trial| trial.edit.about != edit.about)
+                    && needed.iter().all(|fault| left.iter().any(|other| includes(fault, other)))
+                    && self.plan(&edit.candidate).is_ok()
+            };
+            let Some(edit) = smallest.edits().into_iter().find(is_open) else { return Ok(true) };
+            // One hit shows that a fault is not needed. Any other edit is worth it only if the failure keeps its rate.
+            let (hits, tries) = match (&edit.removes, first.hits.clamp(1, 2)) {
+                (Some(_), _) => (1, self.runs_for_cause()),
+                (None, hits) => (hits, first.runs.saturating_mul(hits).div_ceil(first.hits.max(1))),
+            };
+            let trial = self
+                .run(edit, tries, false, &|rate| rate.hits < hits && rate.hits + tries >= hits + rate.runs)?;
+            if trial.rate.hits >= hits {
                 self.state.accepted.push(trial);
-            } else if !is_undecided(trial.hits, left) {
+            } else if !self.is_over() {
                 self.state.refused.push(trial);
             }
             self.save()?;
         }
+        Ok(false)
     }
 
-    /// Tries several edits at the same time, and accepts the first that fails. One stepped run says enough about each.
-    fn run_each_once(&mut self, edits: Vec<Edit>) -> Result<()> {
-        let results = sweep(0..edits.len() as u64, |nth| {
-            let ran = self
-                .runner
-                .seeking(&self.kinds)
-                .run(&self.original.admit(self.plan(&edits[nth as usize].1)?)?)?;
-            let hits = u32::from(ran.found.shows(&self.kinds));
-            ran.prune().map(|()| hits)
-        });
-        let mut accepted = None;
-        for ((about, candidate), hits) in edits.into_iter().zip(results.into_values()) {
-            let trial = Trial { about, candidate, hits: hits?, tries: 1 };
-            print_progress(&format!("  {}: failed in {} of 1", trial.about, trial.hits));
-            if trial.hits == 0 {
-                self.state.refused.push(trial);
-            } else {
-                accepted.get_or_insert(trial);
+    /// Measures the rate of the smallest candidate. If a frequent failure has vanished, it takes back the last edits.
+    fn measure(&mut self) -> Result<Option<Trial>> {
+        while !self.is_over() && !self.is_known() {
+            let can_revert = self.state.accepted.len() > 1 && self.state.accepted[0].rate.hits > 1;
+            let patience = if can_revert { 2 * self.runs_for_cause() } else { u32::MAX };
+            let edit = Edit { about: "the smallest scenario".to_owned(), ..self.smallest().edit.clone() };
+            let goes_on = |rate: Rate| rate.hits < HITS_FOR_RATE && (rate.hits > 0 || rate.runs < patience);
+            let trial = self.run(edit, 2 * REPLAYS, true, &goes_on)?;
+            if trial.rate.hits > 0 || trial.rate.runs < patience {
+                return Ok(Some(trial));
             }
+            self.state.refused.extend(self.state.accepted.pop());
+            self.save()?;
         }
-        self.state.accepted.extend(accepted);
-        self.save()
-    }
-
-    /// The number of runs that must fail, out of `tries`.
-    fn needed_hits(&self, tries: u32) -> u32 {
-        let first = &self.state.accepted[0];
-        let rate = KEPT * f64::from(first.hits) / f64::from(first.tries);
-        ((rate * f64::from(tries)).ceil() as u32).max(1)
+        Ok(None)
     }
 
     /// The options that a scenario file cannot have, and the planted bug, without which the file is a regression test.
     fn command_line(&self, candidate: &Candidate) -> RunSpec {
-        let plan = self.original;
+        let plan = self.task.plan;
         let path = |program: &Program| program.path.display().to_string();
         let mut system = plan.system().file.selector();
         let mut spec = RunSpec::default();
@@ -358,70 +356,88 @@ impl Shrinker<'_> {
     }
 
     fn plan(&self, candidate: &Candidate) -> Result<Plan> {
+        let original = self.task.plan;
         let source = FaultSource::Named(scenario::read(FILE, &candidate.to_toml())?);
-        Planner::with_programs(self.original, &self.command_line(candidate), source)?.plan(self.original.seed)
+        let mut plan =
+            Planner::with_programs(original, &self.command_line(candidate), source)?.plan(original.seed)?;
+        // A named scenario is judged more strictly than drawn faults.
+        plan.expectations.exceptions.clone_from(&original.expectations.exceptions);
+        plan.expectations.majority_service = original.expectations.majority_service.clone();
+        Ok(plan)
     }
 
-    /// Runs a candidate up to `tries` times, while `goes_on(failed runs, remaining runs)` holds.
+    /// Runs a candidate up to `tries` times, while `goes_on` holds. To `measure` a rate, all runs have new randomness, and none
+    /// is cut short. Otherwise, the first has the recorded one.
     fn run(
         &mut self,
-        about: &str,
-        candidate: Candidate,
+        edit: Edit,
         tries: u32,
-        goes_on: &(dyn Fn(u32, u32) -> bool + Sync),
+        measure: bool,
+        goes_on: &(dyn Fn(Rate) -> bool + Sync),
     ) -> Result<Trial> {
-        self.progress.at(self.began.elapsed().as_secs(), about);
-        let plan = self.plan(&candidate)?;
-        let mut trial = Trial { about: about.to_owned(), candidate, hits: 0, tries: 0 };
-        let Self { kinds, failed, .. } = self;
-        self.runner.seeking(kinds).repeat(&self.original.admit(plan)?, tries, &mut |_, ran| {
-            let is_hit = ran.found.shows(kinds);
-            trial.tries += 1;
-            trial.hits += u32::from(is_hit);
-            if is_hit {
-                *failed = Some(ran.run);
-            } else {
-                ran.prune()?;
+        let Self { task, deadline, began, .. } = *self;
+        let plan = task.plan.admit(self.plan(&edit.candidate)?)?;
+        let variation = |nth: u32| if measure { nth + 1 } else { nth.min(1) * FIRST_VARIATION + nth };
+        let plans = (0..tries).map(|nth| ((), varied(&plan, variation(nth))));
+        let runner = Runner {
+            keep_going: !task.failure.ends_early,
+            ..Runner::new(task.directory.join("runs"), task.jobs)
+        };
+        let mut trial = Trial { edit, rate: Rate::default(), failed: None };
+        let is_decided = AtomicBool::new(false);
+        let is_over = || Instant::now() >= deadline || (!measure && is_decided.load(Ordering::Relaxed));
+        runner.run_each(&plan, plans, &is_over, &mut |(), ran| {
+            let Ok(ran) = ran.inspect_err(|error| print_progress(&format!("  {}", error.message))) else {
+                return Ok(false);
+            };
+            let failures = Failure::all(&ran.run, &ran.found.findings, &|_| true)?;
+            if failures.iter().any(|other| !task.failure.resembles(other)) {
+                (task.on_other)(&ran)?;
             }
-            Ok(goes_on(trial.hits, tries - trial.tries))
+            let hit = failures.into_iter().find(|other| task.failure.is_repeated_by(other));
+            trial.rate.count(hit.is_some());
+            if let Some(hit) = hit {
+                self.failure.add_symptoms(&hit);
+                trial.failed = Some((ran.run.path().to_owned(), hit.seed, hit.preceding));
+            }
+            is_decided.store(!goes_on(trial.rate), Ordering::Relaxed);
+            ran.prune().map(|()| goes_on(trial.rate))
         })?;
-        print_progress(&format!("  {about}: failed in {} of {}", trial.hits, trial.tries));
+        let [used_s, all_s] = [began.elapsed(), task.budget].map(|time| time.as_secs());
+        print_progress(&format!("  {used_s} of {all_s} s · {}: failed in {}", trial.edit.about, trial.rate));
         Ok(trial)
     }
 
-    fn finish(self, confirmed: &Trial, is_minimal: bool) -> Shrunk {
-        self.progress.clear();
-        let Trial { candidate, hits, tries, .. } = confirmed;
-        let seed = self.state.seed;
-        let fails = format!(
-            "{hits} of {}, with {}",
-            count(*tries as usize, "run"),
-            one_line(&self.kinds.join(" or "))
-        );
+    fn finish(self, measured: Option<Trial>, is_minimal: bool) -> Result<Option<Smallest>> {
+        let Trial { edit: Edit { candidate, .. }, failed, .. } = self.smallest().clone();
+        let rate = measured.as_ref().map(|trial| trial.rate).unwrap_or_default();
+        let Some((run, seed, faults)) = measured.and_then(|trial| trial.failed).or(failed) else {
+            return Ok(None);
+        };
+        let mut plan = Plan { seed, spec: self.task.plan.spec.clone(), ..self.plan(&candidate)? };
+        // A replay must install the faults of the failure, but not those that only a longer search would have removed.
+        plan.expectations.faults.retain(|fault| faults.contains(&fault.name));
         let options =
-            format!("{} --seed {seed}", self.command_line(candidate).to_options()).trim_start().to_owned();
-        let file = candidate.to_toml();
+            format!("{} --seed {seed}", self.command_line(&candidate).to_options()).trim_start().to_owned();
         let end = if !candidate.assertions.is_empty() {
             "an assertion holds only for its own steps, so these stay"
         } else if is_minimal {
-            "no smaller scenario fails"
+            "no edit is left"
         } else {
             "reached the time limit; the same command continues"
         };
-        let sections = [
-            ("original", vec![self.original.summary()]),
-            ("smallest", file.lines().map(str::to_owned).collect()),
-            ("fails", vec![fails.clone()]),
-            ("search", vec![format!("{}; {end}", self.candidates())]),
-        ];
-        Shrunk {
-            scenario: format!(
-                "# harness test --scenario {FILE} {}\n# Run this in the directory of the file. It has failed in {fails}\n{file}",
-                one_line(&options)
-            ),
-            options,
-            text: sections.iter().map(|(label, lines)| labelled(label, 13, lines)).collect(),
-            run: self.failed,
-        }
+        let end = format!("{}; {end}", self.candidates());
+        let scenario =
+            format!("# harness test --scenario {FILE} {}\n{}", one_line(&options), candidate.to_toml());
+        let failure = Failure {
+            shrunk: Some(Shrunk { scenario, untested: &faults - &self.needed() }),
+            preceding: faults.clone(),
+            faults,
+            rate,
+            injection: plan.schedule.injections().count().checked_sub(1),
+            plan: StoredPlan::of(&plan),
+            ..self.failure
+        };
+        Ok(Some(Smallest { failure, options, run, end }))
     }
 }

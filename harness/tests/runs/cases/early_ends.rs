@@ -128,5 +128,5 @@ fn the_replay_of_a_stepped_outage_tries_real_time_too() {
     let checkout = at_start("outage", 2, "time.sleep(9999)");
     checkout.run(1, &format!("{RESTART} --mode stepped --recovery-limit 2"));
     let text = checkout.run(1, "replay results/latest --allow-programs");
-    assert!(text.contains("once more, in real time") && text.contains("  real time  "), "{text}");
+    assert!(text.contains("once more, in real time") && text.contains("speed 1  in real time"), "{text}");
 }

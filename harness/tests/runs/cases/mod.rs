@@ -14,6 +14,7 @@ mod crashes;
 mod damage;
 mod early_ends;
 mod excuses;
+mod failures;
 mod fallback;
 mod like_linux;
 mod liveness;

@@ -15,7 +15,7 @@ impl Checkout {
         self.write("flaws", flaws);
         let text = self.run(
             status,
-            &format!("nightly night.toml --night 2027-01-0{day} --runs {runs} --jobs 3 --allow-programs"),
+            &format!("nightly night.toml --night 2027-01-0{day} --runs {runs} --jobs 3 --shrink-budget 0 --allow-programs"),
         );
         let junit = self.read(&format!("results/night/2027-01-0{day}-1of1/junit.xml"));
         assert_eq!(junit.contains("<failure") || junit.contains("<error"), status != 0, "{junit}");
@@ -38,17 +38,17 @@ fn has(text: &str, parts: &[&str]) {
 fn another_assertion_is_a_new_failure() {
     let checkout = Checkout::new("assertions");
     checkout.night(1, "assert-metrics", 1, 1);
-    has(&checkout.night(2, "assert-commit", 1, 1), &["1 new, 0 known", "commit <= last_index"]);
+    has(&checkout.night(2, "assert-commit", 1, 1), &["1 new, 1 open", "commit <= last_index"]);
 }
 
 #[apply(case)]
 #[ignore = "second tier"]
-fn a_panic_of_go_is_known_with_other_numbers_and_new_with_another_message() {
+fn a_panic_of_go_is_the_same_with_other_numbers_and_new_with_another_message() {
     let checkout = Checkout::new("panics");
     let store = checkout.read("store.py");
     for (day, message, status, headline) in [
         (1, "removed all 3 voters", 1, "1 new"),
-        (2, "removed all 15 voters", 0, "KNOWN    0 new, 1 known"),
+        (2, "removed all 15 voters", 1, "INVALID  1 open"),
         (3, "the log is corrupt", 1, "1 new"),
     ] {
         checkout.write(
@@ -64,10 +64,10 @@ fn a_panic_of_go_is_known_with_other_numbers_and_new_with_another_message() {
 
 #[apply(case)]
 #[ignore = "second tier"]
-fn lost_writes_beside_a_known_failure_are_new() {
+fn lost_writes_beside_an_open_crash_are_new() {
     let checkout = Checkout::new("beside");
-    checkout.night(1, "forget-term", 1, 1);
-    has(&checkout.night(2, "forget-term lose-data", 1, 1), &["1 known", "lost-writes · lost write"]);
+    checkout.night(1, "assert-metrics", 1, 1);
+    has(&checkout.night(2, "assert-metrics lose-data", 1, 1), &["1 new, 1 open", "lost-writes · lost write"]);
 }
 
 #[apply(case)]
@@ -84,7 +84,7 @@ fn a_search_tolerates_no_death() {
     let checkout = Checkout::new("search");
     checkout.edit("dies-in-search.toml", "sleep 8", "sleep 3");
     checkout.write("short.toml", "[short]\nsteps = \"partition follower\\nwait 3\"");
-    let text = checkout.run(1, "test --system dies-in-search.toml --scenario short.toml --nodes 3 --speed 1 --time-limit 4s --runs 3 --jobs 3");
+    let text = checkout.run(1, "test --system dies-in-search.toml --scenario short.toml --nodes 3 --speed 1 --time-limit 4s --runs 3 --jobs 3 --shrink-budget 0");
     has(&text, &["node crashed (FATAL: a committed entry is missing from the log)", "in 1 of"]);
 }
 
@@ -100,13 +100,13 @@ fn the_failure_of_a_killed_night_survives_another_build_and_another_date() {
         let directory = checkout.path("results/night/2027-01-01-1of1");
         wait_for("the first run", || {
             std::fs::read_to_string(directory.join("journal.jsonl"))
-                .is_ok_and(|journal| journal.matches('\n').count() > 1)
+                .is_ok_and(|journal| journal.contains("{\"work\""))
         });
         night.kill().and_then(|()| night.wait()).expect("it is our child");
 
         checkout.write("store.py", &(checkout.read("store.py") + "# another build\n"));
         has(&checkout.night(day, "none", 1, 1), &["lost write", "found by an earlier attempt", "example: "]);
-        has(&checkout.read(&format!("results/night/history/2027-01-0{day}.json")), &["20270101000000"]);
+        has(&checkout.read(&format!("results/night/history/2027-01-0{day}.json")), &["lost-write"]);
     }
 }
 

@@ -26,7 +26,7 @@ fn a_replay_runs_this_checkout_and_names_the_differences() {
     laptop.write("store.py", &(laptop.read("store.py") + "# A later commit.\n"));
 
     let replayed =
-        object(&laptop.command("replay lost --allow-programs --json").output().expect("it starts"));
+        object(&laptop.command("replay lost --runs 1 --allow-programs --json").output().expect("it starts"));
     assert_eq!(replayed["reproduced"], 1, "{replayed}");
     assert_eq!(replayed["ran"]["description"].as_str(), laptop.path("store.toml").to_str());
     assert_eq!(replayed["ran"]["differences"][0]["kind"], "moved");

@@ -3,12 +3,14 @@
 //! It draws a series that is green, adds one problem to one of its runs, and requires that the series is no longer green
 //! and that every format names the addition. Only the runs themselves are made up.
 
+mod nights;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use checkers::finding::{Anomaly, AnomalyKind, Doubt, Opportunities};
 use checkers::history::Header;
-use checkers::{Evidence, Finding, History, UnknownReason};
+use checkers::{Evidence, Finding, History, UnknownReason, Verdict};
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
@@ -17,7 +19,10 @@ use super::expect::Expect;
 use super::journal::{JournalLine, REPORTS, Record, SeriesEnd, SeriesHeader, SeriesJournal, Shard};
 use super::suite::{SearchKind, SuiteEntry, cases};
 use super::tally::{Sample, Tally};
+use super::tracker::Observation;
 use super::{Finished, Judging, write_report};
+use crate::reproduce::record::Status;
+use crate::reproduce::saved;
 use crate::results::findings::SavedFindings;
 use crate::results::signature::{Problem, ProblemKind, Signature};
 
@@ -38,7 +43,7 @@ enum Interruption {
 #[derive(Debug)]
 struct GreenSeries {
     entry: SuiteEntry,
-    /// A failure of all runs but the first, which is allowed, expected, or known from the night before.
+    /// A failure of all runs but the first, which is allowed, expected, or accepted after the first night.
     usual: Option<Problem>,
     shards: u64,
     interruption: Interruption,
@@ -57,7 +62,7 @@ fn draw(added: &Problem, rng: &mut Pcg64Mcg) -> GreenSeries {
     }
     let mut entry =
         SuiteEntry { name: "a".to_owned(), search: Some(SearchKind::Random), ..SuiteEntry::default() };
-    let kinds = Vec::from_iter(usual.to_kind());
+    let kinds = Vec::from_iter((usual.verdict() == Verdict::Invalid).then(|| usual.key()));
     let mut has_usual = true;
     match rng.random_range(0..5) {
         0 => entry.expect = Some(Expect { allowed: kinds, ..Expect::default() }),
@@ -67,7 +72,7 @@ fn draw(added: &Problem, rng: &mut Pcg64Mcg) -> GreenSeries {
     }
     match rng.random_range(0..3) {
         0 => entry.search = Some(SearchKind::Guided),
-        1 if usual.to_kind().is_some() => {
+        1 if usual.verdict() == Verdict::Invalid => {
             entry.vary = vec!["pre-vote=off".to_owned(), "pre-vote=on".to_owned()];
             entry.compare = vec!["term_rise".to_owned()];
         }
@@ -110,7 +115,7 @@ fn findings(problems: &[(&Problem, &str)]) -> SavedFindings {
 
 impl GreenSeries {
     /// Returns the work of one seed in all cases. The first run misses its aim, and the last case gets the addition.
-    fn work(&self, seed: u64, addition: Option<(u64, &Problem)>) -> Vec<JournalLine> {
+    fn work(&self, date: &str, seed: u64, addition: Option<(u64, &Problem)>) -> Vec<JournalLine> {
         let missed = Problem {
             checker: "coverage".to_owned(),
             kind: ProblemKind::Unknown(UnknownReason::MissedAim),
@@ -134,6 +139,13 @@ impl GreenSeries {
                 problem,
                 like: None,
             });
+            for group in tally.failures.iter().filter(|group| group.signature.problem.is_of_system()) {
+                let name = group.signature.name_in(&format!("{date} {seed} {position}"));
+                let mut occurrence = nights::occurrence(name, &group.signature.problem, "kill");
+                occurrence.case.clone_from(&case.name);
+                occurrence.failure.summary.clone_from(&group.summary);
+                lines.push(JournalLine::Failures(Observation::Occurred(occurrence.into())));
+            }
             tally.hits = found.shows(&case.expect.violations).into();
             tally.samples.insert(
                 seed,
@@ -166,9 +178,11 @@ impl GreenSeries {
                     harness: build.to_owned(),
                     programs: Vec::new(),
                     entries: vec![self.entry.clone()],
+                    saved: None,
                 };
                 let (journal, _) = SeriesJournal::open(&directory, header, None).expect("a journal");
-                for line in seeds.iter().flat_map(|seed| self.work(*seed, addition)) {
+                journal.observe(nights::start(results, true, &["kill"])).expect("a line");
+                for line in seeds.iter().flat_map(|seed| self.work(date, *seed, addition)) {
                     journal.append(&line).expect("a line");
                 }
                 journal
@@ -239,15 +253,16 @@ fn no_series_stays_green_after_one_more_violation_or_death() {
 
         let seed = if added.is_of_system() || added.always_counts() { rng.random_range(0..RUNS) } else { 0 };
         let context = format!("{added:?} in seed {seed} of {series:?}");
-        let status = if added.to_kind().is_some() { 1 } else { 2 };
+        let status = if added.verdict() == Verdict::Invalid { 1 } else { 2 };
 
-        series.night(&results, "2027-01-01", None);
+        let (_, first) = series.night(&results, "2027-01-01", None);
+        for example in crate::os::record::list(&first.join("examples")).expect("our own files") {
+            saved::decide(&example, &results, "usual", Status::Accepted, "as usual").expect(&context);
+        }
         require(0, &series.night(&results, "2027-01-02", None), &context);
         require(status, &series.night(&results, "2027-01-03", Some((seed, &added))), &context);
-        if !added.is_of_system() {
-            // What keeps runs from being judged never becomes known.
-            require(status, &series.night(&results, "2027-01-04", Some((seed, &added))), &context);
-        }
+        // Nothing turns green by itself.
+        require(status, &series.night(&results, "2027-01-04", Some((seed, &added))), &context);
         fs::remove_dir_all(&results).expect("the directory is ours");
     }
 }

@@ -1,0 +1,258 @@
+//! A failure as a value: its symptoms, its faults, and the plans that show it.
+//!
+//! It has all that a replay needs, so it outlives its run. A symptom alone does not identify a bug: one bug has many, and many
+//! bugs lose writes. So a failure also names its faults: at first those that were in force, and after shrinking those that it needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use checkers::history::{Event, FaultPhase, NodeId, Outcome, Time};
+use checkers::text::joined;
+use checkers::timeline::leadership_intervals;
+use checkers::{Evidence, Finding, LINEARIZABLE, UnknownReason};
+use nemesis::script::{Injection, Schedule, Script, Step};
+use nemesis::target::Target;
+use serde::{Deserialize, Serialize};
+
+use super::local::build_of;
+use super::rate::Rate;
+use crate::error::Result;
+use crate::plan::Plan;
+use crate::results::evidence::read_evidence;
+use crate::results::run_dir::RunDir;
+use crate::results::signature::{Problem, Signature, failures, story};
+
+/// How often a replay in real time has the script that failed. A script hits its window only now and then.
+const REPETITIONS: usize = 8;
+
+/// The names of some faults, such as `kill`.
+pub(crate) type FaultNames = BTreeSet<String>;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Failure {
+    /// A name for files, which no other failure has.
+    pub name: String,
+    /// The symptom that leads, what happened, and to which nodes.
+    pub signature: Signature,
+    pub summary: String,
+    pub nodes: Vec<NodeId>,
+    /// What these nodes had been through.
+    pub story: Vec<String>,
+    /// The further symptoms.
+    pub followed: BTreeSet<Problem>,
+    /// The faults of the scripts during which it happened; once it is shrunk, those of the smallest scenario.
+    pub faults: FaultNames,
+    /// All faults of its run before it; once it is shrunk, the same as `faults`.
+    pub preceding: FaultNames,
+    pub shrunk: Option<Shrunk>,
+    /// How often `plan` has shown it with new randomness.
+    pub rate: Rate,
+    /// A digest of the programs and the description with which it has last occurred.
+    pub build: String,
+    /// The seed of its run.
+    pub seed: u64,
+    /// The number of the last injection of `plan` before it.
+    pub injection: Option<usize>,
+    /// Whether its run has ended at a wrong read. Only later reads would have shown whether the value was stale or lost.
+    pub ends_early: bool,
+    /// The plan that is most likely to show it again, and that of its run.
+    pub plan: StoredPlan,
+    pub recorded: Option<StoredPlan>,
+}
+
+/// The result of shrinking.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Shrunk {
+    /// The text of a scenario file, whose first line is the command that runs it.
+    pub scenario: String,
+    /// Its faults for which the time did not suffice to show that the failure needs them.
+    pub untested: FaultNames,
+}
+
+/// A plan as one line of JSON. It is checked when it is used, so a plan that has become invalid does not hide its failure.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct StoredPlan(String);
+
+impl StoredPlan {
+    pub(crate) fn of(plan: &Plan) -> Self {
+        Self(serde_json::to_string(plan).expect("a plan has only string keys"))
+    }
+
+    pub(crate) fn read(&self) -> Result<Plan> {
+        Plan::parse(&self.0, Path::new("the plan of the failure"))
+    }
+}
+
+impl Failure {
+    /// Returns the failures of a run. Each is led by its first symptom that `counts`, and is left out if none does.
+    pub(crate) fn all(
+        run: &RunDir,
+        findings: &[Finding],
+        counts: &dyn Fn(&Problem) -> bool,
+    ) -> Result<Vec<Self>> {
+        let groups = failures(findings);
+        if !groups.iter().flatten().any(|symptom| counts(&symptom.problem)) {
+            return Ok(Vec::new());
+        }
+        let plan = run.read_plan()?;
+        let (evidence, _) = read_evidence(run)?;
+        let injected = injected(&evidence);
+        let mut doubts = findings.iter().flat_map(|finding| &finding.doubts);
+        let is_incomplete = doubts.any(|doubt| doubt.reason == UnknownReason::Incomplete);
+        let mut all = Vec::new();
+        for mut symptoms in groups {
+            let Some(position) = symptoms.iter().position(|symptom| counts(&symptom.problem)) else {
+                continue;
+            };
+            let lead = symptoms.remove(position);
+            let (onset, proof) = lead.period.unwrap_or((0, Time::MAX));
+            let before = |time| injected.iter().filter(move |fault| fault.began <= time);
+            let last_before = |time| before(time).map(|fault| fault.number).max();
+            let first_script = last_before(onset).and_then(|number| plan.schedule.script_of(number));
+            let recent = before(proof).filter(|fault| plan.schedule.script_of(fault.number) >= first_script);
+            let signature = Signature::of(&plan, lead.problem);
+            all.push(Self {
+                name: signature.name_in(&run.path().to_string_lossy()),
+                summary: lead.text,
+                nodes: lead.nodes,
+                story: story(&evidence, findings, &signature.problem),
+                followed: symptoms.into_iter().map(|symptom| symptom.problem).collect(),
+                faults: recent.map(|fault| fault.name.clone()).collect(),
+                preceding: before(proof).map(|fault| fault.name.clone()).collect(),
+                shrunk: None,
+                rate: Rate::default(),
+                build: build_of(&plan),
+                seed: plan.seed,
+                injection: last_before(proof),
+                ends_early: is_incomplete && signature.problem.checker == LINEARIZABLE.name,
+                plan: StoredPlan::of(&aimed(&plan, &evidence, last_before(proof))),
+                recorded: Some(StoredPlan::of(&plan)),
+                signature,
+            });
+        }
+        Ok(all)
+    }
+
+    /// The symptom that leads.
+    pub(crate) fn lead(&self) -> &Problem {
+        &self.signature.problem
+    }
+
+    pub(crate) fn symptoms(&self) -> impl Iterator<Item = &Problem> {
+        std::iter::once(self.lead()).chain(&self.followed)
+    }
+
+    pub(crate) fn add_symptoms(&mut self, other: &Self) {
+        self.followed.extend(other.symptoms().filter(|symptom| **symptom != self.signature.problem).cloned());
+    }
+
+    fn has(&self, symptom: &Problem) -> bool {
+        self.symptoms().any(|own| own == symptom)
+    }
+
+    /// Whether another run has this very failure: its leading symptom, and not as the consequence of something else.
+    pub(crate) fn is_repeated_by(&self, other: &Self) -> bool {
+        let is_wrong_read = |symptom: &Problem| symptom.checker == LINEARIZABLE.name;
+        (self.has(other.lead()) && other.has(self.lead())) || (self.ends_early && is_wrong_read(other.lead()))
+    }
+
+    /// Whether the symptoms of two failures can come from one bug. Which of them shows first differs between runs. But two
+    /// crashes with different messages are not alike just because the same outage follows both.
+    pub(crate) fn resembles(&self, other: &Self) -> bool {
+        let are_anonymous = self.lead().identity.is_empty() && other.lead().identity.is_empty();
+        self.has(other.lead())
+            || other.has(self.lead())
+            || self.is_repeated_by(other)
+            || (are_anonymous && other.symptoms().any(|symptom| self.has(symptom)))
+    }
+
+    /// Says what is known about its faults. Only one without which the failure has vanished is called its cause.
+    pub(crate) fn cause(&self) -> String {
+        let untested = self.shrunk.as_ref().map_or(&self.faults, |shrunk| &shrunk.untested);
+        let needed = joined(&Vec::from_iter(self.faults.difference(untested)), " and ");
+        let untested = joined(&Vec::from_iter(untested), ", ");
+        match (needed.is_empty(), untested.is_empty()) {
+            (true, true) => "needs no fault".to_owned(),
+            (false, true) => format!("needs {needed}"),
+            (false, false) => format!("needs {needed}; also in force: {untested}"),
+            (true, false) => format!("cause not tested; in force: {untested}"),
+        }
+    }
+}
+
+/// A fault of a run that was not skipped.
+pub(super) struct Injected {
+    pub name: String,
+    pub is_installed: bool,
+    began: Time,
+    /// Its position among the injections of the schedule.
+    number: usize,
+}
+
+pub(super) fn injected(evidence: &Evidence) -> Vec<Injected> {
+    let mut all = Vec::new();
+    for (_, event) in evidence.history.incidents() {
+        if let Event::Fault {
+            began, fault, phase: FaultPhase::Inject, receipt, injection: Some(number), ..
+        } = event
+            && receipt.outcome != Outcome::Skipped
+        {
+            let is_installed = receipt.outcome == Outcome::Installed;
+            all.push(Injected { name: fault.clone(), is_installed, began: *began, number: *number });
+        }
+    }
+    all
+}
+
+/// Returns the plan of a run, aimed at a failure that came after this injection.
+fn aimed(recorded: &Plan, evidence: &Evidence, injection: Option<usize>) -> Plan {
+    let mut plan = Plan { schedule: with_recorded_roles(recorded, evidence), ..recorded.clone() };
+    // Named scenarios have expectations about their whole run. Random faults begin at any time, so their whole schedule offers
+    // as many chances as a repetition.
+    let is_drawn = plan.scenario.is_none() && plan.deadline_ms.is_none() && plan.schedule.0.len() > 1;
+    if is_drawn && let Some(failed) = plan.schedule.script_of(injection.unwrap_or(0)) {
+        let script = plan.schedule.0[failed].clone();
+        let times = if plan.stepped || script.late_founder().is_some() { 1 } else { REPETITIONS };
+        plan.schedule.0.splice(failed.., vec![script; times]);
+        plan.expect_drawn_scripts();
+    }
+    plan
+}
+
+/// Returns the schedule of a recorded run, in which each target that could be any node includes the leader if and only if it
+/// did in the record. The next run may have other leaders.
+fn with_recorded_roles(plan: &Plan, evidence: &Evidence) -> Schedule {
+    let leaders = leadership_intervals(evidence);
+    let mut recorded = BTreeMap::new();
+    for (_, event) in evidence.history.incidents() {
+        let Event::Fault { began, phase: FaultPhase::Inject, injection: Some(number), nodes, .. } = event
+        else {
+            continue;
+        };
+        let Some(leader) = leaders.iter().rfind(|leader| leader.touches(*began, *began)) else { continue };
+        let target = match (nodes.contains(&leader.node), nodes.len()) {
+            (_, 0) => continue,
+            (true, 1) => Target::Leader,
+            (true, size) => Target::LeaderAnd(size - 1),
+            (false, size) => Target::SomeFollowers(size),
+        };
+        recorded.insert(*number, target);
+    }
+    let mut schedule = plan.schedule.clone();
+    let mut numbers = 0..;
+    for Script { roles, steps, .. } in &mut schedule.0 {
+        for step in steps {
+            let Step::Inject(Injection { target, .. }) = step else { continue };
+            let target = match target {
+                Target::Role(name) => roles.get_mut(name).expect("the plan has been checked"),
+                other => other,
+            };
+            if let Some(known) = numbers.next().and_then(|number| recorded.remove(&number))
+                && matches!(target, Target::One | Target::Minority | Target::Majority)
+            {
+                *target = known;
+            }
+        }
+    }
+    schedule
+}

@@ -1,0 +1,167 @@
+//! The file of a failure. The history of nights has one for each failure, and so has each example of a series.
+//!
+//! A person accepts or closes a failure by committing this file with a [`Decision`]. Only `harness report --save` writes one.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::SystemTime;
+
+use checkers::Verdict;
+use serde::{Deserialize, Serialize};
+use systems::names::is_plain_name;
+
+use super::failure::{Failure, FaultNames};
+use super::rate::Rate;
+use crate::error::{Error, Result};
+use crate::os::record::read_text;
+use crate::results::findings::{EXAMPLE_OF, read_findings};
+use crate::results::run_dir::{RunDir, date};
+use crate::results::signature::{Problem, Signature};
+
+/// The name of the file in an example, and beside a shrunk scenario.
+pub(crate) const FILE: &str = "failure.toml";
+const FORMAT: u32 = 1;
+
+/// A failure, with what the nights since its first one have shown.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct FailureRecord {
+    format: u32,
+    pub decision: Option<Decision>,
+    pub nights: Nights,
+    pub failure: Failure,
+}
+
+/// What nights have counted. Dates are like `2026-12-22`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Nights {
+    /// When the failure has first and last occurred, and the last night that has written this record.
+    pub first: String,
+    pub last: String,
+    pub updated: String,
+    /// When replays have proven its fix, unless it has returned since.
+    pub fixed: Option<String>,
+    /// The cases of the suite in which it has occurred. Replays use the programs of the first.
+    pub cases: Vec<String>,
+    /// How often the ordinary runs of these cases have shown it.
+    pub search: Rate,
+    /// The number of all replays, by which each gets its own randomness.
+    pub replays: u32,
+    /// The replays that changed builds have passed since it has last occurred.
+    pub passes: u32,
+    /// Rises when it is fixed, returns, or becomes much more frequent. A decision holds only in the episode of its file.
+    pub episode: u32,
+}
+
+/// What a person has decided, and what they knew. They may edit it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Decision {
+    pub status: Status,
+    pub reason: String,
+    /// An acceptance covers the failures that one of these symptoms leads, and that need these faults.
+    pub symptoms: BTreeSet<String>,
+    pub faults: FaultNames,
+    /// It holds in these cases of a suite; without any, in all.
+    pub cases: Vec<String>,
+    /// The accepted rates, in replays and in ordinary runs.
+    pub replays: Rate,
+    pub search: Rate,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Status {
+    /// The failure may occur.
+    Accepted,
+    /// It is taken to be gone, and is red if it occurs again.
+    Closed,
+}
+
+impl FailureRecord {
+    /// The record of a failure that has first occurred on this date.
+    pub(crate) fn new(failure: Failure, date: &str) -> Self {
+        let nights = Nights { first: date.to_owned(), last: date.to_owned(), ..Nights::default() };
+        Self { format: FORMAT, decision: None, nights, failure }
+    }
+
+    /// Returns the failures that the user means by a path: that of a file or an example, or all of a run, violations first.
+    pub(crate) fn named(path: &Path) -> Result<Vec<Self>> {
+        if is_toml(path) || path.join(FILE).exists() {
+            return Ok(vec![Self::read(&if path.is_dir() { path.join(FILE) } else { path.to_owned() })?]);
+        }
+        let run = RunDir::open(path)?;
+        // The example of an expected violation has no such file, and its run may have further failures.
+        let meant = read_text(path, &path.join(EXAMPLE_OF)).ok();
+        let meant = meant.and_then(|text| serde_json::from_str::<Signature>(&text).ok());
+        let counts = |problem: &Problem| meant.as_ref().is_none_or(|meant| meant.problem == *problem);
+        let mut failures = Failure::all(&run, &read_findings(path)?.findings, &counts)?;
+        // A broken rule can be shrunk, but an assertion cannot.
+        failures.sort_by_key(|failure| {
+            (failure.lead().verdict() != Verdict::Invalid, failure.lead().is_assertion())
+        });
+        Ok(failures.into_iter().map(|failure| Self::new(failure, &date(SystemTime::now()))).collect())
+    }
+
+    /// The first of [`named`](Self::named).
+    pub(crate) fn first_of(path: &Path) -> Result<Self> {
+        Self::named(path)?.into_iter().next().ok_or_else(|| {
+            Error::usage(format!("{} has no failure", path.display()))
+                .help("`harness check` shows its verdict")
+        })
+    }
+
+    /// Reads all files in a directory, which need not exist.
+    pub(crate) fn all(directory: &Path) -> Result<Vec<Self>> {
+        let mut paths = crate::os::record::list(directory)?;
+        paths.retain(|path| is_toml(path));
+        paths.iter().map(|path| Self::read(path)).collect()
+    }
+
+    fn read(path: &Path) -> Result<Self> {
+        let refuse = |reason: &str| {
+            Error::usage(format!("{}: not the file of a failure: {reason}", path.display()))
+                .help("restore or remove the file")
+        };
+        let record: Self = toml::from_str(&read_text(&path.with_file_name(""), path)?)
+            .map_err(|error| refuse(error.message()))?;
+        if record.format != FORMAT {
+            return Err(refuse("its format is unknown"));
+        }
+        if is_plain_name(&record.failure.name) { Ok(record) } else { Err(refuse("its name is invalid")) }
+    }
+
+    pub(crate) fn write(&self, path: &Path) -> Result<()> {
+        let text = toml::to_string(self).map_err(Error::harness)?;
+        crate::os::write(
+            path,
+            &format!(
+                "# A failure that harness has found. `harness replay FILE` tests whether it is fixed.\n{text}"
+            ),
+        )
+    }
+
+    /// Adds the decision of a person, and drops what a committed file does not need.
+    pub(crate) fn decide(&mut self, status: Status, reason: &str) {
+        let Self { failure, nights, .. } = self;
+        // Any symptom of a damaged state may be the first that a run shows. A crash always comes before its outage.
+        let leading = if failure.lead().identity.is_empty() { usize::MAX } else { 1 };
+        self.decision = Some(Decision {
+            status,
+            reason: reason.to_owned(),
+            symptoms: failure.symptoms().take(leading).map(Problem::key).collect(),
+            faults: failure.faults.clone(),
+            cases: nights.cases.clone(),
+            replays: failure.rate,
+            search: nights.search,
+        });
+        if failure.shrunk.is_some() {
+            failure.recorded = None;
+        }
+    }
+}
+
+/// Whether a path names the file of a failure, and not a run.
+pub(crate) fn is_toml(path: &Path) -> bool {
+    path.extension() == Some("toml".as_ref())
+}

@@ -1,0 +1,374 @@
+//! The runs that a series makes about failures, beside its ordinary ones.
+//!
+//! - A night begins with the **replays** of the failures that it knows.
+//! - A failure that looks like an accepted one is **attributed**: its plan runs without each accepted fault. A run of a search
+//!   has many faults, so their presence says little.
+//! - Any other new failure is **shrunk** at once.
+//!
+//! Each result is an observation in the journal. The tracker draws the conclusions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use checkers::{Budget, CHECKERS};
+use parking_lot::Mutex;
+
+use super::encode::digest;
+use super::tracker::{Entry, Observation, Occurrence, Source, State, Tracker, has_all};
+use super::work::Worker;
+use crate::error::{Error, Result};
+use crate::os::pool::cores;
+use crate::plan::Plan;
+use crate::plan::consent::Admitted;
+use crate::report::print_progress;
+use crate::reproduce::failure::{Failure, FaultNames, StoredPlan};
+use crate::reproduce::local::{build_of, with_programs};
+use crate::reproduce::record::FailureRecord;
+use crate::reproduce::replay::{Replay, in_normal_time, varied};
+use crate::reproduce::saved;
+use crate::reproduce::shrink::{Shrinking, includes, remove_faults};
+use crate::results::evidence::read_evidence;
+use crate::results::findings::{SavedFindings, read_findings};
+use crate::results::run_dir::RunDir;
+use crate::results::signature::system_of;
+use crate::run::child::{Runner, is_interrupted};
+use crate::spec::ClusterSpec;
+
+/// The number of occurrences of one entry that a series tries to shrink, as long as none of them recurs.
+const SHRINKS_MAX: usize = 3;
+/// The number of runs without an accepted fault that must pass: one with the recorded randomness, and one with new.
+const ATTRIBUTION_RUNS: u32 = 2;
+/// The time that stands for a series without a budget.
+const UNLIMITED: Duration = Duration::from_hours(24 * 365);
+
+pub(super) struct Triage<'a> {
+    worker: &'a Worker<'a>,
+    /// The end of the budget.
+    deadline: Instant,
+    /// The longest time for shrinking one failure.
+    shrink_time: Duration,
+    progress: Mutex<TriageProgress>,
+}
+
+#[derive(Default)]
+struct TriageProgress {
+    /// The names of the occurrences that were attributed, each with whether that has ended, and of those that were shrunk.
+    attributed: BTreeMap<String, bool>,
+    shrunk: BTreeSet<String>,
+    /// What is left of the half of the budget that shrinking may use.
+    shrinking_left: Duration,
+}
+
+impl<'a> Triage<'a> {
+    /// `left` is the rest of the budget.
+    pub(super) fn new(worker: &'a Worker<'a>, left: Option<Duration>, shrink_time: Duration) -> Self {
+        let left = left.unwrap_or(UNLIMITED);
+        let progress = Mutex::new(TriageProgress { shrinking_left: left / 2, ..TriageProgress::default() });
+        Self { worker, deadline: Instant::now() + left, shrink_time, progress }
+    }
+
+    fn entries(&self, tracker: &Tracker) -> Vec<Entry> {
+        tracker.entries(&self.worker.journal.header.label, &BTreeMap::new())
+    }
+
+    fn remark(&self, name: &str, text: String) -> Result<()> {
+        self.worker.journal.observe(Observation::Remark { name: name.to_owned(), text })
+    }
+
+    fn left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+
+    /// Returns the case that has tonight's programs for a failure: one of its own, or else any of its system.
+    fn case_of(&self, failure: &Failure, names: &[String]) -> Result<usize> {
+        let cases = self.worker.cases;
+        let is_possible = |&case: &usize| {
+            cases[case].config().is_some_and(|plan| system_of(plan) == failure.signature.system)
+        };
+        let rank = |&case: &usize| {
+            names.iter().position(|name| *name == cases[case].case.name).unwrap_or(usize::MAX)
+        };
+        let case = (0..cases.len()).filter(is_possible).min_by_key(rank);
+        case.ok_or_else(|| Error::harness("no case of the suite can run its system"))
+    }
+
+    fn admit(&self, case: usize, plan: &StoredPlan) -> Result<Admitted<Plan>> {
+        with_programs(&plan.read()?, &self.worker.cases[case].planner()?.base)
+    }
+
+    fn runner(&self, case: usize, plan: &Plan) -> Runner {
+        let fitting = cores() as f64 / self.worker.cases[case].processors(plan).max(1.0);
+        let jobs = self.worker.options.jobs.unwrap_or((fitting as u32).max(1));
+        Runner { keep_going: true, jobs, ..self.worker.runner() }
+    }
+
+    /// Replays the known failures of this shard. They share half of the budget.
+    pub(super) fn replay_known(&self) -> Result<()> {
+        let mut entries = self.entries(&self.worker.journal.tracker());
+        entries.retain(|entry| {
+            let number = digest(entry.name()).bytes().map(u64::from).sum();
+            entry.state != State::New && entry.needs_replay() && self.worker.options.shard.has(0, number)
+        });
+        // If the time does not suffice for all, the next night begins with the others.
+        entries.sort_by_key(|entry| (entry.state, entry.record.nights.replays));
+        let end = Instant::now() + self.left() / 2;
+        for (nth, entry) in entries.iter().enumerate() {
+            let share = end.saturating_duration_since(Instant::now()) / (entries.len() - nth) as u32;
+            if share.is_zero() {
+                self.remark(entry.name(), "the budget left no time for its replays".to_owned())?;
+            } else if let Err(error) = self.replay(entry, Instant::now() + share) {
+                self.remark(entry.name(), format!("cannot be replayed here: {}", error.message))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replays a failure until that has given its answer. Only the first two replays may begin after the `end` of its share.
+    fn replay(&self, entry: &Entry, end: Instant) -> Result<()> {
+        let FailureRecord { failure, nights, .. } = &entry.record;
+        let case = self.case_of(failure, &nights.cases)?;
+        let plan = self.admit(case, &failure.plan)?;
+        // A bug may be avoided with a setting, and not fixed. Its plan would then fail for ever.
+        let settings = |plan: &Plan| {
+            plan.spec.as_ref().map(|spec| ClusterSpec { system: None, binary: None, ..spec.cluster.clone() })
+        };
+        if entry.state == State::Closed
+            && settings(&plan) != settings(&self.worker.cases[case].planner()?.base)
+        {
+            return Err(Error::harness("its case has other settings now"));
+        }
+        let recorded = self.admit(case, failure.recorded.as_ref().unwrap_or(&failure.plan))?;
+        let further = (1..).take_while(|&nth| nth == 1 || Instant::now() < end);
+        let further = further.map(|nth| (true, varied(&plan, nights.replays + nth)));
+        let plans = std::iter::once((false, Plan::clone(&recorded))).chain(further);
+        let Failure { name, signature, .. } = failure;
+        let is_over = || self.left().is_zero() || self.worker.cases[case].has_changed();
+        self.runner(case, &plan).run_each(&plan, plans, &is_over, &mut |is_varied, ran| {
+            let replay = Replay::of(Some(failure), is_varied, &ran);
+            print_progress(&format!("replay of {signature} · {}", replay.to_text()));
+            if let Ok(ran) = ran {
+                self.worker.observe(case, &ran.run, &ran.found, &Source::Replay(name.clone()))?;
+                if !self.worker.options.keeps_runs {
+                    ran.prune()?;
+                }
+            }
+            self.worker.journal.observe(Observation::Replayed {
+                name: name.clone(),
+                build: build_of(&plan),
+                replay,
+            })?;
+            let entries = self.entries(&self.worker.journal.tracker());
+            Ok(entries.iter().any(|entry| entry.name() == name && entry.needs_replay()))
+        })
+    }
+
+    /// Tests all occurrences that an acceptance may cover. This does not end with the budget: otherwise, the last run of each
+    /// night would make it red.
+    pub(super) fn attribute(&self) -> Result<()> {
+        while let Some((occurrence, faults)) = self.next_to_attribute() {
+            let name = occurrence.failure.name.clone();
+            let tested = self.without_each(occurrence, faults);
+            let is_decided = !tested.as_ref().is_ok_and(|tested| tested.needs.is_none());
+            let written = match tested {
+                Ok(tested) => self.worker.journal.observe(Observation::Occurred(tested.into())),
+                Err(error) => self.remark(
+                    &name,
+                    format!(
+                        "it resembles an accepted failure, but the test of that failed: {}",
+                        error.message
+                    ),
+                ),
+            };
+            // What has recurred without the faults of one acceptance may still be covered by another.
+            let attributed = &mut self.progress.lock().attributed;
+            if is_decided {
+                attributed.insert(name, true)
+            } else {
+                attributed.remove(&name)
+            };
+            written?;
+        }
+        Ok(())
+    }
+
+    fn next_to_attribute(&self) -> Option<(Occurrence, FaultNames)> {
+        let tracker = self.worker.journal.tracker();
+        let entries = self.entries(&tracker);
+        let attributed = &mut self.progress.lock().attributed;
+        let red = entries
+            .iter()
+            .filter(|entry| entry.state.is_red() && !is_interrupted())
+            .flat_map(|entry| &entry.members);
+        for occurrence in red.map(|&member| &tracker.occurrences[member]) {
+            let Failure { name, faults, preceding, .. } = &occurrence.failure;
+            for entry in &entries {
+                let Some(accepted) = entry.acceptance_for(occurrence).map(|decision| &decision.faults) else {
+                    continue;
+                };
+                // Runs that pass prove little about a rare failure, so the accepted faults must be the likely cause already.
+                let is_likely = (accepted.is_subset(preceding) && !accepted.is_disjoint(faults))
+                    || (entry.is_replayed_by(occurrence) && has_all(preceding, accepted));
+                if is_likely && occurrence.needs.is_none() && !attributed.contains_key(name) {
+                    attributed.insert(name.clone(), false);
+                    return Some((occurrence.clone(), accepted.clone()));
+                }
+            }
+        }
+        None
+    }
+
+    /// Runs the plan of an occurrence without each of these faults. If it recurs, that smaller run takes its place.
+    fn without_each(&self, occurrence: Occurrence, faults: FaultNames) -> Result<Occurrence> {
+        let failure = &occurrence.failure;
+        let case = self.case_of(failure, std::slice::from_ref(&occurrence.case))?;
+        let whole = self.admit(case, &failure.plan)?;
+        for fault in &faults {
+            print_progress(&format!("testing whether seed {} needs the accepted {fault}", failure.seed));
+            let mut plan = Plan::clone(&whole);
+            // If the run lacks the fault itself, it has one that includes it.
+            let is_exact = failure.preceding.contains(fault);
+            remove_faults(&mut plan.schedule, &|other| {
+                other == fault || (!is_exact && includes(other, fault))
+            });
+            plan.expectations.bounds.clear();
+            plan.expect_drawn_scripts();
+            for nth in 0..ATTRIBUTION_RUNS {
+                let ran = self.runner(case, &plan).run(&whole.admit(varied(&plan, nth))?)?;
+                let mut all = self.worker.occurrences(case, &ran.run, &ran.found, &Source::Other)?;
+                let same =
+                    all.iter().position(|other| failure.resembles(&other.failure)).map(|nth| all.remove(nth));
+                for other in all {
+                    self.worker.journal.observe(Observation::Occurred(other.into()))?;
+                }
+                if let Some(mut same) = same {
+                    same.failure.name.clone_from(&failure.name);
+                    same.failure.add_symptoms(failure);
+                    return Ok(Occurrence { source: occurrence.source, ..same });
+                }
+                ran.prune()?;
+            }
+        }
+        Ok(Occurrence { needs: Some(faults), ..occurrence })
+    }
+
+    /// Shrinks the occurrences whose cause is not known. Each may use all processors.
+    pub(super) fn shrink_new(&self) -> Result<()> {
+        self.attribute()?;
+        while let Some((occurrence, accepted)) = self.next_to_shrink() {
+            let name = occurrence.failure.name.clone();
+            let remark = self
+                .shrink(occurrence, &accepted)
+                .unwrap_or_else(|error| Some(format!("not shrunk: {}", error.message)));
+            remark.map_or(Ok(()), |text| self.remark(&name, text))?;
+            self.attribute()?;
+        }
+        Ok(())
+    }
+
+    /// Returns an occurrence, with the faults of each acceptance that may turn out to cover it.
+    fn next_to_shrink(&self) -> Option<(Occurrence, Vec<FaultNames>)> {
+        let tracker = self.worker.journal.tracker();
+        let entries = self.entries(&tracker);
+        let TriageProgress { attributed, shrunk, .. } = &mut *self.progress.lock();
+        for entry in entries
+            .iter()
+            .filter(|entry| entry.state.is_red() && !self.shrink_time.is_zero() && !is_interrupted())
+        {
+            let own = &entry.record.failure;
+            let members = entry.members.iter().map(|&member| &tracker.occurrences[member]);
+            let tried = members.clone().filter(|member| shrunk.contains(&member.failure.name)).count();
+            for occurrence in members.filter(|member| member.failure.shrunk.is_none() && tried < SHRINKS_MAX)
+            {
+                let Failure { name, faults, .. } = &occurrence.failure;
+                let is_unclear = match &own.shrunk {
+                    None => true,
+                    // An earlier night has run out of time.
+                    Some(known) if entry.is_replayed_by(occurrence) => {
+                        tried == 0 && !known.untested.is_empty() && faults.is_subset(&own.faults)
+                    }
+                    // None of the needed faults was recent, so this may be a second bug.
+                    Some(_) => {
+                        !own.faults.is_empty()
+                            && !own
+                                .faults
+                                .iter()
+                                .any(|needed| faults.iter().any(|fault| includes(fault, needed)))
+                    }
+                };
+                if is_unclear && attributed.get(name) != Some(&false) && shrunk.insert(name.clone()) {
+                    let accepted = entries.iter().filter_map(|entry| entry.acceptance_for(occurrence));
+                    return Some((
+                        occurrence.clone(),
+                        accepted.map(|decision| decision.faults.clone()).collect(),
+                    ));
+                }
+            }
+        }
+        None
+    }
+
+    /// Returns a remark for its entry.
+    fn shrink(&self, occurrence: Occurrence, accepted: &[FaultNames]) -> Result<Option<String>> {
+        let failure = &occurrence.failure;
+        // If this decides whether the night is green, it does not end with the budget.
+        let may_be_covered = accepted.iter().any(|faults| has_all(&failure.preceding, faults));
+        let budget = if may_be_covered { self.shrink_time } else { self.shrink_time.min(self.left()) };
+        if budget.is_zero() || (!may_be_covered && self.progress.lock().shrinking_left.is_zero()) {
+            return Ok(None);
+        }
+        let case = self.case_of(failure, std::slice::from_ref(&occurrence.case))?;
+        let plan = self.admit(case, &failure.plan)?;
+        let runner = self.runner(case, &plan);
+        print_progress(&format!("shrinking {}", failure.signature));
+        let began = Instant::now();
+        let shrinking = Shrinking {
+            failure,
+            plan: &plan,
+            directory: &runner.results.join("shrink").join(&failure.name),
+            jobs: Some(runner.jobs),
+            budget,
+            known: accepted,
+            on_other: &|ran| self.worker.observe(case, &ran.run, &ran.found, &Source::Other),
+        };
+        let smallest = shrinking.run();
+        let mut progress = self.progress.lock();
+        progress.shrinking_left = progress.shrinking_left.saturating_sub(began.elapsed());
+        drop(progress);
+        let Some(smallest) = smallest? else {
+            return Ok(Some(format!(
+                "seed {} did not recur in {} s of replays",
+                failure.seed,
+                began.elapsed().as_secs()
+            )));
+        };
+        let failure = smallest.failure;
+        print_progress(&format!("  {}", failure.cause()));
+        let shrunk = Occurrence { failure: failure.clone(), ..occurrence };
+        self.worker.journal.observe(Observation::Occurred(shrunk.into()))?;
+        let Some(normal) = in_normal_time(&failure, &failure.plan.read()?) else { return Ok(None) };
+        let ran = runner.run_until(&plan.admit(normal)?, &|| self.left().is_zero()).transpose();
+        Ok(ran.map(|ran| {
+            format!("in real time at normal speed, {}", Replay::of(Some(&failure), false, &ran).to_text())
+        }))
+    }
+}
+
+/// Checks the saved runs in a directory again. Returns those for which this version has other findings.
+pub(super) fn check_saved(directory: &Path) -> Result<Vec<String>> {
+    let mut changed = Vec::new();
+    let places = saved::all(directory)?;
+    if !directory.is_dir() {
+        changed.push(format!("{} is not a directory", directory.display()));
+    }
+    for place in places {
+        let findings =
+            checkers::check(CHECKERS, &read_evidence(&RunDir::open(&place)?)?.0, Budget::default());
+        let current = SavedFindings::from(findings);
+        let [then, now] = [read_findings(&place)?, current].map(|found| found.failed_checkers().join(", "));
+        if then != now {
+            changed.push(format!("{}: found by {then} when it was saved, now by {now}", place.display()));
+        }
+    }
+    Ok(changed)
+}

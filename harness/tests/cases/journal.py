@@ -1,0 +1,28 @@
+"""A store on one node that keeps its writes in a journal. The file `build` names its bugs, and stands for its source code."""
+import os, socket, sys, time
+address, data, sync, build = sys.argv[1:]
+bugs = open(build).read().split()
+if "does-not-boot" in bugs: sys.exit("unknown option")
+if "draws-an-id" in bugs: os.urandom(16)
+journal, directory = open(data + "/journal", "a+"), os.open(data, os.O_RDONLY)
+is_unlucky = os.urandom(1)[0] < 64  # one start in four
+if "loss-at-restart" in bugs or "rare-loss" in bugs and is_unlucky: journal.truncate(0)
+journal.seek(0)
+values = dict(line.split() for line in journal if line.endswith("\n"))
+
+listener, awake_at = socket.create_server((address, 8080), backlog=128), time.monotonic()
+listener.settimeout(0.3)
+while True:
+    if "loss-at-pause" in bugs and time.monotonic() - awake_at > 1: values.clear(); journal.truncate(0)
+    awake_at = time.monotonic()
+    try:
+        with listener.accept()[0] as client, client.makefile("rb") as stream:
+            method, key, _ = stream.readline().decode().split()
+            headers = dict(line.lower().split(b":", 1) for line in iter(lambda: stream.readline().strip(), b""))
+            if method == "PUT":
+                values[key] = stream.read(int(headers[b"content-length"])).decode()
+                journal.write(f"{key} {values[key]}\n"); journal.flush()
+                if sync == "on": os.fsync(journal); os.fsync(directory)
+            status, text = 200 if key in values else 404, values.get(key, "") if method == "GET" else ""
+            client.sendall(f"HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {len(text)}\r\n\r\n{text}".encode())
+    except (OSError, ValueError): pass

@@ -1,0 +1,219 @@
+//! The life of a failure: it is found, shrunk, accepted, fixed, and returns. All runs are stepped, so that load changes nothing.
+
+use std::process::Command;
+
+use serde_json::{Value as Json, json};
+use test_runner::{Needs, require};
+
+use super::Checkout;
+use crate::common::{object, shown};
+
+const TEST: &str = "test --system ./journal.toml --scenario ./faults.toml";
+
+/// Returns a checkout whose night injects these faults into `journal.py`, after a second of writes.
+fn with_faults(name: &str, steps: &str) -> Checkout {
+    require(Needs::Steps);
+    let checkout = Checkout::new(name);
+    let options = "nodes = [1]\nprefers = 'mode=stepped,workload=fresh-register,rate=20,concurrency=2'";
+    checkout.write(
+        "faults.toml",
+        &format!("[faults]\n{options}\nsteps = '''wait 1\n{}'''", steps.replace("; ", "\n")),
+    );
+    checkout.write(
+        "nightly.toml",
+        "[[entries]]\nname = 'a'\nrun = { system = './journal.toml', scenario = './faults.toml' }",
+    );
+    checkout
+}
+
+impl Checkout {
+    fn nightly(&self, day: u32, options: &str) -> Command {
+        self.command(&format!(
+            "nightly --night 2027-01-0{day} --jobs 1 --shrink-budget 1h --allow-programs --json {options}"
+        ))
+    }
+
+    /// Runs a night with these bugs, requires the states of its failures, and returns them.
+    #[track_caller]
+    fn failures(&self, day: u32, bugs: &str, runs: u32, states: &[&str]) -> Vec<Json> {
+        self.write("build", bugs);
+        let output = self.nightly(day, &format!("--runs {runs}")).output().expect("the harness starts");
+        let failures = object(&output)["failures"].as_array().expect("a list").clone();
+        let is_red = states.iter().any(|state| !["accepted", "closed", "fixed"].contains(state));
+        let found = Vec::from_iter(failures.iter().filter_map(|failure| failure["state"].as_str()));
+        assert_eq!(
+            (&found[..], output.status.code()),
+            (states, Some(is_red.into())),
+            "{}\n{}",
+            self.report(day),
+            String::from_utf8_lossy(&output.stderr)
+        );
+        failures
+    }
+
+    fn report(&self, day: u32) -> String {
+        self.read(&format!("results/nightly/2027-01-0{day}-1of1/summary.md"))
+    }
+
+    /// Runs the first command that the report of a night offers for an acceptance, with this option.
+    fn decide(&self, day: u32, option: &str) {
+        let report = self.report(day);
+        let command = report
+            .lines()
+            .find_map(|line| line.strip_prefix("- $ harness ")?.strip_suffix("--accept REASON"));
+        self.run(0, &format!("{} {option} issue-1", command.expect(&report)));
+    }
+}
+
+#[apply(case)]
+fn a_failure_is_red_until_it_is_accepted_or_fixed_and_again_when_it_returns() {
+    let checkout = with_faults("life", "kill n1");
+    let new = &checkout.failures(1, "loss-at-restart", 1, &["new"])[0];
+    assert_eq!([&new["faults"], &new["shrunk"]["untested"]], [&json!(["kill"]), &json!([])]);
+    assert!(checkout.report(1).starts_with("# INVALID: 1 new in 1 run; no history"));
+    checkout.decide(1, "--accept");
+
+    let accepted = &checkout.failures(2, "loss-at-restart", 1, &["accepted"])[0];
+    let plan = |run: &str| checkout.read(&format!("{run}/plan.json"));
+    let example =
+        format!("results/nightly/2027-01-01-1of1/examples/{}", new["name"].as_str().expect("a name"));
+    assert_eq!(plan(accepted["replays"][0]["run"].as_str().expect("a path")), plan(&example));
+
+    assert_eq!(checkout.failures(3, "", 1, &["fixed"])[0]["nights"]["passes"], 4);
+    assert_eq!(checkout.failures(4, "loss-at-restart", 1, &["returned"])[0]["nights"]["first"], "2027-01-01");
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn an_acceptance_does_not_cover_its_symptom_under_another_fault_of_the_same_run() {
+    let checkout = with_faults("two-bugs", "pause n1; wait 1.5; heal; wait 0.5; kill n1");
+    checkout.failures(1, "loss-at-restart", 1, &["new"]);
+    checkout.failures(2, "loss-at-restart", 1, &["open"]);
+    checkout.decide(2, "--accept");
+    checkout.failures(3, "loss-at-restart another-build", 1, &["accepted"]);
+    let both = checkout.failures(4, "loss-at-restart loss-at-pause", 1, &["new", "accepted"]);
+    assert_eq!([&both[0]["faults"], &both[1]["faults"]], [&json!(["pause"]), &json!(["kill"])]);
+    checkout.failures(5, "", 1, &["fixed", "fixed"]);
+    checkout.failures(6, "loss-at-pause", 1, &["returned", "fixed"]);
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn an_acceptance_ends_when_the_rate_jumps_and_clean_nights_excuse_nothing() {
+    let checkout = with_faults("jump", "kill n1");
+    let name = checkout.failures(1, "rare-loss", 10, &["new"])[0]["name"].clone();
+    checkout.decide(1, "--accept");
+    checkout.failures(2, "loss-at-restart", 4, &["worse"]);
+    assert!(checkout.report(2).contains("in 4 of 4 runs of this series"));
+    checkout.failures(3, "rare-loss", 1, &["open"]);
+
+    std::fs::create_dir(checkout.path("old")).expect("our own directory");
+    for year in 1600..2000 {
+        let night = json!({ "night": format!("{year}-01-01"), "runs": { "a": 100 }, "failures": Vec::from_iter((year == 1630).then_some(&name)) });
+        checkout.write(&format!("old/{year}-01-01.json"), &night.to_string());
+    }
+    checkout.run(1, "report results/nightly/2027-01-03-1of1 --history old");
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn a_machine_without_the_fault_or_a_night_without_a_history_calls_nothing_fixed() {
+    require(Needs::Disks);
+    let checkout = with_faults("lost", "{power-loss|kill} n1");
+    assert_eq!(checkout.failures(1, "", 2, &["new"])[0]["faults"], json!(["power-loss"]));
+    checkout.decide(1, "--accept");
+    checkout.edit("journal.py", "sync == \"on\"", "True");
+
+    let night = checkout.nightly(2, "--runs 1");
+    let mut confined = Command::new("unshare");
+    confined.args([
+        "--map-root-user",
+        "--mount",
+        "sh",
+        "-c",
+        "mount --bind /dev/null /dev/fuse && exec \"$0\" \"$@\"",
+    ]);
+    let output = confined
+        .arg(night.get_program())
+        .args(night.get_args())
+        .current_dir(checkout.path(""))
+        .output()
+        .expect("it starts");
+    let summary = object(&output);
+    assert!(
+        summary["verdict"] == "unknown" && summary["lost_faults"].to_string().contains("power-loss"),
+        "{}",
+        shown(&output)
+    );
+    assert!(
+        summary["failures"][0]["state"] == "accepted"
+            && checkout.report(2).contains("cannot be replayed here")
+    );
+
+    std::fs::remove_dir_all(checkout.path("results/nightly/history")).expect("our own files");
+    checkout.failures(3, "", 1, &["accepted"]);
+    checkout.failures(4, "", 1, &["fixed"]);
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn only_a_person_closes_a_failure_that_never_recurs() {
+    let checkout = with_faults("once", "kill n1");
+    checkout.edit("journal.py", "is_unlucky = ", "is_unlucky = '01-01-1of1/runs/journal' in data # ");
+    checkout.failures(1, "rare-loss", 1, &["new"]);
+    checkout.failures(2, "", 1, &["open"]);
+    assert!(checkout.report(2).contains("never recurred") && checkout.report(2).contains("cause not tested"));
+    checkout.decide(2, "--close");
+    checkout.failures(3, "", 1, &["closed"]);
+    checkout.failures(4, "loss-at-restart", 1, &["returned"]);
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn all_symptoms_of_a_missing_sync_are_one_failure() {
+    require(Needs::Disks);
+    let checkout = with_faults("symptoms", "");
+    checkout.write("nightly.toml", "[[entries]]\nname = 'a'\nexpect = 'valid'\nrun = { system = 'black-box', bug = 'no-fsync', nodes = 3, scenario = 'all-crash', mode = 'stepped', rate = 4 }");
+    assert!(checkout.failures(1, "", 3, &["new"])[0]["followed"][1].is_object());
+    checkout.failures(2, "", 1, &["open"]);
+    checkout.decide(2, "--accept");
+    checkout.failures(3, "", 1, &["accepted"]);
+}
+
+#[apply(case)]
+fn a_shrunk_scenario_keeps_its_parameters_and_its_replay_has_the_statuses_of_git_bisect() {
+    require(Needs::Disks);
+    let checkout = with_faults("bisect", "power-loss n1");
+    checkout.write("build", "loss-at-restart");
+    checkout.run(1, &format!("{TEST} --param sync=on --seed 1"));
+    let text = checkout.run(0, "shrink results/latest --jobs 1");
+    assert!(text.contains("sync=on") && text.contains("needs kill\n"), "{text}");
+    let command = |label: &str| {
+        let line = text.lines().find(|line| line.starts_with(label)).expect(label);
+        Vec::from_iter(line.split_whitespace().skip(2)).join(" ")
+    };
+    for (bugs, status) in [("loss-at-restart", 1), ("does-not-boot", 125), ("", 0)] {
+        checkout.write("build", bugs);
+        checkout.run(status, &format!("{} --jobs 1", command("  fixed? ")));
+    }
+    checkout.run(0, &command("  run "));
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn replays_find_a_bug_whose_random_numbers_have_shifted() {
+    let checkout = with_faults("shifted", "kill n1");
+    checkout.write("build", "rare-loss");
+    let fails = |seed: &u32| {
+        checkout.command(&format!("{TEST} --seed {seed}")).output().expect("it starts").status.code()
+            == Some(1)
+    };
+    (1..30).find(fails).expect("one seed in four fails");
+    checkout.write("build", "rare-loss draws-an-id");
+    let replayed =
+        object(&checkout.command("replay results/latest --runs 21 --json").output().expect("it starts"));
+    assert!(
+        replayed["rate"]["runs"] == 20 && (1..20).any(|hits| replayed["rate"]["hits"] == hits),
+        "{replayed}"
+    );
+}
