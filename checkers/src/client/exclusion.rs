@@ -9,13 +9,12 @@ use evidence::history::{Completion, EventIndex, History, Op, Operation, Recorded
 use evidence::text::{count, seconds};
 use evidence::{Consistency, Evidence};
 
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, UnknownReason};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "exclusion",
     about: "no process is elected while another process still believes that it leads",
     applies: |evidence| evidence.expectations.consistency == Consistency::Exclusive,
-    suspect: Some(Suspect::SkewedClock),
     ..Checker::new(check)
 };
 

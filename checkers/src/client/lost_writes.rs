@@ -25,7 +25,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, Opportunities, Suspect, UnknownReason,
+    Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, Opportunities, UnknownReason,
 };
 use evidence::history::{NodeId, Object, Op, Operation, Phase, Reply, Time, Value, by_key};
 use evidence::text::{count, seconds};
@@ -43,7 +43,6 @@ pub(crate) const CHECKER: Checker = Checker {
             && matches!(evidence.history.object(), Object::Register | Object::Set | Object::List)
             && evidence.history.operations().iter().any(|operation| written(operation).is_some())
     },
-    suspect: Some(Suspect::LostData),
     clusters: Clusters::Last,
     ..Checker::new(check)
 };

@@ -1,16 +1,14 @@
 //! Finds causes outside the system under test that can explain a violation. Rule out these causes before you report a
 //! bug.
 //!
-//! An external cause does not change the verdict. The likely cause is added to the first anomaly of an invalid finding,
-//! or to the summary if there is no anomaly.
+//! An external cause does not change the verdict. It is added to the text of the anomaly.
 
 use evidence::Evidence;
 use evidence::disturbance::{Disturbance, disturbances};
-use evidence::history::{History, Op, Operation, Reply, Time, is_update};
+use evidence::history::{History, Op, Operation, Reply, is_update};
 use evidence::text::log_lines::printable;
 use evidence::text::{names, seconds};
 
-use crate::explain::diagnosis::completed_at;
 use crate::finding::{Anomaly, Finding, Verdict};
 
 /// Adds a likely cause to each invalid finding if it depends on an update that a client of a described system called failed,
@@ -32,18 +30,9 @@ pub(crate) fn add(evidence: &Evidence, findings: &mut [Finding]) {
     }
     let mut strict = disturbances(evidence);
     strict.retain(|fault| !fault.effect.lost_by_strict_mode.is_empty());
-    if strict.is_empty() {
-        return;
-    }
-    for finding in findings.iter_mut().filter(|finding| finding.verdict() == Verdict::Invalid) {
-        let complete = finding.anomalies.first().and_then(|anomaly| completed_at(evidence, anomaly));
-        let complete = complete.unwrap_or(Time::MAX);
-        let Some(fault) = strict.iter().rfind(|fault| fault.began <= complete) else { continue };
-        let line = strict_mode_cause(fault);
-        match finding.anomalies.first_mut() {
-            Some(anomaly) => anomaly.text.push(line),
-            None => finding.summary = format!("{}; {line}", finding.summary),
-        }
+    for anomaly in findings.iter_mut().flat_map(|finding| &mut finding.anomalies) {
+        let fault = strict.iter().rfind(|fault| Some(fault.began) <= anomaly.proven());
+        anomaly.text.extend(fault.map(strict_mode_cause));
     }
 }
 
@@ -84,7 +73,7 @@ fn refusal(history: &History, anomaly: &Anomaly) -> Option<String> {
 fn strict_mode_cause(fault: &Disturbance) -> String {
     let nodes = fault.effect.lost_by_strict_mode.iter().copied().collect::<Vec<_>>();
     format!(
-        "likely cause: {} with mode=strict at {} removed directory entries of synced files on {}. ext4, XFS and btrfs keep \
+        "note: {} with mode=strict at {} removed directory entries of synced files on {}. ext4, XFS and btrfs keep \
          them; repeat the run with mode=ext4",
         fault.fault,
         seconds(fault.began),

@@ -42,12 +42,12 @@ pub struct Chart {
     phases: Vec<(&'static str, f64)>,
     /// The period that is visible when the timeline is opened: the anomaly with its cause, or the whole run.
     pub focus: (f64, f64),
-    /// The nodes that take part in the first violation.
+    /// The nodes that the shown symptom affects.
     #[serde(skip)]
     pub involved: Vec<NodeId>,
     /// The marks for the cause and for the anomaly.
     pub marks: Vec<ChartMark>,
-    /// The findings, in causal order.
+    /// The symptoms of each failure, and then the findings without a violation.
     pub findings: Vec<ShownFinding>,
     leaders: Vec<Leader>,
     elections: Vec<ChartMark>,
@@ -82,6 +82,8 @@ pub struct ChartMark {
 pub struct ShownFinding {
     /// The checker.
     pub checker: String,
+    /// Whether it is a symptom that follows from an earlier one.
+    pub follows: bool,
     /// The verdict of the checker.
     pub verdict: Verdict,
     /// The kind of anomaly, or the summary if the finding has no anomaly.
@@ -167,22 +169,21 @@ impl Chart {
         self.marks.iter().find(|mark| mark.kind == Some("anomaly")).map_or(self.span.1, |mark| mark.at)
     }
 
-    /// Creates the timeline of a run. The timeline lists at most `operations_max` operations.
+    /// Creates the timeline of a run. It opens at the symptom `diagnosis`, and lists at most `operations_max` operations.
     pub fn new(
         evidence: &Evidence,
         findings: &[Finding],
-
+        failures: &[Vec<Diagnosis>],
         diagnosis: Option<&Diagnosis>,
         operations_max: usize,
     ) -> Self {
         let history = &evidence.history;
 
-        let invalid = findings.iter().find(|finding| finding.verdict() == Verdict::Invalid);
-        let case = diagnosis.and_then(|_| Some(AnomalyCase::new(evidence, invalid?.anomalies.first()?)));
+        let case = diagnosis.map(|shown| AnomalyCase::new(evidence, shown.anomaly()));
         // Nodes report their states after the last event of the history.
         let last = history.last_time().max(case.as_ref().map_or(0, |case| case.until));
         // The states are compared only at the end, so they may have diverged at any time.
-        let is_timeless = invalid.is_some_and(|finding| finding.concern == Concern::DifferenceAtTheEnd);
+        let is_timeless = diagnosis.is_some_and(|shown| shown.finding.concern == Concern::DifferenceAtTheEnd);
         let period = case
             .as_ref()
             .filter(|_| !is_timeless)
@@ -224,9 +225,9 @@ impl Chart {
             span: (0.0, ms(last)),
             phases: phases.collect(),
             focus: (ms(focus.0), ms(focus.1)),
-            involved: case.as_ref().map(AnomalyCase::involved).unwrap_or_default(),
+            involved: diagnosis.map(|shown| shown.nodes.clone()).unwrap_or_default(),
             marks: case.as_ref().map(|case| marks(case, diagnosis)).unwrap_or_default(),
-            findings: findings.iter().map(|finding| shown_finding(evidence, finding)).collect(),
+            findings: shown_findings(evidence, findings, failures),
             leaders: leadership_intervals(evidence).into_iter().map(leader).collect(),
             elections: elections(evidence),
             commits: per_node(evidence, |trace| commits(evidence, trace)),
@@ -284,24 +285,41 @@ fn marks(case: &AnomalyCase<'_>, diagnosis: Option<&Diagnosis>) -> Vec<ChartMark
     election.into_iter().chain(onset).chain(anomaly).collect()
 }
 
-fn shown_finding(evidence: &Evidence, finding: &Finding) -> ShownFinding {
-    let anomaly = finding.anomalies.first().filter(|_| finding.verdict() == Verdict::Invalid);
-    let core = anomaly.map(|anomaly| Counterexample::of(evidence, anomaly));
-    let operations = core.iter().flat_map(|core| &core.operations);
-    let mut times = core.as_ref().map(Counterexample::times).unwrap_or_default();
-    times
-        .extend(anomaly.and_then(|anomaly| anomaly.stall).iter().flat_map(|stall| [stall.from, stall.until]));
-    ShownFinding {
+fn shown_findings(
+    evidence: &Evidence,
+    findings: &[Finding],
+    failures: &[Vec<Diagnosis>],
+) -> Vec<ShownFinding> {
+    let plain = |finding: &Finding| ShownFinding {
         checker: finding.checker.clone(),
+        follows: false,
         verdict: finding.verdict(),
-        title: short(anomaly.map_or(&finding.summary, |anomaly| &anomaly.title)),
-        text: anomaly
-            .map(|anomaly| anomaly.text.iter().map(|line| short(line)).collect::<Vec<_>>().join("\n"))
-            .unwrap_or_default(),
-        from: times.iter().min().copied().map(ms),
-        until: times.iter().max().copied().map(ms),
-        operations: operations.filter_map(|operation| operation.lines.first().copied()).collect(),
+        title: short(&finding.summary),
+        text: String::new(),
+        from: None,
+        until: None,
+        operations: Vec::new(),
+    };
+    let mut shown = Vec::new();
+    for (position, symptom) in failures.iter().flat_map(|failure| failure.iter().enumerate()) {
+        let anomaly = symptom.anomaly();
+        let story = symptom.story.iter().filter(|line| !anomaly.text.contains(line));
+        let lines = anomaly.text.iter().chain(story).chain(&symptom.faults);
+        let operations = Counterexample::of(evidence, anomaly).operations;
+        shown.push(ShownFinding {
+            follows: position > 0,
+            title: short(&symptom.title),
+            text: Vec::from_iter(lines.map(|line| short(line))).join("\n"),
+            from: anomaly.extent.as_ref().map(|extent| ms(extent.onset_ns)),
+            until: anomaly.proven().map(ms),
+            operations: operations.iter().map(|operation| operation.lines[0]).collect(),
+            ..plain(&symptom.finding)
+        });
     }
+    let others =
+        findings.iter().filter(|finding| finding.anomalies.iter().all(|anomaly| !anomaly.kind.is_symptom()));
+    shown.extend(others.map(plain));
+    shown
 }
 
 fn elections(evidence: &Evidence) -> Vec<ChartMark> {

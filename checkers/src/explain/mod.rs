@@ -1,4 +1,4 @@
-//! Explains an invalid run in plain text. The text describes the violation and its likely cause, the faults in force,
+//! Explains an invalid run in plain text. The text describes one symptom, the story of its node, the faults in force,
 //! the leader of each term, and the violated rule. A timeline shows what the nodes did and what clients observed.
 //!
 //! The explanation contains only what the evidence shows, and no guesses. If evidence is missing, for example the
@@ -15,7 +15,7 @@ use evidence::timeline::{LeadershipInterval, leadership_intervals};
 use evidence::{Evidence, TraceCoverage};
 
 use crate::explain::counterexample::{CoreEvent, CoreOperation, Counterexample};
-use crate::explain::diagnosis::Diagnosis;
+use crate::explain::diagnosis::diagnose;
 use crate::finding::{Anomaly, AnomalyKind, Checker, Extent, Finding, Harm, Stall, Verdict};
 
 pub(crate) mod cause;
@@ -25,6 +25,7 @@ pub(crate) mod diagnosis;
 mod json;
 pub mod picture;
 mod read;
+mod story;
 
 pub use json::to_json;
 
@@ -38,15 +39,15 @@ const LONG_NS: Time = 50_000_000;
 /// text reports their number.
 const LINES_MAX: usize = 60;
 
-/// Explains the first violation of a run, starting with its cause, or reports that there is no violation.
+/// Explains the symptom at the position `shown` among those of all failures, or reports that there is none.
 /// `checkers` contains the checkers of the findings, which describe the violated rule.
-pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding]) -> String {
+pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding], shown: usize) -> String {
     let header = evidence.history.header();
     let (system, workload) = (one_line(&header.system), one_line(&header.workload));
     let verdict = crate::finding::verdict(findings);
     let mut text = format!("{system} · {workload} · seed {}: {verdict}\n", header.seed);
-    let invalid = findings.iter().find(|finding| finding.verdict() == Verdict::Invalid);
-    let (Some(diagnosis), Some(finding)) = (Diagnosis::of(evidence, findings), invalid) else {
+    let failures = diagnose(evidence, findings);
+    let Some(diagnosis) = failures.iter().flatten().nth(shown) else {
         text += "\nNo violation was found, so there is nothing to explain.\n";
         for finding in findings.iter().filter(|finding| finding.verdict() == Verdict::Unknown) {
             text += &format!("\nNot decided by {}: {}\n", finding.checker, finding.summary);
@@ -57,25 +58,25 @@ pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding])
         text += &format!("\n{title}\n");
         text.extend(lines.iter().map(|line| format!("  {}\n", one_line(line))));
     };
-    section(&format!("Cause: {}", diagnosis.title), diagnosis.sentences().cloned().collect());
-    if !diagnosis.others.is_empty() {
-        let others = diagnosis.others.iter().map(|(checker, title)| format!("{checker}: {title}"));
-        section("Other violations", others.collect());
+    section(&format!("Symptom: {}", diagnosis.heading()), diagnosis.sentences().cloned().collect());
+    let mut list = Vec::new();
+    for (position, symptom) in failures.iter().flat_map(|failure| failure.iter().enumerate()) {
+        let indent = if position == 0 { "" } else { "  then " };
+        list.push(format!("{:>2}  {indent}{}", list.len() + 1, symptom.heading()));
     }
-    if let Some(anomaly) = finding.anomalies.first() {
-        let (case, name, listed) =
-            (AnomalyCase::new(evidence, anomaly), &finding.checker, finding.anomalies.len());
-        let more =
-            (listed > 1).then(|| format!("This is the first of {listed} violations that {name} found."));
-        section(&format!("Evidence ({name}: {})", anomaly.title), [&anomaly.text, more.as_slice()].concat());
-        let (from, until) = (seconds(case.from), seconds(case.until));
-        section(&format!("State of the cluster when the violation was complete, at {until}"), case.state());
-        section(&format!("What happened, {from} to {until}"), case.timeline());
-        section("Leaders", case.leaders());
-        let rule = checkers.iter().filter(|checker| checker.name == name);
-        let rule = rule.map(|checker| format!("{name}: {}", checker.about));
-        section("Violated rule", rule.chain(case.role_of_reader().unwrap_or_default()).collect());
+    if list.len() > 1 {
+        section("Failures, and what followed from each (select one with --symptom NUMBER)", list);
     }
+    let (anomaly, name) = (diagnosis.anomaly(), &diagnosis.checker);
+    let case = AnomalyCase::new(evidence, anomaly);
+    section(&format!("Evidence ({name}: {})", anomaly.title), anomaly.text.clone());
+    let (from, until) = (seconds(case.from), seconds(case.until));
+    section(&format!("State of the cluster when the violation was complete, at {until}"), case.state());
+    section(&format!("What happened, {from} to {until}"), case.timeline());
+    section("Leaders", case.leaders());
+    let rule = checkers.iter().filter(|checker| checker.name == name);
+    let rule = rule.map(|checker| format!("{name}: {}", checker.about));
+    section("Violated rule", rule.chain(case.role_of_reader().unwrap_or_default()).collect());
     text
 }
 
@@ -145,11 +146,6 @@ impl<'a> AnomalyCase<'a> {
         Self { evidence, core, incidents, is_stale_read, stall, faults, leaders, from, until }
     }
 
-    /// Returns the time of the first event of the anomaly.
-    pub(crate) fn first_event(&self) -> Time {
-        self.from.saturating_add(LEAD_NS).min(self.until)
-    }
-
     /// Returns the last event of the anomaly, which completes the proof of the violation.
     pub(crate) fn last_event(&self) -> Option<CaseEvent> {
         self.events().max_by_key(|event| event.at)
@@ -173,16 +169,6 @@ impl<'a> AnomalyCase<'a> {
             event: EventRef { file: history.to_owned(), line: operation.lines.last().copied().unwrap_or(1) },
         });
         of_nodes.chain(of_clients).chain(self.incidents.iter().cloned())
-    }
-
-    /// Returns the last leader that was replaced by another node between `from` and `until`, and the time when the
-    /// other node was elected.
-    pub(crate) fn last_replaced(&self, from: Time, until: Time) -> Option<(NodeId, Time)> {
-        let elected = self.leaders.iter().filter(|interval| (from..=until).contains(&interval.from));
-        let last = elected.max_by_key(|interval| interval.from)?;
-        let before =
-            self.leaders.iter().filter(|interval| interval.from < last.from && interval.node != last.node);
-        before.max_by_key(|interval| interval.from).map(|before| (before.node, last.from))
     }
 
     /// Returns when the failure began, and a text for this moment, if it was detected only much later.
@@ -273,8 +259,18 @@ impl<'a> AnomalyCase<'a> {
         if nodes.is_empty() {
             nodes.clone_from(&self.evidence.expectations.nodes);
         }
-        nodes.sort_by_key(|node| Some(*node) != shown_by);
+        if anomaly.kind.harm() == Harm::Outage {
+            // The nodes without a fault should have served, above all their leader.
+            let leader = self.leaders_between(self.until, self.until).pop().map(|leader| leader.node);
+            nodes.sort_by_key(|&node| (self.is_under_fault(node, self.until), Some(node) != leader));
+        } else {
+            nodes.sort_by_key(|&node| Some(node) != shown_by);
+        }
         Extent { nodes, onset_ns, proven_ns: self.until }
+    }
+
+    fn is_under_fault(&self, node: NodeId, at: Time) -> bool {
+        self.faults.iter().any(|fault| fault.touches(at, at) && fault.nodes.contains(&node))
     }
 
     /// Returns the leaders between two times, by term.
@@ -411,6 +407,12 @@ impl<'a> AnomalyCase<'a> {
                 TraceEvent::Boot { term, .. } => format!("{node} starts, in term {term}"),
                 TraceEvent::Truncate { from_index } => {
                     format!("{node} truncates its log from entry {from_index}")
+                }
+                TraceEvent::Snapshot { .. }
+                | TraceEvent::SnapshotSent { .. }
+                | TraceEvent::VoteRefused { .. }
+                | TraceEvent::PreVoteAnswer { .. } => {
+                    format!("{node} {}", counterexample::describe(self.evidence, event))
                 }
                 _ => continue,
             };

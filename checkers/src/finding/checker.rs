@@ -27,7 +27,6 @@ pub struct Checker {
     pub(crate) setting: Option<StatedSetting>,
     pub(crate) clusters: Clusters,
     pub(crate) concern: Concern,
-    pub(crate) suspect: Option<Suspect>,
     pub(crate) judge: fn(&Evidence, Budget) -> Finding,
 }
 
@@ -44,13 +43,12 @@ pub(crate) enum Clusters {
     Last,
 }
 
-/// What a violation looks like. It determines which faults and errors the diagnosis names.
+/// What a violation looks like.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the name of each variant is its description")]
 pub enum Concern {
     #[default]
     WrongResult,
-    WrongEvents,
     DifferenceAtTheEnd,
     NeedlessElection,
     OutOfBounds,
@@ -60,24 +58,10 @@ pub enum Concern {
 }
 
 impl Concern {
-    /// Returns whether nodes do not work, as opposed to giving wrong results.
-    pub(crate) fn is_failure(self) -> bool {
-        matches!(self, Self::Crash | Self::NoRecovery | Self::Outage)
-    }
-
     /// Returns whether the verdict depends on when the faults ended.
     pub(crate) fn depends_on_heals(self) -> bool {
-        !matches!(self, Self::WrongResult | Self::WrongEvents | Self::DifferenceAtTheEnd | Self::Crash)
+        !matches!(self, Self::WrongResult | Self::DifferenceAtTheEnd | Self::Crash)
     }
-}
-
-/// A kind of fault that can cause the violations of some checkers, but rarely those of the others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Suspect {
-    /// A node lost stored data at a restart.
-    LostData,
-    /// The safety of Raft does not depend on time (Raft paper, section 5.6), but leases and timeouts do.
-    SkewedClock,
 }
 
 /// The missing evidence of a checker that needs all events of the trace format.
@@ -98,7 +82,6 @@ impl Checker {
             setting: None,
             clusters: Clusters::Together,
             concern: Concern::WrongResult,
-            suspect: None,
             judge,
         }
     }
@@ -146,6 +129,6 @@ impl Checker {
             finding = finding.without(self.promise(), &missing);
         }
         finding.not_checked.iter_mut().for_each(|promise| self.name.clone_into(&mut promise.checker));
-        Finding { checker: self.name.to_owned(), concern: self.concern, suspect: self.suspect, ..finding }
+        Finding { checker: self.name.to_owned(), concern: self.concern, ..finding }
     }
 }

@@ -16,7 +16,7 @@ use super::{Anomaly, AnomalyKind, Finding};
 pub struct Extent {
     /// The affected nodes, beginning with the one that showed the anomaly. All nodes for an outage.
     pub nodes: Vec<NodeId>,
-    /// The earliest time at which it can have begun, such as that of the lost write or of the last progress.
+    /// The earliest time at which it can have begun, such as that of the lost write or of the last progress; 0 if it is unknown.
     pub onset_ns: Time,
     /// The time at which its proof was complete.
     pub proven_ns: Time,
@@ -44,7 +44,14 @@ pub fn failures(findings: &[Finding]) -> Vec<Vec<Symptom<'_>>> {
         // noticed first differs between the runs of one bug.
         let is_lead =
             |one: &Symptom<'_>| rest.iter().all(|other| !other.can_cause(one) || one.can_cause(other));
-        let mut failure = vec![rest.remove(rest.iter().position(is_lead).unwrap_or(0))];
+        let first = rest.iter().position(is_lead).unwrap_or(0);
+        // So does the order of two checkers that both notice a lost term.
+        let twins = (first..rest.len()).filter(|&at| {
+            [at, first].iter().all(|&one| rest[one].anomaly.kind == AnomalyKind::TermLostAtARestart)
+                && is_lead(&rest[at])
+        });
+        let lead = twins.min_by_key(|&at| &rest[at].finding.checker).unwrap_or(first);
+        let mut failure = vec![rest.remove(lead)];
         while let Some(next) = rest
             .iter()
             .position(|next| failure[0].precedes(next) && failure.iter().any(|known| known.can_cause(next)))
@@ -61,6 +68,7 @@ fn symptoms(findings: &[Finding]) -> Vec<Symptom<'_>> {
     let mut symptoms = Vec::new();
     for finding in findings {
         let mut rest = Vec::from_iter(finding.anomalies.iter().filter(|anomaly| anomaly.kind.is_symptom()));
+        rest.sort_by_key(|anomaly| anomaly.kind);
         while let Some(&first) = rest.first() {
             let mut same = Vec::from_iter(
                 rest.extract_if(.., |other| other.kind == first.kind && other.identity == first.identity),
@@ -86,13 +94,21 @@ impl Symptom<'_> {
     }
 
     fn precedes(&self, other: &Self) -> bool {
-        self.period().zip(other.period()).is_some_and(|((onset, _), (_, proven))| onset <= proven)
+        let (Some((onset, proven)), Some((_, other_proven))) = (self.period(), other.period()) else {
+            return false;
+        };
+        // An unknown onset must not cover every earlier crash and election of the run.
+        let needs_proof =
+            onset == 0 && matches!(other.anomaly.kind.harm(), Harm::Crash | Harm::Timer | Harm::Election);
+        other_proven >= if needs_proof { proven } else { onset }
     }
 
     /// Returns whether the other symptom can be a consequence of this one.
     fn can_cause(&self, other: &Self) -> bool {
         use Harm::{Answer, Bound, Crash, Election, Events, Lag, Outage, State, Timer};
-        let shares_a_node = other.nodes.iter().any(|node| self.nodes.contains(node));
+        // The history of another tool may name no nodes.
+        let shares_a_node =
+            self.nodes == other.nodes || other.nodes.iter().any(|node| self.nodes.contains(node));
         let has_all_nodes = other.nodes.iter().all(|node| self.nodes.contains(node));
         let overlaps = other.period().is_some_and(|(onset, _)| onset <= self.until);
         let is_possible = match (self.anomaly.kind.harm(), other.anomaly.kind.harm()) {
@@ -105,7 +121,8 @@ impl Symptom<'_> {
             (Crash, Lag) => has_all_nodes,
             // These leave nothing behind when they end.
             (Timer | Lag | Outage, Lag) => overlaps && has_all_nodes,
-            (Timer | Election | Outage, Outage) => overlaps,
+            // A needless election ends within the limit of an outage, but a stuck leader causes both.
+            (Timer | Outage, Outage) | (Outage, Election) => overlaps,
             _ => false,
         };
         is_possible && self.precedes(other)

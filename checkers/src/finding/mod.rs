@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use builder::FindingBuilder;
 pub(crate) use checker::Clusters;
-pub use checker::{Checker, Concern, Suspect};
+pub use checker::{Checker, Concern};
 pub(crate) use failure::Harm;
 pub use failure::{Extent, Symptom, failures};
 pub use kind::AnomalyKind;
@@ -59,9 +59,6 @@ pub struct Finding {
     /// What the checker looks for.
     #[serde(skip)]
     pub concern: Concern,
-    /// The kind of fault that the checker suspects.
-    #[serde(skip)]
-    pub suspect: Option<Suspect>,
 }
 
 /// A promise of the system about which a run shows nothing. It does not affect the verdict of the run.

@@ -46,8 +46,7 @@ use evidence::text::{count, seconds};
 use evidence::{Consistency, Evidence};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, FindingBuilder, Opportunities, Suspect,
-    UnknownReason,
+    Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, FindingBuilder, Opportunities, UnknownReason,
 };
 use crate::model::{Election, List, Lock, Register};
 
@@ -63,7 +62,6 @@ pub const CHECKER: Checker = Checker {
             && evidence.history.object() != Object::Lease
             && (operations.is_empty() || operations.iter().any(|operation| operation.op.key().is_some()))
     },
-    suspect: Some(Suspect::SkewedClock),
     clusters: Clusters::Each,
     needs_plan: false,
     ..Checker::new(check)

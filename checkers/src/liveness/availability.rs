@@ -17,7 +17,7 @@ use evidence::history::{Event, History, Source, is_update};
 use evidence::text::{count, seconds};
 use evidence::{Evidence, MajorityService, TimeLimit};
 
-use crate::finding::{Budget, Checker, Concern, Doubt, Finding, Opportunities, Suspect, UnknownReason};
+use crate::finding::{Budget, Checker, Concern, Doubt, Finding, Opportunities, UnknownReason};
 use crate::liveness::service::Service;
 
 pub(crate) const CHECKER: Checker = Checker {
@@ -25,7 +25,6 @@ pub(crate) const CHECKER: Checker = Checker {
     about: "a connected majority serves clients within a few election timeouts, whatever happens to the other nodes",
     promise: Some("a connected majority serves clients"),
     concern: Concern::Outage,
-    suspect: Some(Suspect::SkewedClock),
     ..Checker::new(check)
 };
 

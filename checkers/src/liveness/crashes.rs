@@ -15,8 +15,8 @@ use evidence::text::{identity, seconds};
 use evidence::{Evidence, Exception};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Concern, Doubt, Finding, Opportunities, Stall, Suspect,
-    UnknownReason, listed,
+    Anomaly, AnomalyKind, Budget, Checker, Concern, Doubt, Finding, Opportunities, Stall, UnknownReason,
+    listed,
 };
 
 /// The time that a node may need to stop after an error of its disk or a skew of its clock. It may print a backtrace first.
@@ -28,7 +28,6 @@ pub(crate) const CHECKER: Checker = Checker {
     name: "crashes",
     about: "no node panics, crashes, spins or exits on its own",
     concern: Concern::Crash,
-    suspect: Some(Suspect::SkewedClock),
     needs_plan: false,
     ..Checker::new(check)
 };

@@ -16,14 +16,13 @@ use evidence::timeline::leadership_intervals;
 use evidence::{Evidence, Exception};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Concern, Finding, Opportunities, Stall, Suspect, UnknownReason,
+    Anomaly, AnomalyKind, Budget, Checker, Concern, Finding, Opportunities, Stall, UnknownReason,
 };
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "recovery",
     about: "within a time limit after the heal, every node acknowledges a write and answers a read",
     concern: Concern::NoRecovery,
-    suspect: Some(Suspect::SkewedClock),
     ..Checker::new(check)
 };
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::campaigns::{received_votes, shows_votes};
 use super::{Anomalies, NO_VOTES, is_wiped};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, UnknownReason};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
 use evidence::history::NodeId;
 use evidence::history::trace::{LogIndex, Place, Term, Trace, TraceEvent};
 use evidence::restorations::clusters;
@@ -20,7 +20,6 @@ pub(crate) const CHECKER: Checker = Checker {
     name: "durable-votes",
     about: "a node votes at most once per term and keeps its vote and term across restarts (Raft, Figure 2)",
     promise: Some("one durable vote per term"),
-    suspect: Some(Suspect::LostData),
     needs: TraceCoverage::Leadership,
     observables: &[Observable::VoteReceived],
     ..Checker::new(check)

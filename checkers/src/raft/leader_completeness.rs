@@ -8,13 +8,12 @@ use evidence::{Evidence, Observable, TraceCoverage};
 
 use super::log_view::{Holding, LogView};
 use super::{Anomalies, NO_ENTRIES, entry_map};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, UnknownReason};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "leader-completeness",
     about: "a leader's log holds every entry committed in earlier terms (Raft, Figure 3)",
     promise: Some("new leaders have all commits"),
-    suspect: Some(Suspect::LostData),
     needs: TraceCoverage::Leadership,
     observables: &[Observable::Status, Observable::LastIndex],
     needs_times: true,

@@ -17,7 +17,7 @@ use evidence::text::count;
 use evidence::{Evidence, TraceCoverage};
 
 use super::{Anomalies, is_wiped, when};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 
 /// The time that a node gets to store a logged term, because it may forward a write without the help of its disk.
 const STORE_NS: Time = 200_000_000;
@@ -28,7 +28,6 @@ pub const CHECKER: Checker = Checker {
     about: "terms and commit indexes never decrease, and durable logs and snapshots survive restarts (Raft, Figure 2)",
     promise: Some("terms never decrease"),
     needs: TraceCoverage::Leaders,
-    suspect: Some(Suspect::LostData),
     ..Checker::new(check)
 };
 

@@ -11,7 +11,7 @@ use evidence::history::NodeId;
 use evidence::history::trace::{Digest, LogIndex, Place, TraceEvent};
 use evidence::text::{count, joined, names};
 
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Concern, Finding, Suspect};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Concern, Finding};
 use crate::finding::{Opportunities, UnknownReason};
 
 pub(crate) const CHECKER: Checker = Checker {
@@ -23,7 +23,6 @@ pub(crate) const CHECKER: Checker = Checker {
         !evidence.expectations.trace_coverage.is_everything() || reported_states(evidence).next().is_some()
     },
     concern: Concern::DifferenceAtTheEnd,
-    suspect: Some(Suspect::LostData),
     observables: &[Observable::Digest],
     ..Checker::new(check)
 };
@@ -84,11 +83,16 @@ fn compare(evidence: &Evidence) -> Finding {
             }
         };
         let each = states.iter().map(|(place, state)| format!("{}: {state}", place.node()));
-        anomalies.push(Anomaly::new(
-            AnomalyKind::DifferentStatesAfterTheSameIndex,
-            std::iter::once(headline).chain(each).collect(),
-            states.iter().map(|(place, _)| place.locate()).collect(),
-        ));
+        // The affected node is one with the rarest state.
+        let rarest = states.iter().min_by_key(|(_, state)| groups[state].len());
+        anomalies.push(Anomaly {
+            at: rarest.map(|(place, _)| evidence.time(*place)),
+            ..Anomaly::new(
+                AnomalyKind::DifferentStatesAfterTheSameIndex,
+                std::iter::once(headline).chain(each).collect(),
+                states.iter().map(|(place, _)| place.locate()).collect(),
+            )
+        });
     }
     let missing = missing(evidence);
     if anomalies.is_empty() && (compared == 0 || !missing.is_empty()) {

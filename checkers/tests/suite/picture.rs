@@ -2,7 +2,7 @@
 //! `findings.json`.
 
 use history_checker::history::NodeId;
-use history_checker::picture::{BYTES_MAX, draw, draw_first};
+use history_checker::picture::{BYTES_MAX, draw};
 use history_checker::{Budget, CHECKERS, Evidence, Expectations, Finding, History, Trace, check};
 
 const HEADER: &str =
@@ -71,6 +71,10 @@ fn assert_entities(text: &str) {
         let known = ["&amp;", "&lt;", "&gt;", "&quot;"].iter().any(|entity| text[at..].starts_with(entity));
         assert!(known, "{}", &text[at..]);
     }
+}
+
+fn draw_first(evidence: &Evidence, findings: &[history_checker::Finding]) -> Option<String> {
+    draw(evidence, &history_checker::diagnose(evidence, findings).first()?[0].finding)
 }
 
 #[test]

@@ -31,6 +31,7 @@ fn every_story_has_its_expected_result() {
         let story = Story::read(&path.to_string_lossy(), &text);
         let actual = match CHECKERS.iter().find(|checker| checker.name == story.subject) {
             Some(checker) => render(&checker.check(&story.evidence, story.budget)),
+            None if story.subject.contains(' ') => failures(&story),
             None => count(&story),
         };
         if std::env::var_os("UPDATE_STORIES").is_some() {
@@ -62,6 +63,19 @@ fn every_checker_accepts_a_story_and_rejects_one() {
             assert!(verdicts.contains(&verdict), "testdata/{} needs a story that is {verdict}", checker.name);
         }
     }
+}
+
+fn failures(story: &Story) -> String {
+    let mut checkers = CHECKERS.to_vec();
+    checkers.retain(|checker| story.subject.split(' ').any(|name| name == checker.name));
+    let findings = history_checker::check(&checkers, &story.evidence, story.budget);
+    let mut text = String::new();
+    for failure in history_checker::diagnose(&story.evidence, &findings) {
+        text += &format!("{}\n", failure[0].heading());
+        text.extend(failure[0].sentences().skip(1).map(|sentence| format!("  {sentence}\n")));
+        text.extend(failure[1..].iter().map(|symptom| format!("  then {}\n", symptom.heading())));
+    }
+    text
 }
 
 fn count(story: &Story) -> String {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! # What the story shows and why it matters.
-//! check linearizable            (for a counter: count two_leaders)
+//! check linearizable            (for a counter: count two_leaders; for the failures that several checkers find: check crashes recovery)
 //! expect nodes n1 n2            (also: kinds read write | ok 10 | fault kill 1 | recovery 5000 | speed 5 | unavailable 2000 | majority-serves 5000 | complete | successor)
 //! expect exception faulty-disk the reason
 //! expect bound votes at-most 2  (or: at-least 2, or: at-least 2 required)
@@ -28,6 +28,7 @@
 //! fault lose-majority inject installed backup 1.5 1.7 n1 n2   (the period of the backup, in seconds)
 //! fault slow-fsync inject installed delay 800 n1   (in milliseconds; for `clock-step`, the size of the step)
 //! fault delay inject installed delay 10 n1 cut n1 n2   (delays these links)
+//! fault power-loss inject installed damages n1 data/log n1
 //! fault demote inject installed n3    (makes it a learner; `remove-stale` leaves a request at a former leader)
 //! panic n1 assertion failed           (or: error n1 …, a line of its log)
 //! death n1 crash signal 6 (SIGABRT)   (or: death n1 machine …)
@@ -57,7 +58,7 @@ use history_checker::history::trace::{
 };
 use history_checker::history::{
     Backup, Completion, Event, FailureReason, FaultEffect, FaultPhase, Header, MicroOp, NodeId, Op,
-    ProcessId, Receipt, Reply, WatchEvent,
+    ProcessId, Receipt, Reply, Source, WatchEvent,
 };
 use serde::de::value::Error;
 use serde::de::{DeserializeOwned, IntoDeserializer};
@@ -287,7 +288,10 @@ impl<'a> StoryLine<'a> {
                 let word = self.next();
                 let (fault, injection) = word.split_once('#').unwrap_or((word, ""));
                 let (fault, injection, phase) = (fault.to_owned(), injection.parse().ok(), self.named());
-                let receipt = Receipt { outcome: self.named(), evidence: Vec::new() };
+                let mut receipt = Receipt { outcome: self.named(), evidence: Vec::new() };
+                while self.accept("damages") {
+                    receipt.evidence.push(Source::DiskLoss.saw("emptied").on(self.node()).of(self.next()));
+                }
                 let began = if self.accept("since") { self.time() } else { time };
                 let backup =
                     self.accept("backup").then(|| Backup { began_ns: self.time(), ended_ns: self.time() });

@@ -1,11 +1,12 @@
 //! `harness explain`: explains an invalid run in a page of plain text. Starts no nodes.
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use checkers::explain::explain;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::report::files::judge_run;
 use crate::results::evidence::read_evidence;
 use crate::results::run_dir::RunDir;
@@ -15,19 +16,28 @@ pub(super) struct ExplainArgs {
     /// Run directory, such as results/latest
     #[arg(value_name = "RUN")]
     run: PathBuf,
+    /// Explain this symptom, by its number in the list of failures [default: the first, or the one that an example stands for]
+    #[arg(long, value_name = "NUMBER")]
+    symptom: Option<NonZeroUsize>,
 }
 
 pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
     let run = RunDir::open(&args.run)?;
     let judgement = judge_run(&run)?;
     let (evidence, _) = read_evidence(&run)?;
-    let mut text = explain(checkers::CHECKERS, &evidence, &judgement.findings);
+    let symptoms = judgement.failures.iter().flatten().count();
+    if let Some(number) = args.symptom.filter(|number| number.get() > symptoms) {
+        return Err(Error::usage(format!("there is no symptom {number}; the run has {symptoms}"))
+            .help("omit --symptom for a list"));
+    }
+    let shown = args.symptom.map_or(judgement.shown, |number| number.get() - 1);
+    let mut text = explain(checkers::CHECKERS, &evidence, &judgement.findings, shown);
     // Describe the faults, for example whether clients can still reach an isolated node.
     let injected = judgement.summary.faults.iter().filter(|fault| fault.installed + fault.indeterminate > 0);
     let faults = injected.filter_map(|fault| nemesis::faults::find(&fault.name).ok());
     let faults = faults.map(|fault| format!("  {}: {}\n", fault.name, fault.about)).collect::<String>();
     if !faults.is_empty() {
-        text.push_str(&format!("\nFaults\n{faults}"));
+        text.push_str(&format!("\nFaults (`harness shrink` tests which of them a failure needs)\n{faults}"));
     }
     // Report a planted bug, so that the reader does not look for another cause.
     let bug = run.read_plan()?.settings.bug;

@@ -167,13 +167,13 @@ pub(crate) fn is_complete(log: &Path) -> bool {
     times_path(log).is_file() && log.metadata().is_ok_and(|log| is_short(log.len()))
 }
 
-/// Returns the last lines of a log, at most `count`. Ignores text after the first `length` bytes.
+/// Returns the last lines of a log, at most `count`.
 ///
 /// # Errors
 ///
 /// Fails if the log cannot be read.
-pub(crate) fn last_lines(path: &Path, length: u64, count: usize) -> io::Result<Vec<String>> {
-    let length = length.min(path.metadata()?.len());
+pub(crate) fn last_lines(path: &Path, count: usize) -> io::Result<Vec<String>> {
+    let length = path.metadata()?.len();
     let from = length.saturating_sub(LAST_LINES_BYTES);
     let bytes = read_range(path, from, length)?;
     let text = String::from_utf8_lossy(&bytes);
@@ -244,17 +244,5 @@ mod tests {
         log.trim();
         log.finish();
         assert_eq!(fs::metadata(&test_log.path).expect("it is there").len(), 1 << 20);
-    }
-
-    #[test]
-    fn last_lines_ignores_text_after_the_given_length() {
-        let mut test_log = TestLog::new();
-        test_log.append(1 << 20);
-        let length = 1 << 20;
-        test_log.append(64);
-        let lines = last_lines(&test_log.path, length, 2).expect("it is there");
-        let last = length / 64 - 1;
-        assert_eq!(lines, [format!("{:063}", last - 1), format!("{last:063}")]);
-        assert_eq!(last_lines(&test_log.path, 64, 12).expect("it is there"), [format!("{:063}", 0)]);
     }
 }

@@ -65,6 +65,7 @@ pub(crate) fn report(
     let plan = run.read_plan()?;
     let earlier = EarlierJudgement::read(run);
     if let Some(mut judgement) = earlier.of_incomplete(&evidence, Budget::default(), &warnings) {
+        judgement.show_example(run, &evidence);
         judgement.has_report = run.report().is_file();
         if always && !judgement.has_report {
             judgement
@@ -73,10 +74,11 @@ pub(crate) fn report(
         }
         return Ok(judgement);
     }
-    let judgement = Judgement {
+    let mut judgement = Judgement {
         counters: checkers::counters(&evidence),
         ..judge(CHECKERS, &evidence, Budget::default(), warnings)
     };
+    judgement.show_example(run, &evidence);
     let findings = checkers::explain::to_json(&judgement.findings, &evidence);
     if earlier.has_more_than(&judgement.findings)
         && let Err(error) = crate::os::write(&run.path().join("findings.earlier.json"), &earlier.text)
@@ -90,9 +92,9 @@ pub(crate) fn report(
     }
     // If the run already has a report, replace it, because the old report could contradict the current judgement.
     let report = (always || judgement.verdict != Verdict::Valid || run.report().exists()).then(|| {
-        let Judgement { findings, diagnosis, picture, .. } = &judgement;
-        let (diagnosis, picture) = (diagnosis.as_ref(), picture.as_deref());
-        RunPage { run, plan: &plan, evidence: &evidence, findings, diagnosis, picture }.to_html()
+        let Judgement { findings, failures, picture, .. } = &judgement;
+        let (diagnosis, picture) = (judgement.diagnosis(), picture.as_deref());
+        RunPage { run, plan: &plan, evidence: &evidence, findings, failures, diagnosis, picture }.to_html()
     });
     let written = [
         replace(&run.findings(), Some(&findings)),

@@ -91,8 +91,12 @@ fn entry(run: &Path) -> Option<IndexedRun> {
     let HistoryStart { system, workload, seed } = serde_json::from_str(&header).ok()?;
     let judged = read_findings(run).ok();
     let first = judged.as_ref().and_then(SavedFindings::deciding);
-    let cause =
-        first.map(|finding| finding.anomalies.first().map_or(&finding.checker, |anomaly| &anomaly.title));
+    let failures =
+        judged.as_ref().map(|judged| checkers::finding::failures(&judged.findings)).unwrap_or_default();
+    let (cause, summary) = match failures.first() {
+        Some(failure) => (failure[0].anomaly.title.clone(), failure[0].anomaly.headline()),
+        None => first.map(|finding| (finding.checker.clone(), finding.summary.clone())).unwrap_or_default(),
+    };
     Some(IndexedRun {
         path: run.to_owned(),
         date: date_of(run),
@@ -100,8 +104,8 @@ fn entry(run: &Path) -> Option<IndexedRun> {
         workload,
         seed,
         verdict: judged.as_ref().map(|judged| judged.verdict),
-        cause: cause.cloned().unwrap_or_default(),
-        summary: first.map(|finding| finding.summary.clone()).unwrap_or_default(),
+        cause,
+        summary,
     })
 }
 

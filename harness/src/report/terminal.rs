@@ -5,7 +5,7 @@ use std::fmt::Write;
 use checkers::plain::one_line;
 use checkers::text::count;
 use checkers::timeline::COUNTERS;
-use checkers::{Finding, NotChecked, Verdict};
+use checkers::{Diagnosis, Finding, NotChecked, Verdict};
 
 use crate::os::wrap;
 use crate::results::judgement::Judgement;
@@ -88,25 +88,20 @@ pub fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) -> String
 }
 
 fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
-    let run = next.run.as_deref();
-    match (judgement.verdict, &judgement.diagnosis) {
-        (Verdict::Invalid, Some(diagnosis)) => {
-            line(text, "INVALID", &format!("{} ({})", diagnosis.title, diagnosis.checker));
-            let fault = diagnosis.fault.as_ref().map(|fault| format!(" {fault}")).unwrap_or_default();
-            line(text, "cause", &format!("{}{fault}", diagnosis.cause));
-            diagnosis.errors.iter().for_each(|error| line(text, "", error));
-            // `harness explain` needs a run directory, so show the explanation of a history here.
-            if run.is_none() {
-                proof(text, judgement);
-            }
-            for (problem, first) in problems(&judgement.findings).iter().skip(1) {
+    for symptoms in &judgement.failures {
+        failure(text, symptoms, next);
+    }
+    match judgement.verdict {
+        _ if !judgement.failures.is_empty() => {
+            for (problem, first) in
+                problems(&judgement.findings).iter().filter(|(problem, _)| !problem.is_of_system())
+            {
                 line(text, "also", &format!("{first} ({})", problem.checker));
             }
         }
-        (Verdict::Invalid | Verdict::Unknown, _) => {
+        Verdict::Invalid | Verdict::Unknown => {
             let unknown = judgement.findings.iter().filter(|finding| finding.verdict() == Verdict::Unknown);
             let mut reasons = unknown.map(|finding| format!("{}: {}", finding.checker, finding.summary));
-
             line(
                 text,
                 "UNKNOWN",
@@ -114,7 +109,7 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
             );
             reasons.for_each(|reason| line(text, "", &reason));
         }
-        (Verdict::Valid, _) => {
+        Verdict::Valid => {
             held(text, &judgement.findings);
             if let Some(bug) = next.bug.as_deref().and_then(raft_kv::bugs::find) {
                 let shown_by = format!(
@@ -140,8 +135,8 @@ fn commands(text: &mut String, judgement: &Judgement, next: &NextSteps) {
         line(text, "report", report);
     }
     let commands: &[&str] = match judgement.verdict {
-        Verdict::Invalid => &["explain", "replay", "shrink"],
-        Verdict::Unknown => &["check"],
+        Verdict::Unknown if judgement.failures.is_empty() => &["check"],
+        Verdict::Invalid | Verdict::Unknown => &["explain", "replay", "shrink"],
         Verdict::Valid => &[],
     };
     for command in commands {
@@ -192,13 +187,21 @@ fn held(text: &mut String, findings: &[Finding]) {
     }
 }
 
-/// Appends the operations that prove the violation, and the reasons.
-fn proof(text: &mut String, judgement: &Judgement) {
-    let invalid = judgement.findings.iter().find(|finding| finding.verdict() == Verdict::Invalid);
-    let anomaly = invalid.and_then(|finding| finding.anomalies.first());
-    // The cause repeats the first line of the explanation.
-    for reason in anomaly.into_iter().flat_map(|anomaly| anomaly.text.iter().skip(1)) {
-        line(text, "", reason);
+/// Appends one failure: its lead in full, and a line for each symptom that followed.
+fn failure(text: &mut String, symptoms: &[Diagnosis], next: &NextSteps) {
+    let lead = &symptoms[0];
+    let is_invalid = symptoms.iter().any(|symptom| symptom.finding.verdict() == Verdict::Invalid);
+    line(text, if is_invalid { "INVALID" } else { "UNKNOWN" }, &lead.heading());
+    line(text, "", &lead.observed);
+    // `harness explain` needs a run directory, so show the proof for a history here. Its first line is the observation.
+    let proof = lead.anomaly().text.iter().skip(1).filter(|_| next.run.is_none());
+    proof.chain(&lead.story).for_each(|sentence| line(text, "", sentence));
+    if !lead.faults.is_empty() {
+        let hint = if next.run.is_some() { " `shrink` tests which of them the failure needs." } else { "" };
+        line(text, "faults", &(lead.faults.join(" ") + hint));
+    }
+    for symptom in &symptoms[1..] {
+        line(text, "then", &format!("{} ({})", symptom.anomaly().headline(), symptom.checker));
     }
 }
 

@@ -7,7 +7,11 @@ use checkers::{
 };
 use std::collections::BTreeMap;
 
+use super::findings::EXAMPLE_OF;
+use super::run_dir::RunDir;
+use super::signature::{Problem, Signature};
 use crate::error::Error;
+use crate::os::record;
 
 /// The result of the checkers for a run.
 pub struct Judgement {
@@ -17,8 +21,10 @@ pub struct Judgement {
     pub findings: Vec<Finding>,
     /// Counts of operations, leader changes and faults.
     pub summary: Summary,
-    /// The cause of the violation, if the run is invalid.
-    pub diagnosis: Option<Diagnosis>,
+    /// The symptoms of each failure, beginning with its lead.
+    pub failures: Vec<Vec<Diagnosis>>,
+    /// The position of the symptom, among those of all failures, at which `explain` and the page open.
+    pub shown: usize,
     /// The counters by name. Empty for a history without a run directory.
     pub counters: BTreeMap<String, u64>,
     /// Defects in the files of the run that did not prevent the checkers from judging the run.
@@ -37,6 +43,24 @@ pub struct Judgement {
     pub reported: Option<String>,
 }
 
+impl Judgement {
+    /// The symptom at which `explain` and the page open.
+    pub fn diagnosis(&self) -> Option<&Diagnosis> {
+        self.failures.iter().flatten().nth(self.shown)
+    }
+
+    /// If the run is an example of a series, shows the symptom that it stands for.
+    pub(crate) fn show_example(&mut self, run: &RunDir, evidence: &Evidence) {
+        let text = record::read_text(run.path(), &run.path().join(EXAMPLE_OF)).unwrap_or_default();
+        let Ok(Signature { problem, .. }) = serde_json::from_str(&text) else { return };
+        let mut symptoms = self.failures.iter().flatten();
+        self.shown = symptoms
+            .position(|symptom| Problem::of(&symptom.finding, symptom.anomaly()) == problem)
+            .unwrap_or(0);
+        self.picture = self.diagnosis().and_then(|shown| picture::draw(evidence, &shown.finding));
+    }
+}
+
 pub(crate) fn judge(
     checkers: &[&Checker],
     evidence: &Evidence,
@@ -53,14 +77,15 @@ pub(super) fn judgement(
     warnings: Vec<Warning>,
 ) -> Judgement {
     findings.extend(truncated_history(evidence, &findings, &warnings));
-    let (verdict, picture) = (checkers::verdict(&findings), picture::draw_first(evidence, &findings));
-    let diagnosis = Diagnosis::of(evidence, &findings);
+    let (verdict, failures) = (checkers::verdict(&findings), checkers::diagnose(evidence, &findings));
+    let picture = failures.first().and_then(|failure| picture::draw(evidence, &failure[0].finding));
     let (summary, levels) = (Summary::of(evidence), transactions::boundary(evidence, &findings, budget));
     Judgement {
         verdict,
         findings,
         summary,
-        diagnosis,
+        failures,
+        shown: 0,
         counters: BTreeMap::new(),
         warnings,
         picture,

@@ -7,7 +7,7 @@ use std::fmt;
 
 use checkers::finding::{Anomaly, AnomalyKind};
 use checkers::history::{NodeId, Time};
-use checkers::{Diagnosis, Evidence, Finding, UnknownReason, Verdict};
+use checkers::{Evidence, Finding, UnknownReason, Verdict};
 use serde::{Deserialize, Serialize};
 
 use crate::plan::Plan;
@@ -104,8 +104,9 @@ pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<Symptom>> {
 
 /// Returns at most five sentences on the affected node before this problem, the most telling first.
 pub(crate) fn story(evidence: &Evidence, findings: &[Finding], problem: &Problem) -> Vec<String> {
-    let own = Vec::from_iter(findings.iter().filter(|finding| finding.checker == problem.checker).cloned());
-    Diagnosis::of(evidence, &own).map(|diagnosis| diagnosis.errors).unwrap_or_default()
+    let mut symptoms = checkers::diagnose(evidence, findings).into_iter().flatten();
+    let own = symptoms.find(|symptom| Problem::of(&symptom.finding, symptom.anomaly()) == *problem);
+    own.into_iter().flat_map(|symptom| symptom.story).take(5).collect()
 }
 
 impl Problem {

@@ -274,7 +274,7 @@ fn streams(spec: &NodeSpec) -> Vec<(PathBuf, Vec<String>)> {
     let paths = [spec.stdout(), spec.stderr()].into_iter().chain(client);
     let read = |path: PathBuf| {
         // A log that cannot be read is shown as empty, with its path.
-        let lines = logs::last_lines(&path, u64::MAX, LINES_SEARCHED).unwrap_or_default();
+        let lines = logs::last_lines(&path, LINES_SEARCHED).unwrap_or_default();
         let lines =
             lines.iter().map(|line| printable(line, LINE_CHARS)).filter(|line| !line.trim().is_empty());
         (path, lines.collect())

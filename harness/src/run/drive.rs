@@ -86,6 +86,7 @@ impl Driver {
         let mut clients = self.start_clients(workers, &end_of_clients);
         let monitor =
             if plan.stepped { self.pace_outages() } else { super::overload::monitor(Arc::clone(recorder)) }?;
+        let outages = self.cluster.watch_outages()?;
         let sent_before = self.packets_sent();
         tokio::select! {
             biased;
@@ -105,6 +106,7 @@ impl Driver {
         }
         end_of_clients.request();
         clients.join_all().await;
+        drop(outages);
         if stop.requested() {
             self.read_again().await;
             return Ok(Driven { packets, is_stuck: false });

@@ -36,7 +36,7 @@ use crate::results::judgement::Judgement;
 use crate::results::run_dir::RunDir;
 use crate::results::steps::{self, Agreement, StepRecord};
 use crate::run::boot::boot;
-use crate::run::cluster::{RunningCluster, SpinWatch};
+use crate::run::cluster::{Intrusion, RunningCluster, SpinWatch};
 use crate::run::conductor::Conductor;
 use crate::run::ledger::Ledger;
 use crate::run::recorder::Recorder;
@@ -165,7 +165,7 @@ impl Phases<'_> {
         // A program of Go ends with its dump, which is no crash.
         drop(supervisor);
         if is_stuck || !spinning.is_empty() {
-            self.warn(cluster.record_stacks(&spinning));
+            self.warn(cluster.record_stacks(Intrusion::Abort, &spinning));
         }
         Ok(())
     }
@@ -280,6 +280,7 @@ fn remove_unneeded_files(run: &RunDir, plan: &Plan, keep_pcap: bool) -> Result<(
     for node in plan.node_ids() {
         let data = run.data(node);
         std::fs::remove_dir_all(&data).map_err(|error| Error::io("remove", &data, &error))?;
+        let _ = std::fs::remove_file(run.stacks(node));
         let _ = std::fs::remove_file(run.disk_journal(node));
         for log in run.logs(node) {
             if std::fs::metadata(&log).is_ok_and(|log| log.len() > KEPT_LOG_BYTES_MAX && !keep_pcap) {

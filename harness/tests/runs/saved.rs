@@ -41,9 +41,9 @@ fn a_saved_stale_read_is_explained() {
     let found = read_findings(&place).expect("findings are saved with the failure");
     let run = RunDir::open(&place).expect("it has a history");
     let (evidence, _) = read_evidence(&run).expect("it can be read");
-    let text = explain(checkers::CHECKERS, &evidence, &found.findings);
+    let text = explain(checkers::CHECKERS, &evidence, &found.findings, 0);
     for expected in [
-        "Cause: stale read\n  ",
+        "Symptom: stale read (linearizable)",
         "the others elected ",
         "which had been overwritten before the read began",
         "Evidence (linearizable",

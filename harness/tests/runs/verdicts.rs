@@ -101,7 +101,7 @@ fn the_log_and_the_clients_of_a_restarted_node_decide_the_verdict() {
     for (name, again, checker, phrases) in cases {
         let (report, text) = run(name, again);
         assert_eq!(report["verdict"], if checker.is_some() { "invalid" } else { "valid" }, "{name}: {text}");
-        assert_eq!(report["cause"]["checker"].as_str(), checker, "{name}: {text}");
+        assert_eq!(report["failures"][0][0]["checker"].as_str(), checker, "{name}: {text}");
         phrases.iter().for_each(|phrase| assert!(text.contains(phrase), "{name}: {phrase}: {text}"));
     }
 }

@@ -75,13 +75,9 @@ impl Losses {
     pub(crate) fn is_empty(&self) -> bool {
         self.files.is_empty() && self.names_gone.is_empty() && self.names_back.is_empty()
     }
-}
 
-impl fmt::Display for Losses {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_empty() {
-            return f.write_str("no unsynced data");
-        }
+    /// Each damaged path, with what it lost.
+    pub(crate) fn by_path(&self) -> Vec<(&String, String)> {
         let mut parts = Vec::new();
         for file in &self.files {
             let pages = if file.pages == 1 { "page" } else { "pages" };
@@ -93,11 +89,22 @@ impl fmt::Display for Losses {
                 (before, after) if before == after => "size unchanged".to_owned(),
                 (before, after) => format!("{before} → {after} bytes"),
             };
-            parts.push(format!("{}: {} unsynced {pages}{result}, {size}", file.path, file.pages));
+            parts.push((&file.path, format!("{} unsynced {pages}{result}, {size}", file.pages)));
         }
-        parts.extend(self.names_gone.iter().map(|name| format!("{name}: new name lost")));
-        parts.extend(self.names_back.iter().map(|name| format!("{name}: old name restored")));
-        f.write_str(&parts.join("; "))
+        parts.extend(self.names_gone.iter().map(|name| (name, "new name lost".to_owned())));
+        parts.extend(self.names_back.iter().map(|name| (name, "old name restored".to_owned())));
+        parts
+    }
+}
+
+impl fmt::Display for Losses {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_empty() {
+            return f.write_str("no unsynced data");
+        }
+        f.write_str(
+            &Vec::from_iter(self.by_path().iter().map(|(path, loss)| format!("{path}: {loss}"))).join("; "),
+        )
     }
 }
 

@@ -133,9 +133,9 @@ pub fn text(pid: Pid, name: &str) -> io::Result<Option<String>> {
     in_proc(pid)?.map_or(Ok(None), |number| read_text(Path::new(&format!("/proc/{number}/{name}"))))
 }
 
-/// Opens the program of a process; `None` if the process has ended, or may not be examined.
-pub fn program(pid: Pid) -> Option<std::fs::File> {
-    std::fs::File::open(format!("/proc/{}/exe", in_proc(pid).ok()??)).ok()
+/// Opens a file of a process, such as `exe`; `None` if the process has ended, or may not be examined.
+pub fn open(pid: Pid, name: &str) -> Option<std::fs::File> {
+    std::fs::File::open(format!("/proc/{}/{name}", in_proc(pid).ok()??)).ok()
 }
 
 /// The pids of all processes in the mounted `/proc`. These pids may belong to an outer pid namespace, so [`pid_of`]

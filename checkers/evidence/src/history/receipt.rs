@@ -90,7 +90,7 @@ pub enum Source {
     Mount,
     /// The journal of the faulty disk.
     DiskJournal,
-    /// The data that the faulty disk discarded in a power loss.
+    /// What the faulty disk discarded in a power loss. The subject is the path of the file.
     DiskLoss,
     /// A faulty disk on which its node has never stored anything.
     UnusedDisk,

@@ -14,7 +14,7 @@ use evidence::history::{History, Object, Operation, by_key};
 use evidence::text::count;
 use evidence::{Consistency, Evidence};
 
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, UnknownReason};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
 use crate::linearizable::{self, Call};
 use crate::model::{Counter, Election, List, Lock, ObjectModel, Queue, Register, Set};
 
@@ -30,7 +30,6 @@ pub const CHECKER: Checker = Checker {
         evidence.expectations.consistency == Consistency::Sequential
             && (operations.is_empty() || operations.iter().any(|operation| operation.op.key().is_some()))
     },
-    suspect: Some(Suspect::SkewedClock),
     ..Checker::new(check)
 };
 

@@ -23,7 +23,7 @@ use evidence::history::{History, Object, Operation, Time, by_key};
 use evidence::text::{count, seconds};
 use evidence::{Consistency, Evidence};
 
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, UnknownReason};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
 use crate::linearizable::{Call, ObjectJudgement, judge};
 use crate::model::{Held, Model, Register, RegisterView};
 
@@ -39,7 +39,6 @@ pub const CHECKER: Checker = Checker {
         matches!(evidence.expectations.consistency, Consistency::StaleWithinMs(_))
             && (operations.is_empty() || operations.iter().any(|operation| operation.op.key().is_some()))
     },
-    suspect: Some(Suspect::SkewedClock),
     ..Checker::new(check)
 };
 

@@ -20,7 +20,7 @@ use evidence::history::{History, Op, OpKind, Operation, Reply, Revision, Time, W
 use evidence::text::{count, seconds};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Clusters, Concern, Finding, Opportunities, UnknownReason, listed,
+    Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, Opportunities, UnknownReason, listed,
 };
 
 mod updates;
@@ -35,7 +35,6 @@ pub(crate) const CHECKER: Checker = Checker {
     applies: |evidence| {
         evidence.history.operations().iter().any(|operation| operation.op.kind() == OpKind::Watch)
     },
-    concern: Concern::WrongEvents,
     clusters: Clusters::Each,
     needs_plan: false,
     ..Checker::new(check)

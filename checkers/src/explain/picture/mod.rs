@@ -31,7 +31,7 @@ use self::scene::{arrows, concurrent};
 pub use self::strips::{Group, Strip, strips};
 use self::svg::{Svg, width_of};
 use crate::explain::counterexample::Counterexample;
-use crate::finding::{Anomaly, Finding, Verdict};
+use crate::finding::{Anomaly, Finding};
 
 /// The maximum size of a picture, in bytes.
 pub const BYTES_MAX: usize = 200_000;
@@ -57,12 +57,6 @@ const EVENTS_MAX: usize = 24;
 const LINE_MAX: usize = 180;
 /// The maximum number of lines of the explanation.
 const LINES_MAX: usize = 15;
-
-/// Draws the first violation that refers to operations or trace events.
-pub fn draw_first(evidence: &Evidence, findings: &[Finding]) -> Option<String> {
-    let mut invalid = findings.iter().filter(|finding| finding.verdict() == Verdict::Invalid);
-    invalid.find_map(|finding| draw(evidence, finding))
-}
 
 /// Draws the first anomaly of a finding. Returns `None` if the anomaly refers neither to operations nor to trace
 /// events.

@@ -25,7 +25,7 @@ use std::collections::BTreeSet;
 use self::commits::{Commit, Commits};
 use super::log_view::LogView;
 use super::{Anomalies, entry_map, label, silent_nodes, when};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, UnknownReason};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
 use evidence::history::NodeId;
 use evidence::history::trace::{LogIndex, Place, Term, Trace, TraceEvent};
 use evidence::text::count;
@@ -37,7 +37,6 @@ pub(crate) const CHECKER: Checker = Checker {
     about: "a leader commits only an entry of its term that a majority has on disk, and followers commit only after a leader (Raft, Figure 2 and thesis 10.2.1)",
     promise: Some("commits are on a majority of disks"),
     needs: TraceCoverage::Everything,
-    suspect: Some(Suspect::LostData),
     ..Checker::new(check)
 };
 

@@ -8,8 +8,6 @@ mod nodes;
 mod sequence;
 mod stacks;
 
-use std::cmp::Reverse;
-
 use checkers::chart::{ShownFault, ShownFinding, period};
 use checkers::plain::{lines, one_line};
 use checkers::text::count;
@@ -39,7 +37,8 @@ pub(crate) struct RunPage<'a> {
     pub(crate) plan: &'a Plan,
     pub(crate) evidence: &'a Evidence,
     pub(crate) findings: &'a [Finding],
-
+    pub(crate) failures: &'a [Vec<Diagnosis>],
+    /// The symptom at which the page opens.
     pub(crate) diagnosis: Option<&'a Diagnosis>,
     pub(crate) picture: Option<&'a str>,
 }
@@ -48,7 +47,8 @@ impl RunPage<'_> {
     /// The report as HTML.
     pub(crate) fn to_html(&self) -> String {
         let mut page = String::new();
-        let chart = Chart::new(self.evidence, self.findings, self.diagnosis, OPERATIONS_MAX[3]);
+        let chart =
+            Chart::new(self.evidence, self.findings, self.failures, self.diagnosis, OPERATIONS_MAX[3]);
         let nodes = NodeSections::new(self, &chart);
         let steps = self.steps(&chart).into_string();
         for limit in OPERATIONS_MAX {
@@ -78,7 +78,7 @@ impl RunPage<'_> {
     }
 
     fn with_operations(&self, limit: usize, steps: &str, nodes: &NodeSections<'_>) -> String {
-        let timeline = Chart::new(self.evidence, self.findings, self.diagnosis, limit);
+        let timeline = Chart::new(self.evidence, self.findings, self.failures, self.diagnosis, limit);
 
         let mut data = serde_json::to_value(&timeline).expect("a timeline has string keys only");
         data["logs"] = nodes.timeline_lines();
@@ -108,7 +108,7 @@ impl RunPage<'_> {
     /// What happened, in one line.
     fn title(&self) -> String {
         if let Some(diagnosis) = self.diagnosis {
-            return diagnosis.title.clone();
+            return diagnosis.heading();
         }
         match self.findings.iter().find(|finding| finding.verdict() == Verdict::Unknown) {
             Some(finding) => format!("{}: {}", finding.checker, finding.summary),
@@ -128,10 +128,8 @@ impl RunPage<'_> {
         let about = about.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" · ");
         let causes = self.diagnosis.map(Diagnosis::sentences);
         let not_checked = checkers::finding::not_checked(self.findings);
-        let mut findings = timeline.findings.iter().enumerate().collect::<Vec<_>>();
-        findings.sort_by_key(|(_, finding)| Reverse(finding.verdict));
         let (passed, failed): (Vec<_>, Vec<_>) =
-            findings.into_iter().partition(|(_, finding)| finding.verdict == Verdict::Valid);
+            timeline.findings.iter().enumerate().partition(|(_, finding)| finding.verdict == Verdict::Valid);
         html! {
             header id="summary" class=(verdict.to_string()) {
                 p.run { (one_line(&about)) " · harness " (plan.harness) }
@@ -140,6 +138,14 @@ impl RunPage<'_> {
                     p.cause { (one_line(cause)) }
                 }
                 (hints)
+                @if self.failures.iter().flatten().count() > 1 {
+                    @for (number, (position, symptom)) in self.failures.iter().flat_map(|failure| failure.iter().enumerate()).enumerate() {
+                        p.note.follows[position > 0] {
+                            (if position > 0 { "then " } else { "Failure: " })
+                            a href=(format!("#finding={number}")) { (one_line(&symptom.heading())) }
+                        }
+                    }
+                }
                 @for line in plan.left_out.lines() { p.note { "Not covered: " (line) } }
                 @if let Some(excused) = super::terminal::excused(self.findings) { p.note { "Excused: " (excused) } }
                 @if verdict == Verdict::Valid && !not_checked.is_empty() {
@@ -193,7 +199,7 @@ impl RunPage<'_> {
             Verdict::Invalid => &[
                 ("Explain this run", "explain"),
                 ("Run it again", "replay"),
-                ("Find a smaller example", "shrink"),
+                ("Test which faults it needs", "shrink"),
             ],
             Verdict::Valid | Verdict::Unknown => &[("Check this run again", "check")],
         };
@@ -244,7 +250,7 @@ impl RunPage<'_> {
 fn finding_row(number: usize, finding: &ShownFinding) -> Markup {
     html! {
         tr class=(finding.verdict.to_string()) {
-            td { span.verdict { (finding.verdict) } }
+            td { @if finding.follows { span.follows { "then" } } @else { span.verdict { (finding.verdict) } } }
             th scope="row" { (finding.checker) }
             td.text { p { (one_line(&finding.title)) } @if !finding.text.is_empty() { pre { (lines(&finding.text)) } } }
             td.time { @if let (Some(from), Some(until)) = (finding.from, finding.until) { a href=(format!("#finding={number}")) { (period(from, until)) } } }

@@ -10,7 +10,7 @@ use checkers::history::{NodeId, Time};
 use checkers::log_lines::{is_logged_error, printable};
 use checkers::plain::one_line;
 use checkers::text::{count, identity, seconds};
-use checkers::{Chart, Finding, Verdict};
+use checkers::{Chart, Diagnosis, Finding, Verdict};
 use maud::{Markup, html};
 use serde_json::{Value as Json, json};
 
@@ -52,7 +52,9 @@ struct NodeSection {
 impl<'a> NodeSections<'a> {
     pub(super) fn new(page: &'a RunPage<'a>, chart: &Chart) -> Self {
         let RunPage { run, evidence, findings, .. } = page;
-        let stall = findings.iter().flat_map(Finding::violations).find_map(|anomaly| anomaly.stall);
+        let shown = page.diagnosis.map(Diagnosis::anomaly).into_iter();
+        let stall =
+            shown.chain(findings.iter().flat_map(Finding::violations)).find_map(|anomaly| anomaly.stall);
         let is_valid = checkers::verdict(findings) == Verdict::Valid;
         let time = |ms: f64| (ms * 1e6) as Time;
         let mut nodes = Vec::new();
@@ -63,7 +65,7 @@ impl<'a> NodeSections<'a> {
             for (at, _) in &mut lines {
                 *at = at.saturating_sub(evidence.history.header().origin_ns);
             }
-            // The dump follows the end of the run.
+            // The last dump follows the end of the run.
             lines.retain(|(at, line)| {
                 !line.trim().is_empty() && (stacks.is_empty() || *at <= time(chart.span.1))
             });
@@ -93,8 +95,8 @@ impl<'a> NodeSections<'a> {
             self.nodes.iter().filter_map(|node| Some((node.is_involved, node.repeated.as_ref()?, node.id)));
         let repeated = repeated.filter(|(is_involved, (_, line), _)| *is_involved || is_logged_error(line));
         html! {
-            @for (node, group) in groups.filter(|(_, group)| group.is_suspect()).take(OPEN_STACKS) {
-                p.cause { "At the end, " (node) " had " (headline(group)) }
+            @for (node, group) in groups.filter(|(_, group)| self.stall.is_some() && group.is_suspect()).take(OPEN_STACKS) {
+                p.cause { "While the cluster was stuck, " (node) " had " (headline(group)) }
             }
             @if let Some((_, (times, line), node)) = repeated.max() {
                 p.cause { "Meanwhile, " (node) " logged " (times) " lines like this one: " code { (shown(line)) } }
@@ -123,12 +125,12 @@ impl<'a> NodeSections<'a> {
         html! {
             (self.links(run.logs(node.id).into_iter().chain(further)))
             @if !node.stacks.is_empty() {
-                h3 { "Stacks at the end of the run" }
+                h3 { "Stacks while the cluster was stuck" }
                 @for (position, group) in node.stacks.iter().take(STACKS_MAX).enumerate() {
                     (stack(group, position < OPEN_STACKS && (position == 0 || group.code() == Code::Own)))
                 }
             } @else if self.stall.is_some() && node.is_involved {
-                p.note { "No stacks: the node was down or had recovered, or it needs " code { "actions.stacks" } "." }
+                p.note { "No stacks: the node was down or recovered too soon, or it needs " code { "actions.stacks" } "." }
             }
             @if let (Some((times, line)), Some(stall)) = (&node.repeated, self.stall) {
                 h3 { "Repeated most from " (seconds(stall.from)) " to " (seconds(stall.until)) ": " (times) " times" }

@@ -38,7 +38,9 @@ static LIBRARY: LazyLock<Regex> = LazyLock::new(|| {
 });
 /// A thread in this state, or below this frame, is not merely idle.
 static BUSY: LazyLock<Regex> = LazyLock::new(|| {
-    pattern(r"^(?:running|runnable|semacquire|chan send|BLOCKED)|Mutex\.R?Lock|Lock\.lock\(")
+    pattern(
+        r"^(?:running|runnable|semacquire|chan send|BLOCKED)|Semacquire\w*Mutex|Mutex\.R?Lock|Lock\.lock\(",
+    )
 });
 
 /// Whose code a frame is, beginning with the most interesting.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt;
-use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
@@ -22,7 +21,6 @@ use super::crash_report::Severity;
 use super::errors::{Errors, LoggedEnd, is_crash_signal};
 use super::machine::{NodeEnd, RunningNode};
 use crate::error::Result;
-use crate::os::logs;
 use crate::os::periodic::Periodic;
 use crate::run::recorder::Recorder;
 
@@ -31,8 +29,6 @@ const SUPERVISION_PERIOD: Duration = Duration::from_millis(50);
 /// Time between the end of a node and its restart. This delay limits the restart rate of a node that ends as soon as it
 /// starts.
 const RESTART_DELAY: Duration = Duration::from_millis(500);
-/// Number of log lines that the report of a death contains. The reason often precedes a stack trace.
-const LOG_LINES: usize = 30;
 
 /// The ways in which a node says that it is no longer a member.
 static REMOVAL: LazyLock<Regex> = LazyLock::new(|| {
@@ -70,7 +66,7 @@ pub struct Death {
     pub intent: Option<ExitIntent>,
     /// Whether the disk of the node had just returned an error.
     pub after_disk_error: bool,
-    /// The last lines of the node's log.
+    /// The last lines that this process has logged.
     pub log: Vec<String>,
 }
 
@@ -81,12 +77,7 @@ impl RunningCluster {
         self.reap();
         let due = self.states().restarts.extract_if(.., |_, at| *at <= Instant::now()).collect::<Vec<_>>();
         due.into_iter().for_each(|(node, _)| self.restart(node));
-        let deaths = std::mem::take(&mut self.states().unreported);
-        let report = |(death, path, bytes): (Death, PathBuf, u64)| {
-            let unreadable = |error| vec![format!("failed to read {}: {error}", path.display())];
-            Death { log: logs::last_lines(&path, bytes, LOG_LINES).unwrap_or_else(unreadable), ..death }
-        };
-        deaths.into_iter().map(report).collect()
+        std::mem::take(&mut self.states().unreported)
     }
 
     fn restart(&self, node: NodeId) {
@@ -201,6 +192,7 @@ impl RunningCluster {
         }
         let may_be_refusal = signal(status).is_none()
             && matches!(logged.report, None | Some((Severity::Fatal | Severity::Traceback, _)));
+        let log = logged.log.clone();
         let cause = cause(status, logged);
         let may_be_ours = self.may_be_from_relay(&cause);
         if may_be_ours {
@@ -214,11 +206,9 @@ impl RunningCluster {
             intent,
             after_disk_error: may_abort,
             cause,
-            log: Vec::new(),
+            log,
         };
-        // Read the log later: the caller holds the lock on the processes, and the nemesis also needs this lock.
-        let (path, bytes) = self.log(node);
-        self.states().unreported.push((death, path, bytes));
+        self.states().unreported.push(death);
     }
 
     /// A signal can interrupt a call that waits for the relay, such as `bind`, which never happens on a real machine.
@@ -335,15 +325,6 @@ impl RunningCluster {
             }
         }
         signalled
-    }
-
-    /// The path and the length of the log in which the cause of a node's death is expected: the one that was written last.
-    fn log(&self, node: NodeId) -> (PathBuf, u64) {
-        let logs = [self.spec(node).stdout(), self.spec(node).stderr()].into_iter();
-        let written =
-            logs.filter_map(|path| Some((std::fs::metadata(&path).ok().filter(|log| log.len() > 0)?, path)));
-        let last = written.max_by_key(|(log, _)| log.modified().ok());
-        last.map_or((self.spec(node).stderr(), 0), |(log, path)| (path, log.len()))
     }
 }
 

@@ -29,6 +29,8 @@ const STANDARD_ERROR: usize = 1;
 const LINE_CHARS: usize = 400;
 /// The number of lines in which the place of a crash, or the last words of a node, are searched.
 const LINES_MAX: usize = 100;
+/// The number of lines that the report of a death contains. The reason often precedes a stack trace.
+const LOG_LINES: usize = 30;
 
 /// A line of a log, and whether it reports a panic.
 pub(super) type ErrorLine = (bool, String);
@@ -41,6 +43,8 @@ pub(super) struct LoggedEnd {
     pub last_words: Option<String>,
     /// The last line of each log.
     pub lines: Vec<String>,
+    /// The last lines of the process, from the log that it wrote last.
+    pub log: Vec<String>,
     /// Whether the disk of the node had just returned an error.
     pub after_disk_error: bool,
 }
@@ -247,6 +251,14 @@ impl Errors {
         let after_disk_error = self.had_disk_error();
         self.disk_error_at = None;
         self.held_back.clear();
+        self.unreported_error = None;
+        let logs = self.streams.iter().map(|stream| &stream.recent);
+        let last = logs.max_by_key(|lines| lines.back().map(|(at, _)| *at)).expect("there are two streams");
+        let log = last
+            .iter()
+            .skip(last.len().saturating_sub(LOG_LINES))
+            .map(|(_, line)| printable(line, LINE_CHARS))
+            .collect();
         let lines = self.streams.iter().filter_map(|stream| Some(stream.recent.back()?.1.clone())).collect();
         let recent = Vec::from_iter(
             self.streams
@@ -270,6 +282,7 @@ impl Errors {
             }),
             last_words: words_since(None),
             lines,
+            log,
             after_disk_error,
         }
     }
@@ -280,6 +293,8 @@ impl Errors {
         self.unreported.extend(survived.map(|(_, text)| (true, text)));
         self.disk_error_at = None;
         self.last_report = None;
+        // It would be recorded when the next process runs.
+        self.unreported_error = None;
         self.streams.iter_mut().for_each(|stream| stream.recent.clear());
     }
 

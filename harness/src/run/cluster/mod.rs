@@ -4,7 +4,6 @@
 //! nodes on every exit path. If the harness itself is killed, the sandbox ends them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -43,6 +42,7 @@ mod deaths;
 mod environment;
 mod errors;
 mod failpoints;
+mod goroutines;
 mod machine;
 mod maintenance;
 mod members;
@@ -54,6 +54,7 @@ mod steps;
 
 pub use deaths::Death;
 pub(super) use spins::SpinWatch;
+pub(super) use stacks::Intrusion;
 
 /// A handle to the cluster of one run. Clones refer to the same cluster.
 #[derive(Clone)]
@@ -91,8 +92,8 @@ struct ClusterParts {
 /// What has happened to the nodes so far.
 #[derive(Default)]
 struct NodeStates {
-    /// Deaths of nodes that were detected but not yet returned by [`RunningCluster::deaths`], each with its log and the length of the log at that time, in bytes. The restarted node appends to the same log.
-    unreported: Vec<(Death, PathBuf, u64)>,
+    /// Deaths of nodes that were detected but not yet returned by [`RunningCluster::deaths`].
+    unreported: Vec<Death>,
     /// Deaths during the boot, which the history does not contain yet.
     boot_deaths: Vec<Death>,
     /// The nodes that will be restarted as by a service manager, each with the time of its restart.

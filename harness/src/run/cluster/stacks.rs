@@ -1,4 +1,5 @@
-//! Asks the nodes of a stuck cluster for the stacks of their threads, just before they are stopped.
+//! Asks the nodes of a stuck cluster for the stacks of their threads: during an outage, which a heal may end, and
+//! just before they are stopped.
 //!
 //! All nodes are asked, because a follower that does not catch up often waits for a thread of its leader.
 
@@ -6,6 +7,7 @@ use std::io::Read;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use checkers::MajorityService;
 use checkers::history::NodeId;
 use nemesis::cluster::Processes;
 use nemesis::os::proc;
@@ -13,9 +15,10 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use systems::Action;
 
-use super::RunningCluster;
+use super::{RunningCluster, goroutines};
 use crate::error::Result;
 use crate::os::logs::read_range;
+use crate::os::periodic::Periodic;
 
 /// A dump is complete when the logs have not grown for this time.
 const QUIET: Duration = Duration::from_millis(200);
@@ -24,17 +27,66 @@ const LIMIT: Duration = Duration::from_secs(3);
 /// The type and the owner of the ELF note that Go's linker puts into the first page of a program.
 const GO_NOTE: &[u8] = b"\x04\0\0\0Go\0\0";
 
+/// What may be done to a node for its stacks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::run) enum Intrusion {
+    /// Nothing that it can notice.
+    Read,
+    /// It may get a request or a signal that it survives.
+    Ask,
+    /// It may die of its dump.
+    Abort,
+}
+
 impl RunningCluster {
+    /// Starts a thread that records the stacks when a healthy majority has not written for the limit of `availability`, and again
+    /// whenever an outage is half as long again. So the stacks of a short outage, which may be excused, give way to those of a long one.
+    pub(in crate::run) fn watch_outages(&self) -> Result<Periodic> {
+        let (cluster, plan) = (self.clone(), &self.shared.plan);
+        let mut limit = match &plan.expectations.majority_service {
+            MajorityService::Required(times) => Duration::from_nanos(times.limit.total()),
+            MajorityService::NotJudged(_) => Duration::from_millis(plan.recovery_limit_ms),
+        };
+        // A signal could wake a stuck node, so the first dump, at which the checker may still need evidence, only reads.
+        let mut intrusion = Intrusion::Read;
+        let (mut written, mut since) = (0, Instant::now());
+        let look = move |is_last: bool| {
+            let last_write = cluster.observer().counts().last_write_request;
+            if last_write != written || !cluster.observer().has_majority() || cluster.is_comparing_states() {
+                (written, since) = (last_write, Instant::now());
+            } else if since.elapsed() >= limit && !is_last {
+                if let Err(error) = cluster.record_stacks(intrusion, &[]) {
+                    tracing::warn!(error.message, "failed to record the stacks");
+                }
+                (limit, intrusion) = (limit.mul_f64(1.5), Intrusion::Ask);
+            }
+        };
+        Periodic::start("outage watch", Duration::from_millis(plan.settings.election_ms), Box::new(look))
+    }
+
     /// Writes `stacks.txt` for each node that can be asked: the output of `actions.stacks`, and what the node has logged since.
     /// For a node that is `spinning` and cannot be asked, the file lists the threads.
-    pub fn record_stacks(&self, spinning: &[NodeId]) -> Result<()> {
+    pub(in crate::run) fn record_stacks(&self, intrusion: Intrusion, spinning: &[NodeId]) -> Result<()> {
         let logs = |node| [self.spec(node).stdout(), self.spec(node).stderr()];
         let lengths = |node| logs(node).map(|log| log.metadata().map_or(0, |log| log.len()));
         let mut asked = Vec::new();
         for node in self.node_ids() {
+            if intrusion != Intrusion::Abort {
+                let of_go = self
+                    .pids(node)
+                    .unwrap_or_default()
+                    .into_iter()
+                    .filter(|&pid| dump_signal(pid) == Some(Signal::SIGABRT));
+                if let Some(text) = of_go.filter_map(goroutines::dump).reduce(|all, next| all + &next) {
+                    crate::os::write(&self.shared.run.stacks(node), &text)?;
+                    continue;
+                }
+            }
             let before = lengths(node);
             let threads = || spinning.contains(&node).then(|| self.list_threads(node));
-            asked.extend(self.ask_for_stacks(node).or_else(threads).map(|output| (node, before, output)));
+            asked.extend(
+                self.ask_for_stacks(node, intrusion).or_else(threads).map(|output| (node, before, output)),
+            );
         }
         let deadline = Instant::now() + LIMIT;
         for (node, before, mut text) in asked {
@@ -73,13 +125,15 @@ impl RunningCluster {
     }
 
     /// Returns `None` if the node is down, or no way to ask it is known.
-    fn ask_for_stacks(&self, node: NodeId) -> Option<String> {
-        let pids = self.pids(node).ok()?;
+    fn ask_for_stacks(&self, node: NodeId, intrusion: Intrusion) -> Option<String> {
+        let pids = self.pids(node).ok().filter(|_| intrusion != Intrusion::Read)?;
         if let Some(file) = self.system().action(Action::Stacks) {
             let output = file.stacks(self.spec(node), pids.first()?.as_raw());
             return Some(output.unwrap_or_else(|error| format!("actions.stacks failed: {error}\n")));
         }
-        let signalled = pids.into_iter().filter_map(|pid| kill(pid, dump_signal(pid)?).ok());
+        let is_allowed = |signal: &Signal| *signal != Signal::SIGABRT || intrusion == Intrusion::Abort;
+        let signalled =
+            pids.into_iter().filter_map(|pid| kill(pid, dump_signal(pid).filter(is_allowed)?).ok());
         (signalled.count() > 0).then(String::new)
     }
 }
@@ -90,7 +144,7 @@ fn dump_signal(pid: Pid) -> Option<Signal> {
         return Some(Signal::SIGQUIT);
     }
     let mut page = [0; 4096];
-    proc::program(pid)?.read_exact(&mut page).ok()?;
+    proc::open(pid, "exe")?.read_exact(&mut page).ok()?;
     // Go treats SIGQUIT alike, but many servers catch that and shut down.
     page.windows(GO_NOTE.len()).any(|bytes| bytes == GO_NOTE).then_some(Signal::SIGABRT)
 }

@@ -65,6 +65,12 @@ fn only_a_description_can_have_an_unsynced_id_saved() {
     let test = format!("{ELECTION} --scenario mine.toml --param variant=unsynced-id");
     checkout.run(1, &test);
     assert_eq!(checkout.events("death")[0]["cause"], "the file id is damaged");
+    let [failure] = &checkout.failures("results/latest")[..] else {
+        panic!("the outage follows from the deaths")
+    };
+    assert!(failure[0]["story"][0].to_string().contains("mentions: data/id"), "{failure:?}");
+    // The first process has logged its roles into the same file.
+    assert!(!checkout.events("death")[0]["log"].to_string().contains("became"));
 
     checkout.edit("election.toml", "node.command", "node.sync_after_boot = true\nnode.command");
     checkout.run(0, &test);

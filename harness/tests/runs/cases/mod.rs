@@ -108,6 +108,13 @@ impl Checkout {
         events.filter(|event| event["type"] == kind).collect()
     }
 
+    /// Returns the symptoms of each failure of a run.
+    fn failures(&self, run: &str) -> Vec<Vec<Json>> {
+        let output = self.command(&format!("check {run} --json")).output().expect("the harness starts");
+        let mut report: Json = serde_json::from_slice(&output.stdout).expect("JSON");
+        serde_json::from_value(report["failures"].take()).expect("lists")
+    }
+
     /// Returns the finding of a checker in the latest run; null if the checker had no opportunity.
     fn finding(&self, checker: &str) -> Json {
         let file: Json = serde_json::from_str(&self.read("results/latest/findings.json")).expect("JSON");

@@ -43,6 +43,66 @@ toy.refuses = take_lock";
 }
 
 #[apply(case)]
+fn a_missing_fsync_is_one_failure_of_which_each_symptom_can_be_shown() {
+    let checkout = Checkout::without_python("one-failure");
+    checkout.write("power.toml", "[power]\nsteps = \"wait 2\\npower-loss all\\nheal\\nwait 3\"");
+    checkout.simulate(1, "--system black-box --bug no-fsync --nodes 3 --rate 20 --scenario ./power.toml");
+    let failures = checkout.failures("results/latest");
+    assert!(failures.len() == 1 && failures[0].len() > 3, "{failures:?}");
+
+    let number =
+        1 + failures[0].iter().position(|symptom| symptom["checker"] == "monotone").expect("a lost term");
+    let selected = checkout.run(1, &format!("explain results/latest --symptom {number}"));
+    assert!(number > 1 && selected.contains("Evidence (monotone"), "{selected}");
+    checkout.run(254, "explain results/latest --symptom 99");
+
+    let signature =
+        r#"{"system":"black-box","checker":"monotone","kind":"term-lost-at-a-restart","identity":""}"#;
+    checkout.write("results/latest/signature.json", signature);
+    assert_eq!(checkout.run(1, "explain results/latest"), selected);
+    checkout.command("report results/latest").output().expect("the harness starts");
+    assert!(
+        checkout
+            .read("results/latest/report.html")
+            .contains("<title>invalid: term lost at a restart (monotone)")
+    );
+}
+
+/// In the second run, each node has a process in Go beside its server, which would not survive a request for its stacks.
+#[apply(case)]
+#[ignore = "second tier"]
+fn an_outage_that_a_heal_ends_has_stacks_and_no_death() {
+    test_runner::require(test_runner::Needs::Steps);
+    test_runner::require_program("go");
+    let checkout = Checkout::new("outage-stacks");
+    let test = "test --seed 1 --system no-failover.toml --mode stepped --nodes 3 --rate 20 --scenario ./kill-then-cut.toml";
+    let stacks = || {
+        checkout.run(1, test);
+        assert_eq!(checkout.finding("recovery")["verdict"], "valid");
+        assert_eq!(checkout.finding("crashes")["verdict"], "valid");
+        checkout.read("results/latest/nodes/n1/stacks.txt")
+    };
+    checkout.edit("no-failover.toml", "leader = {", "actions.stacks.command = ['echo', 'asked']\nleader = {");
+    assert!(stacks().contains("asked"));
+
+    checkout.write("idle.go", "package main\nimport \"time\"\nfunc main() {\ntime.Sleep(time.Hour)\n}");
+    let mut go = std::process::Command::new("go");
+    assert!(
+        go.args(["build", "-ldflags=-s -w", "idle.go"])
+            .current_dir(checkout.path(""))
+            .status()
+            .expect("it starts")
+            .success()
+    );
+    checkout.edit(
+        "no-failover.py",
+        "toy.serve()",
+        "import subprocess\nsubprocess.Popen(sys.path[0] + '/idle')\ntoy.serve()",
+    );
+    assert!(stacks().contains("idle.go:4\n"));
+}
+
+#[apply(case)]
 fn corrected_patterns_apply_to_a_copy_of_the_run() {
     let checkout = Checkout::new("reread");
     checkout.run(1, &format!("test --system old-term-line.toml {ONE_NODE}"));

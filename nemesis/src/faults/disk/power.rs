@@ -217,7 +217,9 @@ pub(super) fn lose_power(
     let before = look(&*disk, node, &BTreeMap::new())?;
     let losses = disk.lose_power(mode, unsynced, rng);
     let after = look(&*disk, node, &before)?;
-    cx.proof.note((if losses.is_empty() { DiskJournal } else { DiskLoss }).saw(losses.to_string()).on(node));
+    for (path, loss) in losses.by_path() {
+        cx.proof.note(DiskLoss.saw(loss).of(path).on(node));
+    }
     let changed = changes(&before, &after);
     let seen = if changed.is_empty() {
         format!("{} files, none changed", before.len())
@@ -227,7 +229,8 @@ pub(super) fn lose_power(
     let shown = agrees(&*disk, &losses, &changed.into_keys().collect(), &after);
     cx.proof.require(shown, Mount.saw(seen).on(node));
     if losses.is_empty() {
-        cx.proof.note(DiskJournal.saw("the power loss had the same effect as a kill").on(node));
+        cx.proof
+            .note(DiskJournal.saw("no unsynced data; the power loss had the same effect as a kill").on(node));
     } else {
         cx.active.lost_unsynced.insert(node);
     }
@@ -237,7 +240,7 @@ pub(super) fn lose_power(
     }
     if !losses.by_strict_mode.is_empty() {
         let names = losses.by_strict_mode.join(", ");
-        cx.proof.note(DiskLoss.saw(format!("lost only because of mode=strict: {names}")).on(node));
+        cx.proof.note(DiskJournal.saw(format!("lost only because of mode=strict: {names}")).on(node));
         cx.active.lost_by_strict_mode.insert(node);
     }
     Ok(())

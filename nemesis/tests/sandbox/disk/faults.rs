@@ -256,7 +256,7 @@ fn a_power_loss_discards_data_that_was_never_synced(_: &Sandbox) {
     let (receipt, mut active) = injected(&mut cluster, "power-loss:mode=ext4", &[1, 2]);
     assert_outcome(&receipt, Outcome::Installed, "n1 files through the mount: data/log: ");
     assert_outcome(&receipt, Outcome::Installed, " bytes → absent");
-    assert_outcome(&receipt, Outcome::Installed, "n2 disk journal: data/log: ");
+    assert_outcome(&receipt, Outcome::Installed, "n2 disk journal data/log: ");
     assert_outcome(&receipt, Outcome::Installed, &format!("n2 /proc/{before}/stat: ended"));
     assert_eq!((cluster.log_bytes(1), cluster.log_bytes(2)), (0, 0));
     assert!(cluster.log_bytes(3) > 0, "n3 was no target");
@@ -309,7 +309,7 @@ fn a_torn_write_stops_the_node_during_a_sync(_: &Sandbox) {
         let text = format!("torn-write:mode=ext4:nth=1:survive_percent={survive_percent}:unit=sector");
         let (receipt, mut active) = injected(&mut cluster, &text, &[1]);
         assert_outcome(&receipt, Outcome::Installed, "n1 disk journal: stopped before fsync of log");
-        assert_outcome(&receipt, Outcome::Installed, "n1 disk journal: data/log: 1 unsynced page");
+        assert_outcome(&receipt, Outcome::Installed, "n1 disk journal data/log: 1 unsynced page");
         let bytes = cluster.log_bytes(1);
         assert_eq!(bytes % 16, 0, "records are complete, because sectors contain complete ones: {outcome}");
         healed(&mut cluster, &mut active);

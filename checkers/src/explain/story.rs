@@ -1,0 +1,278 @@
+//! What had happened to the affected nodes before a symptom.
+//!
+//! One run cannot show which fault a failure needs; only further runs without that fault can. So these sentences
+//! state facts, and call nothing the cause.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use evidence::disturbance::Disturbance;
+use evidence::history::trace::{PreVoteAnswer, SnapshotOrigin, TraceEvent};
+use evidence::history::{Event, NodeId, Source, Time};
+use evidence::text::log_lines::{is_logged_error, printable};
+use evidence::text::{count, names, seconds};
+
+use super::AnomalyCase;
+use super::counterexample::describe;
+use crate::finding::{Anomaly, Extent, Harm};
+
+/// The maximum number of faults, files or nodes that are named. The others are counted.
+const NAMED_MAX: usize = 3;
+/// Maximum length of a quoted error, in characters.
+const QUOTE_CHARS: usize = 240;
+/// A refusal leaves nothing behind, so it is told only from this time before the onset.
+const RECENT_NS: Time = 2_000_000_000;
+
+/// An anomaly with its surroundings.
+pub(super) struct NodeStory<'a> {
+    pub(super) case: &'a AnomalyCase<'a>,
+    pub(super) anomaly: &'a Anomaly,
+    pub(super) extent: &'a Extent,
+}
+
+impl NodeStory<'_> {
+    /// Returns the sentences, the most telling first.
+    pub(super) fn sentences(&self) -> Vec<String> {
+        let Some(&node) = self.extent.nodes.first() else { return Vec::new() };
+        let error = self.last_error(node);
+        let mut sentences = Vec::from_iter(self.milestones(node));
+        // The anomaly of a crash already quotes its message.
+        if let Some((at, text)) = error.filter(|_| self.anomaly.kind.harm() != Harm::Crash) {
+            sentences.push(format!(
+                "Last error of {node}, by {}: {}",
+                seconds(at),
+                printable(text, QUOTE_CHARS)
+            ));
+        }
+        if let Some((is_telling, damage)) = self.damage(node, error.map_or("", |(_, text)| text)) {
+            sentences.insert(if is_telling { 0 } else { sentences.len() }, damage);
+        }
+        sentences.extend(self.client_error());
+        sentences.extend(
+            self.extent.nodes.iter().take(NAMED_MAX).skip(1).filter_map(|&other| self.milestones(other)),
+        );
+        sentences
+    }
+
+    /// Lists the faults between the onset and the proof, and then the earlier ones. Those that hit the affected node come first, and
+    /// among them the nearest to the onset.
+    pub(super) fn faults(&self) -> Vec<String> {
+        let Extent { ref nodes, onset_ns, proven_ns } = *self.extent;
+        let near = self.near();
+        let mut faults = Vec::from_iter(
+            self.case.faults.iter().filter(|fault| !fault.is_death() && fault.began <= proven_ns),
+        );
+        faults.sort_by_key(|fault| {
+            let hits = !fault.effect.is_empty() && fault.nodes.iter().any(|node| nodes.contains(node));
+            (!hits, fault.ended.filter(|ended| *ended < near).unwrap_or(fault.began).abs_diff(near))
+        });
+        let (during, before): (Vec<_>, _) =
+            faults.into_iter().partition(|fault| fault.touches(onset_ns, proven_ns));
+        let drifts =
+            during.iter().any(|fault| !fault.effect.skewed.is_empty() && fault.effect.impaired.is_empty());
+        let mut sentences = Vec::new();
+        for (label, faults) in [("In force", during), ("Earlier", before)] {
+            let phrases = faults.into_iter().map(|fault| self.fault(fault));
+            sentences.extend(list(phrases.collect()).map(|list| format!("{label}: {list}.")));
+        }
+        if drifts && self.case.evidence.expectations.relies_on_clocks {
+            sentences.push(
+                "The system relies on a limited drift of its clocks, which these faults have not kept."
+                    .to_owned(),
+            );
+        }
+        sentences
+    }
+
+    /// The onset, or the time of the proof if the onset is unknown.
+    fn near(&self) -> Time {
+        if self.extent.onset_ns == 0 { self.extent.proven_ns } else { self.extent.onset_ns }
+    }
+
+    fn fault(&self, fault: &Disturbance) -> String {
+        let has_led = self
+            .case
+            .leaders_between(fault.began, fault.began)
+            .iter()
+            .any(|leader| fault.nodes == [leader.node]);
+        let role = if has_led { "the leader " } else { "" };
+        let end = fault
+            .ended
+            .filter(|ended| *ended < self.extent.proven_ns)
+            .map(|ended| format!(" to {}", seconds(ended)));
+        format!(
+            "{} of {role}{} from {}{}",
+            fault.fault,
+            names(&fault.nodes),
+            seconds(fault.began),
+            end.unwrap_or_default()
+        )
+    }
+
+    /// Describes the last power loss that damaged a file which the node's error names, or else the last one that damaged any.
+    /// Also returns whether it is telling: most power losses damage a file that the node can do without.
+    fn damage(&self, node: NodeId, error: &str) -> Option<(bool, String)> {
+        let mut losses = Vec::new();
+        for (_, event) in self.case.evidence.history.incidents() {
+            let Event::Fault { began, fault, receipt, effect, .. } = event else { continue };
+            if *began > self.extent.proven_ns {
+                continue;
+            }
+            if effect.wiped.contains(&node) {
+                losses.clear();
+            }
+            let files = receipt
+                .evidence
+                .iter()
+                .filter(|seen| seen.source == Source::DiskLoss && seen.node == Some(node));
+            losses.extend(files.map(|file| (mentions(error, &file.subject), *began, fault, file)));
+        }
+        losses.sort_by_key(|&(mentions, began, ..)| Reverse((mentions, began)));
+        let &(mentions, began, fault, _) = losses.first()?;
+        let what = if mentions > 0 {
+            format!("a file that the error of {node} mentions")
+        } else {
+            format!("files of {node}")
+        };
+        let same = losses.iter().filter(|loss| loss.1 == began);
+        let files = list(same.map(|(.., file)| format!("{} ({})", file.subject, file.seen)).collect())?;
+        let mut answered =
+            self.case.evidence.history.operations().iter().filter(|operation| operation.reply().is_some());
+        let has_served_since = answered.any(|operation| {
+            operation.node == Some(node) && (began..self.extent.onset_ns).contains(&operation.invoked_at)
+        });
+        Some((
+            mentions > 0 || !has_served_since,
+            format!("The {fault} at {} damaged {what}: {}.", seconds(began), files.trim()),
+        ))
+    }
+
+    /// Lists the last event of each kind that changes what a node can do, the latest first.
+    fn milestones(&self, node: NodeId) -> Option<String> {
+        let evidence = self.case.evidence;
+        let mut kinds = BTreeMap::new();
+        let (mut has_started, mut members) = (false, None);
+        for (place, event) in
+            evidence.events().filter(|(place, _)| evidence.time(*place) <= self.extent.proven_ns)
+        {
+            let (by, mut is_installed) = (place.node(), false);
+            let is_old = evidence.time(place) < self.near().saturating_sub(RECENT_NS);
+            let text = match *event {
+                TraceEvent::VoteRefused { .. } | TraceEvent::PreVoteAnswer { .. } if is_old => continue,
+                TraceEvent::VoteRefused { candidate } if candidate == node => {
+                    format!("is refused a vote by {by}")
+                }
+                TraceEvent::PreVoteAnswer { candidate, answer, .. }
+                    if candidate == node && answer != PreVoteAnswer::Granted =>
+                {
+                    format!("is refused a PreVote by {by}")
+                }
+                TraceEvent::SnapshotSent { to, .. } if to == node => format!("is sent a snapshot by {by}"),
+                _ if by != node => continue,
+                TraceEvent::Boot { .. } if std::mem::replace(&mut has_started, true) => "restarts".to_owned(),
+                TraceEvent::Snapshot { index, origin, .. } => {
+                    is_installed = origin == SnapshotOrigin::Installed;
+                    // A log may not show the index.
+                    let end = if index == 0 { String::new() } else { format!(" up to {index}") };
+                    format!("{} a snapshot{end}", if is_installed { "installs" } else { "takes" })
+                }
+                TraceEvent::PreVoteAnswer { candidate, answer, .. } if answer != PreVoteAnswer::Granted => {
+                    format!("refuses a PreVote to {candidate}")
+                }
+                TraceEvent::VoteRefused { .. } | TraceEvent::Truncate { .. } | TraceEvent::Reset => {
+                    describe(evidence, event)
+                }
+                // Each boot repeats the configuration, and the first one builds it.
+                TraceEvent::Members { .. } | TraceEvent::Voters { .. }
+                    if members.replace(event) != Some(event)
+                        && self.may_change_members(evidence.time(place)) =>
+                {
+                    describe(evidence, event)
+                }
+                _ => continue,
+            };
+            kinds
+                .entry((event.name(), by == node, is_installed))
+                .or_insert_with(Vec::new)
+                .push((evidence.time(place), text));
+        }
+        let mut last = Vec::from_iter(kinds.values().filter_map(|all| Some((all.iter().max()?, all.len()))));
+        last.sort();
+        let phrases = last.into_iter().rev().map(|((at, text), times)| match times {
+            1 => format!("{text} at {}", seconds(*at)),
+            _ => format!("{text} at {} (the last of {times})", seconds(*at)),
+        });
+        phrases.reduce(|all, next| format!("{all}; {next}")).map(|all| format!("{node} {all}."))
+    }
+
+    fn may_change_members(&self, at: Time) -> bool {
+        self.case.faults.iter().any(|fault| fault.began <= at && !fault.effect.removed.is_empty())
+    }
+
+    /// Returns the fatal message or the last error of the process that the node had when the anomaly was proven.
+    fn last_error(&self, node: NodeId) -> Option<(Time, &str)> {
+        let evidence = self.case.evidence;
+        let proven = self.extent.proven_ns;
+        let boots = evidence
+            .of_node(node)
+            .filter(|(_, event)| matches!(event, TraceEvent::Boot { .. }))
+            .map(|(at, _)| at);
+        // A process may have died before it traced its boot.
+        let kills = self
+            .case
+            .faults
+            .iter()
+            .filter(|fault| !fault.is_death() && fault.effect.down.contains(&node))
+            .map(|fault| fault.began);
+        let started = boots.chain(kills).filter(|at| *at <= proven).max().unwrap_or(0);
+        let errors = evidence.history.incidents().iter().filter_map(|(_, event)| match event {
+            Event::NodeError { time, node: of, panic, text }
+                if *of == node && (*panic || is_logged_error(text)) =>
+            {
+                Some((*time, &**text))
+            }
+            Event::Death { time, node: of, cause, .. } if *of == node && !cause.is_empty() => {
+                Some((*time, &**cause))
+            }
+            _ => None,
+        });
+        errors.rev().find(|(at, _)| (started..=proven).contains(at))
+    }
+
+    /// Quotes the most frequent error of the clients during a stall. The errors of a node under a fault say nothing.
+    fn client_error(&self) -> Option<String> {
+        let stall = self.anomaly.stall?;
+        let mut errors = BTreeMap::<&str, usize>::new();
+        for operation in self.case.evidence.history.operations() {
+            if let (Some(reason), Some(node), Some(at)) =
+                (operation.reason(), operation.node, operation.completed_at)
+                && self.extent.nodes.contains(&node)
+                && (stall.from..=stall.until).contains(&at)
+                && !self.case.is_under_fault(node, operation.invoked_at)
+            {
+                *errors.entry(&reason.text).or_default() += 1;
+            }
+        }
+        let (reason, times) = errors.into_iter().max_by_key(|&(_, times)| times)?;
+        Some(format!(
+            "Most frequent error of the clients, {}: {}",
+            count(times, "time"),
+            printable(reason, QUOTE_CHARS)
+        ))
+    }
+}
+
+/// Returns how many of the last parts of a path are words of a node's message. A node may know its files by other directories
+/// than the disk does, and the files of several directories may have the same name.
+fn mentions(text: &str, path: &str) -> usize {
+    let words = text
+        .split(|c: char| !c.is_alphanumeric() && !"-_.".contains(c))
+        .map(|word| word.trim_end_matches('.'));
+    path.rsplit('/').take_while(|part| !part.is_empty() && words.clone().any(|word| word == *part)).count()
+}
+
+fn list(mut items: Vec<String>) -> Option<String> {
+    let more = items.split_off(items.len().min(NAMED_MAX)).len();
+    items.extend((more > 0).then(|| format!("and {more} more")));
+    (!items.is_empty()).then(|| items.join("; "))
+}
