@@ -186,7 +186,9 @@ fn last_reports(evidence: &Evidence, mut anomalies: Anomalies<'_>) -> Finding {
             format!("no status of {nodes} shows index {target}; see steps.log, or increase --recovery-limit"),
         );
     }
-    if anomalies.found == 0 && reports().all(|(_, (index, _))| index == target) {
+    // Any cluster can show that the patterns work. The last one may have been restored just before the clients ended.
+    let mut indexes = evidence.progress().filter_map(|(_, progress)| progress.reached());
+    if anomalies.found == 0 && indexes.all(|index| index == target) {
         return Finding::unknown(
             UnknownReason::MissingEvidence,
             format!("not checked: `actions.status` always reported index {target}; check its patterns"),
