@@ -209,18 +209,10 @@ fn a_night_installs_partitions_kills_and_clock_skew_and_reports_them() {
 /// Runs a scenario whose first `fault` affects the leader, and follows the old leader and its successor through the record.
 fn old_leader_returns(scenario: &str, fault: &str) -> Record {
     let scratch = Scratch::new(scenario);
-    // If all its clients are waiting when the leader is cut off, it gets no uncommitted entry. Like a series, try another seed.
-    let missed_aim = json!([{ "checker": "bounds", "identity": "", "kind": "missed-aim" }]);
-    let run = |seed| {
-        object(
-            &start(scratch.path(), &["test", "--scenario", scenario, "--seed", seed])
-                .wait_with_output()
-                .expect("it is our child"),
-        )
-    };
-    let mut results = ["3", "4", "5", "6", "7"].into_iter().map(run);
-    let result = results.find(|result| result["problems"] != missed_aim).expect("a run reaches its aim");
-    assert_eq!(result["verdict"], "valid", "{result}");
+    // An isolated leader blocks each client at its next request, and gets an uncommitted entry only if one of these is a write.
+    // So it has 20 clients that may write. Each sends one request per second, and so is idle even on a slow machine.
+    let args = ["test", "--scenario", scenario, "--seed", "3", "--concurrency", "200", "--rate", "200"];
+    let result = result(start(scratch.path(), &args), 0);
     let record = Record::read(run_of(&result));
     let injections = record.injections();
     let Injection { nodes, period, .. } = injections.iter().find(|known| known.fault == fault).expect(fault);
