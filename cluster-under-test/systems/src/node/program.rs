@@ -1,14 +1,21 @@
 //! The program of a system under test: its path, its version, and a check that the file has not changed.
 
 use std::collections::BTreeMap;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::error::{Error, Result};
+
+/// The cache keeps the hashes of files from this size on. Every run checks its programs, and a large server takes seconds.
+const CACHED_BYTES_MIN: u64 = 1 << 20;
+/// Two changes of a file within this time may get the same timestamp.
+const TIMESTAMP_RESOLUTION: Duration = Duration::from_secs(2);
 
 /// The program that the nodes run, as the plan of the run specifies it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,10 +84,35 @@ impl Program {
 ///
 /// Fails if the file cannot be read.
 pub fn sha256(path: &Path) -> Result<String> {
-    let failed = |error| Error::file("read", path, &error);
+    let hashes = crate::file::cache().ok().map(|cache| cache.join("hashes"));
+    cached_sha256(path, hashes.as_deref()).map_err(|error| Error::file("read", path, &error))
+}
+
+/// Like the index of Git, the directory `hashes` vouches for a file as long as it has the same inode and ctime. Unlike the time
+/// of modification, no program can set these.
+fn cached_sha256(path: &Path, hashes: Option<&Path>) -> io::Result<String> {
+    let mut file = File::open(path)?;
+    let status = file.metadata()?;
+    let ctime = Duration::new(status.ctime().unsigned_abs(), status.ctime_nsec() as u32);
+    let is_settled = SystemTime::UNIX_EPOCH.elapsed().is_ok_and(|now| now > ctime + TIMESTAMP_RESOLUTION);
+    let hashes = hashes.filter(|_| is_settled && status.len() >= CACHED_BYTES_MIN);
+    let name = format!("{}-{}", status.dev(), status.ino());
+    let stamp = format!("{} {} ", ctime.as_nanos(), status.len());
+    if let Some(hashes) = hashes
+        && let Ok(entry) = fs::read_to_string(hashes.join(&name))
+        && let Some(hash) = entry.strip_prefix(&stamp)
+    {
+        return Ok(hash.to_owned());
+    }
     let mut hasher = Sha256::new();
-    io::copy(&mut File::open(path).map_err(failed)?, &mut hasher).map_err(failed)?;
-    Ok(format!("{:x}", hasher.finalize()))
+    io::copy(&mut file, &mut hasher)?;
+    let hash = format!("{:x}", hasher.finalize());
+    if let Some(hashes) = hashes
+        && fs::create_dir_all(hashes).is_ok()
+    {
+        let _costs_only_time = crate::file::replace(&hashes.join(name), (stamp + &hash).as_bytes());
+    }
+    Ok(hash)
 }
 
 /// Returns the SHA-256 of a byte slice, in hexadecimal digits.
@@ -91,6 +123,23 @@ pub fn sha256_of(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cached_hash_ends_with_a_change_that_keeps_the_size_and_the_time_of_modification() {
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let path = scratch.path().join("program");
+        let hashes = scratch.path().join("hashes");
+        for byte in [1, 2] {
+            let bytes = vec![byte; CACHED_BYTES_MIN as usize];
+            fs::write(&path, &bytes).expect("a temporary file");
+            File::open(&path).and_then(|file| file.set_modified(SystemTime::UNIX_EPOCH)).expect("it is ours");
+            std::thread::sleep(TIMESTAMP_RESOLUTION);
+            for _ in 0..2 {
+                assert_eq!(cached_sha256(&path, Some(&hashes)).expect("it exists"), sha256_of(&bytes));
+                assert_eq!(fs::read_dir(&hashes).expect("the hash was cached").count(), 1);
+            }
+        }
+    }
 
     #[test]
     fn a_changed_program_is_detected() {
