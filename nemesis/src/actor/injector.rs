@@ -37,6 +37,10 @@ pub trait Injector: Sized {
     fn has_lost_a_node(&mut self) -> bool {
         false
     }
+    /// See [`Cluster::may_spin`](crate::cluster::Cluster::may_spin).
+    fn may_spin(&mut self, _node: NodeId) -> bool {
+        false
+    }
 
     /// Starts an injection.
     fn inject(&mut self, fault: &'static Fault, injection: InjectionParams<'_>, rng: Rng) -> TaskState<Self>;

@@ -34,7 +34,7 @@ pub use record::FaultRecord;
 use crate::cluster::Cluster;
 use crate::faults::FaultError;
 use crate::script::{Condition, Schedule, Script, Step};
-use crate::target::TargetError;
+use crate::target::{Target, TargetError};
 use failover::FailoverWatch;
 use injections::Injections;
 use task::TaskRunner;
@@ -84,6 +84,8 @@ enum Halt {
     Stopped,
     #[error("the cluster did not get ready for the next step")]
     NotReady,
+    #[error("a node computed without a pause for the recovery limit, and a kill would have hidden a spin")]
+    MaySpin,
     #[error("the run had already taken twice its time limit")]
     Late,
     #[error(transparent)]
@@ -204,6 +206,9 @@ impl<'a, I: Injector> Nemesis<'a, I> {
                     self.wait_for(limit_ms, &|faults| {
                         faults.nodes_of(&injection.target) != Err(TargetError::NoLeader)
                     })?;
+                    if injection.fault.takes_down {
+                        self.await_end_of_computation(&injection.target)?;
+                    }
                     before = self.faults.injector.counts();
                     before_faults = before_earlier_faults.or_else(|| Some(before.clone()));
                     self.faults.inject(injection)?;
@@ -227,6 +232,18 @@ impl<'a, I: Injector> Nemesis<'a, I> {
             }
         }
         self.heal(&BTreeSet::new())
+    }
+
+    /// Waits while a node of this target may spin, because a kill would repair it. If it goes on for the recovery limit, the
+    /// schedule ends. The run then shows whether the node still computes without faults and without clients.
+    fn await_end_of_computation(&mut self, target: &Target) -> Result<(), Halt> {
+        let began = self.pace.now();
+        let has_ended = self.wait_for(self.execution.recovery_ms, &|faults| {
+            let nodes = faults.nodes_of(target).unwrap_or_default();
+            !nodes.into_iter().any(|node| faults.injector.may_spin(node))
+        })?;
+        self.watch.waited += self.pace.now() - began;
+        if has_ended { Ok(()) } else { Err(Halt::MaySpin) }
     }
 
     fn heal(&mut self, numbers: &BTreeSet<usize>) -> Result<(), Halt> {

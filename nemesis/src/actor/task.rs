@@ -120,6 +120,10 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
         self.cluster().has_lost_a_node()
     }
 
+    fn may_spin(&mut self, node: NodeId) -> bool {
+        self.cluster().may_spin(node)
+    }
+
     fn between_scripts(&mut self) {
         self.cluster().between_scripts();
     }

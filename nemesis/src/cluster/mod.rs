@@ -274,6 +274,10 @@ pub trait Cluster {
     fn has_lost_a_node(&self) -> bool {
         false
     }
+    /// Whether a node has computed without a pause for so long that it may be in an endless loop.
+    fn may_spin(&self, _node: NodeId) -> bool {
+        false
+    }
     /// The current time, for the measurement of time limits. In tests, this time advances only in [`Cluster::wait`].
     fn now(&self) -> Duration {
         static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);

@@ -100,6 +100,8 @@ struct NodeStates {
     restarts: BTreeMap<NodeId, Instant>,
     /// The nodes that have ended by themselves, and that no service manager restarts.
     exited: BTreeSet<NodeId>,
+    /// In real time, the processor time for which each node has been seen busy and silent.
+    computed: BTreeMap<NodeId, Duration>,
     /// Why the system cannot be stepped, until the history contains it.
     obstacle_to_stepping: Option<String>,
     /// The nodes that have ended after SIGTERM, each with its exit status.
@@ -311,6 +313,10 @@ impl nemesis::cluster::Cluster for RunningCluster {
 
     fn has_lost_a_node(&self) -> bool {
         !self.exited().is_empty()
+    }
+
+    fn may_spin(&self, node: NodeId) -> bool {
+        self.computed_without_pause(node) >= spins::LONG_COMPUTATION
     }
 
     fn between_scripts(&mut self) {

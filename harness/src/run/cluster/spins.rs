@@ -4,6 +4,8 @@
 //! answers a client for the recovery limit, while no fault is in force. The limit must also have passed in the processor time of
 //! the node. So a slow machine cannot cause a spin, and the load that a spin causes cannot excuse it.
 //!
+//! A kill would end a spin before that limit. So the nemesis does not take a node down during a [`LONG_COMPUTATION`].
+//!
 //! Some servers poll by design. They show that from their boot on: in real time, they are not watched, and they cannot be stepped.
 
 use std::collections::BTreeMap;
@@ -28,6 +30,9 @@ const PERIOD: Duration = Duration::from_millis(250);
 const SHORT_PERIOD: Duration = Duration::from_millis(10);
 /// A node that is busy at this number of looks after the boot may poll by design.
 const FIRST_LOOKS: usize = 20;
+/// After this processor time without a pause, a node may spin. A lower limit would also put off the kills that are meant to
+/// interrupt a boot or a snapshot.
+pub(super) const LONG_COMPUTATION: Duration = Duration::from_secs(1);
 
 /// Watches the nodes of a run, and ends the run if one spins.
 pub(in crate::run) struct SpinWatch {
@@ -45,7 +50,9 @@ struct Watcher {
 #[derive(Default)]
 struct Watched {
     answers: u64,
-    /// The time and the processor time of the first look since which the node has been busy and silent.
+    /// The processor time at the last look, if the node was busy and silent.
+    cpu: Option<Duration>,
+    /// The time and the processor time of the first look since which the node has been busy and silent, without a fault.
     busy_since: Option<(Time, Duration)>,
 }
 
@@ -96,8 +103,15 @@ impl Watcher {
         for (&node, watched) in &mut self.nodes {
             let answers = counts.get("answers", Some(node));
             let is_silent = std::mem::replace(&mut watched.answers, answers) == answers;
-            let Some(cpu) = (is_silent && !has_fault).then(|| self.cluster.cpu_if_busy(node)).flatten()
-            else {
+            let cpu = is_silent.then(|| self.cluster.cpu_if_busy(node)).flatten();
+            match (std::mem::replace(&mut watched.cpu, cpu), cpu) {
+                // A traced node also looks busy while it is paused, but its processor time stands still.
+                (Some(before), Some(now)) if now > before => {
+                    *self.cluster.states().computed.entry(node).or_default() += now - before;
+                }
+                _ => drop(self.cluster.states().computed.remove(&node)),
+            }
+            let Some(cpu) = cpu.filter(|_| !has_fault) else {
                 watched.busy_since = None;
                 continue;
             };
@@ -135,6 +149,15 @@ impl RunningCluster {
         // A thread that waits for its tracer is in the middle of a system call.
         threads.find(|thread| matches!(thread.state, 'R' | 't'))?;
         Some(pids.iter().filter_map(|&pid| Some(proc::stat(pid).ok()??.cpu())).sum())
+    }
+
+    /// The processor time that a node has used since its last pause. The stepper sees every pause. In real time, the looks
+    /// can miss all pauses of a node that has many requests, so an answer counts as one.
+    pub(super) fn computed_without_pause(&self, node: NodeId) -> Duration {
+        if self.shared.plan.stepped {
+            return self.clock(node).busy();
+        }
+        self.states().computed.get(&node).copied().unwrap_or_default()
     }
 
     fn do_all_sleep(&self) -> bool {

@@ -97,6 +97,41 @@ fn a_spin_that_the_budget_cuts_short_is_not_green_and_keeps_its_record() {
     assert!(text.contains("possible spin") && text.contains("examples/crashes"), "{text}");
 }
 
+/// Like [`at_start`] for the second start, which these steps and a second kill follow.
+fn killed_again(name: &str, line: &str, steps: &str) -> Checkout {
+    let checkout = at_start(name, 2, line);
+    checkout.edit("one-kill.toml", "heal\n", &format!("heal\n{steps}\nkill n1\nheal\n"));
+    checkout
+}
+
+#[apply(case)]
+fn a_kill_waits_for_the_end_of_a_long_computation() {
+    let line = "any(iter(lambda: time.process_time() > 3, None)); log('computed')";
+    // A millisecond passes for each half of a processor second.
+    let checkout = killed_again("computation-and-kill", line, "wait 2ms");
+    checkout.run(0, &format!("{RESTART} --mode stepped"));
+    assert!(checkout.read("results/latest/nodes/n1/stderr.log").contains("computed"));
+    assert!(
+        checkout.read("results/latest/nodes/n1/stdout.log").contains("term 6"),
+        "it has started three times"
+    );
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn a_kill_hides_no_spin() {
+    for (line, steps, options) in [
+        ("spin()", "wait 0.5s", "--mode stepped --recovery-limit 2"),
+        ("threading.Timer(0.2, spin).start()", "wait 0.5s", "--mode stepped --recovery-limit 2"),
+        // While another fault is in force, the limit of a spin does not run.
+        ("spin()", "clock-rate n1\nwait 15s", "--speed 1 --recovery-limit 5"),
+    ] {
+        let checkout = killed_again("spin-and-kill", line, steps);
+        checkout.run(1, &format!("{RESTART} {options}"));
+        assert_eq!(crashes(&checkout), ["node-spins"], "{line} with {options}");
+    }
+}
+
 #[apply(case)]
 #[ignore = "second tier"]
 fn a_long_computation_is_no_spin() {
