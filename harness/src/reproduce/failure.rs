@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use checkers::finding::AnomalyKind;
 use checkers::history::{Event, FaultPhase, NodeId, Outcome, Time};
 use checkers::text::joined;
 use checkers::timeline::leadership_intervals;
@@ -20,7 +21,7 @@ use crate::error::Result;
 use crate::plan::Plan;
 use crate::results::evidence::read_evidence;
 use crate::results::run_dir::RunDir;
-use crate::results::signature::{Problem, Signature, failures, story};
+use crate::results::signature::{Problem, ProblemKind, Signature, failures, story};
 
 /// How often a replay in real time has the script that failed. A script hits its window only now and then.
 const REPETITIONS: usize = 8;
@@ -53,7 +54,7 @@ pub(crate) struct Failure {
     pub seed: u64,
     /// The number of the last injection of `plan` before it.
     pub injection: Option<usize>,
-    /// Whether its run has ended at a wrong read. Only later reads would have shown whether the value was stale or lost.
+    /// Whether its run has ended at a wrong read. Its repetitions then do so too, which saves time.
     pub ends_early: bool,
     /// The plan that is most likely to show it again, and that of its run.
     pub plan: StoredPlan,
@@ -147,30 +148,40 @@ impl Failure {
     }
 
     fn has(&self, symptom: &Problem) -> bool {
-        self.symptoms().any(|own| own == symptom)
+        *self.lead() == symptom.undecided()
+            || self.symptoms().any(|own| own == symptom || own.undecided() == *symptom)
     }
 
     /// Whether another run has this very failure: its leading symptom, and not as the consequence of something else.
     pub(crate) fn is_repeated_by(&self, other: &Self) -> bool {
-        let is_wrong_read = |symptom: &Problem| symptom.checker == LINEARIZABLE.name;
-        (self.has(other.lead()) && other.has(self.lead())) || (self.ends_early && is_wrong_read(other.lead()))
+        self.has(other.lead()) && other.has(self.lead())
     }
 
     /// Whether the symptoms of two failures can come from one bug. Which of them shows first differs between runs. But two
     /// crashes with different messages are not alike just because the same outage follows both.
     pub(crate) fn resembles(&self, other: &Self) -> bool {
+        let is_telling =
+            |symptom: &Problem| symptom.kind != ProblemKind::Violation(AnomalyKind::StaleReadOrLostWrite);
         let are_anonymous = self.lead().identity.is_empty() && other.lead().identity.is_empty();
         self.has(other.lead())
             || other.has(self.lead())
-            || self.is_repeated_by(other)
-            || (are_anonymous && other.symptoms().any(|symptom| self.has(symptom)))
+            || (are_anonymous && self.followed.intersection(&other.followed).any(is_telling))
+    }
+
+    /// The faults without which it has vanished.
+    pub(crate) fn needed(&self) -> FaultNames {
+        self.shrunk.as_ref().map(|shrunk| &self.faults - &shrunk.untested).unwrap_or_default()
+    }
+
+    /// Orders failures by how little is known about their cause. It is 0 if all faults are tested.
+    pub(crate) fn uncertainty(&self) -> usize {
+        self.shrunk.as_ref().map_or(usize::MAX, |shrunk| shrunk.untested.len())
     }
 
     /// Says what is known about its faults. Only one without which the failure has vanished is called its cause.
     pub(crate) fn cause(&self) -> String {
-        let untested = self.shrunk.as_ref().map_or(&self.faults, |shrunk| &shrunk.untested);
-        let needed = joined(&Vec::from_iter(self.faults.difference(untested)), " and ");
-        let untested = joined(&Vec::from_iter(untested), ", ");
+        let needed = joined(&Vec::from_iter(self.needed()), " and ");
+        let untested = joined(&Vec::from_iter(&self.faults - &self.needed()), ", ");
         match (needed.is_empty(), untested.is_empty()) {
             (true, true) => "needs no fault".to_owned(),
             (false, true) => format!("needs {needed}"),

@@ -149,7 +149,11 @@ impl FailureRecord {
         self.decision = Some(Decision {
             status,
             reason: reason.to_owned(),
-            symptoms: failure.symptoms().take(leading).map(Problem::key).collect(),
+            symptoms: failure
+                .symptoms()
+                .take(leading)
+                .flat_map(|own| [own.key(), own.undecided().key()])
+                .collect(),
             faults: failure.faults.clone(),
             cases: nights.cases.clone(),
             replays: failure.rate,

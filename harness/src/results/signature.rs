@@ -201,6 +201,18 @@ impl Problem {
         format!("{}: {kind}{separator}{}", self.checker, self.identity)
     }
 
+    /// What a run reports in its place if no later read shows whether an old value was stale or the newer one lost.
+    pub(crate) fn undecided(&self) -> Self {
+        match self.kind {
+            ProblemKind::Violation(AnomalyKind::StaleRead | AnomalyKind::LostWrite)
+                if self.checker == checkers::LINEARIZABLE.name =>
+            {
+                Self { kind: ProblemKind::Violation(AnomalyKind::StaleReadOrLostWrite), ..self.clone() }
+            }
+            _ => self.clone(),
+        }
+    }
+
     /// Whether it breaks an `assert` of a scenario, and no rule that holds in every run.
     pub(crate) fn is_assertion(&self) -> bool {
         self.checker == "bounds"

@@ -277,7 +277,7 @@ fn entry_item(summary: &SeriesSummary, entry: &Entry, directory: &Path, results:
     let example = quoted(directory.join(examples::path(name)));
     let mut lines = entry.lines(summary);
     if entry.state.is_red() {
-        let is_tested = entry.record.failure.shrunk.as_ref().is_some_and(|shrunk| shrunk.untested.is_empty());
+        let is_tested = entry.record.failure.uncertainty() == 0;
         let (purpose, command) = if is_tested { ("a fix", "replay") } else { ("its cause", "shrink") };
         lines.push(format!("$ harness {command} {example}  # tests {purpose}"));
     }

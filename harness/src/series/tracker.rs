@@ -182,10 +182,7 @@ impl Tracker {
         // The best understood occurrences found the new entries, and the others join them.
         let mut order = Vec::from_iter(self.occurrences.iter().enumerate());
         order.sort_by_key(|(_, Occurrence { failure, source, .. })| {
-            (
-                failure.shrunk.as_ref().map_or(usize::MAX, |_| failure.faults.len()),
-                !matches!(source, Source::Replay(_)),
-            )
+            (failure.uncertainty(), failure.needed().len(), !matches!(source, Source::Replay(_)))
         });
         for (position, occurrence) in order {
             let fits =
@@ -325,21 +322,20 @@ impl Entry {
         if !is_alike || !self.state.is_red() || is_passing {
             return None;
         }
-        match (&own.shrunk, &other.shrunk) {
-            (Some(_), _) if has_all(&other.faults, &own.faults) => Some(Fit::SameFaults),
-            (Some(_), _) => has_all(&other.preceding, &own.faults).then_some(Fit::Similar),
-            (None, Some(_)) => has_all(&own.preceding, &other.faults).then_some(Fit::Similar),
-            (None, None) => Some(Fit::Similar),
-        }
+        // Each must have had the faults that the other one needs.
+        let is_possible = has_all(&other.preceding, &own.needed())
+            && (own.uncertainty() == 0 || has_all(&own.preceding, &other.needed()));
+        is_possible.then(|| if has_all(&other.faults, &own.faults) { Fit::SameFaults } else { Fit::Similar })
     }
 
     fn join(&mut self, position: usize, occurrence: &Occurrence, date: &str) {
         let Occurrence { failure: other, case, source, .. } = occurrence;
         let FailureRecord { failure, nights, .. } = &mut self.record;
         // An old failure takes the scenario of an occurrence that is better understood.
-        let untested =
-            |failure: &Failure| failure.shrunk.as_ref().map_or(usize::MAX, |shrunk| shrunk.untested.len());
-        if self.state.is_red() && untested(other) < untested(failure) {
+        if self.state.is_red()
+            && other.uncertainty() < failure.uncertainty()
+            && has_all(&failure.preceding, &other.faults)
+        {
             let old = std::mem::replace(failure, other.clone());
             failure.add_symptoms(&old);
             (failure.name, failure.recorded) = (old.name, old.recorded);

@@ -35,7 +35,7 @@ use crate::results::signature::system_of;
 use crate::run::child::{Runner, is_interrupted};
 use crate::spec::ClusterSpec;
 
-/// The number of occurrences of one entry that a series tries to shrink, as long as none of them recurs.
+/// The number of occurrences of one entry that a series tries to shrink, while its cause is unclear.
 const SHRINKS_MAX: usize = 3;
 /// The number of runs without an accepted fault that must pass: one with the recorded randomness, and one with new.
 const ATTRIBUTION_RUNS: u32 = 2;
@@ -276,26 +276,21 @@ impl<'a> Triage<'a> {
             .filter(|entry| entry.state.is_red() && !self.shrink_time.is_zero() && !is_interrupted())
         {
             let own = &entry.record.failure;
-            let members = entry.members.iter().map(|&member| &tracker.occurrences[member]);
+            let mut members =
+                Vec::from_iter(entry.members.iter().map(|&member| &tracker.occurrences[member]));
+            // The replay of a partly shrunk failure continues where an earlier night has run out of time.
+            members.sort_by_key(|member| member.failure.preceding.len());
+            let members = members.into_iter();
             let tried = members.clone().filter(|member| shrunk.contains(&member.failure.name)).count();
             for occurrence in members.filter(|member| member.failure.shrunk.is_none() && tried < SHRINKS_MAX)
             {
                 let Failure { name, faults, .. } = &occurrence.failure;
-                let is_unclear = match &own.shrunk {
-                    None => true,
-                    // An earlier night has run out of time.
-                    Some(known) if entry.is_replayed_by(occurrence) => {
-                        tried == 0 && !known.untested.is_empty() && faults.is_subset(&own.faults)
-                    }
-                    // None of the needed faults was recent, so this may be a second bug.
-                    Some(_) => {
-                        !own.faults.is_empty()
-                            && !own
-                                .faults
-                                .iter()
-                                .any(|needed| faults.iter().any(|fault| includes(fault, needed)))
-                    }
-                };
+                // If none of the needed faults was recent, this may be a second bug.
+                let is_recent = |needed: &String| faults.iter().any(|fault| includes(fault, needed));
+                let is_explained = own.faults.is_empty()
+                    || own.faults.iter().any(is_recent)
+                    || entry.is_replayed_by(occurrence);
+                let is_unclear = own.uncertainty() > 0 || !is_explained;
                 if is_unclear && attributed.get(name) != Some(&false) && shrunk.insert(name.clone()) {
                     let accepted = entries.iter().filter_map(|entry| entry.acceptance_for(occurrence));
                     return Some((

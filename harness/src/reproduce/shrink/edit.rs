@@ -62,10 +62,9 @@ impl Candidate {
                 format!("without the scripts {} to {} of {}", part.start + 1, part.end, scripts.len());
             add(about, None, &|own| drop(own.schedule.0.drain(part.clone())));
         }
-        for name in &self.faults() {
-            add(format!("without {name}"), Some(name), &|own| {
-                remove_faults(&mut own.schedule, &|other| other == name)
-            });
+        // A cluster of 4 nodes tolerates no more crashes than one of 3. Parameters, such as quorums, may be meant for the size.
+        if !self.options.iter().any(|option| option.starts_with("param")) {
+            add("on 3 nodes".to_owned(), None, &|own| own.nodes = own.nodes.min(3));
         }
         for name in &self.faults() {
             if let Some(simpler) = simpler_fault(name) {
@@ -74,9 +73,10 @@ impl Candidate {
                 });
             }
         }
-        // A cluster of 4 nodes tolerates no more crashes than one of 3. Parameters, such as quorums, may be meant for the size.
-        if !self.options.iter().any(|option| option.starts_with("param")) {
-            add("on 3 nodes".to_owned(), None, &|own| own.nodes = own.nodes.min(3));
+        for name in &self.faults() {
+            add(format!("without {name}"), Some(name), &|own| {
+                remove_faults(&mut own.schedule, &|other| other == name)
+            });
         }
         let mut different = scripts.clone();
         different.dedup();

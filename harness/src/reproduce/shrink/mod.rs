@@ -115,8 +115,6 @@ impl Shrinking<'_> {
         if shrinker.state.accepted.is_empty() {
             return Ok(None);
         }
-        // The last quarter of the time is for measuring.
-        shrinker.deadline = began + self.budget * 3 / 4;
         let is_minimal = shrinker.search()?;
         shrinker.deadline = began + self.budget;
         let measured = shrinker.measure()?;
@@ -299,6 +297,9 @@ impl Shrinker<'_> {
                     && self.plan(&edit.candidate).is_ok()
             };
             let Some(edit) = smallest.edits().into_iter().find(is_open) else { return Ok(true) };
+            // Once the cause is known, the last quarter of the time is for measuring.
+            let share = if needed == smallest.faults() { 0.75 } else { 1.0 };
+            self.deadline = self.began + self.task.budget.mul_f64(share);
             // One hit shows that a fault is not needed. Any other edit is worth it only if the failure keeps its rate.
             let (hits, tries) = match (&edit.removes, first.hits.clamp(1, 2)) {
                 (Some(_), _) => (1, self.runs_for_cause()),
@@ -409,8 +410,12 @@ impl Shrinker<'_> {
     }
 
     fn finish(self, measured: Option<Trial>, is_minimal: bool) -> Result<Option<Smallest>> {
-        let Trial { edit: Edit { candidate, .. }, failed, .. } = self.smallest().clone();
-        let rate = measured.as_ref().map(|trial| trial.rate).unwrap_or_default();
+        let Trial { edit: Edit { candidate, .. }, failed, rate: selecting } = self.smallest().clone();
+        let mut rate = measured.as_ref().map(|trial| trial.rate).unwrap_or_default();
+        if rate.hits == 0 {
+            // There was too little time. The runs that selected the candidate count, but their first hit counts as a miss.
+            rate.add(Rate { hits: selecting.hits.saturating_sub(1), ..selecting });
+        }
         let Some((run, seed, faults)) = measured.and_then(|trial| trial.failed).or(failed) else {
             return Ok(None);
         };
