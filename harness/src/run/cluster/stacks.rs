@@ -24,7 +24,7 @@ use crate::os::periodic::Periodic;
 const QUIET: Duration = Duration::from_millis(200);
 /// The wait for nodes that write nothing, or never stop writing.
 const LIMIT: Duration = Duration::from_secs(3);
-/// The type and the owner of the ELF note that Go's linker puts into the first page of a program.
+/// The type and the owner of the ELF note that Go's linker puts near the start of a program.
 const GO_NOTE: &[u8] = b"\x04\0\0\0Go\0\0";
 
 /// What may be done to a node for its stacks.
@@ -143,8 +143,8 @@ fn dump_signal(pid: Pid) -> Option<Signal> {
     if proc::text(pid, "maps").ok()??.contains("/libjvm.so") {
         return Some(Signal::SIGQUIT);
     }
-    let mut page = [0; 4096];
-    proc::open(pid, "exe")?.read_exact(&mut page).ok()?;
+    let mut start = vec![0; 1 << 16];
+    proc::open(pid, "exe")?.read_exact(&mut start).ok()?;
     // Go treats SIGQUIT alike, but many servers catch that and shut down.
-    page.windows(GO_NOTE.len()).any(|bytes| bytes == GO_NOTE).then_some(Signal::SIGABRT)
+    start.windows(GO_NOTE.len()).any(|bytes| bytes == GO_NOTE).then_some(Signal::SIGABRT)
 }

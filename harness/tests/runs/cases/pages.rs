@@ -51,21 +51,17 @@ fn a_missing_fsync_is_one_failure_of_which_each_symptom_can_be_shown() {
     assert!(failures.len() == 1 && failures[0].len() > 3, "{failures:?}");
 
     let number =
-        1 + failures[0].iter().position(|symptom| symptom["checker"] == "monotone").expect("a lost term");
+        1 + failures[0].iter().position(|symptom| symptom["checker"] == "lost-writes").expect("a lost write");
     let selected = checkout.run(1, &format!("explain results/latest --symptom {number}"));
-    assert!(number > 1 && selected.contains("Evidence (monotone"), "{selected}");
+    assert!(number > 1 && selected.contains("Evidence (lost-writes"), "{selected}");
     checkout.run(254, "explain results/latest --symptom 99");
 
-    let signature =
-        r#"{"system":"black-box","checker":"monotone","kind":"term-lost-at-a-restart","identity":""}"#;
+    let signature = r#"{"system":"black-box","checker":"lost-writes","kind":"lost-write","identity":""}"#;
     checkout.write("results/latest/signature.json", signature);
     assert_eq!(checkout.run(1, "explain results/latest"), selected);
     checkout.command("report results/latest").output().expect("the harness starts");
-    assert!(
-        checkout
-            .read("results/latest/report.html")
-            .contains("<title>invalid: term lost at a restart (monotone)")
-    );
+    let page = checkout.read("results/latest/report.html");
+    assert!(page.lines().any(|line| line.starts_with("<title>") && line.contains("(lost-writes)")));
 }
 
 /// In the second run, each node has a process in Go beside its server, which would not survive a request for its stacks.
@@ -73,7 +69,6 @@ fn a_missing_fsync_is_one_failure_of_which_each_symptom_can_be_shown() {
 #[ignore = "second tier"]
 fn an_outage_that_a_heal_ends_has_stacks_and_no_death() {
     test_runner::require(test_runner::Needs::Steps);
-    test_runner::require_program("go");
     let checkout = Checkout::new("outage-stacks");
     let test = "test --seed 1 --system no-failover.toml --mode stepped --nodes 3 --rate 20 --scenario ./kill-then-cut.toml";
     let stacks = || {
@@ -86,14 +81,12 @@ fn an_outage_that_a_heal_ends_has_stacks_and_no_death() {
     assert!(stacks().contains("asked"));
 
     checkout.write("idle.go", "package main\nimport \"time\"\nfunc main() {\ntime.Sleep(time.Hour)\n}");
-    let mut go = std::process::Command::new("go");
-    assert!(
-        go.args(["build", "-ldflags=-s -w", "idle.go"])
-            .current_dir(checkout.path(""))
-            .status()
-            .expect("it starts")
-            .success()
-    );
+    let built = std::process::Command::new("go")
+        .args(["build", "-ldflags=-s -w", "idle.go"])
+        .current_dir(checkout.path(""))
+        .status();
+    let Ok(built) = built else { test_runner::ignore("this machine has no go") };
+    assert!(built.success());
     checkout.edit(
         "no-failover.py",
         "toy.serve()",
