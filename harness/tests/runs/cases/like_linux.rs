@@ -65,7 +65,7 @@ fn only_a_description_can_have_an_unsynced_id_saved() {
     let test = format!("{ELECTION} --scenario mine.toml --param variant=unsynced-id");
     checkout.run(1, &test);
     assert_eq!(checkout.events("death")[0]["cause"], "the file id is damaged");
-    let [failure] = &checkout.failures("results/latest")[..] else {
+    let [failure] = &checkout.symptoms("results/latest")[..] else {
         panic!("the outage follows from the deaths")
     };
     assert!(failure[0]["story"][0].to_string().contains("mentions: data/id"), "{failure:?}");

@@ -109,7 +109,7 @@ impl Checkout {
     }
 
     /// Returns the symptoms of each failure of a run.
-    fn failures(&self, run: &str) -> Vec<Vec<Json>> {
+    fn symptoms(&self, run: &str) -> Vec<Vec<Json>> {
         let output = self.command(&format!("check {run} --json")).output().expect("the harness starts");
         let mut report: Json = serde_json::from_slice(&output.stdout).expect("JSON");
         serde_json::from_value(report["failures"].take()).expect("lists")
