@@ -73,8 +73,8 @@ fn a_race_and_a_signal_below_a_script_count_although_the_node_keeps_running() {
 fn a_run_continues_past_an_allowed_violation_and_prints_every_kind() {
     let checkout = Checkout::new("two-flaws");
     let text = checkout.run(1, "suite two-flaws-suite.toml --allow-programs");
-    assert!(text.contains("panic: the second flaw"), "{text}");
-    let example = text.lines().find_map(|line| line.split_once("harness explain ")).expect(&text).1;
+    assert!(text.contains("node crashed (panic: the second flaw)"), "{text}");
+    let example = text.lines().find_map(|line| line.trim().strip_prefix("example: ")).expect("an example");
     let failures = checkout.symptoms(example);
     for checker in ["linearizable", "crashes"] {
         assert!(failures.iter().flatten().any(|symptom| symptom["checker"] == checker), "{failures:?}");
