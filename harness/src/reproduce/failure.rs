@@ -148,7 +148,8 @@ impl Failure {
     }
 
     fn has(&self, symptom: &Problem) -> bool {
-        *self.lead() == symptom.undecided()
+        (self.lead().is_lost_hard_state() && symptom.is_lost_hard_state())
+            || *self.lead() == symptom.undecided()
             || self.symptoms().any(|own| own == symptom || own.undecided() == *symptom)
     }
 

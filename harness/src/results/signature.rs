@@ -213,6 +213,15 @@ impl Problem {
         }
     }
 
+    /// Whether a node has restarted with an old term or vote. Both are stored together, and which of them a run misses depends
+    /// only on the moment of the crash.
+    pub(crate) fn is_lost_hard_state(&self) -> bool {
+        matches!(
+            self.kind,
+            ProblemKind::Violation(AnomalyKind::TermLostAtARestart | AnomalyKind::VoteLostAtARestart)
+        )
+    }
+
     /// Whether it breaks an `assert` of a scenario, and no rule that holds in every run.
     pub(crate) fn is_assertion(&self) -> bool {
         self.checker == "bounds"

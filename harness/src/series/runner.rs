@@ -351,7 +351,11 @@ fn result(tally: &Tally) -> String {
     }
     let (groups, remark) =
         if tally.failures.is_empty() { (&tally.tolerated, ", tolerated") } else { (&tally.failures, "") };
-    let Some(worst) = groups.iter().max_by_key(|group| group.verdict) else { return "valid".to_owned() };
+    let Some(worst) =
+        groups.iter().max_by_key(|group| (group.verdict, std::cmp::Reverse(group.signature.problem.kind)))
+    else {
+        return "valid".to_owned();
+    };
     let more = if groups.len() > 1 { format!(", and {} more", groups.len() - 1) } else { String::new() };
     format!("{}{remark}: {}{more}", worst.verdict, worst.signature)
 }

@@ -51,7 +51,7 @@ pub(crate) struct Shrinking<'a> {
     pub budget: Duration,
     /// The search ends early if only these faults are left, because it is then known which failure this is.
     pub known: &'a [FaultNames],
-    /// Receives each run with a failure that does not resemble this one.
+    /// Receives each run with another failure.
     pub on_other: &'a (dyn Fn(&RunResult) -> Result<()> + Sync),
 }
 
@@ -392,7 +392,7 @@ impl Shrinker<'_> {
                 return Ok(false);
             };
             let failures = Failure::all(&ran.run, &ran.found.findings, &|_| true)?;
-            if failures.iter().any(|other| !task.failure.resembles(other)) {
+            if failures.iter().any(|other| !task.failure.is_repeated_by(other)) {
                 (task.on_other)(&ran)?;
             }
             let hit = failures.into_iter().find(|other| task.failure.is_repeated_by(other));
