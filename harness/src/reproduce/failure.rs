@@ -169,6 +169,11 @@ impl Failure {
             || (are_anonymous && self.followed.intersection(&other.followed).any(is_telling))
     }
 
+    /// Whether another failure resembles this one, and came after all faults that this one needs.
+    pub(crate) fn may_explain(&self, other: &Self) -> bool {
+        self.resembles(other) && has_all(&other.preceding, &self.needed())
+    }
+
     /// The faults without which it has vanished.
     pub(crate) fn needed(&self) -> FaultNames {
         self.shrunk.as_ref().map(|shrunk| &self.faults - &shrunk.untested).unwrap_or_default()
@@ -192,8 +197,31 @@ impl Failure {
     }
 }
 
+/// The plainer fault that does the main part of this one. A bug in restarts shows under each fault that ends a process, and it is
+/// one failure because all of them shrink to `kill`.
+pub(super) fn simpler_fault(name: &str) -> Option<&'static str> {
+    match name {
+        "disk-crash" | "torn-write" => Some("power-loss"),
+        "power-loss" | "stop" | "restart-storm" | "crash-at" | "disk-eio" | "fsync-error" | "disk-full" => {
+            Some("kill")
+        }
+        "flap" | "constrained-election" | "hold" => Some("partition"),
+        _ => name.starts_with("partition-").then_some("partition"),
+    }
+}
+
+/// Whether a fault is another one, or does all that the other one does.
+pub(crate) fn includes(fault: &str, other: &str) -> bool {
+    fault == other || simpler_fault(fault).is_some_and(|simpler| includes(simpler, other))
+}
+
+/// Whether some faults include each of the `wanted` ones.
+pub(crate) fn has_all(faults: &FaultNames, wanted: &FaultNames) -> bool {
+    wanted.iter().all(|wanted| faults.iter().any(|fault| includes(fault, wanted)))
+}
+
 /// A fault of a run that was not skipped.
-pub(super) struct Injected {
+pub(crate) struct Injected {
     pub name: String,
     pub is_installed: bool,
     began: Time,
@@ -201,7 +229,7 @@ pub(super) struct Injected {
     number: usize,
 }
 
-pub(super) fn injected(evidence: &Evidence) -> Vec<Injected> {
+pub(crate) fn injected(evidence: &Evidence) -> Vec<Injected> {
     let mut all = Vec::new();
     for (_, event) in evidence.history.incidents() {
         if let Event::Fault {

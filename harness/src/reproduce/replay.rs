@@ -65,7 +65,7 @@ impl Replay {
 
 fn judge(sought: Option<&Failure>, RunResult { found, run, .. }: &RunResult) -> Result<ReplayOutcome> {
     if let Some(sought) = sought
-        && Failure::all(run, &found.findings, &|_| true)?.iter().any(|failure| sought.resembles(failure))
+        && Failure::all(run, &found.findings, &|_| true)?.iter().any(|failure| sought.may_explain(failure))
     {
         return Ok(ReplayOutcome::Recurred);
     }

@@ -16,11 +16,10 @@ use std::path::PathBuf;
 use checkers::Verdict;
 use serde::{Deserialize, Serialize};
 
-use crate::reproduce::failure::{Failure, FaultNames};
+use crate::reproduce::failure::{Failure, FaultNames, has_all};
 use crate::reproduce::rate::Rate;
 use crate::reproduce::record::{Decision, FailureRecord, Status};
 use crate::reproduce::replay::{HITS_FOR_RATE, REPLAYS, Replay, Replays};
-use crate::reproduce::shrink::includes;
 use crate::results::signature::Problem;
 
 /// A line of the journal about failures.
@@ -56,6 +55,8 @@ pub(super) struct Occurrence {
     /// The run, relative to the directory of its series.
     pub run: PathBuf,
     pub source: Source,
+    /// All faults of its run. A later one may have caused the same symptom again, through another bug.
+    pub injected: FaultNames,
     /// Accepted faults without any one of which its plan has passed.
     pub needs: Option<FaultNames>,
 }
@@ -303,15 +304,16 @@ impl Entry {
 
     fn fit(&self, occurrence: &Occurrence) -> Option<Fit> {
         let (own, other) = (&self.record.failure, &occurrence.failure);
-        let is_alike = own.signature.system == other.signature.system && own.resembles(other);
+        let is_alike = own.signature.system == other.signature.system && own.may_explain(other);
         // The symptoms of a known plan are known. But with a new build, an accepted plan may fail for a new reason.
         let is_own_plan = is_alike && self.is_replayed_by(occurrence) && self.replays.has_recurred();
         if own.name == other.name || (is_own_plan && (self.state.is_red() || !self.has_changed)) {
             return Some(Fit::OwnPlan);
         }
         if let Some(Decision { faults, .. }) = self.acceptance_for(occurrence) {
-            let is_tested =
-                other.preceding == *faults || faults.is_empty() || occurrence.needs.as_ref() == Some(faults);
+            let is_tested = (other.preceding == *faults && occurrence.injected == *faults)
+                || faults.is_empty()
+                || occurrence.needs.as_ref() == Some(faults);
             return is_tested.then_some(Fit::Covered);
         }
         // If the plan of this failure has begun to pass, the occurrence needs its own record. It would vanish with the fix.
@@ -322,9 +324,8 @@ impl Entry {
         if !is_alike || !self.state.is_red() || is_passing {
             return None;
         }
-        // Each must have had the faults that the other one needs.
-        let is_possible = has_all(&other.preceding, &own.needed())
-            && (own.uncertainty() == 0 || has_all(&own.preceding, &other.needed()));
+        // If only the occurrence has a tested cause, this failure must have had it too.
+        let is_possible = own.uncertainty() == 0 || has_all(&own.preceding, &other.needed());
         is_possible.then(|| if has_all(&other.faults, &own.faults) { Fit::SameFaults } else { Fit::Similar })
     }
 
@@ -416,9 +417,4 @@ impl Serialize for Entry {
         });
         object.serialize(serializer)
     }
-}
-
-/// Whether some faults include each of the `wanted` ones.
-pub(super) fn has_all(faults: &FaultNames, wanted: &FaultNames) -> bool {
-    wanted.iter().all(|wanted| faults.iter().any(|fault| includes(fault, wanted)))
 }

@@ -7,27 +7,28 @@
 //!
 //! Each result is an observation in the journal. The tracker draws the conclusions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use checkers::{Budget, CHECKERS};
+use nemesis::faults::{FAULTS, Needs};
 use parking_lot::Mutex;
 
 use super::encode::digest;
-use super::tracker::{Entry, Observation, Occurrence, Source, State, Tracker, has_all};
+use super::tracker::{Entry, Observation, Occurrence, Source, State, Tracker};
 use super::work::Worker;
 use crate::error::{Error, Result};
 use crate::os::pool::cores;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::print_progress;
-use crate::reproduce::failure::{Failure, FaultNames, StoredPlan};
+use crate::reproduce::failure::{Failure, FaultNames, StoredPlan, has_all, includes};
 use crate::reproduce::local::{build_of, with_programs};
-use crate::reproduce::record::FailureRecord;
+use crate::reproduce::record::{Decision, FailureRecord};
 use crate::reproduce::replay::{Replay, in_normal_time, varied};
 use crate::reproduce::saved;
-use crate::reproduce::shrink::{Shrinking, includes, remove_faults};
+use crate::reproduce::shrink::{Shrinking, remove_faults};
 use crate::results::evidence::read_evidence;
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
@@ -53,9 +54,9 @@ pub(super) struct Triage<'a> {
 
 #[derive(Default)]
 struct TriageProgress {
-    /// The names of the occurrences that were attributed, each with whether that has ended, and of those that were shrunk.
+    /// The names of the occurrences that were attributed, and of those that were shrunk, each with whether that has ended.
     attributed: BTreeMap<String, bool>,
-    shrunk: BTreeSet<String>,
+    shrunk: BTreeMap<String, bool>,
     /// What is left of the half of the budget that shrinking may use.
     shrinking_left: Duration,
 }
@@ -180,13 +181,14 @@ impl<'a> Triage<'a> {
                     ),
                 ),
             };
-            // What has recurred without the faults of one acceptance may still be covered by another.
-            let attributed = &mut self.progress.lock().attributed;
+            // What has recurred is a new question, with fewer faults.
+            let TriageProgress { attributed, shrunk, .. } = &mut *self.progress.lock();
             if is_decided {
-                attributed.insert(name, true)
+                attributed.insert(name, true);
             } else {
-                attributed.remove(&name)
-            };
+                attributed.remove(&name);
+                shrunk.remove(&name);
+            }
             written?;
         }
         Ok(())
@@ -195,39 +197,42 @@ impl<'a> Triage<'a> {
     fn next_to_attribute(&self) -> Option<(Occurrence, FaultNames)> {
         let tracker = self.worker.journal.tracker();
         let entries = self.entries(&tracker);
-        let attributed = &mut self.progress.lock().attributed;
-        let red = entries
-            .iter()
-            .filter(|entry| entry.state.is_red() && !is_interrupted())
-            .flat_map(|entry| &entry.members);
-        for occurrence in red.map(|&member| &tracker.occurrences[member]) {
-            let Failure { name, faults, preceding, .. } = &occurrence.failure;
-            for entry in &entries {
-                let Some(accepted) = entry.acceptance_for(occurrence).map(|decision| &decision.faults) else {
+        let TriageProgress { attributed, shrunk, .. } = &mut *self.progress.lock();
+        for red in entries.iter().filter(|entry| entry.state.is_red() && !is_interrupted()) {
+            for occurrence in red.members.iter().map(|&member| &tracker.occurrences[member]) {
+                let Occurrence { failure, needs, .. } = occurrence;
+                let shrunk = shrunk.get(&failure.name);
+                if red.is_replayed_by(occurrence)
+                    || needs.is_some()
+                    || shrunk == Some(&false)
+                    || attributed.contains_key(&failure.name)
+                {
                     continue;
-                };
-                // Runs that pass prove little about a rare failure, so the accepted faults must be the likely cause already.
-                let is_likely = (accepted.is_subset(preceding) && !accepted.is_disjoint(faults))
-                    || (entry.is_replayed_by(occurrence) && has_all(preceding, accepted));
-                if is_likely && occurrence.needs.is_none() && !attributed.contains_key(name) {
-                    attributed.insert(name.clone(), false);
-                    return Some((occurrence.clone(), accepted.clone()));
+                }
+                for entry in &entries {
+                    if let Some(Decision { faults, .. }) = entry.acceptance_for(occurrence)
+                        && (is_likely_cause(faults, failure, shrunk.is_some())
+                            || (entry.is_replayed_by(occurrence) && has_all(&failure.preceding, faults)))
+                    {
+                        attributed.insert(failure.name.clone(), false);
+                        return Some((occurrence.clone(), faults.clone()));
+                    }
                 }
             }
         }
         None
     }
 
-    /// Runs the plan of an occurrence without each of these faults. If it recurs, that smaller run takes its place.
+    /// Runs the whole plan of an occurrence without each of these faults. If it recurs, that smaller run takes its place.
     fn without_each(&self, occurrence: Occurrence, faults: FaultNames) -> Result<Occurrence> {
         let failure = &occurrence.failure;
         let case = self.case_of(failure, std::slice::from_ref(&occurrence.case))?;
-        let whole = self.admit(case, &failure.plan)?;
+        let whole = self.admit(case, failure.recorded.as_ref().unwrap_or(&failure.plan))?;
         for fault in &faults {
             print_progress(&format!("testing whether seed {} needs the accepted {fault}", failure.seed));
             let mut plan = Plan::clone(&whole);
             // If the run lacks the fault itself, it has one that includes it.
-            let is_exact = failure.preceding.contains(fault);
+            let is_exact = occurrence.injected.contains(fault);
             remove_faults(&mut plan.schedule, &|other| {
                 other == fault || (!is_exact && includes(other, fault))
             });
@@ -260,6 +265,7 @@ impl<'a> Triage<'a> {
             let remark = self
                 .shrink(occurrence, &accepted)
                 .unwrap_or_else(|error| Some(format!("not shrunk: {}", error.message)));
+            self.progress.lock().shrunk.insert(name.clone(), true);
             remark.map_or(Ok(()), |text| self.remark(&name, text))?;
             self.attribute()?;
         }
@@ -281,7 +287,7 @@ impl<'a> Triage<'a> {
             // The replay of a partly shrunk failure continues where an earlier night has run out of time.
             members.sort_by_key(|member| member.failure.preceding.len());
             let members = members.into_iter();
-            let tried = members.clone().filter(|member| shrunk.contains(&member.failure.name)).count();
+            let tried = members.clone().filter(|member| shrunk.contains_key(&member.failure.name)).count();
             for occurrence in members.filter(|member| member.failure.shrunk.is_none() && tried < SHRINKS_MAX)
             {
                 let Failure { name, faults, .. } = &occurrence.failure;
@@ -291,8 +297,12 @@ impl<'a> Triage<'a> {
                     || own.faults.iter().any(is_recent)
                     || entry.is_replayed_by(occurrence);
                 let is_unclear = own.uncertainty() > 0 || !is_explained;
-                if is_unclear && attributed.get(name) != Some(&false) && shrunk.insert(name.clone()) {
-                    let accepted = entries.iter().filter_map(|entry| entry.acceptance_for(occurrence));
+                if is_unclear && attributed.get(name) != Some(&false) && !shrunk.contains_key(name) {
+                    shrunk.insert(name.clone(), false);
+                    let accepted = entries
+                        .iter()
+                        .filter_map(|other| other.acceptance_for(occurrence))
+                        .filter(|_| !entry.is_replayed_by(occurrence));
                     return Some((
                         occurrence.clone(),
                         accepted.map(|decision| decision.faults.clone()).collect(),
@@ -347,6 +357,22 @@ impl<'a> Triage<'a> {
             format!("in real time at normal speed, {}", Replay::of(Some(&failure), false, &ran).to_text())
         }))
     }
+}
+
+/// Whether all accepted faults came before a failure, and one of them shortly before it. Runs that pass without a fault prove
+/// little about a rare failure, so they are only asked to confirm a likely cause.
+///
+/// A variant of a fault, such as `stop` for `kill`, counts only if shrinking `was_tried` and could not show that the failure needs
+/// the variant. A fault of the disk never counts for one that loses no data.
+fn is_likely_cause(accepted: &FaultNames, failure: &Failure, was_tried: bool) -> bool {
+    let hurts_disk =
+        |name: &str| FAULTS.iter().any(|fault| fault.name == name && fault.needs == Needs::Disks);
+    let is_among = |faults: &FaultNames, wanted: &String| {
+        let is_variant = |fault: &String| includes(fault, wanted) && hurts_disk(fault) == hurts_disk(wanted);
+        faults.contains(wanted) || (was_tried && faults.difference(&failure.needed()).any(is_variant))
+    };
+    accepted.iter().all(|wanted| is_among(&failure.preceding, wanted))
+        && accepted.iter().any(|wanted| is_among(&failure.faults, wanted))
 }
 
 /// Checks the saved runs in a directory again. Returns those for which this version has other findings.

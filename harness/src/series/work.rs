@@ -22,7 +22,7 @@ use crate::plan::consent::Admitted;
 use crate::plan::{Plan, Planner};
 use crate::report::files::judge_run;
 use crate::report::print_progress;
-use crate::reproduce::failure::Failure;
+use crate::reproduce::failure::{Failure, injected};
 use crate::results::evidence::read_evidence;
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
@@ -119,6 +119,7 @@ impl<'a> Worker<'a> {
                 case: self.cases[case].case.name.clone(),
                 run,
                 source: source.clone(),
+                injected: injected(judged.evidence).into_iter().map(|fault| fault.name).collect(),
                 needs: None,
             }
         };

@@ -2,12 +2,12 @@
 
 use checkers::Bound;
 use checkers::text::joined;
-use nemesis::faults::{FAULTS, Params};
+use nemesis::faults::FAULTS;
 use nemesis::script::{Injection, Move, Schedule, Script, Step};
 use nemesis::target::Target;
 use serde::{Deserialize, Serialize};
 
-use crate::reproduce::failure::FaultNames;
+use crate::reproduce::failure::{FaultNames, simpler_fault};
 
 /// A wait is not halved below this time, and a scenario keeps it in all. Otherwise, a run after the fix would test too little.
 const WAIT_MIN_MS: u64 = 1000;
@@ -112,8 +112,13 @@ impl Candidate {
             if let Step::Inject(injection) = step
                 && injection.fault.name == old
             {
+                // The new fault must not lose more data than the old one.
+                let params = std::mem::take(&mut injection.params);
+                let new = if params.has_word("unsynced", "kept") { "kill" } else { new };
                 injection.fault = FAULTS.iter().find(|fault| fault.name == new).expect("it is a fault");
-                injection.params = Params::default();
+                if let Some(mode) = params.optional_word("mode") {
+                    let _has_no_mode = injection.params.set(injection.fault.params, "mode", mode);
+                }
             }
         }
     }
@@ -158,24 +163,6 @@ impl Candidate {
 /// A line of TOML; nothing for `None`.
 fn field(name: &str, value: &impl Serialize) -> String {
     toml::Value::try_from(value).map(|value| format!("{name} = {value}\n")).unwrap_or_default()
-}
-
-/// The plainer fault that does the main part of this one. A bug in restarts shows under each fault that ends a process, and it is
-/// one failure because all of them shrink to `kill`.
-fn simpler_fault(name: &str) -> Option<&'static str> {
-    match name {
-        "disk-crash" | "torn-write" => Some("power-loss"),
-        "power-loss" | "stop" | "restart-storm" | "crash-at" | "disk-eio" | "fsync-error" | "disk-full" => {
-            Some("kill")
-        }
-        "flap" | "constrained-election" | "hold" => Some("partition"),
-        _ => name.starts_with("partition-").then_some("partition"),
-    }
-}
-
-/// Whether a fault is another one, or does all that the other one does.
-pub(crate) fn includes(fault: &str, other: &str) -> bool {
-    fault == other || simpler_fault(fault).is_some_and(|simpler| includes(simpler, other))
 }
 
 /// Removes faults by their names, with their heals, and with the moves that need them.

@@ -15,14 +15,14 @@ use std::time::{Duration, Instant};
 
 use checkers::plain::one_line;
 use checkers::text::count;
+pub(crate) use edit::remove_faults;
 use edit::{Candidate, Edit};
-pub(crate) use edit::{includes, remove_faults};
 use nemesis::faults::Needs;
 use nemesis::script::{Schedule, Script, Step};
 use serde::{Deserialize, Serialize};
 use systems::program::Program;
 
-use super::failure::{Failure, FaultNames, Shrunk, StoredPlan};
+use super::failure::{Failure, FaultNames, Shrunk, StoredPlan, includes};
 use super::local::was_given;
 use super::rate::Rate;
 use super::replay::{HITS_FOR_RATE, REPLAYS, varied};
@@ -288,7 +288,7 @@ impl Shrinker<'_> {
         let first = self.state.accepted[0].rate;
         while !self.is_over() && !self.is_known() {
             // An edit that was refused for a larger candidate is not tried again, and none removes a needed fault.
-            let smallest = &self.smallest().edit.candidate;
+            let smallest = self.smallest().edit.candidate.clone();
             let needed = &self.needed() & &smallest.faults();
             let is_open = |edit: &Edit| {
                 let left = edit.candidate.faults();
@@ -300,10 +300,11 @@ impl Shrinker<'_> {
             // Once the cause is known, the last quarter of the time is for measuring.
             let share = if needed == smallest.faults() { 0.75 } else { 1.0 };
             self.deadline = self.began + self.task.budget.mul_f64(share);
-            // One hit shows that a fault is not needed. Any other edit is worth it only if the failure keeps its rate.
-            let (hits, tries) = match (&edit.removes, first.hits.clamp(1, 2)) {
-                (Some(_), _) => (1, self.runs_for_cause()),
-                (None, hits) => (hits, first.runs.saturating_mul(hits).div_ceil(first.hits.max(1))),
+            // One hit shows that a fault is not needed, or that a plainer one does. Any other edit is worth it only if the failure keeps its rate.
+            let is_plainer = !edit.candidate.faults().is_subset(&smallest.faults());
+            let (hits, tries) = match (edit.removes.is_some() || is_plainer, first.hits.clamp(1, 2)) {
+                (true, _) => (1, self.runs_for_cause()),
+                (false, hits) => (hits, first.runs.saturating_mul(hits).div_ceil(first.hits.max(1))),
             };
             let trial = self
                 .run(edit, tries, false, &|rate| rate.hits < hits && rate.hits + tries >= hits + rate.runs)?;

@@ -51,7 +51,14 @@ pub(super) fn occurrence(name: String, problem: &Problem, fault: &str) -> Occurr
         plan: StoredPlan::default(),
         recorded: None,
     };
-    Occurrence { failure, case: "a".to_owned(), run: "none".into(), source: Source::Search, needs: None }
+    Occurrence {
+        failure,
+        case: "a".to_owned(),
+        run: "none".into(),
+        source: Source::Search,
+        injected: [fault.to_owned()].into(),
+        needs: None,
+    }
 }
 
 pub(super) fn start(results: &Path, has_cache: bool, faults: &[&str]) -> Observation {

@@ -86,7 +86,7 @@ fn a_failure_is_red_until_it_is_accepted_or_fixed_and_again_when_it_returns() {
 #[apply(case)]
 #[ignore = "second tier"]
 fn an_acceptance_does_not_cover_its_symptom_under_another_fault_of_the_same_run() {
-    let checkout = with_faults("two-bugs", "pause n1; wait 1.5; heal; wait 0.5; kill n1");
+    let checkout = with_faults("two-bugs", "kill n1; heal; wait 1; pause n1; wait 1.5");
     checkout.failures(1, "loss-at-restart", 1, &["new"]);
     checkout.failures(2, "loss-at-restart", 1, &["open"]);
     checkout.decide(2, "--accept");
