@@ -200,8 +200,9 @@ fn require_still_skewed(
             (within(moved, 0), format!("off by {} until the heal", in_ms(now.offset_ns())))
         }
         ClockChange::Rate { percent } => {
-            let now = probed(node, probe.read(clock))?;
-            let ran = then.rate_percent(now);
+            // The average shows an interruption, but hardly an end shortly before the heal.
+            let (current, now) = probed(node, rate(&mut probe, clock))?;
+            let ran = if contains(current, percent as f64) { then.rate_percent(now) } else { current };
             (contains(ran, percent as f64), format!("ran at {} until the heal", in_percent(ran)))
         }
         ClockChange::Strobe { offset_ns, period } => {

@@ -282,9 +282,6 @@ fn a_fault_that_ended_early_is_detected() {
         for clock in Clock::ALL {
             cluster.clocks[&N1].restore(clock).expect("healed");
         }
-        // If a small change of the rate ends early, this is measurable only after the clock has run at its normal rate
-        // for a while.
-        std::thread::sleep(Duration::from_millis(500));
         assert_outcome(&healed(&mut cluster, &mut active), Outcome::Indeterminate, "until the heal");
     });
 }
