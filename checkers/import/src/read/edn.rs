@@ -253,6 +253,14 @@ impl<'a> EdnReader<'a> {
 
     fn text(&mut self) -> Result<String, Unreadable> {
         self.advance();
+        // Most strings have no escape, and are copied at once.
+        if let Some((text, rest)) = self.rest.split_once('"')
+            && !text.contains('\\')
+        {
+            self.rest = rest;
+            self.line += text.matches('\n').count();
+            return Ok(text.to_owned());
+        }
         let mut text = String::new();
         loop {
             match self.advance().ok_or_else(|| self.unfinished())? {
