@@ -145,11 +145,16 @@ impl Recording {
 
     /// Passes the operations to `visit`, in the order of their invocations. Another thread parses them a little ahead.
     pub(crate) fn for_each_operation<'a>(&'a self, visit: &mut dyn FnMut(&RecordedOperation<'a>)) {
+        const BATCH: usize = 256;
+        // With a single batch, the two threads would only wait for each other.
+        if self.pairs.len() <= BATCH {
+            return self.pairs.iter().for_each(|pair| visit(&self.operation(pair)));
+        }
         let (sender, batches) = mpsc::sync_channel::<Vec<_>>(4);
         let (returned, used) = mpsc::channel();
         thread::scope(|scope| {
             scope.spawn(move || {
-                self.pairs.chunks(256).try_for_each(|pairs| {
+                self.pairs.chunks(BATCH).try_for_each(|pairs| {
                     // Memory is freed fastest by the thread that has allocated it.
                     used.try_iter().for_each(drop);
                     sender.send(pairs.iter().map(|pair| self.operation(pair)).collect()).ok()
