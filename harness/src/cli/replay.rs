@@ -110,12 +110,14 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     let plans = (0..runs).map(|nth| (nth > 0, varied(if nth > 0 { &aimed } else { &recorded }, nth)));
     let mut replays = Replays::default();
     let mut verdict = Verdict::Valid;
+    let mut has_failed = false;
     let mut agreement = None;
     print_progress(&recorded.summary());
     runner.run_each(&recorded, plans, &|| false, &mut |is_varied, ran| {
         let replay = Replay::of(failure, is_varied, &ran);
         print_progress(&format!("run {} · {}", replays.0.len() + 1, replay.to_text()));
         replays.0.push(replay);
+        has_failed |= ran.as_ref().is_ok_and(|ran| ran.found.has_failure());
         verdict = verdict.max(ran.as_ref().map_or(Verdict::Unknown, |ran| ran.found.verdict));
         if let Ok(ran) = ran
             && !is_varied
@@ -141,7 +143,12 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
         None if recorded.stepped => "there are no recorded steps to compare".to_owned(),
         None => "real time does not repeat the order of events".to_owned(),
     };
-    let (status, word, answer) = answer(failure, &replays, verdict, args.runs.is_none().then_some(needed));
+    let (status, word, answer) = match (failure, verdict) {
+        (Some(failure), _) => answer(failure, &replays, has_failed, args.runs.is_none().then_some(needed)),
+        (None, Verdict::Valid) => (0, "VALID", "no replay has failed".to_owned()),
+        (None, Verdict::Invalid) => (1, "INVALID", "unlike the recorded run".to_owned()),
+        (None, Verdict::Unknown) => (2, "UNKNOWN", "a replay could not be judged".to_owned()),
+    };
     let sections = [
         ("failure", Vec::from_iter(failure.map(|failure| failure.signature.to_string()))),
         ("replays", replays.lines()),
@@ -178,25 +185,17 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
 /// Returns the exit status, with a word and a sentence. `needed` replays with new randomness must have passed, unless the user
 /// has chosen their number.
 fn answer(
-    failure: Option<&Failure>,
+    failure: &Failure,
     replays: &Replays,
-    worst: Verdict,
+    has_other_failure: bool,
     needed: Option<u32>,
 ) -> (u8, &'static str, String) {
-    let Some(failure) = failure else {
-        let (status, word) = match worst {
-            Verdict::Valid => (0, "VALID"),
-            Verdict::Invalid => (1, "INVALID"),
-            Verdict::Unknown => (2, "UNKNOWN"),
-        };
-        return (status, word, "the recorded run had no failure".to_owned());
-    };
     if replays.has_recurred() {
         return (1, "INVALID", "not fixed: the failure has recurred".to_owned());
     }
     let passes = replays.rate().runs;
     let has_passed = replays.0.iter().any(|replay| replay.outcome == ReplayOutcome::Passed);
-    if !has_passed || needed > Some(passes) || worst == Verdict::Invalid {
+    if !has_passed || needed > Some(passes) || has_other_failure {
         return (
             INCONCLUSIVE,
             "UNKNOWN",

@@ -15,7 +15,7 @@ use nemesis::script::{Injection, Schedule, Script, Step};
 use nemesis::target::Target;
 use serde::{Deserialize, Serialize};
 
-use super::local::build_of;
+use super::local::{build_of, selector_of};
 use super::rate::Rate;
 use crate::error::Result;
 use crate::plan::Plan;
@@ -50,6 +50,8 @@ pub(crate) struct Failure {
     pub rate: Rate,
     /// A digest of the programs and the description with which it has last occurred.
     pub build: String,
+    /// The names by which the user has selected them.
+    pub selector: Vec<String>,
     /// The seed of its run.
     pub seed: u64,
     /// The number of the last injection of `plan` before it.
@@ -123,6 +125,7 @@ impl Failure {
                 shrunk: None,
                 rate: Rate::default(),
                 build: build_of(&plan),
+                selector: selector_of(&plan),
                 seed: plan.seed,
                 injection: last_before(proof),
                 ends_early: is_incomplete && signature.problem.checker == LINEARIZABLE.name,

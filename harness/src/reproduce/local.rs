@@ -168,6 +168,12 @@ pub(crate) fn with_programs(recorded: &Plan, programs: &Admitted<Plan>) -> Resul
     programs.admit(plan)
 }
 
+/// How the user has named the description and the program of a plan. A suite may test two branches of one system.
+pub(crate) fn selector_of(plan: &Plan) -> Vec<String> {
+    let names = plan.spec.iter().flat_map(|spec| spec.cluster.system.iter().chain(&spec.cluster.binary));
+    names.filter(|name| **name != plan.system).map(|name| name.trim_start_matches("./").to_owned()).collect()
+}
+
 /// A digest of the description and the programs of a plan, which is the same in every checkout.
 pub(crate) fn build_of(plan: &Plan) -> String {
     static HARNESS: LazyLock<Option<String>> = LazyLock::new(|| sha256(Path::new("/proc/self/exe")).ok());

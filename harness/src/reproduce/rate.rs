@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// The accepted probability that chance alone makes a failure look fixed, or more frequent.
 const RISK: f64 = 0.01;
+/// However reliable a failure was, a change may only have made it rarer.
+const PASSES_MIN: u32 = 4;
 
 /// The number of independent runs that have shown a failure, and of all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,7 +28,7 @@ impl Rate {
 
     /// The number of passed runs that prove a fix. `None` for a failure that was never hit, whose rate may be as low as any.
     pub(crate) fn passes_for_fix(self) -> Option<u32> {
-        self.passes_needed(RISK)
+        Some(self.passes_needed(RISK)?.max(PASSES_MIN))
     }
 
     /// The least number of successive runs that an unchanged failure misses with a probability of at most `risk`.
@@ -79,7 +81,7 @@ mod tests {
 
     #[test]
     fn a_rarer_failure_needs_more_passes() {
-        let needed = [(4, 4), (2, 8), (1, 8), (0, 8)].map(|counts| rate(counts).passes_for_fix());
+        let needed = [(98, 98), (2, 8), (1, 8), (0, 8)].map(|counts| rate(counts).passes_for_fix());
         assert_eq!(needed, [Some(4), Some(29), Some(77), None]);
     }
 

@@ -59,7 +59,8 @@ pub(crate) struct Nights {
 pub(crate) struct Decision {
     pub status: Status,
     pub reason: String,
-    /// An acceptance covers the failures that one of these symptoms leads, and that need these faults.
+    /// An acceptance covers the failures that one of these symptoms leads, that have no other crash, and that need
+    /// these faults.
     pub symptoms: BTreeSet<String>,
     pub faults: FaultNames,
     /// It holds in these cases of a suite; without any, in all.
@@ -145,13 +146,14 @@ impl FailureRecord {
     pub(crate) fn decide(&mut self, status: Status, reason: &str) {
         let Self { failure, nights, .. } = self;
         // Any symptom of a damaged state may be the first that a run shows. A crash always comes before its outage.
-        let leading = if failure.lead().identity.is_empty() { usize::MAX } else { 1 };
+        let is_listed =
+            |symptom: &&Problem| failure.lead().identity.is_empty() || !symptom.identity.is_empty();
         self.decision = Some(Decision {
             status,
             reason: reason.to_owned(),
             symptoms: failure
                 .symptoms()
-                .take(leading)
+                .filter(is_listed)
                 .flat_map(|own| [own.key(), own.undecided().key()])
                 .collect(),
             faults: failure.faults.clone(),

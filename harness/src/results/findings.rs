@@ -49,6 +49,11 @@ impl SavedFindings {
         problems(&self.findings).iter().any(|(problem, _)| problem.is_of_system() || problem.always_counts())
     }
 
+    /// Whether a failure could have shown: nothing but a missed aim has kept the run from being judged.
+    pub(crate) fn is_judged(&self) -> bool {
+        problems(&self.findings).iter().all(|(problem, _)| problem.is_of_system() || problem.is_missed_aim())
+    }
+
     /// Whether the run has a violation of one of these kinds; see [`super::signature::Problem::is_of_kind`].
     pub(crate) fn shows(&self, kinds: &[String]) -> bool {
         problems(&self.findings).iter().any(|(problem, _)| problem.is_of_kind(kinds))

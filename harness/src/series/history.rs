@@ -69,15 +69,20 @@ impl History {
     ) -> Result<()> {
         for record in records {
             let name = &record.failure.name;
-            if !self
-                .records
-                .iter()
-                .any(|own| own.failure.name == *name && own.nights.updated > record.nights.updated)
-            {
-                let mut record = record.clone();
-                record.decision = None;
-                record.write(&self.directory.join(format!("failures/{name}.toml")))?;
+            let mut record = record.clone();
+            record.decision = None;
+            if let Some(stored) = self.records.iter().find(|own| own.failure.name == *name) {
+                let (stored, new) = (&stored.nights, &mut record.nights);
+                // An occurrence counts against an earlier fix or acceptance, however late it is reported.
+                let has_occurred = new.last == night.night && new.fixed.is_none();
+                let reopens = has_occurred
+                    && stored.fixed.as_ref().map_or(stored.episode < new.episode, |date| *date <= new.last);
+                if !reopens && (stored.updated > new.updated || stored.episode > new.episode) {
+                    continue;
+                }
+                new.episode = new.episode.max(stored.episode);
             }
+            record.write(&self.directory.join(format!("failures/{name}.toml")))?;
         }
         let faults: String = self.faults.iter().map(|name| format!("{name}\n")).collect();
         crate::os::write(&self.directory.join(FAULTS), &faults)?;

@@ -6,7 +6,7 @@
 //!
 //! Two rules keep a green night honest:
 //!
-//! - Each occurrence is in exactly one entry. Resemblance is enough to join a red entry, because a mistake there hides nothing.
+//! - Each occurrence is in exactly one entry. Resemblance is enough to join a red entry, because a mistake there makes no night green.
 //!   To join an accepted one, a test must have shown that the occurrence needs the accepted faults.
 //! - Only passed replays make a failure fixed. Its absence from other runs counts for nothing.
 
@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::reproduce::failure::{Failure, FaultNames, has_all};
 use crate::reproduce::rate::Rate;
 use crate::reproduce::record::{Decision, FailureRecord, Status};
-use crate::reproduce::replay::{HITS_FOR_RATE, REPLAYS, Replay, Replays};
+use crate::reproduce::replay::{HITS_FOR_RATE, REPLAYS, Replay, ReplayOutcome, Replays};
 use crate::results::signature::Problem;
 
 /// A line of the journal about failures.
@@ -225,6 +225,19 @@ impl Tracker {
         entry.replays = replays.clone();
         entry.has_changed = *build != entry.record.failure.build;
         let FailureRecord { failure, nights, .. } = &mut entry.record;
+        let replays = &mut entry.replays;
+        if entry.has_changed
+            && failure.uncertainty() == 0
+            && failure.rate.hits > 0
+            && matches!(replays.rate(), Rate { hits: 0, runs: 1.. })
+        {
+            // The recorded plan has further faults, under which another bug may show. Its occurrence is judged by itself.
+            for replay in replays.0.iter_mut().filter(|replay| replay.outcome == ReplayOutcome::Recurred) {
+                replay.outcome = ReplayOutcome::Inconclusive(
+                    "it has failed, but the smallest scenario has not".to_owned(),
+                );
+            }
+        }
         nights.replays += replays.0.len() as u32;
         if replays.has_recurred() || !entry.has_changed {
             // This build has the bug, so its replays measure the rate.
@@ -298,7 +311,11 @@ impl Entry {
                 && (decision.cases.is_empty()
                     || decision.cases.contains(case)
                     || self.is_replayed_by(occurrence))
-                && decision.symptoms.contains(&failure.lead().key())
+                && failure.symptoms().all(|symptom| {
+                    // Any damage may follow from an accepted one, but an unknown message of a crash is news.
+                    (symptom != failure.lead() && symptom.identity.is_empty())
+                        || decision.symptoms.contains(&symptom.key())
+                })
         })
     }
 
@@ -321,7 +338,10 @@ impl Entry {
             && own.rate.hits > 0
             && self.replays.rate().runs > 0
             && !self.replays.has_recurred();
-        if !is_alike || !self.state.is_red() || is_passing {
+        // So would that of another branch, which no replay tests.
+        let has_same_programs =
+            own.selector == other.selector || self.record.nights.cases.contains(&occurrence.case);
+        if !is_alike || !has_same_programs || !self.state.is_red() || is_passing {
             return None;
         }
         // If only the occurrence has a tested cause, this failure must have had it too.

@@ -24,7 +24,7 @@ use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::print_progress;
 use crate::reproduce::failure::{Failure, FaultNames, StoredPlan, has_all, includes};
-use crate::reproduce::local::{build_of, with_programs};
+use crate::reproduce::local::{build_of, selector_of, with_programs};
 use crate::reproduce::record::{Decision, FailureRecord};
 use crate::reproduce::replay::{Replay, in_normal_time, varied};
 use crate::reproduce::saved;
@@ -81,17 +81,18 @@ impl<'a> Triage<'a> {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    /// Returns the case that has tonight's programs for a failure: one of its own, or else any of its system.
+    /// Returns the case that has tonight's programs for a failure: one of its own, or after a renaming, one that selects the same.
     fn case_of(&self, failure: &Failure, names: &[String]) -> Result<usize> {
         let cases = self.worker.cases;
-        let is_possible = |&case: &usize| {
-            cases[case].config().is_some_and(|plan| system_of(plan) == failure.signature.system)
-        };
-        let rank = |&case: &usize| {
-            names.iter().position(|name| *name == cases[case].case.name).unwrap_or(usize::MAX)
-        };
-        let case = (0..cases.len()).filter(is_possible).min_by_key(rank);
-        case.ok_or_else(|| Error::harness("no case of the suite can run its system"))
+        let plan =
+            |case: usize| cases[case].config().filter(|plan| system_of(plan) == failure.signature.system);
+        let own = (0..cases.len())
+            .find(|&case| names.first() == Some(&cases[case].case.name) && plan(case).is_some());
+        own.or_else(|| {
+            (0..cases.len())
+                .find(|&case| plan(case).is_some_and(|plan| selector_of(plan) == failure.selector))
+        })
+        .ok_or_else(|| Error::harness("no case of the suite can run its programs"))
     }
 
     fn admit(&self, case: usize, plan: &StoredPlan) -> Result<Admitted<Plan>> {
@@ -251,6 +252,9 @@ impl<'a> Triage<'a> {
                     same.failure.add_symptoms(failure);
                     return Ok(Occurrence { source: occurrence.source, ..same });
                 }
+                if !ran.found.is_judged() {
+                    return Err(Error::harness(format!("{} could not be judged", ran.run.path().display())));
+                }
                 ran.prune()?;
             }
         }
@@ -330,7 +334,11 @@ impl<'a> Triage<'a> {
         let shrinking = Shrinking {
             failure,
             plan: &plan,
-            directory: &runner.results.join("shrink").join(&failure.name),
+            directory: &runner.results.join("shrink").join(format!(
+                "{}-{:.6}",
+                failure.name,
+                digest(&failure.plan)
+            )),
             jobs: Some(runner.jobs),
             budget,
             known: accepted,

@@ -6,6 +6,7 @@ if "does-not-boot" in bugs: sys.exit("unknown option")
 if "draws-an-id" in bugs: os.urandom(16)
 journal, directory = open(data + "/journal", "a+"), os.open(data, os.O_RDONLY)
 is_unlucky = os.urandom(1)[0] < 64  # one start in four
+crash_at = time.monotonic() + (2 if "crash-at-a-loss" in bugs and journal.tell() else 1e9)
 if "loss-at-restart" in bugs or "rare-loss" in bugs and is_unlucky: journal.truncate(0)
 journal.seek(0)
 values = dict(line.split() for line in journal if line.endswith("\n"))
@@ -15,6 +16,7 @@ listener.settimeout(0.3)
 while True:
     if "loss-at-pause" in bugs and time.monotonic() - awake_at > 1: values.clear(); journal.truncate(0)
     awake_at = time.monotonic()
+    if awake_at > crash_at: raise KeyError("a new bug")
     try:
         with listener.accept()[0] as client, client.makefile("rb") as stream:
             method, key, _ = stream.readline().decode().split()

@@ -323,7 +323,11 @@ impl Shrinker<'_> {
         while !self.is_over() && !self.is_known() {
             let can_revert = self.state.accepted.len() > 1 && self.state.accepted[0].rate.hits > 1;
             let patience = if can_revert { 2 * self.runs_for_cause() } else { u32::MAX };
-            let edit = Edit { about: "the smallest scenario".to_owned(), ..self.smallest().edit.clone() };
+            let edit = Edit {
+                about: "the smallest scenario".to_owned(),
+                removes: None,
+                ..self.smallest().edit.clone()
+            };
             let goes_on = |rate: Rate| rate.hits < HITS_FOR_RATE && (rate.hits > 0 || rate.runs < patience);
             let trial = self.run(edit, 2 * REPLAYS, true, &goes_on)?;
             if trial.rate.hits > 0 || trial.rate.runs < patience {
@@ -396,8 +400,13 @@ impl Shrinker<'_> {
             if failures.iter().any(|other| !task.failure.is_repeated_by(other)) {
                 (task.on_other)(&ran)?;
             }
+            let is_clear =
+                ran.found.is_judged() && !failures.iter().any(|other| task.failure.resembles(other));
             let hit = failures.into_iter().find(|other| task.failure.is_repeated_by(other));
-            trial.rate.count(hit.is_some());
+            // Only a clear miss speaks for a cause.
+            if hit.is_some() || is_clear || trial.edit.removes.is_none() {
+                trial.rate.count(hit.is_some());
+            }
             if let Some(hit) = hit {
                 self.failure.add_symptoms(&hit);
                 trial.failed = Some((ran.run.path().to_owned(), hit.seed, hit.preceding));

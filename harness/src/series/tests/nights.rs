@@ -45,6 +45,7 @@ pub(super) fn occurrence(name: String, problem: &Problem, fault: &str) -> Occurr
         shrunk: Some(Shrunk::default()),
         rate: Rate::default(),
         build: String::new(),
+        selector: Vec::new(),
         seed: 0,
         injection: None,
         ends_early: false,

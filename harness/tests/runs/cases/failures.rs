@@ -93,8 +93,33 @@ fn an_acceptance_does_not_cover_its_symptom_under_another_fault_of_the_same_run(
     checkout.failures(3, "loss-at-restart another-build", 1, &["accepted"]);
     let both = checkout.failures(4, "loss-at-restart loss-at-pause", 1, &["new", "accepted"]);
     assert_eq!([&both[0]["faults"], &both[1]["faults"]], [&json!(["pause"]), &json!(["kill"])]);
-    checkout.failures(5, "", 1, &["fixed", "fixed"]);
+    checkout.failures(5, "loss-at-pause", 1, &["open", "fixed"]);
+    checkout.failures(6, "", 1, &["fixed", "fixed"]);
     checkout.failures(6, "loss-at-pause", 1, &["returned", "fixed"]);
+    // The report of the earlier attempt does not undo that.
+    checkout.run(0, "report results/nightly/replaced/2027-01-06-1of1");
+    checkout.failures(7, "loss-at-pause", 1, &["open", "fixed"]);
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn an_acceptance_covers_no_new_crash_and_the_fix_of_one_branch_does_not_fix_another() {
+    let checkout = with_faults("branches", "kill n1; heal; wait 3");
+    checkout.write("other.toml", &checkout.edited("journal.toml", "/build", "/other"));
+    checkout.write("other", "loss-at-restart");
+    let other = checkout.edited("nightly.toml", "journal", "other").replace("'a'", "'b'");
+    checkout.write("nightly.toml", &format!("{}\n{other}", checkout.read("nightly.toml")));
+    checkout.failures(1, "loss-at-restart", 1, &["new", "new"]);
+    checkout.edit("nightly.toml", "'b'", "'renamed'");
+    checkout.failures(2, "", 1, &["open", "fixed"]);
+    checkout.decide(2, "--accept");
+    checkout.write("other", "loss-at-restart crash-at-a-loss");
+    let output = checkout.nightly(3, "--runs 1").output().expect("it starts");
+    assert!(
+        output.status.code() == Some(1) && checkout.report(3).contains("KeyError"),
+        "{}",
+        checkout.report(3)
+    );
 }
 
 #[apply(case)]
