@@ -17,6 +17,7 @@ use crate::reproduce::failure::Failure;
 use crate::reproduce::local::{Replacements, localize, with_programs};
 use crate::reproduce::record::FailureRecord;
 use crate::reproduce::replay::{REPLAYS, Replay, ReplayOutcome, Replays, in_normal_time, varied};
+use crate::results::evidence::read_evidence;
 use crate::results::run_dir::{Purpose, RunDir};
 use crate::results::steps::{self, Agreement};
 use crate::run::RunOptions;
@@ -88,6 +89,8 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
         (Err(_), Some(failure)) => failure.recorded.as_ref().unwrap_or(&failure.plan).read()?,
         _ => RunDir::open(&args.run)?.read_plan()?,
     };
+    // This refuses a directory whose files are from different runs.
+    run.iter().try_for_each(|run| read_evidence(run).map(drop))?;
     let aimed = failure.map_or(Ok(recorded.clone()), |failure| failure.plan.read())?;
     super::refuse_unused(
         "unless the run was stepped",

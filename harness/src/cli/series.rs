@@ -31,9 +31,6 @@ pub(super) struct SeriesArgs {
     /// Time for the whole series, such as 90m or 2h; a higher budget continues a series that has used up its budget
     #[arg(long, value_name = "TIME", help_heading = HEADING)]
     pub budget: Option<Span>,
-    /// Time for shrinking each new failure; 0 shrinks none [default: a third of the budget, but 1m to 10m]
-    #[arg(long, value_name = "TIME", help_heading = HEADING)]
-    pub shrink_budget: Option<Span>,
 
     /// Number of runs at the same time [default: as many as fit on the processors]
     #[arg(long, value_name = "N", value_parser = super::jobs(), help_heading = HEADING)]
@@ -58,7 +55,7 @@ impl SeriesArgs {
             night: date(SystemTime::now()),
             shard: Shard::WHOLE,
             budget: self.budget.map(Into::into),
-            shrink_budget: self.shrink_budget.map(Into::into),
+            shrink_budget: None,
             jobs: self.jobs,
             is_exhaustive: self.runs.is_some(),
             keeps_runs: self.keep_files,

@@ -10,7 +10,7 @@ use clap::builder::NonEmptyStringValueParser;
 use crate::error::{Error, Result};
 use crate::series::suite::{FILES, Suite, cases};
 use crate::series::{Judging, Shard};
-use crate::spec::{ClusterSpec, Mode, RunSpec};
+use crate::spec::{ClusterSpec, Mode, RunSpec, Span};
 
 /// The file that is used if none is named.
 const FILE: &str = "nightly.toml";
@@ -41,6 +41,9 @@ pub(super) struct SuiteArgs {
     /// Part of the series for this machine, such as 2/8; `harness report` merges the shards
     #[arg(long, value_name = "I/N", value_parser = Shard::parse, help_heading = super::series::HEADING)]
     shard: Option<Shard>,
+    /// Time for shrinking each new failure; 0 shrinks none [default: a third of the budget, but 1m to 10m]
+    #[arg(long, value_name = "TIME", help_heading = super::series::HEADING)]
+    shrink_budget: Option<Span>,
     #[command(flatten)]
     cluster: ClusterSpec,
     #[command(flatten)]
@@ -97,6 +100,7 @@ pub(super) fn run(args: &SuiteArgs) -> Result<ExitCode> {
     options.night = args.night.clone().unwrap_or(options.night);
     options.allows_programs = args.allow_programs || suite.is_built_in;
     options.shard = args.shard.unwrap_or(Shard::WHOLE);
+    options.shrink_budget = args.shrink_budget.map(Into::into);
     options.judging = args.judging.clone();
     args.series.run(suite, &options)
 }

@@ -76,10 +76,7 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
         super::refuse_unused("in a series of runs", &of_one)?;
         return series.run(args.suite(), &series.options());
     }
-    super::refuse_unused(
-        "without --runs or --budget",
-        &[("--jobs", series.jobs.is_some()), ("--shrink-budget", series.shrink_budget.is_some())],
-    )?;
+    super::refuse_unused("without --runs or --budget", &[("--jobs", series.jobs.is_some())])?;
     let seed = series.seed.unwrap_or_else(super::fresh_seed);
     // The plan is drawn before the sandbox is created, so that usage errors are reported first.
     let admitted = match &args.plan {

@@ -174,7 +174,10 @@ impl Failure {
 
     /// Whether another failure resembles this one, and came after all faults that this one needs.
     pub(crate) fn may_explain(&self, other: &Self) -> bool {
-        self.resembles(other) && has_all(&other.preceding, &self.needed())
+        // The moves of a `hold` choose an order of events, which any other fault can bring about by chance.
+        let mut needed = self.needed();
+        needed.remove("hold");
+        self.resembles(other) && has_all(&other.preceding, &needed)
     }
 
     /// The faults without which it has vanished.

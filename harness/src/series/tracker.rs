@@ -226,16 +226,18 @@ impl Tracker {
         entry.has_changed = *build != entry.record.failure.build;
         let FailureRecord { failure, nights, .. } = &mut entry.record;
         let replays = &mut entry.replays;
-        if entry.has_changed
-            && failure.uncertainty() == 0
-            && failure.rate.hits > 0
-            && matches!(replays.rate(), Rate { hits: 0, runs: 1.. })
+        // The recorded plan has further faults, and a test may since have shown that it failed through one of those.
+        let source = Source::Replay(failure.name.clone());
+        let mut own = self.occurrences.iter().filter(|occurrence| occurrence.source == source).peekable();
+        if own.peek().is_some()
+            && own.all(|occurrence| !has_all(&occurrence.failure.preceding, &failure.needed()))
         {
-            // The recorded plan has further faults, under which another bug may show. Its occurrence is judged by itself.
-            for replay in replays.0.iter_mut().filter(|replay| replay.outcome == ReplayOutcome::Recurred) {
-                replay.outcome = ReplayOutcome::Inconclusive(
-                    "it has failed, but the smallest scenario has not".to_owned(),
-                );
+            for replay in replays
+                .0
+                .iter_mut()
+                .filter(|replay| !replay.is_varied && replay.outcome == ReplayOutcome::Recurred)
+            {
+                replay.outcome = ReplayOutcome::Inconclusive("it has failed with another cause".to_owned());
             }
         }
         nights.replays += replays.0.len() as u32;
@@ -396,6 +398,11 @@ impl Entry {
         }
     }
 
+    /// Whether a new build passes the smallest scenario, so that a failure of the recorded plan may be another bug.
+    pub(super) fn may_be_another(&self) -> bool {
+        self.has_changed && self.replays.rate().hits == 0
+    }
+
     /// Whether a further replay can change what the night says about it.
     pub(super) fn needs_replay(&self) -> bool {
         let FailureRecord { failure, nights, decision, .. } = &self.record;
@@ -407,6 +414,7 @@ impl Entry {
             let may_be_worse =
                 decision.as_ref().is_some_and(|accepted| tonight.is_far_above(accepted.replays));
             return tonight.runs == 0
+                || (self.may_be_another() && tonight.runs < REPLAYS)
                 || (tonight.runs < 2 * REPLAYS && (may_be_worse || failure.rate.hits < HITS_FOR_RATE));
         }
         match failure.rate.passes_for_fix().filter(|_| self.has_changed) {

@@ -297,9 +297,11 @@ impl<'a> Triage<'a> {
                 let Failure { name, faults, .. } = &occurrence.failure;
                 // If none of the needed faults was recent, this may be a second bug.
                 let is_recent = |needed: &String| faults.iter().any(|fault| includes(fault, needed));
-                let is_explained = own.faults.is_empty()
-                    || own.faults.iter().any(is_recent)
-                    || entry.is_replayed_by(occurrence);
+                let is_explained = if entry.is_replayed_by(occurrence) {
+                    !entry.may_be_another()
+                } else {
+                    own.faults.is_empty() || own.faults.iter().any(is_recent)
+                };
                 let is_unclear = own.uncertainty() > 0 || !is_explained;
                 if is_unclear && attributed.get(name) != Some(&false) && !shrunk.contains_key(name) {
                     shrunk.insert(name.clone(), false);
@@ -357,7 +359,8 @@ impl<'a> Triage<'a> {
         };
         let failure = smallest.failure;
         print_progress(&format!("  {}", failure.cause()));
-        let shrunk = Occurrence { failure: failure.clone(), ..occurrence };
+        let run = self.worker.relative(&RunDir::open(&smallest.run)?).unwrap_or_default();
+        let shrunk = Occurrence { failure: failure.clone(), run, ..occurrence };
         self.worker.journal.observe(Observation::Occurred(shrunk.into()))?;
         let Some(normal) = in_normal_time(&failure, &failure.plan.read()?) else { return Ok(None) };
         let ran = runner.run_until(&plan.admit(normal)?, &|| self.left().is_zero()).transpose();

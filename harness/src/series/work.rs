@@ -144,7 +144,7 @@ impl<'a> Worker<'a> {
     }
 
     /// The path of a run within the directory of the series.
-    fn relative(&self, run: &RunDir) -> Option<PathBuf> {
+    pub(super) fn relative(&self, run: &RunDir) -> Option<PathBuf> {
         run.path().strip_prefix(self.journal.directory.canonicalize().ok()?).ok().map(Path::to_owned)
     }
 

@@ -62,6 +62,13 @@ impl Candidate {
                 format!("without the scripts {} to {} of {}", part.start + 1, part.end, scripts.len());
             add(about, None, &|own| drop(own.schedule.0.drain(part.clone())));
         }
+        // Most failures need one kind of fault, and it is among the last.
+        let injections = Vec::from_iter(self.schedule.injections().filter(|_| self.faults().len() > 2));
+        for name in injections.iter().rev().take(2).map(|injection| injection.fault.name) {
+            add(format!("with only {name}"), None, &|own| {
+                remove_faults(&mut own.schedule, &|other| other != name)
+            });
+        }
         // A cluster of 4 nodes tolerates no more crashes than one of 3. Parameters, such as quorums, may be meant for the size.
         if !self.options.iter().any(|option| option.starts_with("param")) {
             add("on 3 nodes".to_owned(), None, &|own| own.nodes = own.nodes.min(3));
@@ -109,9 +116,16 @@ impl Candidate {
 
     fn replace_fault(&mut self, old: &str, new: &str) {
         for step in self.schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
+            // A conducted election becomes an ordinary one, after the leader has been cut off.
+            if old == "hold" && matches!(step.unmarked(), Step::Move(Move::Elect { .. })) {
+                *step = "optional until successor within 6s".parse().expect("it is a step");
+            }
             if let Step::Inject(injection) = step
                 && injection.fault.name == old
             {
+                if old == "hold" {
+                    injection.target = Target::Leader;
+                }
                 // The new fault must not lose more data than the old one.
                 let params = std::mem::take(&mut injection.params);
                 let new = if params.has_word("unsynced", "kept") { "kill" } else { new };
@@ -121,6 +135,7 @@ impl Candidate {
                 }
             }
         }
+        remove_faults(&mut self.schedule, &|name| name == old);
     }
 
     /// Replaces a script in all its repetitions.

@@ -19,6 +19,7 @@ pub(crate) use edit::remove_faults;
 use edit::{Candidate, Edit};
 use nemesis::faults::Needs;
 use nemesis::script::{Schedule, Script, Step};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use systems::program::Program;
 
@@ -30,6 +31,8 @@ use crate::error::{Error, Result};
 use crate::plan::consent::Admitted;
 use crate::plan::{FaultSource, Plan, Planner};
 use crate::report::print_progress;
+use crate::results::findings::read_findings;
+use crate::results::run_dir::RunDir;
 use crate::run::child::{RunResult, Runner, is_interrupted};
 use crate::spec::{Mode, RunSpec, SYSTEM, scenario};
 
@@ -80,6 +83,8 @@ struct ShrinkState {
 struct Trial {
     edit: Edit,
     rate: Rate,
+    /// The longest wait for one of its runs.
+    run_time: Duration,
     /// The last run that has failed: its directory, its seed, and the faults before the failure.
     failed: Option<(PathBuf, u64, FaultNames)>,
 }
@@ -287,12 +292,13 @@ impl Shrinker<'_> {
     fn search(&mut self) -> Result<bool> {
         let first = self.state.accepted[0].rate;
         while !self.is_over() && !self.is_known() {
-            // An edit that was refused for a larger candidate is not tried again, and none removes a needed fault.
+            // An edit that was refused for a larger candidate is tried again only if it had no result. None removes a needed fault.
             let smallest = self.smallest().edit.candidate.clone();
             let needed = &self.needed() & &smallest.faults();
             let is_open = |edit: &Edit| {
                 let left = edit.candidate.faults();
-                self.state.refused.iter().all(|trial| trial.edit.about != edit.about)
+                let mut same = self.state.refused.iter().filter(|trial| trial.edit.about == edit.about);
+                same.all(|trial| trial.rate.runs == 0 && trial.edit.candidate.faults() != left)
                     && needed.iter().all(|fault| left.iter().any(|other| includes(fault, other)))
                     && self.plan(&edit.candidate).is_ok()
             };
@@ -389,13 +395,27 @@ impl Shrinker<'_> {
             keep_going: !task.failure.ends_early,
             ..Runner::new(task.directory.join("runs"), task.jobs)
         };
-        let mut trial = Trial { edit, rate: Rate::default(), failed: None };
+        let mut trial = Trial { edit, rate: Rate::default(), run_time: Duration::ZERO, failed: None };
         let is_decided = AtomicBool::new(false);
-        let is_over = || Instant::now() >= deadline || (!measure && is_decided.load(Ordering::Relaxed));
+        // An edit may leave the cluster stuck until all limits have expired. It must not use up the time of the others.
+        let limit = self
+            .state
+            .accepted
+            .first()
+            .filter(|_| !measure)
+            .map(|first| (3 * first.run_time).max(task.budget / 6));
+        let last_result = Mutex::new(Instant::now());
+        let is_over = || {
+            Instant::now() >= deadline
+                || (!measure && is_decided.load(Ordering::Relaxed))
+                || limit.is_some_and(|limit| last_result.lock().elapsed() > limit)
+        };
         runner.run_each(&plan, plans, &is_over, &mut |(), ran| {
             let Ok(ran) = ran.inspect_err(|error| print_progress(&format!("  {}", error.message))) else {
                 return Ok(false);
             };
+            trial.run_time =
+                trial.run_time.max(std::mem::replace(&mut *last_result.lock(), Instant::now()).elapsed());
             let failures = Failure::all(&ran.run, &ran.found.findings, &|_| true)?;
             if failures.iter().any(|other| !task.failure.is_repeated_by(other)) {
                 (task.on_other)(&ran)?;
@@ -420,7 +440,7 @@ impl Shrinker<'_> {
     }
 
     fn finish(self, measured: Option<Trial>, is_minimal: bool) -> Result<Option<Smallest>> {
-        let Trial { edit: Edit { candidate, .. }, failed, rate: selecting } = self.smallest().clone();
+        let Trial { edit: Edit { candidate, .. }, failed, rate: selecting, .. } = self.smallest().clone();
         let mut rate = measured.as_ref().map(|trial| trial.rate).unwrap_or_default();
         if rate.hits == 0 {
             // There was too little time. The runs that selected the candidate count, but their first hit counts as a miss.
@@ -444,7 +464,15 @@ impl Shrinker<'_> {
         let end = format!("{}; {end}", self.candidates());
         let scenario =
             format!("# harness test --scenario {FILE} {}\n{}", one_line(&options), candidate.to_toml());
+        // The story of the smallest run has no innocent faults.
+        let smallest = RunDir::open(&run)
+            .and_then(|failed| Failure::all(&failed, &read_findings(&run)?.findings, &|_| true));
+        let told = smallest.into_iter().flatten().find(|other| self.task.failure.is_repeated_by(other));
+        let Failure { summary, nodes, story, .. } = told.unwrap_or_else(|| self.failure.clone());
         let failure = Failure {
+            summary,
+            nodes,
+            story,
             shrunk: Some(Shrunk { scenario, untested: &faults - &self.needed() }),
             preceding: faults.clone(),
             faults,

@@ -75,9 +75,10 @@ fn a_failure_is_red_until_it_is_accepted_or_fixed_and_again_when_it_returns() {
 
     let accepted = &checkout.failures(2, "loss-at-restart", 1, &["accepted"])[0];
     let plan = |run: &str| checkout.read(&format!("{run}/plan.json"));
-    let example =
-        format!("results/nightly/2027-01-01-1of1/examples/{}", new["name"].as_str().expect("a name"));
-    assert_eq!(plan(accepted["replays"][0]["run"].as_str().expect("a path")), plan(&example));
+    assert_eq!(
+        plan(accepted["replays"][0]["run"].as_str().expect("a path")),
+        plan("results/nightly/2027-01-01-1of1/runs/latest")
+    );
 
     assert_eq!(checkout.failures(3, "", 1, &["fixed"])[0]["nights"]["passes"], 4);
     assert_eq!(checkout.failures(4, "loss-at-restart", 1, &["returned"])[0]["nights"]["first"], "2027-01-01");

@@ -84,7 +84,7 @@ fn a_search_tolerates_no_death() {
     let checkout = Checkout::new("search");
     checkout.edit("dies-in-search.toml", "sleep 8", "sleep 3");
     checkout.write("short.toml", "[short]\nsteps = \"partition follower\\nwait 3\"");
-    let text = checkout.run(1, "test --system dies-in-search.toml --scenario short.toml --nodes 3 --speed 1 --time-limit 4s --runs 3 --jobs 3 --shrink-budget 0");
+    let text = checkout.run(1, "test --system dies-in-search.toml --scenario short.toml --nodes 3 --speed 1 --time-limit 4s --runs 3 --jobs 3");
     has(&text, &["node crashed (FATAL: a committed entry is missing from the log)", "in 1 of"]);
 }
 

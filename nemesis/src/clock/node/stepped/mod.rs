@@ -77,11 +77,14 @@ pub fn enter(nodes: usize, seed: u64, date: u64, has_disks: bool) -> io::Result<
     let page = |machine| Page::new(ClusterTime { machine, ..ClusterTime::new(1) }).map(Arc::new);
     let pages = (0..=nodes).map(page).collect::<io::Result<Vec<_>>>()?;
     let stepper = Stepper::new(&pages, seed, date);
+    let parent = Pid::this();
     // SAFETY: the process has one thread.
     if let ForkResult::Parent { child } = unsafe { fork() }? {
         std::process::exit(stepper.run(child)?);
     }
-    raise(Signal::SIGSTOP)?;
+    // If a signal ends the stepper before it traces this process, nothing would continue it, and it would hold its pipes open.
+    nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
+    raise(if Pid::parent() == parent { Signal::SIGSTOP } else { Signal::SIGKILL })?;
     prepare(pages, has_disks)
 }
 
