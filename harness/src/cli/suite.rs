@@ -41,7 +41,7 @@ pub(super) struct SuiteArgs {
     /// Part of the series for this machine, such as 2/8; `harness report` merges the shards
     #[arg(long, value_name = "I/N", value_parser = Shard::parse, help_heading = super::series::HEADING)]
     shard: Option<Shard>,
-    /// Time for shrinking each new failure; 0 shrinks none [default: a third of the budget, but 1m to 10m]
+    /// Time for shrinking each new failure; 0 shrinks none [default: half of the budget, but 1m to 10m]
     #[arg(long, value_name = "TIME", help_heading = super::series::HEADING)]
     shrink_budget: Option<Span>,
     #[command(flatten)]

@@ -180,7 +180,7 @@ fn shrink_time(
     let searches =
         |prepared: &Prepared| prepared.case.is_guided && suite.entries[prepared.case.entry].budget.is_none();
     options.shrink_budget.unwrap_or(match budget {
-        Some(budget) => (budget / 3).clamp(Duration::from_mins(1), Duration::from_mins(10)),
+        Some(budget) => (budget / 2).clamp(Duration::from_mins(1), Duration::from_mins(10)),
         None if suite.is_night() || cases.iter().any(searches) => Duration::from_mins(2),
         None => Duration::ZERO,
     })

@@ -352,7 +352,7 @@ impl<'a> Triage<'a> {
         drop(progress);
         let Some(smallest) = smallest? else {
             return Ok(Some(format!(
-                "seed {} did not recur in {} s of replays",
+                "seed {} was not reproduced within {} s",
                 failure.seed,
                 began.elapsed().as_secs()
             )));

@@ -66,7 +66,7 @@ impl Candidate {
         let injections = Vec::from_iter(self.schedule.injections().filter(|_| self.faults().len() > 2));
         for name in injections.iter().rev().take(2).map(|injection| injection.fault.name) {
             add(format!("with only {name}"), None, &|own| {
-                remove_faults(&mut own.schedule, &|other| other != name)
+                remove_faults(&mut own.schedule, &|other| other != name);
             });
         }
         // A cluster of 4 nodes tolerates no more crashes than one of 3. Parameters, such as quorums, may be meant for the size.
@@ -76,20 +76,20 @@ impl Candidate {
         for name in &self.faults() {
             if let Some(simpler) = simpler_fault(name) {
                 add(format!("with {simpler} in place of {name}"), None, &|own| {
-                    own.replace_fault(name, simpler)
+                    own.replace_fault(name, simpler);
                 });
             }
         }
         for name in &self.faults() {
             add(format!("without {name}"), Some(name), &|own| {
-                remove_faults(&mut own.schedule, &|other| other == name)
+                remove_faults(&mut own.schedule, &|other| other == name);
             });
         }
         let mut different = scripts.clone();
         different.dedup();
         for script in &different {
             add(format!("without the script {}", script.name), None, &|own| {
-                own.schedule.0.retain(|other| other != script)
+                own.schedule.0.retain(|other| other != script);
             });
             let length = script.steps.len();
             let halves = [0..length / 2, length / 2..length].into_iter().filter(|half| half.len() > 3);
@@ -107,7 +107,7 @@ impl Candidate {
                 let mut changed = script.clone();
                 changed.steps[position] = simpler;
                 add(format!("with `{}`", changed.steps[position]), None, &|own| {
-                    own.replace(script, &changed)
+                    own.replace(script, &changed);
                 });
             }
         }

@@ -113,9 +113,9 @@ impl Shrinking<'_> {
             state: ShrinkState::default(),
         };
         if shrinker.file.exists() {
-            shrinker.resume()?
+            shrinker.resume()?;
         } else {
-            shrinker.begin()?
+            shrinker.begin()?;
         }
         if shrinker.state.accepted.is_empty() {
             return Ok(None);
@@ -203,9 +203,13 @@ impl Shrinker<'_> {
             if failed > 0 {
                 script.steps.insert(0, Step::Wait(2 * plan.settings.election_ms));
             }
-            parts.push(("the script that failed", vec![script]));
+            parts.push(("the script that failed", vec![script.clone()]));
             if failed > 0 {
-                parts.push(("the same after the one before", scripts[failed - 1..=failed].to_vec()));
+                // It may hit its window only now and then, or need what an earlier script has left.
+                parts.push((
+                    "the same, repeated after the one before",
+                    [vec![scripts[failed - 1].clone()], vec![script; 3]].concat(),
+                ));
             }
         }
         parts.push(("the whole plan", scripts.clone()));
@@ -307,8 +311,7 @@ impl Shrinker<'_> {
             let share = if needed == smallest.faults() { 0.75 } else { 1.0 };
             self.deadline = self.began + self.task.budget.mul_f64(share);
             // One hit shows that a fault is not needed, or that a plainer one does. Any other edit is worth it only if the failure keeps its rate.
-            let is_plainer = !edit.candidate.faults().is_subset(&smallest.faults());
-            let (hits, tries) = match (edit.removes.is_some() || is_plainer, first.hits.clamp(1, 2)) {
+            let (hits, tries) = match (edit.candidate.faults() != smallest.faults(), first.hits.clamp(1, 2)) {
                 (true, _) => (1, self.runs_for_cause()),
                 (false, hits) => (hits, first.runs.saturating_mul(hits).div_ceil(first.hits.max(1))),
             };
