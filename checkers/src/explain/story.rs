@@ -20,7 +20,7 @@ use crate::finding::{Anomaly, Extent, Harm};
 const NAMED_MAX: usize = 3;
 /// Maximum length of a quoted error, in characters.
 const QUOTE_CHARS: usize = 240;
-/// A refusal leaves nothing behind, so it is told only from this time before the onset.
+/// A refusal leaves nothing behind, so the story lists it only from this time before the onset.
 const RECENT_NS: Time = 2_000_000_000;
 
 /// An anomaly with its surroundings.

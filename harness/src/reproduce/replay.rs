@@ -110,7 +110,7 @@ impl Replays {
         Rate { hits, runs: hits + number(ReplayOutcome::Passed) }
     }
 
-    /// Whether so many are inconclusive that further ones are a waste of time.
+    /// Whether more than two thirds of at least three replays are inconclusive, so that further ones would waste time.
     pub(crate) fn are_futile(&self) -> bool {
         self.varied().count() as u32 >= 3 * (self.rate().runs + 1)
     }

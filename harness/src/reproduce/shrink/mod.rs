@@ -470,8 +470,8 @@ impl Shrinker<'_> {
         // The story of the smallest run has no innocent faults.
         let smallest = RunDir::open(&run)
             .and_then(|failed| Failure::all(&failed, &read_findings(&run)?.findings, &|_| true));
-        let told = smallest.into_iter().flatten().find(|other| self.task.failure.is_repeated_by(other));
-        let Failure { summary, nodes, story, .. } = told.unwrap_or_else(|| self.failure.clone());
+        let repeated = smallest.into_iter().flatten().find(|other| self.task.failure.is_repeated_by(other));
+        let Failure { summary, nodes, story, .. } = repeated.unwrap_or_else(|| self.failure.clone());
         let failure = Failure {
             summary,
             nodes,

@@ -275,7 +275,7 @@ impl World {
 }
 
 #[test]
-fn no_night_is_green_over_a_failure_that_nobody_has_accepted_and_only_replays_fix_one() {
+fn no_night_is_green_over_an_unaccepted_failure_and_only_replays_fix_one() {
     let mut reached = BTreeSet::new();
     for seed in 0..if std::env::var_os("THOROUGH").is_some() { 300 } else { 15 } {
         let scratch = tempfile::tempdir().expect("a temporary directory");

@@ -142,7 +142,7 @@ fn the_clocks_of_a_system_with_leases_advance_together() {
     }
     let text = checkout
         .run(1, &format!("{BLACK_BOX} --mode stepped --reads lease --scenario slow-leader-is-cut-off"));
-    assert!(text.contains("may need that drift"), "{text}");
+    assert!(text.contains("relies on a limited drift of its clocks"), "{text}");
 }
 
 #[apply(case)]
