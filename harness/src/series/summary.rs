@@ -316,7 +316,12 @@ impl SeriesSummary {
             if !tracker.history.contains_key(name)
                 && history.records.iter().all(|record| record.failure.name != *name)
             {
-                self.problems.push(format!("the history has lost the record of the open failure {name}"));
+                self.problems.push(format!(
+                    "the history has lost the record of the open failure {name}\nrestore it, or remove the name from {}",
+                    history.directory.join(format!("{}.json", night.night)).display()
+                ));
+                // The next night must miss it too.
+                night.failures.push(name.clone());
             }
         }
     }

@@ -293,3 +293,18 @@ fn only_a_case_with_finds_tolerates_what_resembles_one() {
         assert_eq!(tally.covered.times(super::covered::Dimension::Violations, "etcd-lost-write"), 1);
     }
 }
+
+#[test]
+fn no_night_is_green_while_the_record_of_an_open_failure_is_lost() {
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let kind = violations().next().expect("a kind");
+    let problem = Problem { checker: "linearizable".to_owned(), kind, identity: String::new() };
+    let entry = SuiteEntry { name: "a".to_owned(), ..SuiteEntry::default() };
+    let series = GreenSeries { entry, usual: None, shards: 1, interruption: Interruption::None };
+    series.night(scratch.path(), "2027-01-01", Some((1, &problem)));
+    fs::remove_dir_all(scratch.path().join("suite/history/failures")).expect("the directory is ours");
+    for date in ["2027-01-02", "2027-01-03"] {
+        let (Finished { status, text, .. }, _) = series.night(scratch.path(), date, None);
+        assert!(status == 255 && text.contains("has lost the record"), "{text}");
+    }
+}
