@@ -23,7 +23,6 @@ mod hostile;
 mod index;
 mod machine;
 mod main_job;
-#[cfg(debug_assertions)]
 mod mutants;
 mod own_system;
 mod processes;

@@ -8,6 +8,9 @@ const UNKNOWN: i32 = 2;
 const ERROR: i32 = 255;
 
 fn assert_detected(mutant: &str, faults: &str, status: i32, message: &str) {
+    if !nemesis::mutant::ARE_BUILT {
+        test_runner::ignore("a release build has no mutants");
+    }
     let scratch = Scratch::new(&format!("mutant-{mutant}"));
     let time_limit = if faults == "none" { "1" } else { "4" };
     let args = [

@@ -196,7 +196,7 @@ impl<'a, M: ObjectModel> Search<'a, M> {
             }
             let choices = self.choices();
             if let Some(taken) = (rank..choices.len()).find(|&rank| self.try_step(choices[rank], rank)) {
-                debug_assert!(taken >= rank);
+                assert!(taken >= rank);
                 self.order_pure_operations();
                 rank = 0;
             } else {

@@ -39,7 +39,7 @@ impl Terms {
 
     /// Adds an entry after all other entries.
     pub(super) fn push(&mut self, index: LogIndex, term: Term) {
-        debug_assert!(self.runs_from(index).is_empty(), "entries are pushed in order");
+        assert!(self.runs_from(index).is_empty(), "entries are pushed in order");
         match self.runs.last_mut() {
             Some(run) if run.before == index && run.term == term => run.before += 1,
             _ => self.runs.push(TermRun { from: index, before: index + 1, term }),

@@ -69,7 +69,7 @@ impl MemoryLog {
         for entry in entries {
             let end = self.end();
             assert_eq!(entry.index, end.index + 1, "the log has no gaps");
-            debug_assert!(entry.term > 0, "an entry is created by a leader, and the first leader has term 1");
+            assert!(entry.term > 0, "an entry is created by a leader, and the first leader has term 1");
             self.entries.push_back(entry.clone());
         }
     }
