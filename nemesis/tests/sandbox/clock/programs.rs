@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use nemesis::clock::{Clock, ClockChange, ClockLevel, NodeClock};
-use test_runner::{ignore, require_program, tests};
+use test_runner::{Needs, apply, case, ignore, require, require_program, tests};
 
-tests!(Clocks, OnHost: jvm, c_dynamic, c_static, rust_static, go_static, python);
+tests!(Clocks, OnHost: c_dynamic, c_static, rust_static, python);
 
 fn c_dynamic() {
     compiled("clocks.c", "cc", &["-o"]);
@@ -22,11 +22,18 @@ fn rust_static() {
     compiled("clocks.rs", "rustc", &["-Ctarget-feature=+crt-static", "-o"]);
 }
 
+/// On a fresh machine, Go first compiles its standard library.
+#[apply(case)]
+#[ignore = "second tier"]
 fn go_static() {
+    require(Needs::Clocks);
     compiled("clocks.go", "go", &["build", "-o"]);
 }
 
+#[apply(case)]
+#[ignore = "second tier"]
 fn jvm() {
+    require(Needs::Clocks);
     interpreted("java", &["-Xint", "-XX:TieredStopAtLevel=1"], "Clocks.java");
 }
 
