@@ -36,7 +36,8 @@ toy.refuses = take_lock";
     let data =
         page.split("id=\"run\">").nth(1).and_then(|rest| rest.split("</script>").next()).expect("the data");
     let data: Json = serde_json::from_str(data).expect("JSON");
-    assert_eq!(data["marks"][0]["text"], "last progress of n1");
+    // The stall of the only node is also an outage of the cluster, which leads the failure.
+    assert_eq!(data["marks"][0]["text"], "the outage begins");
     let times = ["/focus/0", "/marks/0/at", "/phases/1/1", "/span/1"]
         .map(|pointer| data.pointer(pointer).and_then(Json::as_f64));
     assert!(times.is_sorted(), "{times:?}");

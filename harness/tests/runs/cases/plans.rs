@@ -54,7 +54,9 @@ fn a_seed_has_one_plan_after_any_other_seeds_and_with_any_jobs_and_shards() {
     for plan in all {
         assert!(plan.calibration.speed_max.is_some() && plan.date > 0);
         let plan = Plan { date: 0, ..plan };
-        assert_eq!(*by_seed.entry(plan.seed).or_insert(plan.clone()), plan);
+        // A trial on a busy machine is not stored, so the next command may get another calibration, which is an input.
+        let inputs = (plan.seed, format!("{:?}", plan.calibration));
+        assert_eq!(*by_seed.entry(inputs).or_insert(plan.clone()), plan);
     }
 }
 
