@@ -10,7 +10,7 @@ use checkers::Verdict;
 use serde::{Deserialize, Serialize};
 use systems::names::is_plain_name;
 
-use super::failure::{Failure, FaultNames};
+use super::failure::{Failure, FaultNames, StoredPlan};
 use super::rate::Rate;
 use crate::error::{Error, Result};
 use crate::os::record::read_text;
@@ -30,6 +30,21 @@ pub(crate) struct FailureRecord {
     pub decision: Option<Decision>,
     pub nights: Nights,
     pub failure: Failure,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub similar: Vec<SimilarRun>,
+}
+
+/// A run that was counted as this failure because its symptoms were similar, although it had other faults.
+///
+/// It may show a second bug, which the fix or the acceptance of the first must not hide. So its plan is kept, and runs again as
+/// soon as the failure passes its replays or is no longer red.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct SimilarRun {
+    /// The name, the case and the faults of its own failure.
+    pub name: String,
+    pub case: String,
+    pub faults: FaultNames,
+    pub plan: StoredPlan,
 }
 
 /// What nights have counted. Dates are like `2026-12-22`.
@@ -83,7 +98,7 @@ impl FailureRecord {
     /// The record of a failure that has first occurred on this date.
     pub(crate) fn new(failure: Failure, date: &str) -> Self {
         let nights = Nights { first: date.to_owned(), last: date.to_owned(), ..Nights::default() };
-        Self { format: FORMAT, decision: None, nights, failure }
+        Self { format: FORMAT, decision: None, nights, failure, similar: Vec::new() }
     }
 
     /// Returns the failures that the user means by a path: that of a file or an example, or all of a run, violations first.
@@ -164,6 +179,8 @@ impl FailureRecord {
         if failure.shrunk.is_some() {
             failure.recorded = None;
         }
+        // The history keeps these until they have run.
+        self.similar.clear();
     }
 }
 

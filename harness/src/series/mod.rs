@@ -139,6 +139,9 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
         };
         worker.collect_interrupted(is_interrupted())?;
         triage.shrink_new()?;
+        // The shrinker kills runs too.
+        worker.collect_interrupted(is_interrupted())?;
+        triage.attribute()?;
         end.is_interrupted |= is_interrupted();
         if let Some(saved) = &suite.saved {
             end.problems.extend(triage::check_saved(saved).unwrap_or_else(|error| vec![error.message]));

@@ -7,10 +7,11 @@
 //! Two rules keep a green night honest:
 //!
 //! - Each occurrence is in exactly one entry. Resemblance is enough to join a red entry, because a mistake there makes no night green.
-//!   To join an accepted one, a test must have shown that the occurrence needs the accepted faults.
+//!   To join an accepted one, a test must have shown that the occurrence needs the accepted faults. If it joins with other
+//!   faults, its plan is kept as a [`SimilarRun`], so that it does not vanish when the entry stops being red.
 //! - Only passed replays make a failure fixed. Its absence from other runs counts for nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use checkers::Verdict;
@@ -18,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::reproduce::failure::{Failure, FaultNames, has_all};
 use crate::reproduce::rate::Rate;
-use crate::reproduce::record::{Decision, FailureRecord, Status};
+use crate::reproduce::record::{Decision, FailureRecord, SimilarRun, Status};
 use crate::reproduce::replay::{HITS_FOR_RATE, REPLAYS, Replay, ReplayOutcome, Replays};
 use crate::results::signature::Problem;
 
@@ -39,6 +40,10 @@ pub(super) enum Observation {
         name: String,
         build: String,
         replay: Replay,
+    },
+    /// The [`SimilarRun`] with this name has run again. If it has failed, that is an occurrence of its own.
+    Repeated {
+        name: String,
     },
     /// A line for the entry that has this name or this occurrence.
     Remark {
@@ -108,6 +113,8 @@ pub(super) struct Tracker {
     pub occurrences: Vec<Occurrence>,
     /// By the name of the failure: the build, and its replays.
     replays: BTreeMap<String, (String, Replays)>,
+    /// The names of the similar runs that were repeated.
+    repeated: BTreeSet<String>,
     remarks: Vec<(String, String)>,
 }
 
@@ -145,6 +152,7 @@ impl Tracker {
             Observation::Replayed { name, build, replay } => {
                 self.replays.entry(name).or_insert((build, Replays::default())).1.0.push(replay);
             }
+            Observation::Repeated { name } => drop(self.repeated.insert(name)),
             Observation::Remark { name, text } => self.remarks.push((name, text)),
         }
     }
@@ -188,11 +196,14 @@ impl Tracker {
         for (position, occurrence) in order {
             let fits =
                 entries.iter().enumerate().filter_map(|(nth, entry)| Some((entry.fit(occurrence)?, nth)));
-            let nth = fits.min().map_or(entries.len(), |(_, nth)| nth);
+            let (fit, nth) = fits.min().unwrap_or((Fit::OwnPlan, entries.len()));
             if nth == entries.len() {
                 entries.push(Entry::new(State::New, FailureRecord::new(occurrence.failure.clone(), date)));
             }
             entries[nth].join(position, occurrence, date);
+            if fit > Fit::Covered {
+                entries[nth].keep_similar(occurrence);
+            }
         }
 
         for entry in &mut entries {
@@ -213,7 +224,8 @@ impl Tracker {
         entries
     }
 
-    fn after_replays(&self, record: FailureRecord, date: &str) -> Entry {
+    fn after_replays(&self, mut record: FailureRecord, date: &str) -> Entry {
+        record.similar.retain(|similar| !self.repeated.contains(&similar.name));
         let state = match record.decision.as_ref().map(|decision| decision.status) {
             _ if record.nights.fixed.is_some() && self.has_history => State::Fixed,
             Some(Status::Accepted) if record.nights.fixed.is_none() => State::Accepted,
@@ -224,7 +236,7 @@ impl Tracker {
         let Some((build, replays)) = self.replays.get(entry.name()) else { return entry };
         entry.replays = replays.clone();
         entry.has_changed = *build != entry.record.failure.build;
-        let FailureRecord { failure, nights, .. } = &mut entry.record;
+        let FailureRecord { failure, nights, similar, .. } = &mut entry.record;
         let replays = &mut entry.replays;
         // The recorded plan has further faults, and a test may since have shown that it failed through one of those.
         let source = Source::Replay(failure.name.clone());
@@ -253,6 +265,7 @@ impl Tracker {
         }
         nights.passes += replays.rate().runs;
         let is_proven = replays.have_both_kinds()
+            && similar.is_empty()
             && failure.rate.passes_for_fix().is_some_and(|needed| nights.passes >= needed);
         if is_proven && self.has_history && matches!(state, State::Open | State::Accepted) {
             entry.begin_episode(State::Fixed, Some(date));
@@ -336,14 +349,10 @@ impl Entry {
             return is_tested.then_some(Fit::Covered);
         }
         // If the plan of this failure has begun to pass, the occurrence needs its own record. It would vanish with the fix.
-        let is_passing = self.has_changed
-            && own.rate.hits > 0
-            && self.replays.rate().runs > 0
-            && !self.replays.has_recurred();
         // So would that of another branch, which no replay tests.
         let has_same_programs =
             own.selector == other.selector || self.record.nights.cases.contains(&occurrence.case);
-        if !is_alike || !has_same_programs || !self.state.is_red() || is_passing {
+        if !is_alike || !has_same_programs || !self.state.is_red() || self.is_passing() {
             return None;
         }
         // If only the occurrence has a tested cause, this failure must have had it too.
@@ -374,6 +383,30 @@ impl Entry {
         nights.passes = 0;
         self.search.hits += u32::from(*source == Source::Search);
         self.members.push(position);
+    }
+
+    /// Keeps the plan of an occurrence that has a new fault. So a record has at most one plan for each kind of fault.
+    fn keep_similar(&mut self, Occurrence { failure: other, case, .. }: &Occurrence) {
+        let FailureRecord { failure, similar, .. } = &mut self.record;
+        let is_known =
+            |fault| failure.faults.contains(fault) || similar.iter().any(|run| run.faults.contains(fault));
+        if !other.faults.iter().all(is_known) {
+            let plan = other.recorded.as_ref().filter(|_| other.shrunk.is_none()).unwrap_or(&other.plan);
+            similar.push(SimilarRun {
+                name: other.name.clone(),
+                case: case.clone(),
+                faults: other.faults.clone(),
+                plan: plan.clone(),
+            });
+        }
+    }
+
+    /// Whether a new build has passed all replays so far, of a plan that is known to show the failure.
+    pub(super) fn is_passing(&self) -> bool {
+        self.has_changed
+            && self.record.failure.rate.hits > 0
+            && self.replays.rate().runs > 0
+            && !self.replays.has_recurred()
     }
 
     /// Ends an acceptance if tonight's rate has jumped, in the replays or in the ordinary runs.

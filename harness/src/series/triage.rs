@@ -25,7 +25,7 @@ use crate::plan::consent::Admitted;
 use crate::report::print_progress;
 use crate::reproduce::failure::{Failure, FaultNames, StoredPlan, has_all, includes};
 use crate::reproduce::local::{build_of, selector_of, with_programs};
-use crate::reproduce::record::{Decision, FailureRecord};
+use crate::reproduce::record::{Decision, FailureRecord, SimilarRun};
 use crate::reproduce::replay::{Replay, in_normal_time, varied};
 use crate::reproduce::saved;
 use crate::reproduce::shrink::{Shrinking, remove_faults};
@@ -119,7 +119,11 @@ impl<'a> Triage<'a> {
             let share = end.saturating_duration_since(Instant::now()) / (entries.len() - nth) as u32;
             if share.is_zero() {
                 self.remark(entry.name(), "the budget left no time for its replays".to_owned())?;
-            } else if let Err(error) = self.replay(entry, Instant::now() + share) {
+                continue;
+            }
+            let end = Instant::now() + share;
+            if let Err(error) = self.replay(entry, end).and_then(|()| self.repeat_similar(entry.name(), end))
+            {
                 self.remark(entry.name(), format!("cannot be replayed here: {}", error.message))?;
             }
         }
@@ -163,6 +167,33 @@ impl<'a> Triage<'a> {
             let entries = self.entries(&self.worker.journal.tracker());
             Ok(entries.iter().any(|entry| entry.name() == name && entry.needs_replay()))
         })
+    }
+
+    /// Repeats the similar runs of a failure that no longer keeps the night red. Only the first may begin after `end`.
+    fn repeat_similar(&self, name: &str, end: Instant) -> Result<()> {
+        let entries = self.entries(&self.worker.journal.tracker());
+        let is_due = |entry: &&Entry| entry.name() == name && (entry.is_passing() || !entry.state.is_red());
+        let Some(Entry { record, .. }) = entries.iter().find(is_due) else { return Ok(()) };
+        for SimilarRun { name, case, plan, .. } in &record.similar {
+            let case = self.case_of(&record.failure, std::slice::from_ref(case))?;
+            let plan = self.admit(case, plan)?;
+            print_progress(&format!("repeating seed {}, which had similar symptoms", plan.seed));
+            let plans = (0..ATTRIBUTION_RUNS).map(|nth| ((), varied(&plan, nth)));
+            let mut judged = 0;
+            self.runner(case, &plan).run_each(&plan, plans, &|| self.left().is_zero(), &mut |(), ran| {
+                let ran = ran?;
+                judged += u32::from(ran.found.has_failure() || ran.found.is_judged());
+                self.worker.observe(case, &ran.run, &ran.found, &Source::Other)?;
+                ran.prune().map(|()| true)
+            })?;
+            if judged == ATTRIBUTION_RUNS {
+                self.worker.journal.observe(Observation::Repeated { name: name.clone() })?;
+            }
+            if Instant::now() >= end {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Tests all occurrences that an acceptance may cover. This does not end with the budget: otherwise, the last run of each

@@ -92,7 +92,7 @@ impl Entry {
 
     /// Why a failure that has not occurred tonight does not count as fixed.
     fn why_not_fixed(&self, has_history: bool) -> Option<String> {
-        let FailureRecord { failure, nights, .. } = &self.record;
+        let FailureRecord { failure, nights, similar, .. } = &self.record;
         if self.state > State::Accepted || !self.members.is_empty() || self.replays.has_recurred() {
             return None;
         }
@@ -103,6 +103,9 @@ impl Entry {
             }
             _ if !self.has_changed => "neither the description nor a file that it names has changed",
             _ if !has_history => "a night without a history calls nothing fixed",
+            Some(needed) if nights.passes >= needed => {
+                &format!("{} with similar symptoms must still be repeated", count(similar.len(), "run"))
+            }
             Some(needed) => {
                 &format!("{} of the {needed} replays that its rate requires have passed", nights.passes)
             }

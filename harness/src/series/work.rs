@@ -272,6 +272,9 @@ impl<'a> Worker<'a> {
             let counted = Vec::from_iter(lines.into_iter().filter_map(kept).map(|run| attempt.join(run)));
             uncounted
                 .extend(folders(attempt.join("runs")).flat_map(folders).filter(|run| !counted.contains(run)));
+            // The shrinker has seen each of its runs that has findings.
+            let shrunk = folders(attempt.join("runs/shrink")).flat_map(|search| folders(search.join("runs")));
+            uncounted.extend(shrunk.flat_map(folders).filter(|run| !run.join("findings.json").exists()));
         }
         uncounted.retain(|path| self.collected.lock().insert(path.clone()));
         for path in uncounted {

@@ -13,7 +13,7 @@ use serde_json::Value as Json;
 
 use crate::reproduce::failure::{Failure, Shrunk, StoredPlan};
 use crate::reproduce::rate::Rate;
-use crate::reproduce::record::{FailureRecord, Status};
+use crate::reproduce::record::{FailureRecord, SimilarRun, Status};
 use crate::reproduce::replay::{Replay, ReplayOutcome};
 use crate::reproduce::saved;
 use crate::results::signature::{Problem, Signature};
@@ -165,6 +165,17 @@ impl World {
                         replay,
                     })
                     .expect("a line");
+            }
+        }
+        for entry in entries().into_iter().filter(|entry| entry.is_passing() || !entry.state.is_red()) {
+            for SimilarRun { name, .. } in entry.record.similar {
+                let (bug, _) = self.origins[name[1..].parse::<usize>().expect("a seed")];
+                if bug.1 < faults.len() {
+                    if self.strikes(bug) {
+                        self.occur(&journal, bug, Source::Other, seen);
+                    }
+                    journal.observe(Observation::Repeated { name }).expect("a line");
+                }
             }
         }
         for bug in Vec::from_iter(self.bugs.keys().copied()).repeat(RUNS as usize) {

@@ -104,6 +104,29 @@ fn an_acceptance_does_not_cover_its_symptom_under_another_fault_of_the_same_run(
 
 #[apply(case)]
 #[ignore = "second tier"]
+fn a_second_bug_that_was_counted_as_the_first_stays_red_after_the_fix_of_the_first() {
+    let checkout = with_faults("similar", "kill n1");
+    let night = |day: u32, bugs: &str| {
+        checkout.write("build", bugs);
+        // Without shrinking, only the symptoms are compared.
+        let night = format!("nightly --night 2027-01-0{day} --runs 1 --shrink-budget 0s --allow-programs");
+        checkout.run(1, &night);
+        checkout.report(day)
+    };
+    night(1, "loss-at-restart loss-at-pause");
+    checkout.edit("faults.toml", "kill n1", "pause n1\nwait 1.5");
+    assert!(night(2, "loss-at-restart loss-at-pause").starts_with("# INVALID: 1 open in"));
+    // No ordinary run has a pause any more.
+    checkout.edit("faults.toml", "pause n1", "kill n1");
+    let report = night(3, "loss-at-pause");
+    assert!(
+        report.starts_with("# INVALID: 1 new, 1 fixed") && report.contains("in force: pause"),
+        "{report}"
+    );
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
 fn an_acceptance_covers_no_new_crash_and_the_fix_of_one_branch_does_not_fix_another() {
     let checkout = with_faults("branches", "kill n1; heal; wait 3");
     checkout.write("other.toml", &checkout.edited("journal.toml", "/build", "/other"));
