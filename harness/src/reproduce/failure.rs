@@ -56,6 +56,8 @@ pub(crate) struct Failure {
     pub seed: u64,
     /// The number of the last injection of `plan` before it.
     pub injection: Option<usize>,
+    /// How long its run had lasted when it was proven, on the clocks of the nodes.
+    pub shown_ms: Option<u64>,
     /// Whether its run has ended at a wrong read. Its repetitions then do so too, which saves time.
     pub ends_early: bool,
     /// The plan that is most likely to show it again, and that of its run.
@@ -128,6 +130,7 @@ impl Failure {
                 selector: selector_of(&plan),
                 seed: plan.seed,
                 injection: last_before(proof),
+                shown_ms: lead.period.map(|_| proof.div_ceil(1_000_000) * u64::from(plan.speed())),
                 ends_early: is_incomplete && signature.problem.checker == LINEARIZABLE.name,
                 plan: StoredPlan::of(&aimed(&plan, &evidence, last_before(proof))),
                 recorded: Some(StoredPlan::of(&plan)),
@@ -152,8 +155,8 @@ impl Failure {
 
     fn has(&self, symptom: &Problem) -> bool {
         (self.lead().is_lost_hard_state() && symptom.is_lost_hard_state())
-            || *self.lead() == symptom.undecided()
-            || self.symptoms().any(|own| own == symptom || own.undecided() == *symptom)
+            || symptom.forms().contains(self.lead())
+            || self.symptoms().any(|own| own.forms().contains(symptom))
     }
 
     /// Whether another run has this very failure: its leading symptom, and not as the consequence of something else.

@@ -169,7 +169,8 @@ impl FailureRecord {
             symptoms: failure
                 .symptoms()
                 .filter(is_listed)
-                .flat_map(|own| [own.key(), own.undecided().key()])
+                .flat_map(Problem::forms)
+                .map(|form| form.key())
                 .collect(),
             faults: failure.faults.clone(),
             cases: nights.cases.clone(),

@@ -201,16 +201,32 @@ impl Problem {
         format!("{}: {kind}{separator}{}", self.checker, self.identity)
     }
 
-    /// What a run reports in its place if no later read shows whether an old value was stale or the newer one lost.
-    pub(crate) fn undecided(&self) -> Self {
-        match self.kind {
-            ProblemKind::Violation(AnomalyKind::StaleRead | AnomalyKind::LostWrite)
-                if self.checker == checkers::LINEARIZABLE.name =>
-            {
-                Self { kind: ProblemKind::Violation(AnomalyKind::StaleReadOrLostWrite), ..self.clone() }
+    /// Returns the problems as which a run can report the same damage, including this one.
+    ///
+    /// The name of a lost write depends on the operation that meets the old value first. A read shows the loss, or only that
+    /// its value was old. A compare-and-set is a lost update if it succeeds, and just not linearizable if it is refused.
+    pub(crate) fn forms(&self) -> Vec<Self> {
+        use AnomalyKind::{LostUpdate, LostWrite, NotLinearizable, StaleRead, StaleReadOrLostWrite};
+        let linearizable = checkers::LINEARIZABLE.name;
+        let others: &[_] = match self.kind {
+            ProblemKind::Violation(LostWrite) => &[
+                ("lost-writes", LostWrite),
+                (linearizable, LostWrite),
+                (linearizable, StaleReadOrLostWrite),
+                (linearizable, LostUpdate),
+                (linearizable, NotLinearizable),
+            ],
+            ProblemKind::Violation(StaleRead) if self.checker == linearizable => {
+                &[(linearizable, StaleReadOrLostWrite)]
             }
-            _ => self.clone(),
-        }
+            _ => &[],
+        };
+        let form = |&(checker, kind): &(&str, _)| Self {
+            checker: checker.to_owned(),
+            kind: ProblemKind::Violation(kind),
+            identity: self.identity.clone(),
+        };
+        others.iter().map(form).chain([self.clone()]).collect()
     }
 
     /// Whether a node has restarted with an old term or vote. Both are stored together, and which of them a run misses depends

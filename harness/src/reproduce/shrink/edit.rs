@@ -138,6 +138,15 @@ impl Candidate {
         remove_faults(&mut self.schedule, &|name| name == old);
     }
 
+    /// Lowers the time limit of each `until` to at most `limit_ms`.
+    pub(super) fn limit_waits(&mut self, limit_ms: u64) {
+        for step in self.schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
+            if let Step::Until(condition, own_ms) = step.unmarked() {
+                *step = Step::Until(condition.clone(), limit_ms.max(WAIT_MIN_MS).min(*own_ms)).optional();
+            }
+        }
+    }
+
     /// Replaces a script in all its repetitions.
     fn replace(&mut self, old: &Script, new: &Script) {
         for script in self.schedule.0.iter_mut().filter(|script| *script == old) {

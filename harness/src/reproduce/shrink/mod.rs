@@ -85,6 +85,8 @@ struct Trial {
     rate: Rate,
     /// The longest wait for one of its runs.
     run_time: Duration,
+    /// The latest time at which one of its runs has shown the failure, on the clocks of the nodes.
+    shown_ms: Option<u64>,
     /// The last run that has failed: its directory, its seed, and the faults before the failure.
     failed: Option<(PathBuf, u64, FaultNames)>,
 }
@@ -306,12 +308,17 @@ impl Shrinker<'_> {
                     && needed.iter().all(|fault| left.iter().any(|other| includes(fault, other)))
                     && self.plan(&edit.candidate).is_ok()
             };
-            let Some(edit) = smallest.edits().into_iter().find(is_open) else { return Ok(true) };
+            let Some(mut edit) = smallest.edits().into_iter().find(is_open) else { return Ok(true) };
+            let changes_faults = edit.candidate.faults() != smallest.faults();
+            // Without its fault, a wait such as `until successor` lasts until its limit. The failure has not needed that much time.
+            if let Some(shown_ms) = self.smallest().shown_ms.filter(|_| changes_faults) {
+                edit.candidate.limit_waits(shown_ms);
+            }
             // Once the cause is known, the last quarter of the time is for measuring.
             let share = if needed == smallest.faults() { 0.75 } else { 1.0 };
             self.deadline = self.began + self.task.budget.mul_f64(share);
             // One hit shows that a fault is not needed, or that a plainer one does. Any other edit is worth it only if the failure keeps its rate.
-            let (hits, tries) = match (edit.candidate.faults() != smallest.faults(), first.hits.clamp(1, 2)) {
+            let (hits, tries) = match (changes_faults, first.hits.clamp(1, 2)) {
                 (true, _) => (1, self.runs_for_cause()),
                 (false, hits) => (hits, first.runs.saturating_mul(hits).div_ceil(first.hits.max(1))),
             };
@@ -398,7 +405,8 @@ impl Shrinker<'_> {
             keep_going: !task.failure.ends_early,
             ..Runner::new(task.directory.join("runs"), task.jobs)
         };
-        let mut trial = Trial { edit, rate: Rate::default(), run_time: Duration::ZERO, failed: None };
+        let mut trial =
+            Trial { edit, rate: Rate::default(), run_time: Duration::ZERO, shown_ms: None, failed: None };
         let is_decided = AtomicBool::new(false);
         // An edit may leave the cluster stuck until all limits have expired. It must not use up the time of the others.
         let limit = self
@@ -432,6 +440,7 @@ impl Shrinker<'_> {
             }
             if let Some(hit) = hit {
                 self.failure.add_symptoms(&hit);
+                trial.shown_ms = trial.shown_ms.max(hit.shown_ms);
                 trial.failed = Some((ran.run.path().to_owned(), hit.seed, hit.preceding));
             }
             is_decided.store(!goes_on(trial.rate), Ordering::Relaxed);

@@ -48,6 +48,7 @@ pub(super) fn occurrence(name: String, problem: &Problem, fault: &str) -> Occurr
         selector: Vec::new(),
         seed: 0,
         injection: None,
+        shown_ms: None,
         ends_early: false,
         plan: StoredPlan::default(),
         recorded: None,

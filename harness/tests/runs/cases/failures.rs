@@ -72,6 +72,10 @@ fn a_failure_is_red_until_it_is_accepted_or_fixed_and_again_when_it_returns() {
     assert_eq!([&new["faults"], &new["shrunk"]["untested"]], [&json!(["kill"]), &json!([])]);
     assert!(checkout.report(1).starts_with("# INVALID: 1 new in 1 run; no history"));
     checkout.decide(1, "--accept");
+    // A refused compare-and-set would have shown the same loss. A stale read is another failure.
+    let file = checkout.read(&format!("results/saved/{}.toml", new["name"].as_str().expect("a name")));
+    let covered = &toml::from_str::<Json>(&file).expect("TOML")["decision"]["symptoms"].to_string();
+    assert!(covered.contains("not-linearizable") && !covered.contains("stale-read\""), "{covered}");
 
     let accepted = &checkout.failures(2, "loss-at-restart", 1, &["accepted"])[0];
     let plan = |run: &str| checkout.read(&format!("{run}/plan.json"));
