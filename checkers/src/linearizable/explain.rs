@@ -359,7 +359,14 @@ impl Explanation<'_> {
         }
         let headline =
             format!("no valid order exists for these {} operations on {}", self.core.len(), self.key);
-        CoreReasons { kind: AnomalyKind::NotLinearizable, headline, reasons }
+        // A refused compare-and-set has read some other value than the expected one. If a single write contradicts that, the node
+        // has missed this write.
+        let has_missed_write = self.core.len() == 2
+            && self.core.iter().any(|call| matches!(view(call), RegisterView::Differs(_)))
+            && self.core.iter().any(|call| view(call).writes().is_some());
+        let kind =
+            if has_missed_write { AnomalyKind::StaleReadOrLostWrite } else { AnomalyKind::NotLinearizable };
+        CoreReasons { kind, headline, reasons }
     }
 
     /// Returns the kind for a read that returned an overwritten value. `newer` is the value that the read should have

@@ -430,6 +430,10 @@ impl<'a> StoryLine<'a> {
                 if self.words.is_empty() {
                     return Reply::Swapped;
                 }
+                if self.words.iter().eq(&["refused"]) {
+                    self.after("refused");
+                    return Reply::Mismatch;
+                }
                 Reply::NotSwapped { seen: self.after("saw").held() }
             }
         }
