@@ -62,9 +62,9 @@ impl Candidate {
                 format!("without the scripts {} to {} of {}", part.start + 1, part.end, scripts.len());
             add(about, None, &|own| drop(own.schedule.0.drain(part.clone())));
         }
-        // Most failures need one kind of fault, and it is among the last.
+        // Most failures need one kind of fault, and it is likely to be among the last. An edit that is refused is not tried twice.
         let injections = Vec::from_iter(self.schedule.injections().filter(|_| self.faults().len() > 2));
-        for name in injections.iter().rev().take(2).map(|injection| injection.fault.name) {
+        for name in injections.iter().rev().map(|injection| injection.fault.name) {
             add(format!("with only {name}"), None, &|own| {
                 remove_faults(&mut own.schedule, &|other| other != name);
             });

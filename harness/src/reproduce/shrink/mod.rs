@@ -170,7 +170,11 @@ impl Shrinker<'_> {
         for (position, start) in starts.into_iter().enumerate() {
             // A guess is dropped soon. The plan of the failure itself is the last chance.
             let patience = if position == last && self.state.accepted.is_empty() { REPLAYS } else { 2 };
-            let goes_on = |rate: Rate| rate.runs < if rate.hits == 0 { patience } else { HITS_FOR_RATE };
+            // These are the most expensive runs, so two hits in a row are enough.
+            let goes_on = |Rate { hits, runs }| match hits {
+                0 => runs < patience,
+                _ => runs < HITS_FOR_RATE && (hits, runs) != (2, 2),
+            };
             let trial = self.run(start, patience.max(HITS_FOR_RATE), false, &goes_on)?;
             let Rate { hits, runs } = trial.rate;
             if hits > self.state.accepted.first().map_or(0, |best| best.rate.hits) {
@@ -317,10 +321,14 @@ impl Shrinker<'_> {
             // Once the cause is known, the last quarter of the time is for measuring.
             let share = if needed == smallest.faults() { 0.75 } else { 1.0 };
             self.deadline = self.began + self.task.budget.mul_f64(share);
-            // One hit shows that a fault is not needed, or that a plainer one does. Any other edit is worth it only if the failure keeps its rate.
+            // One hit shows that a fault is not needed, or that a plainer one does. Misses of such an edit decide about the cause,
+            // unless it is a guess that removes several faults at once. Any other edit is worth it only if the failure keeps its rate.
+            let runs_for = |hits: u32| first.runs.saturating_mul(hits).div_ceil(first.hits.max(1));
+            let is_guess = (&smallest.faults() - &edit.candidate.faults()).len() > 1;
             let (hits, tries) = match (changes_faults, first.hits.clamp(1, 2)) {
+                (true, hits) if is_guess => (1, runs_for(hits).min(self.runs_for_cause())),
                 (true, _) => (1, self.runs_for_cause()),
-                (false, hits) => (hits, first.runs.saturating_mul(hits).div_ceil(first.hits.max(1))),
+                (false, hits) => (hits, runs_for(hits)),
             };
             let trial = self
                 .run(edit, tries, false, &|rate| rate.hits < hits && rate.hits + tries >= hits + rate.runs)?;
