@@ -37,7 +37,8 @@ pub(crate) struct FailureRecord {
 /// A run that was counted as this failure because its symptoms were similar, although it had other faults.
 ///
 /// It may show a second bug, which the fix or the acceptance of the first must not hide. So its plan is kept, and runs again as
-/// soon as the failure passes its replays or is no longer red.
+/// soon as the failure passes its replays or is no longer red. That ends when it fails, which is an occurrence like any other, or
+/// after as many passes as a failure with an unknown rate needs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct SimilarRun {
     /// The name, the case and the faults of its own failure.
@@ -45,6 +46,16 @@ pub(crate) struct SimilarRun {
     pub case: String,
     pub faults: FaultNames,
     pub plan: StoredPlan,
+    /// How often its plan has run since, and how many of these runs have injected its faults without a failure.
+    pub runs: u32,
+    pub passes: u32,
+}
+
+impl SimilarRun {
+    /// Whether it still needs its first passes: one with the recorded randomness, and one with new. Until then, no night is green.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.passes < 2
+    }
 }
 
 /// What nights have counted. Dates are like `2026-12-22`.

@@ -11,7 +11,7 @@ use checkers::Verdict;
 use nemesis::faults::Needs;
 use serde::{Deserialize, Serialize};
 
-use super::failure::{Failure, injected};
+use super::failure::{Failure, includes, injected};
 use super::rate::Rate;
 use crate::error::Result;
 use crate::plan::Plan;
@@ -78,7 +78,7 @@ fn judge(sought: Option<&Failure>, RunResult { found, run, .. }: &RunResult) -> 
     }
     let injected = injected(&read_evidence(run)?.0);
     let is_missing =
-        |name: &&String| !injected.iter().any(|fault| fault.is_installed && fault.name == **name);
+        |name: &&String| !injected.iter().any(|fault| fault.is_installed && includes(&fault.name, name));
     Ok(match sought.iter().flat_map(|sought| &sought.faults).find(is_missing) {
         Some(name) => ReplayOutcome::Inconclusive(format!("{name} was not installed")),
         None => ReplayOutcome::Passed,

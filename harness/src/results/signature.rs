@@ -203,19 +203,15 @@ impl Problem {
 
     /// Returns the problems as which a run can report the same damage, including this one.
     ///
-    /// The name of a lost write depends on the operation that meets the old value first. A read shows the loss, or only that
-    /// its value was old. A compare-and-set is a lost update if it succeeds, and just not linearizable if it is refused.
+    /// Two checkers notice a lost write, depending on the keys that it hits. And only later reads show whether an old value was
+    /// stale or the newer one lost.
     pub(crate) fn forms(&self) -> Vec<Self> {
-        use AnomalyKind::{LostUpdate, LostWrite, NotLinearizable, StaleRead, StaleReadOrLostWrite};
+        use AnomalyKind::{LostWrite, StaleRead, StaleReadOrLostWrite};
         let linearizable = checkers::LINEARIZABLE.name;
         let others: &[_] = match self.kind {
-            ProblemKind::Violation(LostWrite) => &[
-                ("lost-writes", LostWrite),
-                (linearizable, LostWrite),
-                (linearizable, StaleReadOrLostWrite),
-                (linearizable, LostUpdate),
-                (linearizable, NotLinearizable),
-            ],
+            ProblemKind::Violation(LostWrite) => {
+                &[("lost-writes", LostWrite), (linearizable, LostWrite), (linearizable, StaleReadOrLostWrite)]
+            }
             ProblemKind::Violation(StaleRead) if self.checker == linearizable => {
                 &[(linearizable, StaleReadOrLostWrite)]
             }

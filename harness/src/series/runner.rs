@@ -140,8 +140,10 @@ impl<'a> SeriesRunner<'a> {
         };
         std::thread::scope(|scope| {
             let mut state = self.state();
+            let mut has_begun = false;
             while !is_interrupted() && !state.has_changed && state.error.is_none() {
-                if !std::mem::replace(&mut state.is_triaged, true) {
+                // The tests of an acceptance have no time limit. If they came first, a short night could end without an ordinary run.
+                if has_begun && !std::mem::replace(&mut state.is_triaged, true) {
                     let shrunk = MutexGuard::unlocked(&mut state, || triage.shrink_new());
                     state.error = state.error.take().or(shrunk.err());
                     state.has_changed |= self.cases.iter().any(Prepared::has_changed);
@@ -159,6 +161,7 @@ impl<'a> SeriesRunner<'a> {
                 }
                 // The end of a run makes room, and a pair that has missed its aim is replaced.
                 has_ended.wait(&mut state);
+                has_begun = true;
             }
         });
         progress.clear();

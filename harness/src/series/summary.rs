@@ -17,6 +17,7 @@ use super::tally::Tally;
 use super::tracker::{Entry, State, Tracker};
 use crate::error::{Error, Result};
 use crate::reproduce::failure::FaultNames;
+use crate::reproduce::record::SimilarRun;
 use crate::series::Judging;
 
 /// The result of a series. It determines the exit status, which is 0 for the first two.
@@ -332,6 +333,15 @@ impl SeriesSummary {
             // Another shard may just have proven their fixes.
             self.failures
                 .retain(|entry| entry.members.len() + entry.replays.0.len() + entry.remarks.len() > 0);
+        }
+        for entry in self.failures.iter().filter(|entry| !entry.state.is_red()) {
+            // Only one shard repeats it.
+            if self.header.shard == Shard::WHOLE && entry.record.similar.iter().any(SimilarRun::is_pending) {
+                self.problems.push(format!(
+                    "a run that resembled {0} may show a second bug, and has not passed yet; if no night can repeat it, remove it from `similar` in failures/{0}.toml of the history",
+                    entry.name()
+                ));
+            }
         }
         for (position, entry) in
             self.failures.iter().enumerate().filter(|(_, entry)| entry.state <= State::Accepted)

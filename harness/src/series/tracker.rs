@@ -11,7 +11,7 @@
 //!   faults, its plan is kept as a [`SimilarRun`], so that it does not vanish when the entry stops being red.
 //! - Only passed replays make a failure fixed. Its absence from other runs counts for nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use checkers::Verdict;
@@ -22,6 +22,9 @@ use crate::reproduce::rate::Rate;
 use crate::reproduce::record::{Decision, FailureRecord, SimilarRun, Status};
 use crate::reproduce::replay::{HITS_FOR_RATE, REPLAYS, Replay, ReplayOutcome, Replays};
 use crate::results::signature::Problem;
+
+/// A record keeps this number of similar runs, and further ones only for a new kind of fault.
+const SIMILAR_MAX: usize = 16;
 
 /// A line of the journal about failures.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -44,6 +47,7 @@ pub(super) enum Observation {
     /// The [`SimilarRun`] with this name has run again. If it has failed, that is an occurrence of its own.
     Repeated {
         name: String,
+        outcome: ReplayOutcome,
     },
     /// A line for the entry that has this name or this occurrence.
     Remark {
@@ -113,8 +117,8 @@ pub(super) struct Tracker {
     pub occurrences: Vec<Occurrence>,
     /// By the name of the failure: the build, and its replays.
     replays: BTreeMap<String, (String, Replays)>,
-    /// The names of the similar runs that were repeated.
-    repeated: BTreeSet<String>,
+    /// The repetitions of similar runs, by their names.
+    repeated: BTreeMap<String, Vec<ReplayOutcome>>,
     remarks: Vec<(String, String)>,
 }
 
@@ -152,7 +156,7 @@ impl Tracker {
             Observation::Replayed { name, build, replay } => {
                 self.replays.entry(name).or_insert((build, Replays::default())).1.0.push(replay);
             }
-            Observation::Repeated { name } => drop(self.repeated.insert(name)),
+            Observation::Repeated { name, outcome } => self.repeated.entry(name).or_default().push(outcome),
             Observation::Remark { name, text } => self.remarks.push((name, text)),
         }
     }
@@ -225,7 +229,13 @@ impl Tracker {
     }
 
     fn after_replays(&self, mut record: FailureRecord, date: &str) -> Entry {
-        record.similar.retain(|similar| !self.repeated.contains(&similar.name));
+        record.similar.retain_mut(|similar| {
+            let outcomes = self.repeated.get(&similar.name).map_or(&[][..], Vec::as_slice);
+            similar.runs += outcomes.len() as u32;
+            similar.passes +=
+                outcomes.iter().filter(|outcome| **outcome == ReplayOutcome::Passed).count() as u32;
+            similar.passes < REPLAYS && !outcomes.contains(&ReplayOutcome::Recurred)
+        });
         let state = match record.decision.as_ref().map(|decision| decision.status) {
             _ if record.nights.fixed.is_some() && self.has_history => State::Fixed,
             Some(Status::Accepted) if record.nights.fixed.is_none() => State::Accepted,
@@ -265,7 +275,7 @@ impl Tracker {
         }
         nights.passes += replays.rate().runs;
         let is_proven = replays.have_both_kinds()
-            && similar.is_empty()
+            && !similar.iter().any(SimilarRun::is_pending)
             && failure.rate.passes_for_fix().is_some_and(|needed| nights.passes >= needed);
         if is_proven && self.has_history && matches!(state, State::Open | State::Accepted) {
             entry.begin_episode(State::Fixed, Some(date));
@@ -385,18 +395,22 @@ impl Entry {
         self.members.push(position);
     }
 
-    /// Keeps the plan of an occurrence that has a new fault. So a record has at most one plan for each kind of fault.
+    /// Keeps the plan of an occurrence, unless its faults are explained by the cause of this failure, or another plan has the same.
     fn keep_similar(&mut self, Occurrence { failure: other, case, .. }: &Occurrence) {
-        let FailureRecord { failure, similar, .. } = &mut self.record;
-        let is_known =
-            |fault| failure.faults.contains(fault) || similar.iter().any(|run| run.faults.contains(fault));
-        if !other.faults.iter().all(is_known) {
+        let FailureRecord { failure, similar, nights, .. } = &mut self.record;
+        let is_own = other.faults.is_subset(&failure.needed()) || other.faults == failure.faults;
+        let is_repetition = (is_own && nights.cases[0] == *case)
+            || similar.iter().any(|run| run.case == *case && run.faults == other.faults);
+        let is_new = |fault| !similar.iter().any(|run| run.faults.contains(fault));
+        if !is_repetition && (similar.len() < SIMILAR_MAX || other.faults.iter().any(is_new)) {
             let plan = other.recorded.as_ref().filter(|_| other.shrunk.is_none()).unwrap_or(&other.plan);
             similar.push(SimilarRun {
                 name: other.name.clone(),
                 case: case.clone(),
                 faults: other.faults.clone(),
                 plan: plan.clone(),
+                runs: 0,
+                passes: 0,
             });
         }
     }

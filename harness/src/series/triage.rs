@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use checkers::{Budget, CHECKERS};
@@ -23,17 +24,17 @@ use crate::os::pool::cores;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::print_progress;
-use crate::reproduce::failure::{Failure, FaultNames, StoredPlan, has_all, includes};
+use crate::reproduce::failure::{Failure, FaultNames, StoredPlan, has_all, includes, injected};
 use crate::reproduce::local::{build_of, selector_of, with_programs};
 use crate::reproduce::record::{Decision, FailureRecord, SimilarRun};
-use crate::reproduce::replay::{Replay, in_normal_time, varied};
+use crate::reproduce::replay::{Replay, ReplayOutcome, in_normal_time, varied};
 use crate::reproduce::saved;
 use crate::reproduce::shrink::{Shrinking, remove_faults};
 use crate::results::evidence::read_evidence;
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
 use crate::results::signature::system_of;
-use crate::run::child::{Runner, is_interrupted};
+use crate::run::child::{RunResult, Runner, is_interrupted};
 use crate::spec::ClusterSpec;
 
 /// The number of occurrences of one entry that a series tries to shrink, while its cause is unclear.
@@ -119,12 +120,17 @@ impl<'a> Triage<'a> {
             let share = end.saturating_duration_since(Instant::now()) / (entries.len() - nth) as u32;
             if share.is_zero() {
                 self.remark(entry.name(), "the budget left no time for its replays".to_owned())?;
-                continue;
-            }
-            let end = Instant::now() + share;
-            if let Err(error) = self.replay(entry, end).and_then(|()| self.repeat_similar(entry.name(), end))
-            {
+            } else if let Err(error) = self.replay(entry, Instant::now() + share) {
                 self.remark(entry.name(), format!("cannot be replayed here: {}", error.message))?;
+            }
+        }
+        // These are whole runs of a search, so they come after the small scenarios of all failures.
+        for entry in &entries {
+            if let Err(error) = self.repeat_similar(entry.name(), end) {
+                self.remark(
+                    entry.name(),
+                    format!("a similar run cannot be repeated here: {}", error.message),
+                )?;
             }
         }
         Ok(())
@@ -169,29 +175,38 @@ impl<'a> Triage<'a> {
         })
     }
 
-    /// Repeats the similar runs of a failure that no longer keeps the night red. Only the first may begin after `end`.
+    /// Repeats the similar runs of a failure that passes its replays or is not red. Each gets a few runs per night, until `end`.
+    /// A pending one decides whether the night is green, so it does not end with the budget.
     fn repeat_similar(&self, name: &str, end: Instant) -> Result<()> {
         let entries = self.entries(&self.worker.journal.tracker());
         let is_due = |entry: &&Entry| entry.name() == name && (entry.is_passing() || !entry.state.is_red());
         let Some(Entry { record, .. }) = entries.iter().find(is_due) else { return Ok(()) };
-        for SimilarRun { name, case, plan, .. } in &record.similar {
-            let case = self.case_of(&record.failure, std::slice::from_ref(case))?;
-            let plan = self.admit(case, plan)?;
-            print_progress(&format!("repeating seed {}, which had similar symptoms", plan.seed));
-            let plans = (0..ATTRIBUTION_RUNS).map(|nth| ((), varied(&plan, nth)));
-            let mut judged = 0;
-            self.runner(case, &plan).run_each(&plan, plans, &|| self.left().is_zero(), &mut |(), ran| {
-                let ran = ran?;
-                judged += u32::from(ran.found.has_failure() || ran.found.is_judged());
-                self.worker.observe(case, &ran.run, &ran.found, &Source::Other)?;
-                ran.prune().map(|()| true)
-            })?;
-            if judged == ATTRIBUTION_RUNS {
-                self.worker.journal.observe(Observation::Repeated { name: name.clone() })?;
-            }
-            if Instant::now() >= end {
+        let mut all = record.similar.clone();
+        all.sort_by_key(|similar| similar.passes);
+        for mut similar in all {
+            let is_optional = !similar.is_pending();
+            if is_optional && Instant::now() >= end {
                 break;
             }
+            let case = self.case_of(&record.failure, std::slice::from_ref(&similar.case))?;
+            let plan = self.admit(case, &similar.plan)?;
+            print_progress(&format!("repeating seed {}, which had similar symptoms", plan.seed));
+            // Twice as many as it needs, because a run may skip one of its faults.
+            let plans =
+                (similar.runs..similar.runs + 2 * ATTRIBUTION_RUNS).map(|nth| ((), varied(&plan, nth)));
+            let has_answer = AtomicBool::new(false);
+            let is_over = || has_answer.load(Ordering::Relaxed) || (is_optional && Instant::now() >= end);
+            self.runner(case, &plan).run_each(&plan, plans, &is_over, &mut |(), ran| {
+                let ran = ran?;
+                self.worker.observe(case, &ran.run, &ran.found, &Source::Other)?;
+                let outcome = outcome_of_similar(&record.failure, &similar, &ran)?;
+                similar.passes += u32::from(outcome == ReplayOutcome::Passed);
+                if outcome == ReplayOutcome::Recurred || !(is_optional || similar.is_pending()) {
+                    has_answer.store(true, Ordering::Relaxed);
+                }
+                self.worker.journal.observe(Observation::Repeated { name: similar.name.clone(), outcome })?;
+                ran.prune().map(|()| true)
+            })?;
         }
         Ok(())
     }
@@ -399,6 +414,19 @@ impl<'a> Triage<'a> {
             format!("in real time at normal speed, {}", Replay::of(Some(&failure), false, &ran).to_text())
         }))
     }
+}
+
+/// Judges a repetition of a run that was similar to this failure.
+fn outcome_of_similar(failure: &Failure, similar: &SimilarRun, ran: &RunResult) -> Result<ReplayOutcome> {
+    if Failure::all(&ran.run, &ran.found.findings, &|_| true)?.iter().any(|other| failure.resembles(other)) {
+        return Ok(ReplayOutcome::Recurred);
+    }
+    let faults = injected(&read_evidence(&ran.run)?.0).into_iter().map(|fault| fault.name).collect();
+    Ok(if ran.found.is_judged() && similar.faults.is_subset(&faults) {
+        ReplayOutcome::Passed
+    } else {
+        ReplayOutcome::Inconclusive("it was not judged, or has skipped a fault".to_owned())
+    })
 }
 
 /// Whether all accepted faults came before a failure, and one of them shortly before it. Runs that pass without a fault prove

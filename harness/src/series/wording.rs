@@ -59,7 +59,9 @@ impl Entry {
     /// Its cause and its nodes come first, then what happened, and then what the series has done about it.
     pub(super) fn lines(&self, summary: &SeriesSummary) -> Vec<String> {
         let FailureRecord { failure, nights, decision, .. } = &self.record;
-        let member = self.members.first().map(|&member| &summary.tracker.occurrences[member]);
+        // The text below the title must be about the same symptom.
+        let mut members = self.members.iter().map(|&member| &summary.tracker.occurrences[member]);
+        let member = members.find(|member| member.failure.lead() == failure.lead());
         let example = member.map_or(failure, |member| &member.failure);
         let mut lines = vec![failure.cause()];
         if self.state <= State::Accepted {
@@ -92,7 +94,7 @@ impl Entry {
 
     /// Why a failure that has not occurred tonight does not count as fixed.
     fn why_not_fixed(&self, has_history: bool) -> Option<String> {
-        let FailureRecord { failure, nights, similar, .. } = &self.record;
+        let FailureRecord { failure, nights, .. } = &self.record;
         if self.state > State::Accepted || !self.members.is_empty() || self.replays.has_recurred() {
             return None;
         }
@@ -103,9 +105,7 @@ impl Entry {
             }
             _ if !self.has_changed => "neither the description nor a file that it names has changed",
             _ if !has_history => "a night without a history calls nothing fixed",
-            Some(needed) if nights.passes >= needed => {
-                &format!("{} with similar symptoms must still be repeated", count(similar.len(), "run"))
-            }
+            Some(needed) if nights.passes >= needed => "the plans of its similar runs have not passed yet",
             Some(needed) => {
                 &format!("{} of the {needed} replays that its rate requires have passed", nights.passes)
             }

@@ -171,11 +171,13 @@ impl World {
         for entry in entries().into_iter().filter(|entry| entry.is_passing() || !entry.state.is_red()) {
             for SimilarRun { name, .. } in entry.record.similar {
                 let (bug, _) = self.origins[name[1..].parse::<usize>().expect("a seed")];
-                if bug.1 < faults.len() {
+                for _ in (0..2).filter(|_| bug.1 < faults.len()) {
+                    let mut outcome = ReplayOutcome::Passed;
                     if self.strikes(bug) {
                         self.occur(&journal, bug, Source::Other, seen);
+                        outcome = ReplayOutcome::Recurred;
                     }
-                    journal.observe(Observation::Repeated { name }).expect("a line");
+                    journal.observe(Observation::Repeated { name: name.clone(), outcome }).expect("a line");
                 }
             }
         }

@@ -51,6 +51,14 @@ impl Checkout {
         failures
     }
 
+    /// Runs a red night that shrinks nothing, and so can compare only symptoms. Returns its report.
+    #[track_caller]
+    fn unshrunk_night(&self, day: u32, bugs: &str) -> String {
+        self.write("build", bugs);
+        self.run(1, &format!("nightly --night 2027-01-0{day} --runs 1 --shrink-budget 0s --allow-programs"));
+        self.report(day)
+    }
+
     fn report(&self, day: u32) -> String {
         self.read(&format!("results/nightly/2027-01-0{day}-1of1/summary.md"))
     }
@@ -72,10 +80,13 @@ fn a_failure_is_red_until_it_is_accepted_or_fixed_and_again_when_it_returns() {
     assert_eq!([&new["faults"], &new["shrunk"]["untested"]], [&json!(["kill"]), &json!([])]);
     assert!(checkout.report(1).starts_with("# INVALID: 1 new in 1 run; no history"));
     checkout.decide(1, "--accept");
-    // A refused compare-and-set would have shown the same loss. A stale read is another failure.
+    // Either checker can notice the loss first. Any other violation is another failure.
     let file = checkout.read(&format!("results/saved/{}.toml", new["name"].as_str().expect("a name")));
     let covered = &toml::from_str::<Json>(&file).expect("TOML")["decision"]["symptoms"].to_string();
-    assert!(covered.contains("not-linearizable") && !covered.contains("stale-read\""), "{covered}");
+    assert!(
+        covered.contains("linearizable: lost-write") && !covered.contains("not-linearizable"),
+        "{covered}"
+    );
 
     let accepted = &checkout.failures(2, "loss-at-restart", 1, &["accepted"])[0];
     let plan = |run: &str| checkout.read(&format!("{run}/plan.json"));
@@ -106,27 +117,37 @@ fn an_acceptance_does_not_cover_its_symptom_under_another_fault_of_the_same_run(
     checkout.failures(7, "loss-at-pause", 1, &["open", "fixed"]);
 }
 
+/// Returns a checkout after two nights, of which the second has counted a loss at a pause as the loss at a restart of the first.
+/// No ordinary run of a later night has a pause.
+fn with_similar_run(name: &str) -> Checkout {
+    let checkout = with_faults(name, "kill n1");
+    checkout.unshrunk_night(1, "loss-at-restart loss-at-pause");
+    checkout.edit("faults.toml", "kill n1", "pause n1\nwait 1.5");
+    let report = checkout.unshrunk_night(2, "loss-at-restart loss-at-pause");
+    assert!(report.starts_with("# INVALID: 1 open in"), "{report}");
+    checkout.edit("faults.toml", "pause n1", "kill n1");
+    checkout
+}
+
 #[apply(case)]
 #[ignore = "second tier"]
-fn a_second_bug_that_was_counted_as_the_first_stays_red_after_the_fix_of_the_first() {
-    let checkout = with_faults("similar", "kill n1");
-    let night = |day: u32, bugs: &str| {
-        checkout.write("build", bugs);
-        // Without shrinking, only the symptoms are compared.
-        let night = format!("nightly --night 2027-01-0{day} --runs 1 --shrink-budget 0s --allow-programs");
-        checkout.run(1, &night);
-        checkout.report(day)
-    };
-    night(1, "loss-at-restart loss-at-pause");
-    checkout.edit("faults.toml", "kill n1", "pause n1\nwait 1.5");
-    assert!(night(2, "loss-at-restart loss-at-pause").starts_with("# INVALID: 1 open in"));
-    // No ordinary run has a pause any more.
-    checkout.edit("faults.toml", "pause n1", "kill n1");
-    let report = night(3, "loss-at-pause");
+fn a_second_bug_that_was_counted_as_the_first_is_red_after_the_fix_of_the_first() {
+    let report = with_similar_run("similar-fixed").unshrunk_night(3, "loss-at-pause");
     assert!(
         report.starts_with("# INVALID: 1 new, 1 fixed") && report.contains("in force: pause"),
         "{report}"
     );
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn a_second_bug_that_was_counted_as_the_first_is_red_after_a_decision_on_the_first() {
+    for (decision, bugs) in [("--accept", "loss-at-restart loss-at-pause"), ("--close", "loss-at-pause")] {
+        let checkout = with_similar_run("similar-decided");
+        checkout.decide(2, decision);
+        let report = checkout.unshrunk_night(3, bugs);
+        assert!(report.starts_with("# INVALID: 1 new") && report.contains("in force: pause"), "{report}");
+    }
 }
 
 #[apply(case)]
