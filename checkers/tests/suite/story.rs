@@ -15,7 +15,7 @@
 //! 0 invoke write x 1 n2         (process, operation, key, arguments, node)
 //! 0 ok     write x 1
 //! 1 invoke cas x 1 2
-//! 1 ok     cas x 1 2            (or: cas x 1 2 saw 7)
+//! 1 ok     cas x 1 2            (or: cas x 1 2 saw 7, cas x 1 2 refused)
 //! 3 ok     read x [1 2]         (a list or set)
 //! 4 ok     txn append x 1, r y [] (invoked as: txn append x 1, r y)
 //! 5 ok     events 3 x 1, 4 x nil  (revision, key, value; or: compacted 7; invoked as: watch 3)
@@ -430,8 +430,7 @@ impl<'a> StoryLine<'a> {
                 if self.words.is_empty() {
                     return Reply::Swapped;
                 }
-                if self.words.iter().eq(&["refused"]) {
-                    self.after("refused");
+                if self.accept("refused") {
                     return Reply::Mismatch;
                 }
                 Reply::NotSwapped { seen: self.after("saw").held() }

@@ -397,10 +397,10 @@ impl Entry {
 
     /// Keeps the plan of an occurrence, unless its faults are explained by the cause of this failure, or another plan has the same.
     fn keep_similar(&mut self, Occurrence { failure: other, case, .. }: &Occurrence) {
-        let FailureRecord { failure, similar, nights, .. } = &mut self.record;
+        let FailureRecord { failure, similar, .. } = &mut self.record;
         let is_own = other.faults.is_subset(&failure.needed()) || other.faults == failure.faults;
-        let is_repetition = (is_own && nights.cases[0] == *case)
-            || similar.iter().any(|run| run.case == *case && run.faults == other.faults);
+        let is_repetition =
+            is_own || similar.iter().any(|run| run.case == *case && run.faults == other.faults);
         let is_new = |fault| !similar.iter().any(|run| run.faults.contains(fault));
         if !is_repetition && (similar.len() < SIMILAR_MAX || other.faults.iter().any(is_new)) {
             let plan = other.recorded.as_ref().filter(|_| other.shrunk.is_none()).unwrap_or(&other.plan);
