@@ -170,8 +170,18 @@ impl Failure {
         let is_telling =
             |symptom: &Problem| symptom.kind != ProblemKind::Violation(AnomalyKind::StaleReadOrLostWrite);
         let are_anonymous = self.lead().identity.is_empty() && other.lead().identity.is_empty();
+        // Depending on the operations that meet it, a lost write can be too entangled for the checker to name it.
+        let is_unnamed_loss = |loss: &Self, other: &Self| {
+            loss.symptoms().any(|own| own.kind == ProblemKind::Violation(AnomalyKind::LostWrite))
+                && matches!(
+                    other.lead().kind,
+                    ProblemKind::Violation(AnomalyKind::NotLinearizable | AnomalyKind::LostUpdate)
+                )
+        };
         self.has(other.lead())
             || other.has(self.lead())
+            || is_unnamed_loss(self, other)
+            || is_unnamed_loss(other, self)
             || (are_anonymous && self.followed.intersection(&other.followed).any(is_telling))
     }
 

@@ -34,7 +34,8 @@ pub(crate) struct FailureRecord {
     pub similar: Vec<SimilarRun>,
 }
 
-/// A run that was counted as this failure because its symptoms were similar, although it had other faults.
+/// A run that was counted as this failure because its symptoms were similar, although it had other faults, or began
+/// with another symptom.
 ///
 /// It may show a second bug, which the fix or the acceptance of the first must not hide. So its plan is kept, and runs again as
 /// soon as the failure passes its replays or is no longer red. That ends when it fails, which is an occurrence like any other, or

@@ -395,10 +395,11 @@ impl Entry {
         self.members.push(position);
     }
 
-    /// Keeps the plan of an occurrence, unless its faults are explained by the cause of this failure, or another plan has the same.
+    /// Keeps the plan of an occurrence, unless it has the leading symptom and the faults of this failure, or another plan has its faults.
     fn keep_similar(&mut self, Occurrence { failure: other, case, .. }: &Occurrence) {
         let FailureRecord { failure, similar, .. } = &mut self.record;
-        let is_own = other.faults.is_subset(&failure.needed()) || other.faults == failure.faults;
+        let is_own = failure.lead().forms().contains(other.lead())
+            && (other.faults.is_subset(&failure.needed()) || other.faults == failure.faults);
         let is_repetition =
             is_own || similar.iter().any(|run| run.case == *case && run.faults == other.faults);
         let is_new = |fault| !similar.iter().any(|run| run.faults.contains(fault));

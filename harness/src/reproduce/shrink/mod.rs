@@ -406,7 +406,8 @@ impl Shrinker<'_> {
         goes_on: &(dyn Fn(Rate) -> bool + Sync),
     ) -> Result<Trial> {
         let Self { task, deadline, began, .. } = *self;
-        let plan = task.plan.admit(self.plan(&edit.candidate)?)?;
+        // Another failure of these runs must name its programs as the user has, so that the next night finds them.
+        let plan = task.plan.admit(Plan { spec: task.plan.spec.clone(), ..self.plan(&edit.candidate)? })?;
         let variation = |nth: u32| if measure { nth + 1 } else { nth.min(1) * FIRST_VARIATION + nth };
         let plans = (0..tries).map(|nth| ((), varied(&plan, variation(nth))));
         let runner = Runner {

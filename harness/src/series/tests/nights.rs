@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use checkers::finding::AnomalyKind;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use serde_json::Value as Json;
@@ -16,12 +17,12 @@ use crate::reproduce::rate::Rate;
 use crate::reproduce::record::{FailureRecord, SimilarRun, Status};
 use crate::reproduce::replay::{Replay, ReplayOutcome};
 use crate::reproduce::saved;
-use crate::results::signature::{Problem, Signature};
+use crate::results::signature::{Problem, ProblemKind, Signature};
 use crate::series::history::History;
 use crate::series::journal::{JournalLine, Record, SeriesEnd, SeriesHeader, SeriesJournal, Shard};
 use crate::series::suite::SuiteEntry;
 use crate::series::tally::Tally;
-use crate::series::tracker::{Observation, Occurrence, Source};
+use crate::series::tracker::{Observation, Occurrence, Source, Tracker};
 use crate::series::{Judging, write_report};
 
 const FAULTS: [&str; 2] = ["pause", "power-loss"];
@@ -286,6 +287,18 @@ impl World {
             self.accepted.extend((status == Status::Accepted).then(|| (name.clone(), bugs[&name])));
         }
     }
+}
+
+#[test]
+fn an_unnamed_violation_is_counted_as_a_lost_write_but_its_plan_is_kept() {
+    let mut tracker = Tracker::default();
+    for (name, kind) in [("loss", AnomalyKind::LostWrite), ("unnamed", AnomalyKind::NotLinearizable)] {
+        let kind = ProblemKind::Violation(kind);
+        let problem = Problem { checker: "linearizable".to_owned(), kind, identity: String::new() };
+        tracker.add(Observation::Occurred(occurrence(name.to_owned(), &problem, "kill").into()));
+    }
+    let entries = tracker.entries("2027-01-01", &BTreeMap::new());
+    assert_eq!((entries.len(), &*entries[0].record.similar[0].name), (1, "unnamed"));
 }
 
 #[test]
