@@ -390,7 +390,12 @@ impl<'a> Triage<'a> {
             jobs: Some(runner.jobs),
             budget,
             known: accepted,
-            on_other: &|ran| self.worker.observe(case, &ran.run, &ran.found, &Source::Other),
+            // The sought failure may be in such a run too. As an occurrence of its own, it would be shrunk in turn.
+            on_other: &|ran| {
+                let mut others = self.worker.occurrences(case, &ran.run, &ran.found, &Source::Other)?;
+                others.retain(|other| !failure.is_repeated_by(&other.failure));
+                self.worker.write(others)
+            },
         };
         let smallest = shrinking.run();
         let mut progress = self.progress.lock();

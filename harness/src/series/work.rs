@@ -137,7 +137,7 @@ impl<'a> Worker<'a> {
         self.write(self.occurrences(case, run, found, source)?)
     }
 
-    fn write(&self, occurrences: Vec<Occurrence>) -> Result<()> {
+    pub(super) fn write(&self, occurrences: Vec<Occurrence>) -> Result<()> {
         occurrences
             .into_iter()
             .try_for_each(|occurrence| self.journal.observe(Observation::Occurred(occurrence.into())))
