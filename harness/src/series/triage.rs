@@ -2,7 +2,7 @@
 //!
 //! - A night begins with the **replays** of the failures that it knows.
 //! - A failure that looks like an accepted one is **attributed**: its plan runs without each accepted fault. A run of a search
-//!   has many faults, so their presence says little.
+//!   has many faults, so their presence says little. This takes a few runs per occurrence, and may continue after the budget.
 //! - Any other new failure is **shrunk** at once.
 //!
 //! Each result is an observation in the journal. The tracker draws the conclusions.
@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use checkers::{Budget, CHECKERS};
 use nemesis::faults::{FAULTS, Needs};
+use nemesis::script::Schedule;
 use parking_lot::Mutex;
 
 use super::encode::digest;
@@ -29,7 +30,7 @@ use crate::reproduce::local::{build_of, selector_of, with_programs};
 use crate::reproduce::record::{Decision, FailureRecord, SimilarRun};
 use crate::reproduce::replay::{Replay, ReplayOutcome, in_normal_time, varied};
 use crate::reproduce::saved;
-use crate::reproduce::shrink::{Shrinking, remove_faults};
+use crate::reproduce::shrink::{Shrinking, remove_faults, replace_fault};
 use crate::results::evidence::read_evidence;
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
@@ -60,13 +61,19 @@ struct TriageProgress {
     shrunk: BTreeMap<String, bool>,
     /// What is left of the half of the budget that shrinking may use.
     shrinking_left: Duration,
+    /// What is left of the time that shrinking may add to the budget, to show that an acceptance covers a failure.
+    overtime_left: Duration,
 }
 
 impl<'a> Triage<'a> {
     /// `left` is the rest of the budget.
     pub(super) fn new(worker: &'a Worker<'a>, left: Option<Duration>, shrink_time: Duration) -> Self {
         let left = left.unwrap_or(UNLIMITED);
-        let progress = Mutex::new(TriageProgress { shrinking_left: left / 2, ..TriageProgress::default() });
+        let progress = Mutex::new(TriageProgress {
+            shrinking_left: left / 2,
+            overtime_left: shrink_time,
+            ..TriageProgress::default()
+        });
         Self { worker, deadline: Instant::now() + left, shrink_time, progress }
     }
 
@@ -195,13 +202,18 @@ impl<'a> Triage<'a> {
             let plans =
                 (similar.runs..similar.runs + 2 * ATTRIBUTION_RUNS).map(|nth| ((), varied(&plan, nth)));
             let has_answer = AtomicBool::new(false);
+            let mut has_recurred = false;
             let is_over = || has_answer.load(Ordering::Relaxed) || (is_optional && Instant::now() >= end);
             self.runner(case, &plan).run_each(&plan, plans, &is_over, &mut |(), ran| {
                 let ran = ran?;
-                self.worker.observe(case, &ran.run, &ran.found, &Source::Other)?;
+                // A parallel run may have shown the failure already. Each occurrence costs further runs, so one is enough.
+                let mut all = self.worker.occurrences(case, &ran.run, &ran.found, &Source::Other)?;
+                all.retain(|new| !(has_recurred && record.failure.resembles(&new.failure)));
+                self.worker.write(all)?;
                 let outcome = outcome_of_similar(&record.failure, &similar, &ran)?;
                 similar.passes += u32::from(outcome == ReplayOutcome::Passed);
-                if outcome == ReplayOutcome::Recurred || !(is_optional || similar.is_pending()) {
+                has_recurred |= outcome == ReplayOutcome::Recurred;
+                if has_recurred || !(is_optional || similar.is_pending()) {
                     has_answer.store(true, Ordering::Relaxed);
                 }
                 self.worker.journal.observe(Observation::Repeated { name: similar.name.clone(), outcome })?;
@@ -214,12 +226,13 @@ impl<'a> Triage<'a> {
     /// Tests all occurrences that an acceptance may cover. This does not end with the budget: otherwise, the last run of each
     /// night would make it red.
     pub(super) fn attribute(&self) -> Result<()> {
-        while let Some((occurrence, faults)) = self.next_to_attribute() {
+        while let Some((occurrence, faults, is_likely)) = self.next_to_attribute() {
             let name = occurrence.failure.name.clone();
-            let tested = self.without_each(occurrence, faults);
-            let is_decided = !tested.as_ref().is_ok_and(|tested| tested.needs.is_none());
+            let tested = self.test_acceptance(occurrence, faults, is_likely);
+            let has_recurred = matches!(&tested, Ok(Some(tested)) if tested.needs.is_none());
             let written = match tested {
-                Ok(tested) => self.worker.journal.observe(Observation::Occurred(tested.into())),
+                Ok(Some(tested)) => self.worker.journal.observe(Observation::Occurred(tested.into())),
+                Ok(None) => Ok(()),
                 Err(error) => self.remark(
                     &name,
                     format!(
@@ -228,20 +241,21 @@ impl<'a> Triage<'a> {
                     ),
                 ),
             };
-            // What has recurred is a new question, with fewer faults.
+            // What has recurred is a new question. Its plan has fewer faults each time, so the questions end.
             let TriageProgress { attributed, shrunk, .. } = &mut *self.progress.lock();
-            if is_decided {
-                attributed.insert(name, true);
-            } else {
+            if has_recurred {
                 attributed.remove(&name);
                 shrunk.remove(&name);
+            } else {
+                attributed.insert(name, true);
             }
             written?;
         }
         Ok(())
     }
 
-    fn next_to_attribute(&self) -> Option<(Occurrence, FaultNames)> {
+    /// Returns an occurrence, the faults of an acceptance that may cover it, and whether these are its likely cause.
+    fn next_to_attribute(&self) -> Option<(Occurrence, FaultNames, bool)> {
         let tracker = self.worker.journal.tracker();
         let entries = self.entries(&tracker);
         let TriageProgress { attributed, shrunk, .. } = &mut *self.progress.lock();
@@ -257,12 +271,13 @@ impl<'a> Triage<'a> {
                     continue;
                 }
                 for entry in &entries {
-                    if let Some(Decision { faults, .. }) = entry.acceptance_for(occurrence)
-                        && (is_likely_cause(faults, failure, shrunk.is_some())
-                            || (entry.is_replayed_by(occurrence) && has_all(&failure.preceding, faults)))
-                    {
+                    let Some(Decision { faults, .. }) = entry.acceptance_for(occurrence) else { continue };
+                    let is_likely = is_likely_cause(faults, failure, shrunk.is_some())
+                        || entry.is_replayed_by(occurrence);
+                    let is_recent = |fault: &String| failure.faults.iter().any(|own| includes(own, fault));
+                    if has_all(&failure.preceding, faults) && (is_likely || faults.iter().any(is_recent)) {
                         attributed.insert(failure.name.clone(), false);
-                        return Some((occurrence.clone(), faults.clone()));
+                        return Some((occurrence.clone(), faults.clone(), is_likely));
                     }
                 }
             }
@@ -270,41 +285,84 @@ impl<'a> Triage<'a> {
         None
     }
 
-    /// Runs the whole plan of an occurrence without each of these faults. If it recurs, that smaller run takes its place.
-    fn without_each(&self, occurrence: Occurrence, faults: FaultNames) -> Result<Occurrence> {
+    /// Tests whether an occurrence needs the `accepted` faults, and no more than these. If it recurs without one of them, that
+    /// smaller run takes its place. Returns `None` if only shrinking can tell.
+    ///
+    /// A variant of an accepted fault, such as `power-loss` for `kill`, triggers the accepted bug too, but may have a bug of its
+    /// own. So the first question is whether the plain faults suffice in place of the variants. If they do, the variants are
+    /// taken to be harmless, and go with the plain faults. If not, the variants stay in the plan, which must still pass.
+    fn test_acceptance(
+        &self,
+        occurrence: Occurrence,
+        accepted: FaultNames,
+        is_likely: bool,
+    ) -> Result<Option<Occurrence>> {
         let failure = &occurrence.failure;
         let case = self.case_of(failure, std::slice::from_ref(&occurrence.case))?;
-        let whole = self.admit(case, failure.recorded.as_ref().unwrap_or(&failure.plan))?;
-        for fault in &faults {
+        let plain_fault = |variant: &str| accepted.iter().find(|fault| includes(variant, fault));
+        let variants = Vec::from_iter(
+            failure.preceding.difference(&accepted).filter_map(|fault| Some((fault, plain_fault(fault)?))),
+        );
+        let plain_suffices = if failure.shrunk.is_some() {
+            failure.faults == accepted
+        } else {
+            let simplify = |schedule: &mut Schedule| {
+                for (variant, plain) in &variants {
+                    print_progress(&format!("testing seed {} with {plain} for {variant}", failure.seed));
+                    replace_fault(schedule, variant, plain);
+                }
+            };
+            !variants.is_empty()
+                && matches!(self.recurrence(case, failure, &failure.plan, &simplify), Ok(Some(_)))
+        };
+        if !plain_suffices && !is_likely {
+            return Ok(None);
+        }
+        // The whole plan runs, because a later fault may have caused the same symptom through another bug.
+        let whole = failure.recorded.as_ref().unwrap_or(&failure.plan);
+        for fault in &accepted {
             print_progress(&format!("testing whether seed {} needs the accepted {fault}", failure.seed));
-            let mut plan = Plan::clone(&whole);
-            // If the run lacks the fault itself, it has one that includes it.
-            let is_exact = occurrence.injected.contains(fault);
-            remove_faults(&mut plan.schedule, &|other| {
-                other == fault || (!is_exact && includes(other, fault))
-            });
-            plan.expectations.bounds.clear();
-            plan.expect_drawn_scripts();
-            for nth in 0..ATTRIBUTION_RUNS {
-                let ran = self.runner(case, &plan).run(&whole.admit(varied(&plan, nth))?)?;
-                let mut all = self.worker.occurrences(case, &ran.run, &ran.found, &Source::Other)?;
-                let same =
-                    all.iter().position(|other| failure.resembles(&other.failure)).map(|nth| all.remove(nth));
-                for other in all {
-                    self.worker.journal.observe(Observation::Occurred(other.into()))?;
-                }
-                if let Some(mut same) = same {
-                    same.failure.name.clone_from(&failure.name);
-                    same.failure.add_symptoms(failure);
-                    return Ok(Occurrence { source: occurrence.source, ..same });
-                }
-                if !ran.found.is_judged() {
-                    return Err(Error::harness(format!("{} could not be judged", ran.run.path().display())));
-                }
-                ran.prune()?;
+            let with_variants = plain_suffices || !occurrence.injected.contains(fault);
+            let is_meant = |other: &str| other == fault || (with_variants && includes(other, fault));
+            let remove = |schedule: &mut Schedule| remove_faults(schedule, &is_meant);
+            if let Some(mut same) = self.recurrence(case, failure, whole, &remove)? {
+                same.failure.name.clone_from(&failure.name);
+                same.failure.add_symptoms(failure);
+                return Ok(Some(Occurrence { source: occurrence.source, ..same }));
             }
         }
-        Ok(Occurrence { needs: Some(faults), ..occurrence })
+        Ok(Some(Occurrence { needs: Some(accepted), ..occurrence }))
+    }
+
+    /// Runs a plan with a changed schedule, and returns the first occurrence that resembles `failure`. Any other is recorded.
+    /// Fails if a run has neither passed nor shown the failure.
+    fn recurrence(
+        &self,
+        case: usize,
+        failure: &Failure,
+        plan: &StoredPlan,
+        change: &dyn Fn(&mut Schedule),
+    ) -> Result<Option<Occurrence>> {
+        let original = self.admit(case, plan)?;
+        let mut plan = Plan::clone(&original);
+        change(&mut plan.schedule);
+        plan.expectations.bounds.clear();
+        plan.expect_drawn_scripts();
+        for nth in 0..ATTRIBUTION_RUNS {
+            let ran = self.runner(case, &plan).run(&original.admit(varied(&plan, nth))?)?;
+            let mut all = self.worker.occurrences(case, &ran.run, &ran.found, &Source::Other)?;
+            let same =
+                all.iter().position(|other| failure.resembles(&other.failure)).map(|nth| all.remove(nth));
+            self.worker.write(all)?;
+            if same.is_some() {
+                return Ok(same);
+            }
+            if !ran.found.is_judged() {
+                return Err(Error::harness(format!("{} could not be judged", ran.run.path().display())));
+            }
+            ran.prune()?;
+        }
+        Ok(None)
     }
 
     /// Shrinks the occurrences whose cause is not known. Each may use all processors.
@@ -315,7 +373,11 @@ impl<'a> Triage<'a> {
             let remark = self
                 .shrink(occurrence, &accepted)
                 .unwrap_or_else(|error| Some(format!("not shrunk: {}", error.message)));
-            self.progress.lock().shrunk.insert(name.clone(), true);
+            let mut progress = self.progress.lock();
+            progress.shrunk.insert(name.clone(), true);
+            // Its smallest scenario may have only accepted faults.
+            progress.attributed.remove(&name);
+            drop(progress);
             remark.map_or(Ok(()), |text| self.remark(&name, text))?;
             self.attribute()?;
         }
@@ -368,9 +430,11 @@ impl<'a> Triage<'a> {
     /// Returns a remark for its entry.
     fn shrink(&self, occurrence: Occurrence, accepted: &[FaultNames]) -> Result<Option<String>> {
         let failure = &occurrence.failure;
-        // If this decides whether the night is green, it does not end with the budget.
+        // If this decides whether the night is green, it may exceed the budget. All such failures share one reserve for that.
         let may_be_covered = accepted.iter().any(|faults| has_all(&failure.preceding, faults));
-        let budget = if may_be_covered { self.shrink_time } else { self.shrink_time.min(self.left()) };
+        let left = self.left();
+        let overtime = if may_be_covered { self.progress.lock().overtime_left } else { Duration::ZERO };
+        let budget = self.shrink_time.min(left + overtime);
         if budget.is_zero() || (!may_be_covered && self.progress.lock().shrinking_left.is_zero()) {
             return Ok(None);
         }
@@ -400,6 +464,7 @@ impl<'a> Triage<'a> {
         let smallest = shrinking.run();
         let mut progress = self.progress.lock();
         progress.shrinking_left = progress.shrinking_left.saturating_sub(began.elapsed());
+        progress.overtime_left = progress.overtime_left.saturating_sub(began.elapsed().saturating_sub(left));
         drop(progress);
         let Some(smallest) = smallest? else {
             return Ok(Some(format!(

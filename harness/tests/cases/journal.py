@@ -24,7 +24,7 @@ while True:
             if method == "PUT":
                 values[key] = stream.read(int(headers[b"content-length"])).decode()
                 journal.write(f"{key} {values[key]}\n"); journal.flush()
-                if sync == "on": os.fsync(journal); os.fsync(directory)
+                if sync == "on" and "no-sync" not in bugs: os.fsync(journal); os.fsync(directory)
             status, text = 200 if key in values else 404, values.get(key, "") if method == "GET" else ""
             client.sendall(f"HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {len(text)}\r\n\r\n{text}".encode())
     except (OSError, ValueError): pass

@@ -76,7 +76,7 @@ impl Candidate {
         for name in &self.faults() {
             if let Some(simpler) = simpler_fault(name) {
                 add(format!("with {simpler} in place of {name}"), None, &|own| {
-                    own.replace_fault(name, simpler);
+                    replace_fault(&mut own.schedule, name, simpler);
                 });
             }
         }
@@ -112,30 +112,6 @@ impl Candidate {
             }
         }
         edits
-    }
-
-    fn replace_fault(&mut self, old: &str, new: &str) {
-        for step in self.schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
-            // A conducted election becomes an ordinary one, after the leader has been cut off.
-            if old == "hold" && matches!(step.unmarked(), Step::Move(Move::Elect { .. })) {
-                *step = "optional until successor within 6s".parse().expect("it is a step");
-            }
-            if let Step::Inject(injection) = step
-                && injection.fault.name == old
-            {
-                if old == "hold" {
-                    injection.target = Target::Leader;
-                }
-                // The new fault must not lose more data than the old one.
-                let params = std::mem::take(&mut injection.params);
-                let new = if params.has_word("unsynced", "kept") { "kill" } else { new };
-                injection.fault = FAULTS.iter().find(|fault| fault.name == new).expect("it is a fault");
-                if let Some(mode) = params.optional_word("mode") {
-                    let _has_no_mode = injection.params.set(injection.fault.params, "mode", mode);
-                }
-            }
-        }
-        remove_faults(&mut self.schedule, &|name| name == old);
     }
 
     /// Lowers the time limit of each `until` to at most `limit_ms`.
@@ -187,6 +163,31 @@ impl Candidate {
 /// A line of TOML; nothing for `None`.
 fn field(name: &str, value: &impl Serialize) -> String {
     toml::Value::try_from(value).map(|value| format!("{name} = {value}\n")).unwrap_or_default()
+}
+
+/// Replaces a fault everywhere by a plainer one that it includes, such as `power-loss` by `kill`.
+pub(crate) fn replace_fault(schedule: &mut Schedule, old: &str, new: &str) {
+    for step in schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
+        // A conducted election becomes an ordinary one, after the leader has been cut off.
+        if old == "hold" && matches!(step.unmarked(), Step::Move(Move::Elect { .. })) {
+            *step = "optional until successor within 6s".parse().expect("it is a step");
+        }
+        if let Step::Inject(injection) = step
+            && injection.fault.name == old
+        {
+            if old == "hold" {
+                injection.target = Target::Leader;
+            }
+            // The new fault must not lose more data than the old one.
+            let params = std::mem::take(&mut injection.params);
+            let new = if params.has_word("unsynced", "kept") { "kill" } else { new };
+            injection.fault = FAULTS.iter().find(|fault| fault.name == new).expect("it is a fault");
+            if let Some(mode) = params.optional_word("mode") {
+                let _has_no_mode = injection.params.set(injection.fault.params, "mode", mode);
+            }
+        }
+    }
+    remove_faults(schedule, &|name| name == old);
 }
 
 /// Removes faults by their names, with their heals, and with the moves that need them.

@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 
 use checkers::plain::one_line;
 use checkers::text::count;
-pub(crate) use edit::remove_faults;
 use edit::{Candidate, Edit};
+pub(crate) use edit::{remove_faults, replace_fault};
 use nemesis::faults::Needs;
 use nemesis::script::{Schedule, Script, Step};
 use parking_lot::Mutex;

@@ -117,6 +117,24 @@ fn an_acceptance_does_not_cover_its_symptom_under_another_fault_of_the_same_run(
     checkout.failures(7, "loss-at-pause", 1, &["open", "fixed"]);
 }
 
+#[apply(case)]
+#[ignore = "second tier"]
+fn an_accepted_kill_covers_a_power_loss_only_if_a_kill_suffices() {
+    require(Needs::Disks);
+    let checkout = with_faults("variant", "kill n1");
+    checkout.failures(1, "loss-at-restart", 1, &["new"]);
+    checkout.decide(1, "--accept");
+    checkout.edit("faults.toml", "kill n1", "power-loss n1");
+    // A few whole runs decide this, so that a bug which hits every run does not keep a night shrinking.
+    checkout.run(0, "nightly --night 2027-01-02 --runs 1 --shrink-budget 0s --allow-programs");
+    assert!(checkout.report(2).starts_with("# KNOWN"), "{}", checkout.report(2));
+
+    // Without a history, the acceptance does not end with the fix.
+    checkout.write("build", "no-sync");
+    checkout.run(1, "nightly --night 2027-01-03 --runs 1 --shrink-budget 1h --allow-programs --history lost");
+    assert!(checkout.report(3).contains("needs power-loss"), "{}", checkout.report(3));
+}
+
 /// Returns a checkout after two nights, of which the second has counted a loss at a pause as the loss at a restart of the first.
 /// No ordinary run of a later night has a pause.
 fn with_similar_run(name: &str) -> Checkout {
