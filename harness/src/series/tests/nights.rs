@@ -22,7 +22,7 @@ use crate::series::history::History;
 use crate::series::journal::{JournalLine, Record, SeriesEnd, SeriesHeader, SeriesJournal, Shard};
 use crate::series::suite::SuiteEntry;
 use crate::series::tally::Tally;
-use crate::series::tracker::{Observation, Occurrence, Source, Tracker};
+use crate::series::tracker::{Observation, Occurrence, Source, State, Tracker};
 use crate::series::{Judging, write_report};
 
 const FAULTS: [&str; 2] = ["pause", "power-loss"];
@@ -299,6 +299,52 @@ fn an_unnamed_violation_is_counted_as_a_lost_write_but_its_plan_is_kept() {
     }
     let entries = tracker.entries("2027-01-01", &BTreeMap::new());
     assert_eq!((entries.len(), &*entries[0].record.similar[0].name), (1, "unnamed"));
+}
+
+/// Returns the states after a night of 20 runs. A lost write under `kill` was accepted when it hit 2 of 20 runs and replays.
+fn states_after_acceptance(hits: u32, recurrences: u32, change: &dyn Fn(&mut Occurrence)) -> Vec<State> {
+    let kind = ProblemKind::Violation(AnomalyKind::LostWrite);
+    let problem = Problem { checker: "linearizable".to_owned(), kind, identity: String::new() };
+    let mut record = FailureRecord::new(occurrence("old".to_owned(), &problem, "kill").failure, "2027-01-01");
+    record.nights.cases = vec!["a".to_owned()];
+    [record.nights.search, record.failure.rate] = [Rate { hits: 2, runs: 20 }; 2];
+    record.decide(Status::Accepted, "a reason");
+    let mut tracker = Tracker::default();
+    tracker.remember(record);
+    for nth in 0..hits {
+        let mut new = occurrence(format!("new-{nth}"), &problem, "kill");
+        change(&mut new);
+        tracker.add(Observation::Occurred(new.into()));
+    }
+    for _ in 0..recurrences {
+        let replay = Replay { is_varied: true, outcome: ReplayOutcome::Recurred, run: None };
+        tracker.add(Observation::Replayed { name: "old".to_owned(), build: String::new(), replay });
+    }
+    let entries = tracker.entries("2027-01-02", &[("a".to_owned(), 20)].into());
+    entries.iter().map(|entry| entry.state).collect()
+}
+
+#[test]
+fn an_acceptance_ends_when_the_rate_jumps_in_ordinary_runs_or_in_replays() {
+    assert_eq!(states_after_acceptance(4, 1, &|_| ()), [State::Accepted]);
+    assert_eq!(states_after_acceptance(15, 1, &|_| ()), [State::Worse]);
+    assert_eq!(states_after_acceptance(4, 8, &|_| ()), [State::Worse]);
+}
+
+#[test]
+fn an_acceptance_covers_no_other_case_system_or_crash_and_no_untested_fault() {
+    let changes: [&dyn Fn(&mut Occurrence); 4] = [
+        &|new| new.case = "b".to_owned(),
+        &|new| new.failure.signature.system = "another".to_owned(),
+        &|new| {
+            new.failure.followed =
+                [Problem { identity: "panic".to_owned(), ..new.failure.lead().clone() }].into()
+        },
+        &|new| new.injected.extend(["pause".to_owned()]),
+    ];
+    for change in changes {
+        assert_eq!(states_after_acceptance(1, 1, change), [State::New, State::Accepted]);
+    }
 }
 
 #[test]
