@@ -8,7 +8,7 @@
 //! Each result is an observation in the journal. The tracker draws the conclusions.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 
 use super::encode::digest;
 use super::tracker::{Entry, Observation, Occurrence, Source, State, Tracker};
-use super::work::Worker;
+use super::work::{TRIAGE_RUNS, Worker};
 use crate::error::{Error, Result};
 use crate::os::pool::cores;
 use crate::plan::Plan;
@@ -113,6 +113,16 @@ impl<'a> Triage<'a> {
         Runner { keep_going: true, jobs, ..self.worker.runner() }
     }
 
+    /// Returns a runner for tests of one failure, which drop the repetitions of that failure on purpose. In the directory of
+    /// ordinary runs, those would later be taken for interrupted runs, become new occurrences, and be tested in turn.
+    fn tester(&self, case: usize, plan: &Plan, name: &str) -> Runner {
+        Runner { results: self.directory(name).join("runs"), ..self.runner(case, plan) }
+    }
+
+    fn directory(&self, name: &str) -> PathBuf {
+        self.worker.journal.directory.join(TRIAGE_RUNS).join(name)
+    }
+
     /// Replays the known failures of this shard. They share half of the budget.
     pub(super) fn replay_known(&self) -> Result<()> {
         let mut entries = self.entries(&self.worker.journal.tracker());
@@ -204,7 +214,7 @@ impl<'a> Triage<'a> {
             let has_answer = AtomicBool::new(false);
             let mut has_recurred = false;
             let is_over = || has_answer.load(Ordering::Relaxed) || (is_optional && Instant::now() >= end);
-            self.runner(case, &plan).run_each(&plan, plans, &is_over, &mut |(), ran| {
+            self.tester(case, &plan, name).run_each(&plan, plans, &is_over, &mut |(), ran| {
                 let ran = ran?;
                 // A parallel run may have shown the failure already. Each occurrence costs further runs, so one is enough.
                 let mut all = self.worker.occurrences(case, &ran.run, &ran.found, &Source::Other)?;
@@ -349,7 +359,7 @@ impl<'a> Triage<'a> {
         plan.expectations.bounds.clear();
         plan.expect_drawn_scripts();
         for nth in 0..ATTRIBUTION_RUNS {
-            let ran = self.runner(case, &plan).run(&original.admit(varied(&plan, nth))?)?;
+            let ran = self.tester(case, &plan, &failure.name).run(&original.admit(varied(&plan, nth))?)?;
             let mut all = self.worker.occurrences(case, &ran.run, &ran.found, &Source::Other)?;
             let same =
                 all.iter().position(|other| failure.resembles(&other.failure)).map(|nth| all.remove(nth));
@@ -446,11 +456,7 @@ impl<'a> Triage<'a> {
         let shrinking = Shrinking {
             failure,
             plan: &plan,
-            directory: &runner.results.join("shrink").join(format!(
-                "{}-{:.6}",
-                failure.name,
-                digest(&failure.plan)
-            )),
+            directory: &self.directory(&format!("{}-{:.6}", failure.name, digest(&failure.plan))),
             jobs: Some(runner.jobs),
             budget,
             known: accepted,

@@ -31,6 +31,9 @@ use crate::run::child;
 use crate::series::SeriesOptions;
 use crate::series::suite::SuiteEntry;
 
+/// The directory of a series in which each failure has the runs that shrink or test it, in `NAME/runs`.
+pub(super) const TRIAGE_RUNS: &str = "runs/triage";
+
 /// One run of a case.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Unit {
@@ -272,9 +275,9 @@ impl<'a> Worker<'a> {
             let counted = Vec::from_iter(lines.into_iter().filter_map(kept).map(|run| attempt.join(run)));
             uncounted
                 .extend(folders(attempt.join("runs")).flat_map(folders).filter(|run| !counted.contains(run)));
-            // The shrinker has seen each of its runs that has findings.
-            let shrunk = folders(attempt.join("runs/shrink")).flat_map(|search| folders(search.join("runs")));
-            uncounted.extend(shrunk.flat_map(folders).filter(|run| !run.join("findings.json").exists()));
+            // The triage has seen each of its runs that has findings.
+            let tests = folders(attempt.join(TRIAGE_RUNS)).flat_map(|failure| folders(failure.join("runs")));
+            uncounted.extend(tests.flat_map(folders).filter(|run| !run.join("findings.json").exists()));
         }
         uncounted.retain(|path| self.collected.lock().insert(path.clone()));
         for path in uncounted {

@@ -128,6 +128,8 @@ fn an_accepted_kill_covers_a_power_loss_only_if_a_kill_suffices() {
     // A few whole runs decide this, so that a bug which hits every run does not keep a night shrinking.
     checkout.run(0, "nightly --night 2027-01-02 --runs 1 --shrink-budget 0s --allow-programs");
     assert!(checkout.report(2).starts_with("# KNOWN"), "{}", checkout.report(2));
+    // The run with the kill in its place has failed too. As an occurrence of its own, it would be tested in turn.
+    assert!(!checkout.read("results/nightly/2027-01-02-1of1/journal.jsonl").contains(r#""source":"other""#));
 
     // Without a history, the acceptance does not end with the fix.
     checkout.write("build", "no-sync");
