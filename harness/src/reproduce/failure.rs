@@ -170,18 +170,15 @@ impl Failure {
         let is_telling =
             |symptom: &Problem| symptom.kind != ProblemKind::Violation(AnomalyKind::StaleReadOrLostWrite);
         let are_anonymous = self.lead().identity.is_empty() && other.lead().identity.is_empty();
-        // Depending on the operations that meet it, a lost write can be too entangled for the checker to name it.
-        let is_unnamed_loss = |loss: &Self, other: &Self| {
-            loss.symptoms().any(|own| own.kind == ProblemKind::Violation(AnomalyKind::LostWrite))
-                && matches!(
-                    other.lead().kind,
-                    ProblemKind::Violation(AnomalyKind::NotLinearizable | AnomalyKind::LostUpdate)
-                )
+        // Which wrong answer damaged data causes depends on the operations that meet it. A refused compare-and-set on a replica
+        // that has lost a write, for example, makes an aborted read.
+        let may_cause = |damage: &Self, answer: &Self| {
+            damage.symptoms().any(Problem::is_damaged_data) && answer.lead().checker == LINEARIZABLE.name
         };
         self.has(other.lead())
             || other.has(self.lead())
-            || is_unnamed_loss(self, other)
-            || is_unnamed_loss(other, self)
+            || may_cause(self, other)
+            || may_cause(other, self)
             || (are_anonymous && self.followed.intersection(&other.followed).any(is_telling))
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::SystemTime;
 
-use checkers::Verdict;
+use checkers::{LINEARIZABLE, Verdict};
 use serde::{Deserialize, Serialize};
 use systems::names::is_plain_name;
 
@@ -87,7 +87,7 @@ pub(crate) struct Decision {
     pub status: Status,
     pub reason: String,
     /// An acceptance covers the failures that one of these symptoms leads, that have no other crash, and that need
-    /// these faults.
+    /// these faults. The name of a checker stands for all its symptoms.
     pub symptoms: BTreeSet<String>,
     pub faults: FaultNames,
     /// It holds in these cases of a suite; without any, in all.
@@ -175,15 +175,16 @@ impl FailureRecord {
         // Any symptom of a damaged state may be the first that a run shows. A crash always comes before its outage.
         let is_listed =
             |symptom: &&Problem| failure.lead().identity.is_empty() || !symptom.identity.is_empty();
+        let keys = failure.symptoms().filter(is_listed).flat_map(Problem::forms).map(|form| form.key());
+        let mut symptoms = BTreeSet::from_iter(keys);
+        if failure.lead().identity.is_empty() && failure.symptoms().any(Problem::is_divergence) {
+            symptoms.retain(|key| !key.starts_with(LINEARIZABLE.name));
+            symptoms.insert(LINEARIZABLE.name.to_owned());
+        }
         self.decision = Some(Decision {
             status,
             reason: reason.to_owned(),
-            symptoms: failure
-                .symptoms()
-                .filter(is_listed)
-                .flat_map(Problem::forms)
-                .map(|form| form.key())
-                .collect(),
+            symptoms,
             faults: failure.faults.clone(),
             cases: nights.cases.clone(),
             replays: failure.rate,

@@ -225,6 +225,16 @@ impl Problem {
         others.iter().map(form).chain([self.clone()]).collect()
     }
 
+    /// Whether the replicas differ after the same entries. They can then give any wrong answer.
+    pub(crate) fn is_divergence(&self) -> bool {
+        self.kind == ProblemKind::Violation(AnomalyKind::DifferentStatesAfterTheSameIndex)
+    }
+
+    /// Whether the stored data is wrong, and not only an answer.
+    pub(crate) fn is_damaged_data(&self) -> bool {
+        self.is_divergence() || self.kind == ProblemKind::Violation(AnomalyKind::LostWrite)
+    }
+
     /// Whether a node has restarted with an old term or vote. Both are stored together, and which of them a run misses depends
     /// only on the moment of the crash.
     pub(crate) fn is_lost_hard_state(&self) -> bool {

@@ -340,6 +340,7 @@ impl Entry {
                     // Any damage may follow from an accepted one, but an unknown message of a crash is news.
                     (symptom != failure.lead() && symptom.identity.is_empty())
                         || decision.symptoms.contains(&symptom.key())
+                        || decision.symptoms.contains(&symptom.checker)
                 })
         })
     }

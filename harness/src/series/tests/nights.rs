@@ -105,7 +105,8 @@ impl World {
     }
 
     fn occur(&mut self, journal: &SeriesJournal, bug: Bug, source: Source, seen: &mut Witnessed) {
-        let kind = super::violations().nth(bug.0).expect("a kind");
+        // The first can cause the second, so that they resemble each other.
+        let kind = ProblemKind::Violation([AnomalyKind::LostWrite, AnomalyKind::AbortedRead][bug.0]);
         let problem = Problem { checker: "linearizable".to_owned(), kind, identity: String::new() };
         let seed = self.origins.len();
         self.origins.push((bug, self.build));
@@ -290,15 +291,15 @@ impl World {
 }
 
 #[test]
-fn an_unnamed_violation_is_counted_as_a_lost_write_but_its_plan_is_kept() {
+fn a_wrong_answer_is_counted_as_a_lost_write_but_its_plan_is_kept() {
     let mut tracker = Tracker::default();
-    for (name, kind) in [("loss", AnomalyKind::LostWrite), ("unnamed", AnomalyKind::NotLinearizable)] {
+    for (name, kind) in [("loss", AnomalyKind::LostWrite), ("answer", AnomalyKind::AbortedRead)] {
         let kind = ProblemKind::Violation(kind);
         let problem = Problem { checker: "linearizable".to_owned(), kind, identity: String::new() };
         tracker.add(Observation::Occurred(occurrence(name.to_owned(), &problem, "kill").into()));
     }
     let entries = tracker.entries("2027-01-01", &BTreeMap::new());
-    assert_eq!((entries.len(), &*entries[0].record.similar[0].name), (1, "unnamed"));
+    assert_eq!((entries.len(), &*entries[0].record.similar[0].name), (1, "answer"));
 }
 
 /// Returns the states after a night of 20 runs. A lost write under `kill` was accepted when it hit 2 of 20 runs and replays.
@@ -332,13 +333,14 @@ fn an_acceptance_ends_when_the_rate_jumps_in_ordinary_runs_or_in_replays() {
 }
 
 #[test]
-fn an_acceptance_covers_no_other_case_system_or_crash_and_no_untested_fault() {
-    let changes: [&dyn Fn(&mut Occurrence); 4] = [
+fn an_acceptance_covers_no_other_symptom_case_system_or_crash_and_no_untested_fault() {
+    let changes: [&dyn Fn(&mut Occurrence); 5] = [
+        &|new| new.failure.signature.problem.kind = ProblemKind::Violation(AnomalyKind::AbortedRead),
         &|new| new.case = "b".to_owned(),
         &|new| new.failure.signature.system = "another".to_owned(),
         &|new| {
             new.failure.followed =
-                [Problem { identity: "panic".to_owned(), ..new.failure.lead().clone() }].into()
+                [Problem { identity: "panic".to_owned(), ..new.failure.lead().clone() }].into();
         },
         &|new| new.injected.extend(["pause".to_owned()]),
     ];
