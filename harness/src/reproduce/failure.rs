@@ -170,15 +170,18 @@ impl Failure {
         let is_telling =
             |symptom: &Problem| symptom.kind != ProblemKind::Violation(AnomalyKind::StaleReadOrLostWrite);
         let are_anonymous = self.lead().identity.is_empty() && other.lead().identity.is_empty();
-        // Which wrong answer damaged data causes depends on the operations that meet it. A refused compare-and-set on a replica
-        // that has lost a write, for example, makes an aborted read.
-        let may_cause = |damage: &Self, answer: &Self| {
-            damage.symptoms().any(Problem::is_damaged_data) && answer.lead().checker == LINEARIZABLE.name
+        // Depending on the operations that meet it, a lost write can be too entangled for the checker to name it.
+        let is_unnamed_loss = |loss: &Self, other: &Self| {
+            loss.symptoms().any(|own| own.kind == ProblemKind::Violation(AnomalyKind::LostWrite))
+                && matches!(
+                    other.lead().kind,
+                    ProblemKind::Violation(AnomalyKind::NotLinearizable | AnomalyKind::LostUpdate)
+                )
         };
         self.has(other.lead())
             || other.has(self.lead())
-            || may_cause(self, other)
-            || may_cause(other, self)
+            || is_unnamed_loss(self, other)
+            || is_unnamed_loss(other, self)
             || (are_anonymous && self.followed.intersection(&other.followed).any(is_telling))
     }
 
@@ -188,6 +191,20 @@ impl Failure {
         let mut needed = self.needed();
         needed.remove("hold");
         self.resembles(other) && has_all(&other.preceding, &needed)
+    }
+
+    /// Whether one of two failures has damaged data and the other a wrong answer, after the tested cause of this one.
+    ///
+    /// Which wrong answer damaged data gives depends on the operations that meet it: a compare-and-set that only one replica
+    /// refuses makes an aborted read. This is much weaker than resemblance. So the cause must be tested: a failure that has no
+    /// reliable plan of its own would adopt that of the other one, and be called fixed with it.
+    pub(crate) fn may_share_damage(&self, other: &Self) -> bool {
+        let may_cause = |damage: &Self, answer: &Self| {
+            damage.symptoms().any(Problem::is_damaged_data) && answer.lead().checker == LINEARIZABLE.name
+        };
+        self.uncertainty() == 0
+            && has_all(&other.preceding, &self.needed())
+            && (may_cause(self, other) || may_cause(other, self))
     }
 
     /// The faults without which it has vanished.

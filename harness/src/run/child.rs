@@ -143,6 +143,10 @@ impl Runner {
         pool::work_on(plans.take_while(|_| goes_on()), self.jobs as usize, |(label, plan)| {
             let ran = match admitted.admit(plan).and_then(|plan| self.run_until(&plan, is_over)).transpose() {
                 Some(Ok(ran)) if ran.is_cut_short && !ran.found.has_failure() => return drop(ran.prune()),
+                // A signal explains deaths and doubts, but no violation.
+                Some(Ok(ran)) if checkers::verdict(&ran.found.findings) == checkers::Verdict::Invalid => {
+                    Ok(ran)
+                }
                 Some(ran) if !is_interrupted() => ran,
                 _ => return,
             };

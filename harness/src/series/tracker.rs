@@ -23,7 +23,7 @@ use crate::reproduce::record::{Decision, FailureRecord, SimilarRun, Status};
 use crate::reproduce::replay::{HITS_FOR_RATE, REPLAYS, Replay, ReplayOutcome, Replays};
 use crate::results::signature::Problem;
 
-/// A record keeps this number of similar runs, and further ones only for a new kind of fault.
+/// A record keeps this number of similar runs, and further ones only for a new symptom or kind of fault.
 const SIMILAR_MAX: usize = 16;
 
 /// A line of the journal about failures.
@@ -347,7 +347,10 @@ impl Entry {
 
     fn fit(&self, occurrence: &Occurrence) -> Option<Fit> {
         let (own, other) = (&self.record.failure, &occurrence.failure);
-        let is_alike = own.signature.system == other.signature.system && own.may_explain(other);
+        if own.signature.system != other.signature.system && own.name != other.name {
+            return None;
+        }
+        let is_alike = own.may_explain(other);
         // The symptoms of a known plan are known. But with a new build, an accepted plan may fail for a new reason.
         let is_own_plan = is_alike && self.is_replayed_by(occurrence) && self.replays.has_recurred();
         if own.name == other.name || (is_own_plan && (self.state.is_red() || !self.has_changed)) {
@@ -363,7 +366,8 @@ impl Entry {
         // So would that of another branch, which no replay tests.
         let has_same_programs =
             own.selector == other.selector || self.record.nights.cases.contains(&occurrence.case);
-        if !is_alike || !has_same_programs || !self.state.is_red() || self.is_passing() {
+        let is_related = is_alike || own.may_share_damage(other);
+        if !is_related || !has_same_programs || !self.state.is_red() || self.is_passing() {
             return None;
         }
         // If only the occurrence has a tested cause, this failure must have had it too.
@@ -396,19 +400,22 @@ impl Entry {
         self.members.push(position);
     }
 
-    /// Keeps the plan of an occurrence, unless it has the leading symptom and the faults of this failure, or another plan has its faults.
+    /// Keeps the plan of an occurrence, unless it has the leading symptom and the faults of this failure, or another plan has its own.
     fn keep_similar(&mut self, Occurrence { failure: other, case, .. }: &Occurrence) {
         let FailureRecord { failure, similar, .. } = &mut self.record;
         let is_own = failure.lead().forms().contains(other.lead())
             && (other.faults.is_subset(&failure.needed()) || other.faults == failure.faults);
-        let is_repetition =
-            is_own || similar.iter().any(|run| run.case == *case && run.faults == other.faults);
+        let alike = Vec::from_iter(similar.iter().filter(|run| run.symptom == other.lead().key()));
+        let is_repetition = is_own || alike.iter().any(|run| run.case == *case && run.faults == other.faults);
         let is_new = |fault| !similar.iter().any(|run| run.faults.contains(fault));
-        if !is_repetition && (similar.len() < SIMILAR_MAX || other.faults.iter().any(is_new)) {
+        if !is_repetition
+            && (similar.len() < SIMILAR_MAX || alike.is_empty() || other.faults.iter().any(is_new))
+        {
             let plan = other.recorded.as_ref().filter(|_| other.shrunk.is_none()).unwrap_or(&other.plan);
             similar.push(SimilarRun {
                 name: other.name.clone(),
                 case: case.clone(),
+                symptom: other.lead().key(),
                 faults: other.faults.clone(),
                 plan: plan.clone(),
                 runs: 0,

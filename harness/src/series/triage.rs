@@ -7,13 +7,12 @@
 //!
 //! Each result is an observation in the journal. The tracker draws the conclusions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use checkers::{Budget, CHECKERS};
-use nemesis::faults::{FAULTS, Needs};
 use nemesis::script::Schedule;
 use parking_lot::Mutex;
 
@@ -212,13 +211,14 @@ impl<'a> Triage<'a> {
             let plans =
                 (similar.runs..similar.runs + 2 * ATTRIBUTION_RUNS).map(|nth| ((), varied(&plan, nth)));
             let has_answer = AtomicBool::new(false);
-            let mut has_recurred = false;
+            let (mut has_recurred, mut recorded) = (false, BTreeSet::new());
             let is_over = || has_answer.load(Ordering::Relaxed) || (is_optional && Instant::now() >= end);
             self.tester(case, &plan, name).run_each(&plan, plans, &is_over, &mut |(), ran| {
                 let ran = ran?;
                 // A parallel run may have shown the failure already. Each occurrence costs further runs, so one is enough.
                 let mut all = self.worker.occurrences(case, &ran.run, &ran.found, &Source::Other)?;
-                all.retain(|new| !(has_recurred && record.failure.resembles(&new.failure)));
+                all.retain(|new| !new.failure.symptoms().all(|symptom| recorded.contains(symptom)));
+                recorded.extend(all.iter().flat_map(|new| new.failure.symptoms()).cloned());
                 self.worker.write(all)?;
                 let outcome = outcome_of_similar(&record.failure, &similar, &ran)?;
                 similar.passes += u32::from(outcome == ReplayOutcome::Passed);
@@ -272,18 +272,16 @@ impl<'a> Triage<'a> {
         for red in entries.iter().filter(|entry| entry.state.is_red() && !is_interrupted()) {
             for occurrence in red.members.iter().map(|&member| &tracker.occurrences[member]) {
                 let Occurrence { failure, needs, .. } = occurrence;
-                let shrunk = shrunk.get(&failure.name);
                 if red.is_replayed_by(occurrence)
                     || needs.is_some()
-                    || shrunk == Some(&false)
+                    || shrunk.get(&failure.name) == Some(&false)
                     || attributed.contains_key(&failure.name)
                 {
                     continue;
                 }
                 for entry in &entries {
                     let Some(Decision { faults, .. }) = entry.acceptance_for(occurrence) else { continue };
-                    let is_likely = is_likely_cause(faults, failure, shrunk.is_some())
-                        || entry.is_replayed_by(occurrence);
+                    let is_likely = is_likely_cause(faults, failure) || entry.is_replayed_by(occurrence);
                     let is_recent = |fault: &String| failure.faults.iter().any(|own| includes(own, fault));
                     if has_all(&failure.preceding, faults) && (is_likely || faults.iter().any(is_recent)) {
                         attributed.insert(failure.name.clone(), false);
@@ -309,21 +307,9 @@ impl<'a> Triage<'a> {
     ) -> Result<Option<Occurrence>> {
         let failure = &occurrence.failure;
         let case = self.case_of(failure, std::slice::from_ref(&occurrence.case))?;
-        let plain_fault = |variant: &str| accepted.iter().find(|fault| includes(variant, fault));
-        let variants = Vec::from_iter(
-            failure.preceding.difference(&accepted).filter_map(|fault| Some((fault, plain_fault(fault)?))),
-        );
-        let plain_suffices = if failure.shrunk.is_some() {
-            failure.faults == accepted
-        } else {
-            let simplify = |schedule: &mut Schedule| {
-                for (variant, plain) in &variants {
-                    print_progress(&format!("testing seed {} with {plain} for {variant}", failure.seed));
-                    replace_fault(schedule, variant, plain);
-                }
-            };
-            !variants.is_empty()
-                && matches!(self.recurrence(case, failure, &failure.plan, &simplify), Ok(Some(_)))
+        let plain_suffices = match failure.shrunk {
+            Some(_) => failure.faults == accepted,
+            None => self.recurs_with_plain_faults(case, failure, &accepted)?,
         };
         if !plain_suffices && !is_likely {
             return Ok(None);
@@ -332,6 +318,7 @@ impl<'a> Triage<'a> {
         let whole = failure.recorded.as_ref().unwrap_or(&failure.plan);
         for fault in &accepted {
             print_progress(&format!("testing whether seed {} needs the accepted {fault}", failure.seed));
+            // Only the recorded plan of the accepted failure gets here without the plain fault. Shrinking has replaced its variant.
             let with_variants = plain_suffices || !occurrence.injected.contains(fault);
             let is_meant = |other: &str| other == fault || (with_variants && includes(other, fault));
             let remove = |schedule: &mut Schedule| remove_faults(schedule, &is_meant);
@@ -342,6 +329,38 @@ impl<'a> Triage<'a> {
             }
         }
         Ok(Some(Occurrence { needs: Some(accepted), ..occurrence }))
+    }
+
+    /// Whether a failure came after variants of the `accepted` faults, and recurs with the plain faults in their place.
+    fn recurs_with_plain_faults(
+        &self,
+        case: usize,
+        failure: &Failure,
+        accepted: &FaultNames,
+    ) -> Result<bool> {
+        let plain_fault = |variant: &str| accepted.iter().find(|fault| includes(variant, fault));
+        let variants = Vec::from_iter(
+            failure.preceding.difference(accepted).filter_map(|fault| Some((fault, plain_fault(fault)?))),
+        );
+        if variants.is_empty() {
+            return Ok(false);
+        }
+        let simplify = |schedule: &mut Schedule| {
+            for (variant, plain) in &variants {
+                print_progress(&format!("testing seed {} with {plain} for {variant}", failure.seed));
+                replace_fault(schedule, variant, plain);
+            }
+        };
+        let Some(same) = self.recurrence(case, failure, &failure.plan, &simplify)? else { return Ok(false) };
+        // This run may show more than the accepted failure, such as a new crash. Then it counts by itself.
+        let entries = self.entries(&self.worker.journal.tracker());
+        let mut acceptances = entries.iter().filter_map(|entry| entry.acceptance_for(&same));
+        let is_accepted = acceptances.any(|decision| decision.faults == *accepted)
+            && accepted.is_subset(&same.failure.preceding);
+        if !is_accepted {
+            self.worker.write(vec![same])?;
+        }
+        Ok(is_accepted)
     }
 
     /// Runs a plan with a changed schedule, and returns the first occurrence that resembles `failure`. Any other is recorded.
@@ -507,18 +526,8 @@ fn outcome_of_similar(failure: &Failure, similar: &SimilarRun, ran: &RunResult) 
 
 /// Whether all accepted faults came before a failure, and one of them shortly before it. Runs that pass without a fault prove
 /// little about a rare failure, so they are only asked to confirm a likely cause.
-///
-/// A variant of a fault, such as `stop` for `kill`, counts only if shrinking `was_tried` and could not show that the failure needs
-/// the variant. A fault of the disk never counts for one that loses no data.
-fn is_likely_cause(accepted: &FaultNames, failure: &Failure, was_tried: bool) -> bool {
-    let hurts_disk =
-        |name: &str| FAULTS.iter().any(|fault| fault.name == name && fault.needs == Needs::Disks);
-    let is_among = |faults: &FaultNames, wanted: &String| {
-        let is_variant = |fault: &String| includes(fault, wanted) && hurts_disk(fault) == hurts_disk(wanted);
-        faults.contains(wanted) || (was_tried && faults.difference(&failure.needed()).any(is_variant))
-    };
-    accepted.iter().all(|wanted| is_among(&failure.preceding, wanted))
-        && accepted.iter().any(|wanted| is_among(&failure.faults, wanted))
+fn is_likely_cause(accepted: &FaultNames, failure: &Failure) -> bool {
+    accepted.is_subset(&failure.preceding) && !accepted.is_disjoint(&failure.faults)
 }
 
 /// Checks the saved runs in a directory again. Returns those for which this version has other findings.

@@ -1,5 +1,5 @@
 """A store on one node that keeps its writes in a journal. The file `build` names its bugs, and stands for its source code."""
-import os, socket, sys, time
+import os, signal, socket, sys, time
 address, data, sync, build = sys.argv[1:]
 bugs = open(build).read().split()
 if "does-not-boot" in bugs: sys.exit("unknown option")
@@ -7,6 +7,10 @@ if "draws-an-id" in bugs: os.urandom(16)
 journal, directory = open(data + "/journal", "a+"), os.open(data, os.O_RDONLY)
 is_unlucky = os.urandom(1)[0] < 64  # one start in four
 crash_at = time.monotonic() + (2 if "crash-at-a-loss" in bugs and journal.tell() else 1e9)
+is_long = len(open(journal.name).readlines()) >= 25
+if "loss-if-short" in bugs and not is_long: journal.truncate(0)
+if "crash-if-long" in bugs and is_long: journal.truncate(0); crash_at = time.monotonic() + 2
+if "loss-at-stop" in bugs: signal.signal(signal.SIGTERM, lambda *_: (journal.truncate(0), os._exit(0)))
 if "loss-at-restart" in bugs or "rare-loss" in bugs and is_unlucky: journal.truncate(0)
 journal.seek(0)
 values = dict(line.split() for line in journal if line.endswith("\n"))

@@ -291,15 +291,20 @@ impl World {
 }
 
 #[test]
-fn a_wrong_answer_is_counted_as_a_lost_write_but_its_plan_is_kept() {
-    let mut tracker = Tracker::default();
-    for (name, kind) in [("loss", AnomalyKind::LostWrite), ("answer", AnomalyKind::AbortedRead)] {
-        let kind = ProblemKind::Violation(kind);
-        let problem = Problem { checker: "linearizable".to_owned(), kind, identity: String::new() };
-        tracker.add(Observation::Occurred(occurrence(name.to_owned(), &problem, "kill").into()));
-    }
-    let entries = tracker.entries("2027-01-01", &BTreeMap::new());
-    assert_eq!((entries.len(), &*entries[0].record.similar[0].name), (1, "answer"));
+fn a_wrong_answer_is_counted_as_a_lost_write_with_a_tested_cause_but_its_plan_is_kept() {
+    let similar_runs = |is_shrunk: bool| {
+        let mut tracker = Tracker::default();
+        for kind in [AnomalyKind::LostWrite, AnomalyKind::AbortedRead, AnomalyKind::ValueFromNowhere] {
+            let (name, kind) = (kind.to_string(), ProblemKind::Violation(kind));
+            let problem = Problem { checker: "linearizable".to_owned(), kind, identity: String::new() };
+            let mut new = occurrence(name, &problem, "kill");
+            new.failure.shrunk.take_if(|_| !is_shrunk);
+            tracker.add(Observation::Occurred(new.into()));
+        }
+        let entries = tracker.entries("2027-01-01", &BTreeMap::new());
+        Vec::from_iter(entries.iter().map(|entry| entry.record.similar.len()))
+    };
+    assert_eq!((similar_runs(true), similar_runs(false)), (vec![2], vec![0, 0, 0]));
 }
 
 /// Returns the states after a night of 20 runs. A lost write under `kill` was accepted when it hit 2 of 20 runs and replays.

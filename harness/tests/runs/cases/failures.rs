@@ -137,6 +137,27 @@ fn an_accepted_kill_covers_a_power_loss_only_if_a_kill_suffices() {
     assert!(checkout.report(3).contains("needs power-loss"), "{}", checkout.report(3));
 }
 
+#[apply(case)]
+#[ignore = "second tier"]
+fn neither_a_lack_of_time_nor_a_test_run_with_a_new_crash_lets_a_variant_pass_for_the_accepted_fault() {
+    require(Needs::Disks);
+    for (bug, steps, expected) in [
+        ("loss-at-stop", "wait 7\nstop n1", "stop"),
+        ("crash-if-long", "wait 7\npower-loss n1\nheal\nwait 4", "KeyError"),
+    ] {
+        let checkout = with_faults(bug, "kill n1");
+        checkout.failures(1, &format!("loss-if-short {bug}"), 1, &["new"]);
+        checkout.decide(1, "--accept");
+        checkout.edit("faults.toml", "kill n1", steps);
+        checkout.run(1, "nightly --night 2027-01-02 --runs 1 --shrink-budget 1s --allow-programs");
+        let report = checkout.report(2);
+        assert!(
+            report.split("Accepted failures").next().is_some_and(|red| red.contains(expected)),
+            "{report}"
+        );
+    }
+}
+
 /// Returns a checkout after two nights, of which the second has counted a loss at a pause as the loss at a restart of the first.
 /// No ordinary run of a later night has a pause.
 fn with_similar_run(name: &str) -> Checkout {
