@@ -225,6 +225,10 @@ impl Problem {
         others.iter().map(form).chain([self.clone()]).collect()
     }
 
+    pub(crate) fn is_crash(&self) -> bool {
+        self.kind == ProblemKind::Violation(AnomalyKind::NodeCrashed)
+    }
+
     /// Whether the replicas differ after the same entries. They can then give any wrong answer.
     pub(crate) fn is_divergence(&self) -> bool {
         self.kind == ProblemKind::Violation(AnomalyKind::DifferentStatesAfterTheSameIndex)

@@ -210,6 +210,21 @@ impl Tracker {
             }
         }
 
+        // Entries learn symptoms from their members. A run with the symptoms of two new entries may have come after both began.
+        for nth in (0..entries.len()).rev() {
+            let Entry { state: State::New, record, members, .. } = &entries[nth] else { break };
+            let whole =
+                Occurrence { failure: record.failure.clone(), ..self.occurrences[members[0]].clone() };
+            if let Some(earlier) =
+                entries[..nth].iter().position(|entry| entry.fit(&whole) > Some(Fit::Covered))
+            {
+                for position in entries.remove(nth).members {
+                    entries[earlier].join(position, &self.occurrences[position], date);
+                    entries[earlier].keep_similar(&self.occurrences[position]);
+                }
+            }
+        }
+
         for entry in &mut entries {
             let has = |name: &String| {
                 entry.name() == name
@@ -366,7 +381,9 @@ impl Entry {
         // So would that of another branch, which no replay tests.
         let has_same_programs =
             own.selector == other.selector || self.record.nights.cases.contains(&occurrence.case);
-        let is_related = is_alike || own.may_share_damage(other);
+        // A message and its place say more about a crash than the faults do, because many faults can bring about the same state.
+        let is_same_crash = own.lead().is_crash() && own.lead() == other.lead();
+        let is_related = is_alike || is_same_crash || own.may_share_damage(other);
         if !is_related || !has_same_programs || !self.state.is_red() || self.is_passing() {
             return None;
         }

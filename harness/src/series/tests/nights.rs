@@ -307,6 +307,41 @@ fn a_wrong_answer_is_counted_as_a_lost_write_with_a_tested_cause_but_its_plan_is
     assert_eq!((similar_runs(true), similar_runs(false)), (vec![2], vec![0, 0, 0]));
 }
 
+#[test]
+fn a_later_run_with_the_symptoms_of_two_new_failures_makes_them_one_if_they_need_the_same_fault() {
+    let problem = |checker: &str| Problem {
+        checker: checker.to_owned(),
+        kind: super::violations().next().expect("a kind"),
+        identity: String::new(),
+    };
+    let entries = |second_fault| {
+        let mut both = occurrence("both".to_owned(), &problem("first"), "pause");
+        (both.failure.shrunk, both.failure.followed) = (None, [problem("second")].into());
+        let mut tracker = Tracker::default();
+        for (checker, fault) in [("first", "pause"), ("second", second_fault)] {
+            tracker
+                .add(Observation::Occurred(occurrence(checker.to_owned(), &problem(checker), fault).into()));
+        }
+        tracker.add(Observation::Occurred(both.into()));
+        tracker.entries("2027-01-01", &BTreeMap::new()).len()
+    };
+    assert_eq!([entries("pause"), entries("kill")], [1, 2]);
+}
+
+#[test]
+fn the_same_crash_under_other_faults_is_one_failure_with_a_similar_run() {
+    let mut tracker = Tracker::default();
+    for (fault, message) in
+        [("kill", "missing entry"), ("pause", "missing entry"), ("stop", "closed channel")]
+    {
+        let kind = ProblemKind::Violation(AnomalyKind::NodeCrashed);
+        let problem = Problem { checker: "crashes".to_owned(), kind, identity: message.to_owned() };
+        tracker.add(Observation::Occurred(occurrence(fault.to_owned(), &problem, fault).into()));
+    }
+    let entries = tracker.entries("2027-01-01", &BTreeMap::new());
+    assert_eq!(Vec::from_iter(entries.iter().map(|entry| entry.record.similar.len())), [1, 0]);
+}
+
 /// Returns the states after a night of 20 runs. A lost write under `kill` was accepted when it hit 2 of 20 runs and replays.
 fn states_after_acceptance(hits: u32, recurrences: u32, change: &dyn Fn(&mut Occurrence)) -> Vec<State> {
     let kind = ProblemKind::Violation(AnomalyKind::LostWrite);
