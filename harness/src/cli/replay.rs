@@ -227,8 +227,13 @@ fn stand(recorded: &RunDir, plan: &Admitted<Plan>, step: usize, locations: &Loca
         Locations { results: locations.results.join("replay") }.enter(plan, Purpose::Test, listeners)?;
     let runtime = crate::os::runtime()?;
     let stop = StopRequest::on_signals(&runtime)?;
-    let options =
-        RunOptions { keep_pcap: true, keep_going: true, always_reports: true, until_step: Some(until) };
+    let options = RunOptions {
+        keep_pcap: true,
+        keep_going: true,
+        until_crash: None,
+        always_reports: true,
+        until_step: Some(until),
+    };
     runtime.block_on(crate::run::run(
         plan,
         &run,

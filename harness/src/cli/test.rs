@@ -40,6 +40,9 @@ pub(super) struct TestArgs {
     /// It also notices a change of these programs, whose hashes can cost a tenth of a run
     #[arg(long, hide = true, requires = "localized")]
     watched: bool,
+    /// End the run when a node crashes with this identity
+    #[arg(long, hide = true, requires = "localized")]
+    until_crash: Option<String>,
     /// Continue until the time limit when a violation has been found
     #[arg(long)]
     keep_going: bool,
@@ -172,6 +175,7 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
     let options = RunOptions {
         keep_pcap: series.keep_files,
         keep_going: args.keep_going,
+        until_crash: args.until_crash.as_deref(),
         always_reports: !series.json,
         until_step: None,
     };

@@ -206,7 +206,7 @@ impl Driver {
                 joined
             }
             () = self.stop.wait() => {
-                end.request();
+                if self.recorder.has_stopped_at_crash() { end.abandon() } else { end.request() }
                 thread.await
             }
         };

@@ -50,6 +50,8 @@ pub struct RunOptions<'a> {
     /// Whether the run continues until its time limit even if a violation has been found. Otherwise, the violation ends
     /// the run.
     pub keep_going: bool,
+    /// The identity of a crash that ends the run. The shrinker needs no more, and the outage that follows costs far more time.
+    pub until_crash: Option<&'a str>,
     /// Whether a valid run gets a report page too.
     pub always_reports: bool,
     /// The recorded steps after which a replay stands still.
@@ -141,6 +143,9 @@ impl Phases<'_> {
             && !real.schedule.needs(Needs::Backups);
         if can_judge && !self.options.keep_going {
             self.recorder.judge_live();
+        }
+        if let Some(identity) = self.options.until_crash {
+            self.recorder.stop_at_crash(identity);
         }
         // A node can also crash while it answers the last requests.
         let supervisor = cluster.supervise(Arc::clone(&self.recorder))?;

@@ -16,6 +16,7 @@ use checkers::history::{
     Completion, Event, FaultPhase, Header, NodeId, Op, Outcome, Phase, ProcessId, Time, write_line,
 };
 use checkers::linearizable::LiveCheck;
+use checkers::text::identity;
 use nemesis::actor::FaultRecord;
 use nemesis::clock::stepped;
 use nemesis::faults::heal::FINAL_HEAL;
@@ -53,6 +54,8 @@ struct HistoryWriter {
     live_check: Option<LiveCheck>,
     /// The key of the first violation that `live_check` found.
     violation: Option<String>,
+    /// The identity of the crash that ends the run, and whether it has occurred.
+    last_crash: Option<(String, bool)>,
 }
 
 impl Recorder {
@@ -65,7 +68,12 @@ impl Recorder {
         Ok(Self {
             origin_ns: header.origin_ns,
             path: path.to_owned(),
-            writer: Mutex::new(HistoryWriter { file: Ok(file), live_check: None, violation: None }),
+            writer: Mutex::new(HistoryWriter {
+                file: Ok(file),
+                live_check: None,
+                violation: None,
+                last_crash: None,
+            }),
             next_process: AtomicU32::new(0),
             ok_operations: AtomicU64::new(0),
             overloaded: AtomicU64::new(0),
@@ -166,6 +174,15 @@ impl Recorder {
         self.writer.lock().file.as_ref().map_err(failed)?.sync_all().map_err(|error| failed(&error))
     }
 
+    /// Ends the run when a node crashes with this [`identity`].
+    pub(super) fn stop_at_crash(&self, identity: &str) {
+        self.writer.lock().last_crash = Some((identity.to_owned(), false));
+    }
+
+    pub(super) fn has_stopped_at_crash(&self) -> bool {
+        matches!(self.writer.lock().last_crash, Some((_, true)))
+    }
+
     /// Records an event after which the run cannot go on, and ends the run.
     pub(super) fn record_and_stop(&self, event: impl FnOnce(Time) -> Event) {
         self.record(event);
@@ -183,6 +200,13 @@ impl Recorder {
         let event = event(if mutant::is("recorder-misdates-events") { now - now % 10_000_000 } else { now });
         if let Err(error) = file.write_all((write_line(&event) + "\n").as_bytes()) {
             writer.file = Err(error);
+            self.stop.request();
+        }
+        if let (Event::Death { crash: true, cause, status, .. }, Some((sought, has_occurred))) =
+            (&event, &mut writer.last_crash)
+            && (identity(cause) == *sought || status == sought)
+        {
+            *has_occurred = true;
             self.stop.request();
         }
         if let Some(violation) = writer.live_check.as_mut().and_then(|live_check| live_check.on_event(&event))

@@ -343,7 +343,7 @@ impl<'a, I: Injector> Injections<'a, I> {
                     self.continue_injection(open, state)?;
                 }
                 Stage::Healing(task) => {
-                    let state = self.injector.resume(task.suspended, true);
+                    let state = self.injector.resume(task.suspended, !self.pace.is_abandoned());
                     self.continue_heal(open, state)?;
                 }
                 Stage::InForce(_) => {
@@ -430,7 +430,7 @@ impl<'a, I: Injector> Injections<'a, I> {
                 TaskState::Ended(ended) => return *ended,
                 TaskState::Waiting(task, _) => {
                     self.pace.sleep_until(task.wakes_at);
-                    state = self.injector.resume(task.suspended, true);
+                    state = self.injector.resume(task.suspended, !self.pace.is_abandoned());
                 }
             }
         }

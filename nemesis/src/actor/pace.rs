@@ -1,5 +1,6 @@
 //! The time source of the nemesis, and the request that stops the nemesis.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,10 @@ pub trait TimeSource {
     fn wait_until(&self, due: Duration) -> WaitEnd;
     /// Waits until `due`, even if the run is stopped, so that a heal can be completed.
     fn sleep_until(&self, due: Duration);
+    /// Whether nobody will use the cluster again, so that a heal gives up at its next wait.
+    fn is_abandoned(&self) -> bool {
+        false
+    }
     /// How many times faster than this time the times of a schedule pass.
     fn speed(&self) -> u32 {
         1
@@ -33,6 +38,7 @@ pub enum WaitEnd {
 pub struct NemesisStop {
     requested: Mutex<bool>,
     changed: Condvar,
+    is_abandoned: AtomicBool,
 }
 
 impl NemesisStop {
@@ -40,6 +46,12 @@ impl NemesisStop {
     pub fn request(&self) {
         *self.requested.lock() = true;
         self.changed.notify_all();
+    }
+
+    /// Stops the nemesis without waiting for its heals. In a cluster whose nodes have crashed, these can last until their limits.
+    pub fn abandon(&self) {
+        self.is_abandoned.store(true, Ordering::Relaxed);
+        self.request();
     }
 }
 
@@ -77,6 +89,10 @@ impl TimeSource for RealTime<'_> {
 
     fn sleep_until(&self, due: Duration) {
         thread::sleep(due.saturating_sub(self.now()));
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.stop.is_abandoned.load(Ordering::Relaxed)
     }
 
     fn speed(&self) -> u32 {

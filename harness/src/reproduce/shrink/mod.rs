@@ -412,6 +412,7 @@ impl Shrinker<'_> {
         let plans = (0..tries).map(|nth| ((), varied(&plan, variation(nth))));
         let runner = Runner {
             keep_going: !task.failure.ends_early,
+            until_crash: task.failure.lead().is_crash().then(|| task.failure.lead().identity.clone()),
             ..Runner::new(task.directory.join("runs"), task.jobs)
         };
         let mut trial =
