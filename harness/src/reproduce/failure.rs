@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use checkers::finding::AnomalyKind;
-use checkers::history::{Event, FaultPhase, NodeId, Outcome, Time};
-use checkers::text::joined;
+use checkers::history::{Event, FaultPhase, NodeId, Outcome, Source, Time};
+use checkers::text::{identity, joined};
 use checkers::timeline::leadership_intervals;
 use checkers::{Evidence, Finding, LINEARIZABLE, UnknownReason};
 use nemesis::script::{Injection, Schedule, Script, Step};
@@ -45,6 +45,8 @@ pub(crate) struct Failure {
     pub faults: FaultNames,
     /// All faults of its run before it; once it is shrunk, the same as `faults`.
     pub preceding: FaultNames,
+    /// The files of the affected nodes that had lost unsynced data, without the numbers in their names.
+    pub damaged_files: BTreeSet<String>,
     pub shrunk: Option<Shrunk>,
     /// How often `plan` has shown it with new randomness.
     pub rate: Rate,
@@ -119,6 +121,7 @@ impl Failure {
             all.push(Self {
                 name: signature.name_in(&run.path().to_string_lossy()),
                 summary: lead.text,
+                damaged_files: damaged_files(&evidence, &lead.nodes, proof),
                 nodes: lead.nodes,
                 story: story(&evidence, findings, &signature.problem),
                 followed: symptoms.into_iter().map(|symptom| symptom.problem).collect(),
@@ -193,18 +196,24 @@ impl Failure {
         self.resembles(other) && has_all(&other.preceding, &needed)
     }
 
-    /// Whether one of two failures has damaged data and the other a wrong answer, after the tested cause of this one.
+    /// Whether two failures may be different effects of the same damage, after the tested cause of this one.
     ///
-    /// Which wrong answer damaged data gives depends on the operations that meet it: a compare-and-set that only one replica
-    /// refuses makes an aborted read. This is much weaker than resemblance. So the cause must be tested: a failure that has no
-    /// reliable plan of its own would adopt that of the other one, and be called fixed with it.
+    /// - Which wrong answer damaged data gives depends on the operations that meet it: a compare-and-set that only one replica
+    ///   refuses makes an aborted read.
+    /// - With which message a node dies after a missing sync depends on the pages that its file has lost.
+    ///
+    /// This is much weaker than resemblance. So the cause must be tested: a failure that has no reliable plan of its own would
+    /// adopt that of the other one, and be called fixed with it.
     pub(crate) fn may_share_damage(&self, other: &Self) -> bool {
         let may_cause = |damage: &Self, answer: &Self| {
             damage.symptoms().any(Problem::is_damaged_data) && answer.lead().checker == LINEARIZABLE.name
         };
+        let may_lack_same_sync = self.needed().iter().any(|fault| includes(fault, "power-loss"))
+            && !self.damaged_files.is_disjoint(&other.damaged_files)
+            && (self.lead().ends_node() || other.lead().ends_node());
         self.uncertainty() == 0
             && has_all(&other.preceding, &self.needed())
-            && (may_cause(self, other) || may_cause(other, self))
+            && (may_cause(self, other) || may_cause(other, self) || may_lack_same_sync)
     }
 
     /// The faults without which it has vanished.
@@ -275,6 +284,20 @@ pub(crate) fn injected(evidence: &Evidence) -> Vec<Injected> {
         }
     }
     all
+}
+
+fn damaged_files(evidence: &Evidence, nodes: &[NodeId], until: Time) -> BTreeSet<String> {
+    let mut files = BTreeSet::new();
+    for (_, event) in evidence.history.incidents() {
+        if let Event::Fault { began, receipt, .. } = event
+            && *began <= until
+        {
+            let losses = receipt.evidence.iter().filter(|seen| seen.source == Source::DiskLoss);
+            let own = losses.filter(|loss| loss.node.is_some_and(|node| nodes.contains(&node)));
+            files.extend(own.map(|loss| identity(&loss.subject)));
+        }
+    }
+    files
 }
 
 /// Returns the plan of a run, aimed at a failure that came after this injection.

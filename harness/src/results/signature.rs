@@ -229,6 +229,11 @@ impl Problem {
         self.kind == ProblemKind::Violation(AnomalyKind::NodeCrashed)
     }
 
+    /// Whether it is a crash, or a death without one.
+    pub(crate) fn ends_node(&self) -> bool {
+        self.is_crash() || self.kind == ProblemKind::Unknown(UnknownReason::Death)
+    }
+
     /// Whether the replicas differ after the same entries. They can then give any wrong answer.
     pub(crate) fn is_divergence(&self) -> bool {
         self.kind == ProblemKind::Violation(AnomalyKind::DifferentStatesAfterTheSameIndex)

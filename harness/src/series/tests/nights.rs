@@ -43,6 +43,7 @@ pub(super) fn occurrence(name: String, problem: &Problem, fault: &str) -> Occurr
         followed: BTreeSet::new(),
         faults: [fault.to_owned()].into(),
         preceding: [fault.to_owned()].into(),
+        damaged_files: BTreeSet::new(),
         shrunk: Some(Shrunk::default()),
         rate: Rate::default(),
         build: String::new(),
@@ -329,17 +330,26 @@ fn a_later_run_with_the_symptoms_of_two_new_failures_makes_them_one_if_they_need
 }
 
 #[test]
-fn the_same_crash_under_other_faults_is_one_failure_with_a_similar_run() {
-    let mut tracker = Tracker::default();
-    for (fault, message) in
-        [("kill", "missing entry"), ("pause", "missing entry"), ("stop", "closed channel")]
-    {
-        let kind = ProblemKind::Violation(AnomalyKind::NodeCrashed);
-        let problem = Problem { checker: "crashes".to_owned(), kind, identity: message.to_owned() };
-        tracker.add(Observation::Occurred(occurrence(fault.to_owned(), &problem, fault).into()));
-    }
-    let entries = tracker.entries("2027-01-01", &BTreeMap::new());
-    assert_eq!(Vec::from_iter(entries.iter().map(|entry| entry.record.similar.len())), [1, 0]);
+fn crashes_are_one_failure_if_they_have_one_message_or_need_the_loss_of_one_file() {
+    let similar_runs = |crashes: [(&str, &str, &str); 3]| {
+        let mut tracker = Tracker::default();
+        for (fault, message, file) in crashes {
+            let kind = ProblemKind::Violation(AnomalyKind::NodeCrashed);
+            let problem = Problem { checker: "crashes".to_owned(), kind, identity: message.to_owned() };
+            let mut new = occurrence(format!("{fault}-{message}"), &problem, fault);
+            new.failure.damaged_files.insert(file.to_owned());
+            tracker.add(Observation::Occurred(new.into()));
+        }
+        let entries = tracker.entries("2027-01-01", &BTreeMap::new());
+        Vec::from_iter(entries.iter().map(|entry| entry.record.similar.len()))
+    };
+    assert_eq!(
+        similar_runs([("kill", "gap", "log"), ("pause", "gap", "log"), ("kill", "null", "log")]),
+        [1, 0]
+    );
+    let losses =
+        [("power-loss", "gap", "log"), ("torn-write", "checksum", "log"), ("power-loss", "null", "snapshot")];
+    assert_eq!(similar_runs(losses), [1, 0]);
 }
 
 /// Returns the states after a night of 20 runs. A lost write under `kill` was accepted when it hit 2 of 20 runs and replays.
