@@ -211,7 +211,9 @@ impl Failure {
         let may_lack_same_sync = self.needed().iter().any(|fault| includes(fault, "power-loss"))
             && !self.damaged_files.is_disjoint(&other.damaged_files)
             && (self.lead().ends_node() || other.lead().ends_node());
+        let verdict = |failure: &Self| failure.symptoms().map(Problem::verdict).max();
         self.uncertainty() == 0
+            && verdict(self) >= verdict(other)
             && has_all(&other.preceding, &self.needed())
             && (may_cause(self, other) || may_cause(other, self) || may_lack_same_sync)
     }

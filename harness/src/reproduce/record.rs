@@ -42,10 +42,10 @@ pub(crate) struct FailureRecord {
 /// after as many passes as a failure with an unknown rate needs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct SimilarRun {
-    /// The name, the case, the leading symptom and the faults of its own failure.
+    /// The name, the case, the symptoms and the faults of its own failure. The first symptom leads.
     pub name: String,
     pub case: String,
-    pub symptom: String,
+    pub symptoms: Vec<Problem>,
     pub faults: FaultNames,
     pub plan: StoredPlan,
     /// How often its plan has run since, and how many of these runs have injected its faults without a failure.

@@ -404,7 +404,10 @@ impl Entry {
             failure.add_symptoms(&old);
             (failure.name, failure.recorded) = (old.name, old.recorded);
         }
-        failure.add_symptoms(other);
+        // A person who accepts the failure accepts these. What only may share its damage stays with its similar run.
+        if failure.resembles(other) || !self.state.is_red() {
+            failure.add_symptoms(other);
+        }
         if !nights.cases.contains(case) {
             nights.cases.push(case.clone());
         }
@@ -422,17 +425,23 @@ impl Entry {
         let FailureRecord { failure, similar, .. } = &mut self.record;
         let is_own = failure.lead().forms().contains(other.lead())
             && (other.faults.is_subset(&failure.needed()) || other.faults == failure.faults);
-        let alike = Vec::from_iter(similar.iter().filter(|run| run.symptom == other.lead().key()));
-        let is_repetition = is_own || alike.iter().any(|run| run.case == *case && run.faults == other.faults);
+        let alike = Vec::from_iter(similar.iter().filter(|run| run.symptoms.first() == Some(other.lead())));
+        let is_listed = |symptom| {
+            failure
+                .symptoms()
+                .chain(similar.iter().flat_map(|run| &run.symptoms))
+                .any(|known| known == symptom)
+        };
+        let has_news = alike.is_empty() || !other.symptoms().all(is_listed);
+        let is_repetition =
+            is_own || (!has_news && alike.iter().any(|run| run.case == *case && run.faults == other.faults));
         let is_new = |fault| !similar.iter().any(|run| run.faults.contains(fault));
-        if !is_repetition
-            && (similar.len() < SIMILAR_MAX || alike.is_empty() || other.faults.iter().any(is_new))
-        {
+        if !is_repetition && (similar.len() < SIMILAR_MAX || has_news || other.faults.iter().any(is_new)) {
             let plan = other.recorded.as_ref().filter(|_| other.shrunk.is_none()).unwrap_or(&other.plan);
             similar.push(SimilarRun {
                 name: other.name.clone(),
                 case: case.clone(),
-                symptom: other.lead().key(),
+                symptoms: other.symptoms().cloned().collect(),
                 faults: other.faults.clone(),
                 plan: plan.clone(),
                 runs: 0,
@@ -504,17 +513,18 @@ impl Serialize for Entry {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self {
             state,
-            record: FailureRecord { failure, nights, decision, .. },
+            record: FailureRecord { failure, nights, decision, similar, .. },
             replays,
             search,
             remarks,
             ..
         } = self;
         let Failure { name, signature, summary, nodes, followed, faults, shrunk, rate, seed, .. } = failure;
+        let similar = Vec::from_iter(similar.iter().map(|run| &run.symptoms));
         let object = serde_json::json!({
             "state": state, "name": name, "signature": signature, "summary": summary, "nodes": nodes, "followed": followed,
             "faults": faults, "shrunk": shrunk, "rate": rate, "seed": seed, "nights": nights, "decision": decision,
-            "replays": replays, "search": search, "remarks": remarks,
+            "replays": replays, "search": search, "remarks": remarks, "similar": similar,
         });
         object.serialize(serializer)
     }

@@ -1,5 +1,7 @@
 //! What all reports say about one case, and about one failure.
 
+use std::collections::BTreeSet;
+
 use super::covered::Dimension;
 use super::summary::{CaseOutcome, CaseResult, SeriesSummary};
 use super::tally::Tally;
@@ -71,6 +73,9 @@ impl Entry {
             lines.push(example.summary.clone());
             lines.extend(example.story.iter().cloned());
             lines.extend(failure.followed.iter().map(|symptom| format!("also: {symptom}")));
+            let mut similar = BTreeSet::from_iter(self.record.similar.iter().flat_map(|run| &run.symptoms));
+            similar.retain(|symptom| failure.symptoms().all(|own| own != *symptom));
+            lines.extend(similar.iter().map(|symptom| format!("in a similar run: {symptom}")));
             lines.push(format!("in {} runs of this series", self.search));
         }
         lines.extend(member.map(|member| match member.source {

@@ -303,6 +303,7 @@ fn a_wrong_answer_is_counted_as_a_lost_write_with_a_tested_cause_but_its_plan_is
             tracker.add(Observation::Occurred(new.into()));
         }
         let entries = tracker.entries("2027-01-01", &BTreeMap::new());
+        assert!(entries[0].record.failure.followed.is_empty(), "an acceptance would cover these");
         Vec::from_iter(entries.iter().map(|entry| entry.record.similar.len()))
     };
     assert_eq!((similar_runs(true), similar_runs(false)), (vec![2], vec![0, 0, 0]));
