@@ -31,7 +31,7 @@ fn correct_raft_is_valid_under_clock_faults() {
 #[apply(case)]
 #[ignore = "second tier"]
 fn followers_with_fast_clocks_campaign_against_a_working_leader() {
-    require(Needs::Clocks);
+    require(Needs::Steps);
     let scratch = Scratch::new("campaign");
     let faults = "clock-rate:followers:clock=monotonic:rate_percent=1500";
     let mut args = vec!["test", "--seed", "3", "--nodes", "3", "--time-limit", "8", "--faults", faults];
@@ -83,7 +83,7 @@ wait 1s
 #[apply(case)]
 #[ignore = "second tier"]
 fn election_timeouts_follow_the_clock_of_the_node() {
-    require(Needs::Clocks);
+    require(Needs::Steps);
     let scratch = Scratch::new("patience");
     let scenario = scratch.path().join("killed.toml");
     std::fs::write(&scenario, SKEWED_CLOCKS_SCENARIO).expect("a temporary file");

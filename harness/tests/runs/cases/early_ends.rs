@@ -12,7 +12,7 @@ const PANIC: &str = r#"log("thread 'raft' panicked at src/log.rs:7:1:\ncommit in
 
 /// Returns a checkout whose store runs this line of Python at its start with this number.
 fn at_start(name: &str, start: u32, line: &str) -> Checkout {
-    require(Needs::Clocks);
+    require(Needs::Steps);
     let checkout = Checkout::new(name);
     let added = format!("def spin():\n    while True: pass\nif starts == {start}: {line}\nif starts == 2:");
     checkout.edit("store.py", "if starts == 2:", &added);
@@ -151,7 +151,7 @@ fn a_server_that_polls_is_valid_in_real_time_and_cannot_be_stepped() {
 
 #[apply(case)]
 fn a_timer_in_real_time_ends_a_stepped_run_as_unknown() {
-    require(Needs::Clocks);
+    require(Needs::Steps);
     let checkout = with_script("alarm", "signal.alarm(1000)");
     assert!(checkout.run(2, ALONE).contains("uses alarm"));
     assert_eq!(checkout.finding("coverage")["doubts"][0]["reason"], "not-steppable");

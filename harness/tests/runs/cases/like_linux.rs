@@ -22,7 +22,7 @@ fn with_disk_fault(name: &str, fault: &str) -> Checkout {
 
 #[apply(case)]
 fn probes_see_the_same_natively_and_stepped_on_any_date() {
-    require(Needs::Clocks);
+    require(Needs::Steps);
     let checkout = with_script("probes", "print(int(time.time()))\nimport probes");
     let native = Command::new("python3").arg("probes.py").current_dir(checkout.path("")).output();
     let native = String::from_utf8(native.expect("Python starts").stdout).expect("text");

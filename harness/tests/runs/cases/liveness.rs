@@ -23,7 +23,7 @@ fn assert_outage(checkout: &Checkout) {
 #[apply(case)]
 #[ignore = "second tier"]
 fn a_leader_that_is_never_replaced_stays_cut_off_until_availability_fails() {
-    require(Needs::Clocks);
+    require(Needs::Steps);
     let checkout = Checkout::new("no-failover");
     let test = "test --seed 1 --system no-failover.toml --mode stepped --nodes 3 --rate 50 --scenario ./kill-then-cut.toml";
     checkout.run(1, test);

@@ -20,7 +20,7 @@ fn a_log_that_falls_silent_passes_no_scenario() {
 #[apply(case)]
 fn a_buffered_log_is_not_judged_by_its_times() {
     // In real time, a slow boot could use up the period of the buffer.
-    test_runner::require(test_runner::Needs::Clocks);
+    test_runner::require(test_runner::Needs::Steps);
     let checkout = Checkout::new("buffered-log");
     let text = checkout.run(2, "test --system buffered-log.toml --nodes 1 --faults none --time-limit 6 --rate 20 --election-timeout 300ms --mode stepped --seed 1");
     assert!(text.contains("when no log showed a leader"), "{text}");
