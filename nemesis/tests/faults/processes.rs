@@ -259,7 +259,9 @@ fn slow_reduces_the_processor_time_of_exactly_the_targets() {
     let receipt = healed(&mut cluster, &mut active);
     // A busy process enters state T only when it next gets a processor. On an overloaded machine, too few samples show that
     // state, and the receipt rightly says indeterminate. The ticks above are the proof here.
-    assert_outcome(&receipt, receipt.outcome, "0 of 1 threads in state T after SIGCONT");
+    let was_sampled = receipt.outcome == Outcome::Installed;
+    let expected = if was_sampled { Outcome::Installed } else { Outcome::Indeterminate };
+    assert_outcome(&receipt, expected, "0 of 1 threads in state T after SIGCONT");
     assert!(active.is_empty());
     let pid = cluster.pid(NodeId(2)).expect("it is up");
     for _ in 0..100 {
