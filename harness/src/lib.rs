@@ -8,7 +8,7 @@
 //! 4. [`results`] reads the evidence from the run directory, and returns findings and a verdict.
 //! 5. [`report`] formats the outcome.
 //!
-//! [`reproduce`] repeats and shrinks a failed run, and `series` performs many runs.
+//! [`reproduce`] repeats and shrinks a failed run, `series` performs many runs, and [`search`] chooses their scripts.
 //!
 //! This example draws the plan of a run in which all nodes are killed and restarted:
 //!
@@ -27,6 +27,7 @@ pub mod report;
 pub mod reproduce;
 pub mod results;
 pub mod run;
+pub mod search;
 mod series;
 pub mod spec;
 pub mod workload;

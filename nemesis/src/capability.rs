@@ -62,6 +62,7 @@ impl Capabilities {
     /// Why the machine does not support this kind of fault. `None` if the machine supports the fault, or if the support
     /// depends only on the system under test.
     pub fn missing(&self, needs: Needs) -> Option<&MissingCapability> {
+        let needs = if needs == Needs::Threads { Needs::Steps } else { needs };
         self.found.iter().find(|(other, _)| *other == needs)?.1.as_ref().err()
     }
 }

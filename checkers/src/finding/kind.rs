@@ -164,6 +164,7 @@ pub enum AnomalyKind {
     WritesDidNotRecoverInTime,
     NoServiceByAConnectedMajority,
     UnavailableForTooLong,
+    RequestsNeverAnswered,
 
     // The bounds of a scenario.
     OutOfBounds,

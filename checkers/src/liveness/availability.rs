@@ -11,7 +11,7 @@
 //! until a write succeeds. If a run has neither such a failover nor a longer fault, the promise is not checked.
 //!
 //! The time for which a single node does not serve affects the verdict only if the run sets a limit, and only while the node
-//! is connected with every node that could lead.
+//! is connected with every node that could lead. But a healthy cluster must [answer every request](super::unanswered).
 
 use evidence::history::{Event, History, Source, is_update};
 use evidence::text::{count, seconds};
@@ -43,7 +43,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if let Some(limit_ms) = expected.unavailable_max_ms {
         service.judge_nodes(limit_ms.saturating_mul(1_000_000));
     }
-    let Service { anomalies, overloaded, exempted, extended, .. } = service;
+    let Service { mut anomalies, overloaded, exempted, extended, .. } = service;
+    anomalies.extend(super::unanswered::requests(evidence));
     let mut outages = Vec::new();
     let mut exceptions = Vec::from_iter(extended.into_iter().map(|exception| (exception, 1)));
     for (exemption, lengths) in exempted {

@@ -9,5 +9,6 @@ mod exemption;
 mod outage;
 pub(crate) mod recovery;
 mod service;
+mod unanswered;
 
 pub use crashes::STOP_LIMIT_NS;

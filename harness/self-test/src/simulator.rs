@@ -4,7 +4,8 @@ use harness::error::{Error, Result};
 use harness::plan::consent::Admitted;
 use harness::plan::stage::Stage;
 use harness::plan::{Plan, Planner};
-use harness::spec::{Mode, RunSpec, Span, scenario};
+use harness::search::Batch;
+use harness::spec::{Mode, RunSpec, Span};
 use nemesis::faults::{BEFORE, Fault, Params};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
@@ -21,11 +22,16 @@ const DENSE_TIMEOUTS: u64 = 20;
 /// One in this number of such runs has scenarios instead. Independent faults almost never hit a short-lived state.
 const SEEDS_PER_SCENARIO: u64 = 4;
 
+/// The seeds from 1 on get the visits of the first runs of a search. After this number, they get the same visits with new draws.
+const SEARCH_RUNS: usize = 300;
+
 /// Draws the simulations for one set of options.
 pub struct Simulator {
     spec: RunSpec,
     planner: Planner,
     faults: Faults,
+    /// The visits of the runs of a search.
+    batches: Vec<Batch>,
 }
 
 /// From where the faults come.
@@ -73,7 +79,9 @@ impl Simulator {
         if faults == Faults::Dense {
             spec.faults = Some("none".to_owned());
         }
-        Ok(Self { planner: planner(spec.clone(), faults)?, spec, faults })
+        let planner = planner(spec.clone(), faults)?;
+        let batches = if faults == Faults::Search { planner.first_batches(SEARCH_RUNS)? } else { Vec::new() };
+        Ok(Self { planner, spec, faults, batches })
     }
 
     /// Like [`new`](Self::new), for options such as `--nodes 3 --bug stale-read`.
@@ -94,7 +102,10 @@ impl Simulator {
         let rng = &mut Pcg64Mcg::seed_from_u64(seed);
         let environment = self.environment(rng);
         let mut plan = match self.faults {
-            Faults::Given | Faults::Search => self.planner.plan(seed)?,
+            Faults::Given => self.planner.plan(seed)?,
+            Faults::Search => {
+                self.planner.plan_batch(&self.batches[seed.wrapping_sub(1) as usize % SEARCH_RUNS], seed)?
+            }
             Faults::Dense => self.dense_plan(seed, rng)?,
         };
         // A simulation has no time of day, and its files depend only on its seed.
@@ -135,7 +146,7 @@ impl Simulator {
         let mut plan = planner.plan(seed)?;
         let mut stage = Stage::new(std::slice::from_ref(&plan), check_fault);
         let schedule = if seed.is_multiple_of(SEEDS_PER_SCENARIO) && plan.nodes >= 3 {
-            stage.by_weight(&scenario::select("all")?)?
+            stage.sample_all()?
         } else {
             dense::schedule(&mut stage)
         };

@@ -157,7 +157,10 @@ fn items(kind: ListKind, system: &System) -> Vec<(String, String)> {
             .collect(),
         ListKind::Workloads => WORKLOADS.iter().map(|workload| item(workload.name, workload.about)).collect(),
         ListKind::Scenarios => {
-            scenario::SCENARIOS.iter().map(|scenario| item(&scenario.name, &scenario.about)).collect()
+            let named = scenario::SCENARIOS.iter().map(|scenario| item(&scenario.name, &scenario.about));
+            named
+                .chain(crate::search::phases().map(|(phase, about)| item(&format!("{phase}+FAULT"), about)))
+                .collect()
         }
 
         ListKind::Bugs => raft_kv::bugs::BUGS

@@ -38,6 +38,9 @@ impl Locations {
                     Error::harness(format!("failed to step the run: {error}")).help("use --mode real-time")
                 })?;
         }
+        if plan.schedule.needs(Needs::Threads) {
+            stepped::allow_thread_pauses();
+        }
         let sandbox = enter_sandbox().map_err(refused)?;
         let run = RunDir::create(&self.results, plan, purpose)?;
         let file = File::create(run.log()).map_err(|error| Error::io("create", &run.log(), &error))?;

@@ -21,27 +21,27 @@ impl Stage<'_> {
         script.steps.push(self.until(Condition::Served).optional());
     }
 
-    /// Ends the repetitions of a scenario with a bare majority. Many scenarios aim at the moment of their heal, so only every
-    /// second repetition prevents it.
-    pub(super) fn end_repetitions(&mut self, scripts: &mut [Script]) {
-        let last = scripts.len() - 1;
-        for (position, script) in scripts.iter_mut().enumerate() {
-            // A removal that was requested only once needs the end of its script to be decided. If it were committed after
-            // its heal, nothing would add the node again.
-            let is_undecided = script.injections().any(|fault| fault.params.has_word("ask", "once"));
-            let is_early = position as u64 % 2 != self.turn % 2 && !is_undecided;
-            if matches!(script.steps.last().map(Step::unmarked), Some(Step::Until(Condition::Served, _)))
-                || !(is_early || position == last)
-            {
-                continue;
-            }
-            if !is_early {
-                script.steps.extend([Step::Heal([].into()), Step::Wait(self.timeouts(0.3, 1.0))]);
-            } else if script.conducts() && matches!(script.steps[..], [.., Step::Heal(_), Step::Wait(_)]) {
-                script.steps.truncate(script.steps.len() - 2);
-            }
-            self.leave_bare_majority(script);
+    /// Ends a script with a bare majority, which needs its victim. With `is_early`, that comes before the heal, so that no leader
+    /// can repair the victim first. Many phases aim at the moment of their heal, so only every second visit does this.
+    pub(super) fn need_victim(&mut self, script: &mut Script, is_early: bool) {
+        let hits_all = script
+            .injections()
+            .last()
+            .is_some_and(|last| last.target == Target::All && last.fault.takes_down);
+        if hits_all
+            || matches!(script.steps.last().map(Step::unmarked), Some(Step::Until(Condition::Served, _)))
+        {
+            return;
         }
+        // A removal that was requested only once needs the end of its script to be decided. If it were committed after
+        // its heal, nothing would add the node again.
+        let is_undecided = script.injections().any(|fault| fault.params.has_word("ask", "once"));
+        if !is_early || is_undecided {
+            script.steps.extend([Step::Heal([].into()), Step::Wait(self.timeouts(0.3, 1.0))]);
+        } else if script.conducts() && matches!(script.steps[..], [.., Step::Heal(_), Step::Wait(_)]) {
+            script.steps.truncate(script.steps.len() - 2);
+        }
+        self.leave_bare_majority(script);
     }
 
     /// Lets each node lead and serve: by a conducted election, or else by a transfer. Without either, each is needed in turn.
@@ -72,9 +72,10 @@ impl Stage<'_> {
         script
     }
 
-    /// Restarts all nodes from what they have stored. The final reads follow.
-    pub(super) fn final_crash(&mut self) -> Script {
-        let crash = self.step("power-loss all").or_else(|| self.step("kill all"));
+    /// Restarts all nodes from what they have stored. The final reads follow. A power loss alone is not worth the
+    /// cost of faulty disks, so only a run that `has_disks` gets one.
+    pub(super) fn final_crash(&mut self, has_disks: bool) -> Script {
+        let crash = self.step("power-loss all").filter(|_| has_disks).or_else(|| self.step("kill all"));
         let steps = crash.into_iter().chain([self.until(Condition::Injected)]).collect();
         Script { name: "final-crash".to_owned(), steps, ..Script::default() }
     }

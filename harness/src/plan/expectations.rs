@@ -7,7 +7,7 @@ use crate::spec::left_out::Omitted;
 use crate::spec::scenario::Scenario;
 use checkers::{Bound, Counter, ExpectedFault, MajorityService, Quirk, ServiceTimes, TimeLimit};
 use nemesis::faults::BASIC_FAULTS;
-use nemesis::script::{Expectation, Line, Schedule, Script, Switch};
+use nemesis::script::{Expectation, Line, Move, Schedule, Script, Step, Switch};
 use systems::Reads;
 
 use super::Plan;
@@ -47,7 +47,7 @@ impl Plan {
                     self.expectations.ok_operations_min = 1;
                 }
             }
-            FaultSource::Drawn(_) if self.schedule.0.first().is_some_and(Script::conducts) => {
+            FaultSource::Drawn(_) if self.schedule.0.first().is_some_and(elects) => {
                 self.expect_drawn_scripts();
                 self.expect_elections();
             }
@@ -186,4 +186,8 @@ impl Plan {
         };
         expected.majority_service = MajorityService::NotJudged(reason);
     }
+}
+
+fn elects(script: &Script) -> bool {
+    script.steps.iter().any(|step| matches!(step.unmarked(), Step::Move(Move::Elect { .. })))
 }

@@ -2,16 +2,15 @@
 //!
 //! ```text
 //! options ─ consent ─▶ Planner ─ seed ─▶ options: layers of defaults, and those that a search draws
-//!        calibration, date ─┘            schedule: scenarios or random faults                     ─▶ Plan
+//!        calibration, date ─┘            schedule: scenarios, visits of a search, or random faults ─▶ Plan
 //!                                        expectations of the checkers
 //! ```
 //!
 //! A plan from a file passes the same checks as the command line.
 
-mod agenda;
+mod batch;
 mod calibration;
 pub mod consent;
-mod crash_points;
 mod endings;
 mod expectations;
 mod machine;
@@ -21,7 +20,6 @@ mod planner;
 mod random;
 mod rounds;
 mod scenarios;
-mod search;
 pub mod stage;
 #[cfg(test)]
 mod tests;
@@ -48,6 +46,7 @@ use systems::program::Program;
 use systems::{ClientOptions, DescriptionFile, Padding, Settings, System, file, shell};
 
 use crate::error::{Error, Result};
+use crate::search::Attempt;
 use crate::spec::left_out::LeftOut;
 use crate::spec::{Mode, RunSpec};
 use crate::workload::{self};
@@ -123,6 +122,9 @@ pub struct Plan {
 
     /// The scripts of the nemesis.
     pub schedule: Schedule,
+    /// In a search, what each script is meant to cover. These visits are inputs of the plan, like its seed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub search: Vec<Attempt>,
     /// What the checkers require of the run.
     pub expectations: Expectations,
     /// What was requested, but is not part of this run.

@@ -14,7 +14,8 @@ use serde_json::json;
 
 use super::{FORMAT, Plan};
 use crate::error::{Error, Result};
-use crate::spec::scenario::{self, Scenario};
+use crate::search::{self, Combination};
+use crate::spec::scenario::Scenario;
 use crate::spec::syntax::plain;
 use crate::spec::{ClientTimeouts, ClusterSpec, Mode, OnOff, RunSpec, SYSTEM, Span, refuse_unused};
 use crate::workload::{self, Workload};
@@ -25,7 +26,7 @@ use systems::System;
 use systems::parameters::{Assignments, Value};
 
 /// The scenario of plain `harness test`.
-pub(super) const TOUR: &str = "tour";
+const TOUR: &str = "tour";
 const WORKLOAD: &str = "register";
 const RATE: u32 = 300;
 const CONCURRENCY_MIN: u32 = 10;
@@ -45,8 +46,8 @@ const STEPPED_RATE_PER_ELECTION: u64 = 20;
 pub(crate) enum FaultSource {
     /// These scenarios, in order.
     Named(Vec<Arc<Scenario>>),
-    /// The seed draws among these scenarios.
-    Drawn(Vec<Arc<Scenario>>),
+    /// The seed or the queue of a search chooses among these combinations.
+    Drawn(Vec<Combination>),
     /// These faults, one or two at a time.
     Random(Vec<Choice>),
 }
@@ -57,12 +58,12 @@ impl FaultSource {
         match (&spec.faults, &spec.scenario) {
             (Some(_), Some(_)) => Err(Error::usage("--scenario cannot be used with --faults")),
             (Some(list), None) => random(list),
-            (None, Some(list)) if !is_search && !spec.draws_scenarios(system) => {
-                scenario::select(list).map(Self::Named)
-            }
-            (None, Some(list)) => scenario::select(list).map(Self::Drawn),
+            (None, Some(list)) if !is_search && !spec.draws_scenarios(system) => Ok(Self::Named(
+                search::select(list, system)?.iter().map(|named| named.scenario(0, 0)).collect(),
+            )),
+            (None, Some(list)) => search::select(list, system).map(Self::Drawn),
             (None, None) if is_search || (!system.is_built_in && spec.draws_scenarios(system)) => {
-                scenario::select("all").map(Self::Drawn)
+                search::select("all", system).map(Self::Drawn)
             }
             (None, None) => random(&BASIC_FAULTS.join(",")),
         }
@@ -87,9 +88,7 @@ impl RunSpec {
         if let Some(list) = &self.scenario {
             return list.split(',').any(|name| name.trim() == "all");
         }
-        self.faults.is_none()
-            && self.other_version.is_none()
-            && self.workload_on(system).is_ok_and(Workload::is_plain)
+        self.faults.is_none() && self.workload_on(system).is_ok_and(Workload::is_plain)
     }
 
     fn workload_on(&self, system: &System) -> Result<&'static Workload> {

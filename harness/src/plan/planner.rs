@@ -1,7 +1,7 @@
 //! Draws the plan of a seed. The same options, calibration, date and seed give the same plan, byte for byte, whatever has run
-//! before it, and whatever bug is planted.
+//! before it, and whatever bug is planted. The plans of a search have their visits as a further input (see `batch.rs`).
 
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
 use checkers::TraceCoverage;
 use checkers::text::joined;
@@ -9,24 +9,20 @@ use nemesis::faults::{FAULTS, Needs, Params};
 use nemesis::script::Schedule;
 use systems::{Action, Settings};
 
-use rand::{RngExt, SeedableRng};
-use rand_pcg::Pcg64Mcg;
-
-use super::agenda::{Agenda, Batch, Setup, Turn, repetitions_per_turn};
+use super::batch::{Cache, Space};
 use super::consent::Admitted;
 use super::options::{FaultSource, RATE_PER_ELECTION, resolve, wanted_speed};
-use super::search;
-use super::stage::{ChosenBy, FaultSupport, Stage};
+use super::stage::{FaultSupport, Stage};
 use super::validate::check_script;
 use super::{Calibration, Plan, Trial, maintenance};
 use crate::error::{Error, Result};
+use crate::search;
 use crate::spec::faults::this_machine;
 use crate::spec::left_out::{LeftOut, Omitted};
-use crate::spec::scenario::Scenario;
 use crate::spec::{Mode, RunSpec, Span};
 
 /// The length of a run in a search, in election timeouts. Short runs have more combinations of settings, and shrink sooner.
-const SEARCH_TIMEOUTS: u64 = 60;
+pub(super) const SEARCH_TIMEOUTS: u64 = 60;
 
 /// The length of a trial, in milliseconds of real time. A stepped trial has a quarter of the length of a run in a search.
 const TRIAL_MS: u64 = 2000;
@@ -40,20 +36,21 @@ pub struct Planner {
     /// The plan that has only the user's options and their defaults, and no faults. It admits the drawn plans.
     pub base: Admitted<Plan>,
     pub(crate) source: FaultSource,
-    given: RunSpec,
+    pub(super) given: RunSpec,
     /// See [`prefer`](Self::prefer).
     preferred: RunSpec,
-    is_search: bool,
+    pub(super) is_search: bool,
     /// The options with which the description says that it keeps its promises (`defaults.vary`).
-    variations: Vec<RunSpec>,
+    pub(super) variations: Vec<RunSpec>,
     /// It takes up to a second to make, and a calibration changes it.
-    agenda: OnceLock<Agenda>,
-    support: FaultSupport,
+    pub(super) space: OnceLock<Space>,
+    pub(super) cache: Cache,
+    pub(super) support: FaultSupport,
 }
 
 impl Planner {
-    /// Checks the options, and downloads the programs or starts them to learn their versions. In a search, each seed also
-    /// draws some of the options that the user has not set.
+    /// Checks the options, and downloads the programs or starts them to learn their versions. A search takes its plans
+    /// from [`plan_batch`](Self::plan_batch), and also draws some of the options that the user has not set.
     ///
     /// # Errors
     ///
@@ -108,7 +105,8 @@ impl Planner {
             preferred: RunSpec::default(),
             is_search,
             variations: programs.system().defaults.vary.iter().map(parse).collect::<Result<_>>()?,
-            agenda: OnceLock::new(),
+            space: OnceLock::new(),
+            cache: Cache::default(),
             support,
         };
         planner.prefer(&RunSpec::default())?;
@@ -125,7 +123,7 @@ impl Planner {
             preferred = preferred.over(&scenario.prefers);
             preferred.cluster.nodes = preferred.cluster.nodes.or(scenario.nodes.first().copied());
         }
-        let (allowed, left_out) = self.allowed(RunSpec::default(), &preferred.split(), &[]);
+        let (allowed, left_out) = self.allowed(RunSpec::default(), &preferred.split(), &|_| Ok(()));
         let plan = resolve(&self.base, &self.given, &allowed, &self.source)?;
         for scenario in scenarios.iter().filter(|_| self.given.cluster.nodes.is_none()) {
             if let Some(fewest) = scenario.nodes.iter().min().filter(|&&fewest| plan.nodes < fewest) {
@@ -137,7 +135,8 @@ impl Planner {
             }
         }
         self.base = self.base.admit(Plan { left_out, ..plan })?;
-        self.agenda.take();
+        self.space.take();
+        self.cache = Cache::default();
         Ok(())
     }
 
@@ -149,14 +148,14 @@ impl Planner {
 
     /// The trials that answer what the options leave to the planner.
     pub(crate) fn open_trials(&self) -> Vec<Trial> {
-        let FaultSource::Drawn(scenarios) = &self.source else { return Vec::new() };
+        let FaultSource::Drawn(combinations) = &self.source else { return Vec::new() };
         let is_open = |trial: &Trial| match trial.nodes() {
             None if *trial == Trial::Speed => self.given.speed.is_none() && !self.base.stepped,
             None => self.is_search && self.given.mode.is_none(),
             Some(nodes) => {
                 self.is_search
                     && self.given.cluster.nodes.is_none()
-                    && scenarios.iter().any(|scenario| scenario.nodes.contains(&nodes))
+                    && combinations.iter().any(|combination| combination.sizes().contains(&nodes))
             }
         };
         Trial::ALL.into_iter().filter(is_open).collect()
@@ -213,7 +212,7 @@ impl Planner {
         self.base.admit(plan)
     }
 
-    fn check_small_cluster(&self) -> Result<()> {
+    pub(super) fn check_small_cluster(&self) -> Result<()> {
         if self.base.expectations.trace_coverage.covers(TraceCoverage::Leadership) {
             return Ok(());
         }
@@ -224,80 +223,6 @@ impl Planner {
     fn supports(&self, needs: Needs) -> Result<()> {
         let fault = FAULTS.iter().find(|fault| fault.needs == needs).expect("each capability has a fault");
         (self.support)(fault, &Params::default())
-    }
-
-    fn agenda(&self) -> &Agenda {
-        self.agenda.get_or_init(|| match &self.source {
-            FaultSource::Drawn(scenarios) if self.is_search => self.make_agenda(scenarios),
-            _ => Agenda::default(),
-        })
-    }
-
-    fn make_agenda(&self, scenarios: &[Arc<Scenario>]) -> Agenda {
-        let mut singles = Vec::new();
-        let mut left_out = LeftOut::default();
-        for scenario in scenarios {
-            let mut sizes = Vec::from_iter(scenario.nodes.iter().copied().map(Some));
-            if sizes.is_empty() || self.given.cluster.nodes.is_some() {
-                sizes = vec![self.given.cluster.nodes];
-            }
-            let (possible, refused): (Vec<_>, Vec<_>) =
-                sizes.into_iter().map(|nodes| self.single(scenario, nodes)).partition(Result::is_ok);
-            if let (true, Some(Err(error))) = (possible.is_empty(), refused.last()) {
-                left_out.add(Omitted::Scenario, &scenario.name, &error.message);
-            }
-            for (position, mut single) in possible.into_iter().flatten().enumerate() {
-                // One or two nodes run other code, and cost little. A further larger size can wait.
-                single.rank = u64::from(position > 0 && single.setup.nodes.is_some_and(|nodes| nodes >= 3));
-                singles.push(single);
-            }
-        }
-        let length_ms = self
-            .given
-            .time_limit
-            .map_or(SEARCH_TIMEOUTS * self.base.settings.election_ms, |_| self.base.time_limit_ms);
-        Agenda::new(singles, length_ms, left_out)
-    }
-
-    /// Returns the batch of one scenario, or the reason why it is not possible with this number of nodes.
-    fn single(&self, scenario: &Arc<Scenario>, nodes: Option<u16>) -> Result<Batch> {
-        if let Some(nodes @ ..3) = nodes.filter(|_| self.given.cluster.nodes.is_none()) {
-            self.check_small_cluster()?;
-            self.base
-                .calibration
-                .obstacle_to_size(nodes)
-                .map_or(Ok(()), |reason| Err(Error::usage(reason)))?;
-        }
-        let scenarios = vec![Arc::clone(scenario)];
-        let needed = RunSpec::with(|spec| {
-            spec.cluster.nodes = nodes.or(Some(3));
-            spec.mode = scenario.prefers.mode;
-        });
-        let mut preferred = scenario.prefers.split();
-        preferred.retain(|option| self.is_promised(option));
-        let (mut wanted, _) = self.allowed(needed, &preferred, &scenarios);
-        let plan = self.attempt(&wanted, &scenarios)?;
-        let stepping = RunSpec { mode: Some(Mode::Stepped), ..wanted.clone() };
-        let can_step = || self.attempt(&stepping, &scenarios).is_ok_and(|plan| plan.stepped);
-        let is_stepped = (wanted.mode.take().is_some() || !can_step()).then_some(plan.stepped);
-        wanted.cluster.nodes = None;
-        let drawn = Stage::new(&[plan], self.support).scripts(
-            scenario,
-            ChosenBy::Seed,
-            repetitions_per_turn(scenario),
-        )?;
-        let length_ms = drawn.length_ms(self.base.settings.election_ms);
-        Ok(Batch {
-            setup: Setup { nodes, wanted, is_stepped, is_costly: scenario.costly },
-            scenarios,
-            length_ms,
-            rank: 0,
-        })
-    }
-
-    /// The names of the scenarios that a search is to run. A name may be repeated.
-    pub(crate) fn scenarios(&self) -> impl Iterator<Item = &str> {
-        self.agenda().batches().iter().flat_map(|batch| &batch.scenarios).map(|scenario| &*scenario.name)
     }
 
     /// The options with all their defaults, as TOML.
@@ -335,38 +260,27 @@ impl Planner {
 
     /// Draws a plan with the schedule that all `sides` get for this seed, from the faults that each of them allows.
     pub(crate) fn plan_among(&self, sides: &[&Self], seed: u64) -> Result<Plan> {
-        let mut plan = self.draw_options(seed)?;
+        let plan = self.without_faults(seed);
         let mut plans = vec![plan.clone()];
         if sides.len() > 1 {
-            plans = sides.iter().map(|side| side.draw_options(seed)).collect::<Result<_>>()?;
+            plans = sides.iter().map(|side| side.without_faults(seed)).collect();
         }
         let mut stage = Stage::new(&plans, self.support);
         let schedule = match &self.source {
             FaultSource::Named(scenarios) => stage.in_order(scenarios)?,
-            FaultSource::Drawn(scenarios) => match self.agenda().turn(seed) {
-                Some(turn) => {
-                    stage.left_out.extend(&self.agenda().left_out);
-                    stage.take_turn(turn, self.given.time_limit.map_or(0, |_| plan.time_limit_ms))?
-                }
-                None => stage.by_weight(scenarios)?,
-            },
+            FaultSource::Drawn(combinations) => stage.sample(combinations)?,
             FaultSource::Random(choices) => stage.random(choices)?,
         };
+        self.complete(plan, schedule, &stage.left_out)
+    }
+
+    /// Checks a schedule, gives it to a plan, and records all that the run leaves out.
+    pub(super) fn complete(&self, mut plan: Plan, schedule: Schedule, left_out: &LeftOut) -> Result<Plan> {
         self.check(&plan, &schedule)?;
-        plan.left_out.extend(&stage.left_out);
+        plan.left_out.extend(left_out);
         for trial in Trial::ALL {
             if let Some(reason) = plan.calibration.obstacle(trial) {
                 plan.left_out.add(Omitted::Preference, &trial.to_string(), reason);
-            }
-        }
-        if self.given.scenario.is_none() && self.given.faults.is_none() {
-            // The user has asked for no scenario in particular. Only a search says how many it lacks.
-            for name in plan.left_out.take(Omitted::Scenario).iter().filter(|_| self.is_search) {
-                plan.left_out.add(
-                    Omitted::Scenario,
-                    name,
-                    "not possible with this description, machine or options; --scenario all says why",
-                );
             }
         }
         if plan.system().client.store().is_some_and(|store| store.not_leader.is_some())
@@ -417,19 +331,15 @@ impl Planner {
                 return Err(Error::usage(format!("--time-limit: the scenario needs at least {needs_s} s"))
                     .help("raise or remove it"));
             }
-            FaultSource::Named(scenarios) | FaultSource::Drawn(scenarios) if scenarios.len() > 1 => {
-                // Counters add up over a run, so what one scenario asserts says nothing beside another.
-                for scenario in scenarios {
-                    if scenario.expectations.iter().any(|expected| expected.bound.is_asserted) {
-                        return Err(Error::usage(format!(
-                            "--scenario: {} has assertions about its whole run",
-                            scenario.name
-                        ))
-                        .help("run it alone"));
-                    }
+            FaultSource::Named(scenarios) if scenarios.len() > 1 => {
+                if let Some(scenario) = scenarios.iter().find(|scenario| scenario.has_assertions()) {
+                    let message = format!("--scenario: {} has assertions about its whole run", scenario.name);
+                    return Err(Error::usage(message).help("run it alone"));
                 }
             }
-            _ => {}
+            // Other runs draw a change of version.
+            FaultSource::Drawn(_) => changes_version = true,
+            FaultSource::Named(_) => {}
         }
         if self.given.other_version.is_some() && !changes_version {
             return Err(Error::usage("--other-version: no fault of the run changes the version")
@@ -438,56 +348,13 @@ impl Planner {
         maintenance::check(plan, schedule, plan.system())
     }
 
-    /// Returns the plan of a seed without its faults.
-    fn draw_options(&self, seed: u64) -> Result<Plan> {
-        let rng = &mut Pcg64Mcg::seed_from_u64(seed);
-        let mut plan = Plan::clone(&self.base);
-        if self.is_search {
-            let drawn = match self.agenda().turn(seed) {
-                Some(turn) => self.search_options(turn, rng),
-                None => self.allowed(RunSpec::default(), &search::for_faults(rng), &[]).0,
-            };
-            plan = self.attempt(&drawn, &[])?;
-        }
-        plan.seed = seed;
+    fn without_faults(&self, seed: u64) -> Plan {
+        let mut plan = Plan { seed, ..Plan::clone(&self.base) };
         if let FaultSource::Named(scenarios) = &self.source {
             plan.scenario =
                 Some(joined(&Vec::from_iter(scenarios.iter().map(|scenario| &scenario.name)), ","));
         }
-        Ok(plan.with_raft_settings())
-    }
-
-    /// Draws the options of a turn.
-    fn search_options(&self, turn: Turn<'_>, rng: &mut Pcg64Mcg) -> RunSpec {
-        let Setup { nodes, wanted, .. } = &turn.batch.setup;
-        let mut needed = wanted.clone();
-        needed.cluster.nodes = nodes.or(Some(3));
-        needed.mode = turn.is_stepped.then_some(Mode::Stepped);
-
-        let mut drawn = RunSpec::default();
-        // Five nodes cost more than twice as much as three, so they wait until every scenario has had a turn.
-        let is_first_turn = (turn.pass, turn.batch.rank) == (0, 0);
-        let size = nodes.unwrap_or_else(|| if is_first_turn { 3 } else { search::draw_size(rng) });
-        drawn.cluster.nodes = Some(size);
-        if turn.is_stepped || self.base.stepped {
-            drawn.cluster.heartbeat = self.stepping().cluster.heartbeat;
-        } else if self.given.cluster.nodes.is_none() {
-            // The speed was calibrated with three nodes.
-            drawn.speed = Some((self.base.speed() * 3 / u32::from(size.max(3))).max(1));
-        }
-        let mut options = drawn.split();
-        options.extend(search::for_scenarios(rng));
-        for option in &self.variations {
-            // Most scenarios need the default of any setting that another one names, such as reads without a lease.
-            let is_reserved = option.workload.is_none()
-                && self.agenda().batches().iter().any(|batch| batch.setup.wanted == *option);
-            if rng.random() && !is_reserved {
-                options.push(option.clone());
-            }
-        }
-        options.retain(|option| self.is_promised(option));
-        options.push(wanted.clone());
-        self.allowed(needed, &options, &turn.batch.scenarios).0
+        plan.with_raft_settings()
     }
 
     /// The options with which the harness steps a run by its own choice.
@@ -500,31 +367,35 @@ impl Planner {
         })
     }
 
-    /// Whether the system keeps its promises under an option. One with its own workload may not keep those that others check.
-    fn is_promised(&self, option: &RunSpec) -> bool {
-        let has_own_workload = self.base.system().defaults.workload.is_some();
-        let needs_promise = option.cluster.reads.is_some() || (option.workload.is_some() && has_own_workload);
+    /// Whether the system keeps its promises under an option. One with its own workload may not keep those that others check, and
+    /// only its description knows whether a server has the leases or the watches that its clients could ask for.
+    pub(super) fn is_promised(&self, option: &RunSpec) -> bool {
+        let own = self.base.system().defaults.workload.as_deref();
+        let is_other = |name: &str| own.map_or(search::is_special(name), |own| own != name);
+        let needs_promise =
+            option.cluster.reads.is_some() || option.workload.as_deref().is_some_and(is_other);
         !needs_promise || self.variations.contains(option)
     }
 
-    /// Adds to `chosen` those options that the user's options, the system, the machine and the scenarios allow. Later ones
+    /// Adds to `chosen` those options that the user's options, the system, the machine and `check` allow. Later ones
     /// replace earlier ones. Also returns the others, each with its reason.
-    fn allowed(
+    pub(super) fn allowed(
         &self,
         mut chosen: RunSpec,
         options: &[RunSpec],
-        scenarios: &[Arc<Scenario>],
+        check: &dyn Fn(&Plan) -> Result<()>,
     ) -> (RunSpec, LeftOut) {
+        let attempt = |options: &RunSpec| check(&self.attempt(options)?);
         let mut refused = LeftOut::default();
         // Some options are possible only together, such as a heartbeat and an election timeout.
         let all = options.iter().fold(chosen.clone(), |all, option| option.over(&all));
-        if options.is_empty() || self.attempt(&all, scenarios).is_ok() {
+        if options.is_empty() || attempt(&all).is_ok() {
             return (all, refused);
         }
         for option in options {
             let more = option.over(&chosen);
-            match self.attempt(&more, scenarios) {
-                Ok(_) => chosen = more,
+            match attempt(&more) {
+                Ok(()) => chosen = more,
                 Err(error) => {
                     refused.add(Omitted::Preference, &option.to_settings().join(","), error.message);
                 }
@@ -533,8 +404,8 @@ impl Planner {
         (chosen, refused)
     }
 
-    /// Resolves the user's options over `chosen`, or fails with the reason why these scenarios cannot run with them.
-    fn attempt(&self, chosen: &RunSpec, scenarios: &[Arc<Scenario>]) -> Result<Plan> {
+    /// Resolves the user's options over `chosen`, or fails with the reason why no run can have them.
+    pub(super) fn attempt(&self, chosen: &RunSpec) -> Result<Plan> {
         let plan = resolve(&self.base, &self.given, chosen, &self.source)?;
         if chosen.tcp.is_some() {
             self.supports(Needs::Packets)?;
@@ -542,13 +413,6 @@ impl Planner {
         if plan.stepped && self.given.mode.is_none() {
             self.supports(Needs::Steps)?;
             plan.calibration.obstacle(Trial::Stepping).map_or(Ok(()), |reason| Err(Error::usage(reason)))?;
-        }
-        for scenario in scenarios {
-            Stage::new(std::slice::from_ref(&plan), self.support).scripts(
-                scenario,
-                ChosenBy::Seed,
-                scenario.repetitions(),
-            )?;
         }
         Ok(plan)
     }

@@ -51,8 +51,8 @@ impl Stage<'_> {
         let rivals = self.pick(&[2, all.len()]);
         let removable = if self.rng.random_ratio(1, 4) { all.len().saturating_sub(2).min(2) } else { 0 };
         let mut rounds = Rounds {
-            rivals: self.sample(&all, rivals),
-            removable: self.sample(&all, removable),
+            rivals: self.some_of(&all, rivals),
+            removable: self.some_of(&all, removable),
             late: self.pick(&[0.0, 0.5, 1.0]),
             fault: self.pick(&[0.0, 0.2, 0.6]),
             overtaken: self.pick(&[0.0, 0.0, 0.7]),
@@ -69,7 +69,7 @@ impl Stage<'_> {
         }
     }
 
-    fn sample(&mut self, nodes: &[NodeId], size: usize) -> Vec<NodeId> {
+    fn some_of(&mut self, nodes: &[NodeId], size: usize) -> Vec<NodeId> {
         let mut nodes = nodes.to_vec();
         nodes.shuffle(&mut self.rng);
         nodes.truncate(size);
@@ -85,7 +85,7 @@ impl Rounds<'_, '_> {
         let mut voters = without(&all, &self.rivals);
         if voters.len() < needed {
             let size = self.stage.pick(&[needed, others.len()]);
-            voters = self.stage.sample(&others, size);
+            voters = self.stage.some_of(&others, size);
         }
         self.add(Move::Elect { candidate: target(&[winner]), voters: Some(target(&voters)) });
         // Neither a new leader nor a deposed one can be sure of the last commit.

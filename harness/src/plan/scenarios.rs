@@ -10,11 +10,10 @@ use nemesis::target::Target;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
-use super::crash_points;
-use super::options::TOUR;
 use super::stage::{ChosenBy, Stage};
 use super::validate::check_script;
 use crate::error::{Error, Result};
+use crate::search::{self, Combination, RowKind, crash_points};
 use crate::spec::left_out::Omitted;
 use crate::spec::scenario::Scenario;
 
@@ -26,22 +25,22 @@ const PROGRAM_WRITES_MAX: u64 = 8;
 /// A day of scripts that take a second each.
 const SCRIPTS_MAX: usize = 100_000;
 
+/// A single run draws one of the first visits of a combination, which have the most different points.
+const VISITS_DRAWN: u64 = 6;
+
 /// The turns begin anew after this number, so that no product overflows.
 const TURNS: u64 = 1 << 40;
 
 impl Stage<'_> {
     /// Runs the scenarios in order, and again as often as they fit into the time limit. An assertion is written for one round.
     pub(super) fn in_order(&mut self, scenarios: &[Arc<Scenario>]) -> Result<Schedule> {
-        let mut is_repeated = scenarios
-            .iter()
-            .flat_map(|scenario| &scenario.expectations)
-            .all(|expected| !expected.bound.is_asserted);
+        let mut is_repeated = !scenarios.iter().any(|scenario| scenario.has_assertions());
         let mut schedule = Schedule::default();
         let mut length_ms = 0;
         loop {
             let mut round = Schedule::default();
             for scenario in scenarios {
-                let drawn = self.scripts(scenario, ChosenBy::Name, scenario.repetitions());
+                let drawn = self.scripts(scenario, ChosenBy::Name);
                 round.0.extend(drawn.map_err(|error| error.within(format!("scenario {}", scenario.name)))?.0);
             }
             length_ms += round.length_ms(self.plan.settings.election_ms);
@@ -55,77 +54,95 @@ impl Stage<'_> {
         }
     }
 
-    /// Draws scenarios by their weights, each once per round, until the time limit is used. The first one need not fit.
-    pub fn by_weight(&mut self, scenarios: &[Arc<Scenario>]) -> Result<Schedule> {
-        // Sorting by these keys draws without replacement (Efraimidis and Spirakis, 2006).
-        let mut order = Vec::new();
-        for scenario in scenarios.iter().filter(|scenario| !scenario.costly) {
-            let weight = scenario.weight.filter(|weight| *weight > 0.0).unwrap_or(1.0);
-            order.push((-self.rng.random::<f64>().ln() / weight, scenario));
-        }
-        order.sort_by(|one, other| one.0.total_cmp(&other.0));
+    /// Fills the time limit with what `--scenario all` stands for.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the plan allows none of these scripts.
+    pub fn sample_all(&mut self) -> Result<Schedule> {
+        self.sample(&search::select("all", self.plan.system())?)
+    }
+
+    /// Fills the time limit with random combinations, for a single run, which has no queue. The user's own scenarios come first,
+    /// and then a basic one. The first script need not fit.
+    pub(super) fn sample(&mut self, combinations: &[Combination]) -> Result<Schedule> {
+        let mut order = Vec::from_iter(combinations.iter().filter(|own| own.kind() != RowKind::Workload));
+        order.shuffle(&mut self.rng);
+        let basic =
+            order.iter().find(|own| own.basic_rank().is_some() && !own.is_first()).map(|own| &own.name);
+        order.sort_by_key(|own| (own.is_built_in(), Some(&own.name) != basic));
         let mut schedule = Schedule::default();
-        let mut changes = Vec::new();
-        let mut length_ms = 0;
-        let mut is_first_round = true;
-        while !order.is_empty() && schedule.0.len() < SCRIPTS_MAX {
-            for (key, scenario) in std::mem::take(&mut order) {
-                let drawn = match self.scripts(scenario, ChosenBy::Seed, scenario.repetitions()) {
-                    Ok(drawn) => drawn,
-                    Err(error) => {
-                        self.left_out.add(Omitted::Scenario, &scenario.name, error.message);
-                        continue;
-                    }
-                };
-                let longer_ms = length_ms + drawn.length_ms(self.plan.settings.election_ms);
-                if length_ms == 0 || longer_ms <= self.plan.time_limit_ms {
-                    length_ms = longer_ms;
-                    if drawn.late_founder().is_some() {
-                        schedule.0.splice(..0, drawn.0);
-                        continue;
-                    }
-                    order.push((key, scenario));
-                    if drawn.needs(Needs::Membership) {
-                        changes.extend(drawn.0);
-                    } else {
-                        schedule.0.extend(drawn.0);
-                    }
-                } else if is_first_round {
+        let mut refused = Vec::new();
+        for combination in order {
+            let visit = self.rng.random_range(0..VISITS_DRAWN);
+            let scenario = combination.scenario(visit, 0);
+            let is_late = combination.is_first() && !schedule.0.is_empty();
+            let drawn = self.script(&scenario, ChosenBy::Seed, combination.repetition(visit));
+            match drawn.and_then(|script| self.check_alone(script)) {
+                Ok(_) if is_late => {}
+                Ok(script) if scenario.has_assertions() => {
                     self.left_out.add(
                         Omitted::Scenario,
-                        &scenario.name,
-                        "not drawn; other seeds draw other scenarios",
+                        &script.name,
+                        "its assertions need a run of their own, as in a search",
                     );
                 }
+                Ok(script) => schedule.0.push(script),
+                Err(error) if !combination.is_built_in() => {
+                    self.left_out.add(Omitted::Scenario, &combination.name, error.message)
+                }
+                Err(error) => refused.push(error.message),
             }
-            is_first_round = false;
-            self.turn = self.turn.wrapping_add(1);
+            if schedule.0.len() > 1
+                && schedule.length_ms(self.plan.settings.election_ms) > self.plan.time_limit_ms
+            {
+                schedule.0.pop();
+                break;
+            }
         }
-        // Changes of members come last, in reverse order, so that none repairs what the first scenario has exposed.
-        schedule.0.extend(changes.into_iter().rev());
         if schedule.0.is_empty() {
-            let help = "\nchoose other scenarios or --nodes; `defaults.tolerates` in a description allows an opt-in fault";
-            return Err(Error::usage("--scenario: no scenario is possible")
-                .help(self.left_out.lines().join("\n") + help));
+            let help = "choose other scenarios or --nodes; `defaults.tolerates` in a description allows an opt-in fault";
+            let reasons = self.left_out.lines().into_iter().chain(refused.pop()).chain([help.to_owned()]);
+            return Err(
+                Error::usage("--scenario: no scenario is possible").help(Vec::from_iter(reasons).join("\n"))
+            );
         }
+        // Some rules cannot be checked after a change of members, and no member can be replaced after a change of version.
+        schedule.0.sort_by_key(|script| {
+            let has = |needs| script.injections().any(|injection| injection.fault.needs == needs);
+            (has(Needs::Versions), has(Needs::Membership))
+        });
         Ok(schedule)
     }
 
-    /// Draws this number of repetitions of a scenario, or fails with the reason why it is not possible.
-    pub(super) fn scripts(&mut self, scenario: &Scenario, chosen: ChosenBy, repeat: u64) -> Result<Schedule> {
-        let nodes = self.plan.nodes;
-        let fits = scenario.nodes.contains(&nodes) || (scenario.nodes.is_empty() && nodes >= 3);
-        if !fits && chosen == ChosenBy::Seed {
-            return Err(Error::usage("it is written for another number of nodes"));
-        }
-        let first = self.turn % TURNS * repeat;
-        (first..first + repeat)
+    /// Checks the procedures of an operator in a script.
+    pub(super) fn check_alone(&self, script: Script) -> Result<Script> {
+        let mut schedule = Schedule(vec![script]);
+        super::maintenance::check(self.plan, &schedule, self.plan.system())?;
+        Ok(schedule.0.remove(0))
+    }
+
+    /// Draws the next repetitions of a scenario, or fails with the reason why it is not possible.
+    fn scripts(&mut self, scenario: &Scenario, chosen: ChosenBy) -> Result<Schedule> {
+        let first = self.turn % TURNS * scenario.repetitions();
+        (first..first + scenario.repetitions())
             .map(|repetition| self.script(scenario, chosen, repetition))
             .collect::<Result<_>>()
             .map(Schedule)
     }
 
-    fn script(&mut self, scenario: &Scenario, chosen: ChosenBy, repetition: u64) -> Result<Script> {
+    /// Draws one repetition of a scenario, or fails with the reason why it is not possible.
+    pub(super) fn script(
+        &mut self,
+        scenario: &Scenario,
+        chosen: ChosenBy,
+        repetition: u64,
+    ) -> Result<Script> {
+        let nodes = self.plan.nodes;
+        let fits = scenario.nodes.contains(&nodes) || (scenario.nodes.is_empty() && nodes >= 3);
+        if !fits && chosen == ChosenBy::Seed {
+            return Err(Error::usage("it is written for another number of nodes"));
+        }
         let mut script = Script { name: scenario.name.clone(), ..Script::default() };
         for (name, choice) in &scenario.roles {
             script.roles.insert(name.clone(), self.pick(&choice.0));
@@ -155,22 +172,26 @@ impl Stage<'_> {
                 lines = self.any_faults(target.as_ref());
                 take_turn(&mut lines, repetition, position);
             }
-            for line in &mut lines {
-                if let Line::CrashPoint(target) = line {
-                    *line = crash_points::line(repetition, target);
+            let mut is_optional = false;
+            let mut plain = Vec::new();
+            for line in lines {
+                match line {
+                    Line::CrashPoint(target) => plain.extend(crash_points::lines(repetition, &target)),
+                    Line::Optional(fault) if fault.is_fault() => {
+                        is_optional = true;
+                        plain.push(*fault);
+                    }
+                    line => plain.push(line),
                 }
             }
-            match (self.choose(&lines, chosen), lines.first()) {
+            match (self.choose(&plain, chosen), plain.first()) {
                 (Ok(Some(step)), _) => {
                     script.steps.push(step);
                     continue;
                 }
                 (Ok(None), _) => {}
-                // The first command must work everywhere.
-                (Err(error), Some(Line::Inject(Injection { fault, .. }, _)))
-                    if scenario.name == TOUR && fault.needs == Needs::Clocks =>
-                {
-                    self.left_out.add(Omitted::Fault, fault.name, error.message);
+                (Err(error), Some(Line::Inject(Injection { fault, .. }, _))) if is_optional => {
+                    self.left_out.refuse(Omitted::Fault, fault.name, &error);
                 }
                 (Err(error), _) => return Err(error),
             }
@@ -227,15 +248,19 @@ impl Stage<'_> {
         for &fault in FAULTS {
             let targets = self.targets(fault);
             // These faults need more preparation or more time than a scenario gives them.
-            let is_slow =
-                matches!(fault.needs, Needs::Membership | Needs::Versions | Needs::Backups | Needs::Steps);
+            let is_slow = matches!(
+                fault.needs,
+                Needs::Membership | Needs::Versions | Needs::Backups | Needs::Steps | Needs::Threads
+            );
+            // A fault that is refused would give its turn to its neighbour, which would then come twice.
+            let is_allowed = self.allows(fault, &Params::default(), ChosenBy::Seed).is_ok();
             let fits = match target {
                 Some(target) => {
                     targets.contains(&Target::One) && fault.parse_target(&target.to_string()).is_ok()
                 }
                 None => !targets.is_empty(),
             };
-            if fits && !is_slow && fault.opt_in_reason.is_none() {
+            if fits && !is_slow && is_allowed {
                 let target = target.cloned().unwrap_or_else(|| self.pick(&targets));
                 lines.push(Line::Inject(Injection { fault, params: Params::default(), target }, Vec::new()));
             }

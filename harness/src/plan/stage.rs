@@ -152,7 +152,9 @@ fn risk(
             return None;
         }
     }
-    opt_in_reason(fault, system)
+    // A crash that loses nothing is a kill at a chosen moment.
+    let is_kill = chosen == ChosenBy::Seed && params.has_word("unsynced", "kept");
+    opt_in_reason(if is_kill { nemesis::faults::find("kill").expect("it is a fault") } else { fault }, system)
 }
 
 /// Gives the target of the last injection a role, so that a further fault can hit the same nodes. Returns that role.

@@ -40,9 +40,9 @@ fn a_preference_that_is_not_possible_is_left_out_and_named() {
 }
 
 #[test]
-fn a_search_keeps_within_its_calibration_and_gives_a_seed_the_same_plan_in_any_order() {
+fn a_search_keeps_within_its_calibration_and_gives_a_seed_and_its_visits_the_same_plan_in_any_order() {
     let rng = &mut rand_pcg::Pcg64Mcg::seed_from_u64(1);
-    let spec = RunSpec::from_words("--scenario all-crash,leader-cut-off,rounds,snapshot-is-lost")
+    let spec = RunSpec::from_words("--scenario all-crash,leader-cut-off,rounds,installing+kill")
         .expect("valid options");
     for refused in Trial::ALL {
         let speed_max = rng.random_range(1..=4);
@@ -54,10 +54,12 @@ fn a_search_keeps_within_its_calibration_and_gives_a_seed_the_same_plan_in_any_o
             let admitted = Admitted::spec(spec.clone(), false).expect("raft-kv");
             let mut search = Planner::with_support(&admitted, true, |_, _| Ok(())).expect("valid options");
             search.calibrate(calibration.clone()).expect("valid options");
+            let batches = search.first_batches(seeds.len()).expect("a search");
             seeds.shuffle(rng);
-            let mut plans = Vec::from_iter(
-                seeds.iter().map(|&seed| Plan { date: 0, ..search.plan(seed).expect("a plan") }),
-            );
+            let mut plans = Vec::from_iter(seeds.iter().map(|&seed| Plan {
+                date: 0,
+                ..search.plan_batch(&batches[(seed - first) as usize], seed).expect("a plan")
+            }));
             plans.sort_by_key(|plan| plan.seed);
             plans
         });
@@ -72,16 +74,21 @@ fn a_search_keeps_within_its_calibration_and_gives_a_seed_the_same_plan_in_any_o
 
 #[test]
 fn a_search_draws_only_the_options_that_the_user_has_left_open() {
-    let spec = RunSpec::from_words("--faults kill --rate 7").and_then(|spec| Admitted::spec(spec, false));
-    let search = Planner::new(&spec.expect("valid options"), true).expect("valid options");
-    let plans = Vec::from_iter((0..20).map(|seed| search.plan(seed).expect("a plan")));
+    let spec = RunSpec::from_words("--scenario leading+kill,following+pause --rate 7")
+        .and_then(|spec| Admitted::spec(spec, false));
+    let search =
+        Planner::with_support(&spec.expect("valid options"), true, |_, _| Ok(())).expect("valid options");
+    let batches = search.first_batches(20).expect("a search");
+    let plans = Vec::from_iter(
+        batches.iter().zip(0..).map(|(batch, seed)| search.plan_batch(batch, seed).expect("a plan")),
+    );
     assert!(plans.iter().all(|plan| plan.rate == 7));
     assert!(plans.iter().any(|plan| plan.nodes != plans[0].nodes));
 }
 
 #[test]
 fn every_source_gives_plans_that_depend_only_on_the_seed_and_can_be_read_back() {
-    for options in ["", "--faults all", "--scenario all", "--scenario two-faults"] {
+    for options in ["", "--faults all", "--scenario all", "--scenario paired+kill"] {
         for seed in 0..10 {
             let drawn = plan(options, seed).expect(options);
             let text = serde_json::to_string(&drawn).expect("plain data");

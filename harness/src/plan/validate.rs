@@ -239,6 +239,9 @@ impl Plan {
         if fault.needs == Needs::Steps {
             self.check_conducting()?;
         }
+        if fault.needs == Needs::Threads && !self.stepped {
+            return Err(Error::usage("it needs a stepped run").help("add --mode stepped"));
+        }
         if let Some(process) = params.optional_word(NAMED_PROCESS.name) {
             let further: Vec<_> = self.system().processes.keys().map(String::as_str).collect();
             let error = Error::usage(format!("{name} has no process `{process}`"));

@@ -246,9 +246,8 @@ impl Failure {
 pub(super) fn simpler_fault(name: &str) -> Option<&'static str> {
     match name {
         "disk-crash" | "torn-write" => Some("power-loss"),
-        "power-loss" | "stop" | "restart-storm" | "crash-at" | "disk-eio" | "fsync-error" | "disk-full" => {
-            Some("kill")
-        }
+        "power-loss" | "stop" | "restart-storm" | "crash-at" | "pause-thread" | "disk-eio"
+        | "fsync-error" | "disk-full" => Some("kill"),
         "flap" | "constrained-election" | "hold" => Some("partition"),
         _ => name.starts_with("partition-").then_some("partition"),
     }

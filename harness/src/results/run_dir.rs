@@ -8,7 +8,7 @@
 //!     steps.jsonl      the steps of a stepped run
 //!     findings.json    findings of the checkers
 //!     report.html      the report for people (if the run is not valid, or on request)
-//!     traffic.json     number of packets that the nodes sent to each other until the last heal
+//!     traffic.json     number of packets that the nodes sent to each other until the last heal, and their processor time
 //!     harness.log      log of the harness
 //!     network.pcap     packet capture (kept on failure or on request)
 //!     nodes/n1/        stdout.log  stderr.log  trace.jsonl  data/ (kept on failure, as sparse files)
@@ -151,15 +151,15 @@ impl RunDir {
     }
 
     /// Saves the number of packets that the nodes sent to each other.
-    pub(crate) fn write_traffic(&self, packets: u64) -> Result<()> {
-        let traffic = json!({ "format": 1, "packets": packets });
+    pub(crate) fn write_traffic(&self, packets: u64, nodes_cpu: std::time::Duration) -> Result<()> {
+        let traffic = json!({ "format": 1, "packets": packets, "nodes_cpu_s": nodes_cpu.as_secs_f64() });
         crate::os::write(&self.path.join("traffic.json"), &format!("{traffic}\n"))
     }
 
-    /// The number of packets that the nodes sent to each other. `None` if the run ended before it could count them.
-    pub(crate) fn read_traffic(&self) -> Option<u64> {
+    /// A field of `traffic.json`: `packets` or `nodes_cpu_s`. `None` if the run ended before it could count them.
+    pub(crate) fn read_traffic(&self, field: &str) -> Option<f64> {
         let text = record::read_text(&self.path, &self.path.join("traffic.json")).ok()?;
-        serde_json::from_str::<serde_json::Value>(&text).ok()?["packets"].as_u64()
+        serde_json::from_str::<serde_json::Value>(&text).ok()?[field].as_f64()
     }
 
     /// Reads the plan of the run.

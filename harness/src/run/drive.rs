@@ -64,7 +64,12 @@ pub(super) struct Driver {
     pub(super) recorder: Arc<Recorder>,
     pub(super) generator: Mutex<Box<dyn Generator>>,
     pub(super) stop: StopRequest,
+    /// The key of the write that was acknowledged last.
+    pub(super) last_acknowledged: Mutex<Option<String>>,
 }
+
+/// A process for each node that has no operation in progress.
+type IdleProcesses = Arc<Mutex<BTreeMap<NodeId, ClientProcess>>>;
 
 /// How the phases of a run have ended.
 pub(super) struct Driven {
@@ -245,56 +250,83 @@ impl Driver {
         tasks
     }
 
-    /// Starts a process for each operation that a script requests, until the caller drops this future.
+    /// Starts a process for each operation that a script or an election calls for, until the caller drops this future.
+    ///
+    /// Two moments are too short for the ordinary clients. A new leader may not know of the last commit, so it is asked at once for the
+    /// last acknowledged key. And an old leader can serve a stale read only until it steps down, so its successor also gets a write,
+    /// which the old leader is then asked for. A script that conducts does all this itself.
     async fn send_on_request(self: &Arc<Self>, clients: &mut JoinSet<()>) {
-        let Some(conductor) = self.cluster.conductor() else { return std::future::pending().await };
         let mut rng = Pcg64Mcg::seed_from_u64(!self.plan.seed_of(RandomStream::Operations));
-        // The start of a client can be that of a program.
-        let idle = Arc::new(Mutex::new(BTreeMap::new()));
+        let idle = IdleProcesses::default();
         let mut written = None;
-        // An old leader can serve a stale read only until it steps down, and the few requests of a stepped run would miss that
-        // moment. So its successor gets a write at once, which the old leader is then asked for. A script that conducts does this itself.
-        let asks_rivals = !self.plan.schedule.needs(nemesis::faults::Needs::Steps)
+        let asks_leaders = !self.plan.schedule.needs(nemesis::faults::Needs::Steps)
             && crate::workload::find(&self.plan.workload).is_ok_and(crate::workload::Workload::is_plain);
+        let next_request = async || match self.cluster.conductor() {
+            Some(conductor) => conductor.next_request().await,
+            None => std::future::pending().await,
+        };
         loop {
             let (node, request, old_leader) = tokio::select! {
                 biased;
-                (node, request) = conductor.next_request() => (node, request, None),
-                (new, old) = self.cluster.observer().rival_leaders(), if asks_rivals => (new, Request::Write, Some(old)),
+                (node, request) = next_request() => (node, request, None),
+                (new, old) = self.cluster.observer().next_leader(), if asks_leaders => {
+                    let key = self.last_acknowledged.lock().clone();
+                    if let Some(read) = key.and_then(|key| self.read_of(Some(&key))).filter(|read| matches!(read, Op::Read { .. })) {
+                        let (driver, idle) = (Arc::clone(self), Arc::clone(&idle));
+                        clients.spawn(async move { _ = driver.send(new, &read, &idle).await });
+                    }
+                    if old.is_none() {
+                        continue;
+                    }
+                    (new, Request::Write, old)
+                }
             };
-            let slot = ClientSlot::probe(self.plan.concurrency, node);
-            let mut process = idle
-                .lock()
-                .remove(&node)
-                .unwrap_or_else(|| self.process(node, slot, self.plan.operation_timeout_ms));
             let op = match request {
                 Request::Write => {
+                    let slot = ClientSlot::probe(self.plan.concurrency, node);
                     let is_write = |op: &Op| has_written(op, &Completion::Ok(Reply::Write));
-                    let write = std::iter::repeat_with(|| process.next(&mut rng)).find(is_write);
+                    let write = std::iter::repeat_with(|| self.next_op(slot, &mut rng)).find(is_write);
                     written = write.as_ref().and_then(Op::key).map(str::to_owned);
                     write
                 }
-                Request::Read => self
-                    .generator
-                    .lock()
-                    .final_reads()
-                    .into_iter()
-                    .rfind(|read| written.is_none() || read.key() == written.as_deref()),
+                Request::Read => self.read_of(written.as_deref()),
             };
             let Some(op) = op else { continue };
-            let idle = Arc::clone(&idle);
+            let (driver, idle) = (Arc::clone(self), Arc::clone(&idle));
             clients.spawn(async move {
-                let driver = Arc::clone(&process.driver);
-                let is_written = matches!(process.perform(&op).await, Completion::Ok(_));
-                idle.lock().insert(node, process);
-                let Some(old) = old_leader.filter(|_| is_written) else { return };
-                let read =
-                    driver.generator.lock().final_reads().into_iter().rfind(|read| read.key() == op.key());
-                if let Some(read) = read {
-                    let slot = ClientSlot::probe(driver.plan.concurrency, old);
-                    driver.process(old, slot, driver.plan.operation_timeout_ms).perform(&read).await;
+                if driver.send(node, &op, &idle).await
+                    && let Some((old, read)) =
+                        old_leader.zip(op.key().and_then(|key| driver.read_of(Some(key))))
+                {
+                    driver.send(old, &read, &idle).await;
                 }
             });
+        }
+    }
+
+    /// Sends one operation, and returns whether it has succeeded. Processes are used again, because each may start a program.
+    async fn send(self: &Arc<Self>, node: NodeId, op: &Op, idle: &IdleProcesses) -> bool {
+        let slot = ClientSlot::probe(self.plan.concurrency, node);
+        let process = idle.lock().remove(&node);
+        let mut process = process.unwrap_or_else(|| self.process(node, slot, self.plan.operation_timeout_ms));
+        let is_ok = matches!(process.perform(op).await, Completion::Ok(_));
+        idle.lock().insert(node, process);
+        is_ok
+    }
+
+    /// The read of this key, or else that of the newest key.
+    fn read_of(&self, key: Option<&str>) -> Option<Op> {
+        self.generator.lock().final_reads().into_iter().rfind(|read| key.is_none() || read.key() == key)
+    }
+
+    /// The next operation that the clients of the system support. Only a compare-and-set can be unsupported, because a
+    /// plan with any other unsupported operation is refused.
+    fn next_op(&self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
+        loop {
+            let op = self.generator.lock().next(slot, rng);
+            if self.cluster.system().supports(op.kind()) {
+                return op;
+            }
         }
     }
 
@@ -474,6 +506,8 @@ impl ClientProcess {
     async fn work(mut self, period: Duration, mut rng: Pcg64Mcg, end: StopRequest) {
         // Random start times prevent the processes from sending at the same moments.
         let mut due = Instant::now() + period.mul_f64(rng.random());
+        // The client programs of the nodes that this process has left. To start them again would cost more than its requests.
+        let mut left = BTreeMap::new();
         // `wait_until_due` returns at once when the clients must end, because at a low rate, the next operation
         // may be due much later.
         while self.wait_until_due(due, &end).await || self.holds().is_some() {
@@ -481,12 +515,18 @@ impl ClientProcess {
                 due += period;
                 continue;
             }
-            let op = self.next(&mut rng);
+            let op = self.driver.next_op(self.slot, &mut rng);
             if !matches!(self.perform(&op).await, Completion::Ok(_)) {
                 sleep(RETRY_DELAY / self.driver.plan.speed()).await;
                 if let leaves_after_ms @ Some(timeout_ms) = self.leaves_after_ms {
                     let next = NodeId(self.node.0 % self.driver.plan.nodes + 1);
-                    self = Self { leaves_after_ms, ..self.driver.process(next, self.slot, timeout_ms) };
+                    let mut moved =
+                        Self { leaves_after_ms, ..self.driver.process(next, self.slot, timeout_ms) };
+                    if self.driver.cluster.system().client.is_program() {
+                        left.insert(self.node, self.client);
+                        moved.client = left.remove(&next).unwrap_or(moved.client);
+                    }
+                    self = moved;
                 }
             }
             // After a late operation, skip the operations that were due in the meantime, because they would
@@ -506,7 +546,7 @@ impl ClientProcess {
         );
         let mut written = false;
         loop {
-            let op = self.next(&mut rng);
+            let op = self.driver.next_op(self.slot, &mut rng);
             let completion = self.perform(&op).await;
             written |= has_written(&op, &completion);
             if matches!(completion, Completion::Ok(_)) && written && self.holds().is_none() {
@@ -555,17 +595,6 @@ impl ClientProcess {
         None
     }
 
-    /// The next operation that the clients of the system support. Only a compare-and-set can be unsupported, because a
-    /// plan with any other unsupported operation is refused.
-    fn next(&self, rng: &mut Pcg64Mcg) -> Op {
-        loop {
-            let op = self.driver.generator.lock().next(self.slot, rng);
-            if self.driver.cluster.system().supports(op.kind()) {
-                return op;
-            }
-        }
-    }
-
     fn holds(&self) -> Option<Duration> {
         self.driver.generator.lock().holds(self.slot)
     }
@@ -598,6 +627,9 @@ impl ClientProcess {
         match completion {
             Completion::Ok(_) => {
                 let write = has_written(op, &completion).then_some((op, requested_at));
+                if write.is_some() {
+                    *self.driver.last_acknowledged.lock() = op.key().map(str::to_owned);
+                }
                 cluster.observer().follow(Moment::Answer { node: self.node, write });
             }
             Completion::Info { .. } => self.id = recorder.new_process(),

@@ -157,9 +157,10 @@ impl Phases<'_> {
             recorder: Arc::clone(&self.recorder),
             generator: (workload.generator)().into(),
             stop: self.stop.clone(),
+            last_acknowledged: Default::default(),
         };
         let drive::Driven { packets, is_stuck } = Arc::new(driver).drive(self.progress).await?;
-        self.warn(self.run.write_traffic(packets));
+        self.warn(self.run.write_traffic(packets, cluster.processor_time()));
         cluster.record_states(!is_stuck && !self.stop.requested())?;
         cluster.record_real_time()?;
         cluster.record_requests(self.progress)?;

@@ -12,6 +12,7 @@ use crate::plan::consent::Admitted;
 use crate::plan::{FaultSource, Plan, Planner, Trial};
 use crate::run::calibrate::{Calibrated, Calibrator};
 use crate::run::child::RunResult;
+use crate::search::Queue;
 use crate::spec::left_out::Omitted;
 use crate::spec::{Mode, RunSpec};
 
@@ -53,7 +54,12 @@ impl Prepared {
         for (case, spec) in cases.into_iter().zip(specs) {
             let seed = entries[case.entry].seed.unwrap_or_default();
             let planner = Planner::new(&spec, case.is_guided).and_then(|planner| {
-                planner.plan(seed)?.check_machine()?;
+                // The scripts of a search depend on its calibration, and use only what the machine has.
+                if planner.is_search() {
+                    planner.base.check_machine()
+                } else {
+                    planner.plan(seed)?.check_machine()
+                }?;
                 Ok(planner)
             });
             let planner = match planner {
@@ -149,8 +155,12 @@ impl Prepared {
         let planner = self.planner.as_ref().ok()?;
         let files: Vec<_> = self.files.iter().map(|(_, sha256, _)| sha256).collect();
         let mut scenarios = Vec::new();
-        if let FaultSource::Named(all) | FaultSource::Drawn(all) = &planner.source {
-            scenarios.extend(all.iter().map(|scenario| &scenario.digest));
+        match &planner.source {
+            FaultSource::Named(all) => scenarios.extend(all.iter().map(|scenario| &scenario.digest)),
+            FaultSource::Drawn(all) => {
+                scenarios.extend(all.iter().filter_map(|own| Some(&own.named()?.digest)))
+            }
+            FaultSource::Random(_) => {}
         }
         Some(digest(&(scenarios, &planner.base.system().file.description, files)))
     }
@@ -162,8 +172,18 @@ impl Prepared {
 
     /// Draws the plan of a seed. `all` are the cases of the entry. Those whose counters are set side by side get one
     /// schedule, so that a difference comes from their settings, and not from what the settings made of the faults.
-    pub(super) fn plan(&self, entry: &SuiteEntry, all: &[Self], seed: u64) -> Result<Plan> {
+    /// A search takes the next visits of its `queue` instead.
+    pub(super) fn plan(
+        &self,
+        entry: &SuiteEntry,
+        all: &[Self],
+        seed: u64,
+        queue: Option<&Queue>,
+    ) -> Result<Plan> {
         let planner = self.planner()?;
+        if let Some(queue) = queue {
+            return planner.plan_batch(&planner.next_batch(queue), seed);
+        }
         let mut sides = Vec::new();
         for other in all {
             // Different systems get all their faults unless they are compared.

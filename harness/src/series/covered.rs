@@ -12,10 +12,6 @@ pub(super) enum Dimension {
     Faults,
     /// The sums of the counters of events, also if they are 0.
     Counters,
-    /// The runs in which each scenario has begun. One that a search has not reached has the number 0.
-    Scenarios,
-    /// The crashes before a disk operation, by their scenario and their settings.
-    CrashPoints,
     /// The runs with each violation, by the known find that it resembles, or else by its signature.
     Violations,
     /// The runs with each number of nodes.

@@ -22,7 +22,7 @@ pub(super) enum ReportBlock {
     /// A name with lines about it, and the directory of its example, relative to the report.
     Item(String, Vec<String>, Option<String>),
     /// A file beside the report, and what it shows.
-    Picture(&'static str, &'static str),
+    Picture(String, &'static str),
 }
 
 impl ReportBlock {

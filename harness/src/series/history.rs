@@ -1,7 +1,7 @@
 //! The directory in which a night leaves what the next one needs.
 //!
 //! ```text
-//! 2026-12-22.json       the numbers of one night, for the trend
+//! 2026-12-22.json       the numbers of one night, for the trend, and what its searches have covered
 //! failures/NAME.toml    the record of each failure, open or fixed
 //! faults.txt            the faults that the machines of all nights so far could inject
 //! ```
@@ -15,6 +15,7 @@ use crate::error::{Error, Result};
 use crate::os::record;
 use crate::reproduce::failure::FaultNames;
 use crate::reproduce::record::FailureRecord;
+use crate::search::Coverage;
 
 pub(super) const FAULTS: &str = "faults.txt";
 
@@ -26,6 +27,9 @@ pub(super) struct Night {
     pub runs: BTreeMap<String, u64>,
     /// The names of the failures that were red.
     pub failures: Vec<String>,
+    /// What each case that is a search has covered.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub coverage: BTreeMap<String, Coverage>,
 }
 
 #[derive(Debug, Default)]
@@ -59,6 +63,15 @@ impl History {
             }
         }
         Ok(history)
+    }
+
+    /// What a case has covered in all nights before this one. A night that is repeated or continued thus gets the same queue.
+    pub(super) fn coverage_before(&self, night: &str, case: &str) -> Coverage {
+        let mut sum = Coverage::default();
+        for earlier in self.nights.iter().filter(|earlier| *earlier.night < *night) {
+            earlier.coverage.get(case).into_iter().for_each(|coverage| sum.add(coverage));
+        }
+        sum
     }
 
     /// Adds a night. If an old night is reported again, it does not replace the records of later ones.

@@ -22,6 +22,7 @@ use crate::error::{Error, Result};
 use crate::os::record;
 use crate::report::print_progress;
 use crate::results::run_dir::fresh_directory;
+use crate::search::Grid;
 
 pub(crate) const FILE: &str = "journal.jsonl";
 
@@ -39,6 +40,8 @@ pub(crate) struct Shard {
 #[serde(rename_all = "kebab-case")]
 pub(super) enum JournalLine {
     Header(SeriesHeader),
+    /// The position of a case that is a search, and the combinations that are possible on this machine.
+    Grid(usize, Grid),
     Work(Box<Record>),
     Failures(Observation),
     End(SeriesEnd),
@@ -169,7 +172,7 @@ impl SeriesJournal {
             match line {
                 JournalLine::Work(record) => done.push(*record),
                 JournalLine::Failures(observation) => self.tracker().add(observation),
-                JournalLine::Header(_) | JournalLine::End(_) => {}
+                JournalLine::Header(_) | JournalLine::Grid(..) | JournalLine::End(_) => {}
             }
         }
         let runs: u64 = done.iter().map(|record| record.tally.runs).sum();
@@ -300,6 +303,7 @@ pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, 
                 || !record.tally.samples.values().flat_map(|sample| &sample.run).all(is_inside)
         }
         JournalLine::Header(_) => true,
+        JournalLine::Grid(case, _) => *case >= count,
         JournalLine::Failures(_) | JournalLine::End(_) => !line.has_plain_names(),
     };
     let is_digest = header.label.len() == 8 && header.label.bytes().all(|digit| digit.is_ascii_hexdigit());

@@ -1,7 +1,6 @@
 //! The report of a series for CI servers.
 
 use super::summary::{CaseOutcome, SeriesSummary, SeriesVerdict};
-use super::wording::details;
 use checkers::plain::{self, one_line};
 use maud::html;
 
@@ -16,16 +15,17 @@ pub(super) fn junit(summary: &SeriesSummary) -> String {
     let text = |lines: &[String]| lines.iter().map(|line| one_line(line)).collect::<Vec<_>>().join("\n");
     let xml = html! { testsuites name="harness" { testsuite name=(suite) tests=(tests) failures=(with(SeriesVerdict::Invalid)) errors=(errors) skipped=(with(SeriesVerdict::Known)) {
         @for case in &cases { testcase name=(one_line(&case.name)) classname=(suite) time=(format!("{:.3}", case.tally.seconds)) {
+            @if let Some(coverage) = case.coverage() { properties { property name="coverage" value=(one_line(&coverage)) {} } }
             @let entries = case.entries.iter().map(|&position| &summary.failures[position]);
             @let entries = entries.flat_map(|entry| [entry.title()].into_iter().chain(entry.lines(summary)));
-            @let failures = Vec::from_iter(entries.chain(case.tally.doubts().map(|group| format!("{}: {}", group.signature, group.summary))));
+            @let failures = Vec::from_iter(entries.chain(case.tally.doubts().map(|group| format!("{}: {}", group.signature, group.summary))).chain(case.tally.search.broken_actions()));
             @match case.outcome.verdict() {
                 SeriesVerdict::Invalid => failure message=(text(&failures[..1])) { (text(&failures)) },
                 SeriesVerdict::Unknown => error message=(case.result()) { (text(&[failures, case.expectation(summary)].concat())) },
                 SeriesVerdict::Known => skipped message={ "accepted: " (text(&failures[..1])) } { (text(&failures)) },
                 SeriesVerdict::Valid => {},
             }
-            system-out { (text(&details(&case.tally))) }
+            system-out { (text(&case.details())) }
         } }
         @for (nth, message) in summary.problems.iter().enumerate() {
             testcase name={ "error " (nth + 1) } classname=(suite) { error message=(one_line(message)) {} }

@@ -61,6 +61,7 @@ use crate::reproduce::saved;
 use crate::results::signature::system_of;
 use crate::run::calibrate::Calibrator;
 use crate::run::child::{RunResult, cancel_on_signals, is_interrupted};
+use crate::search::Queue;
 use crate::series::encode::digest;
 use crate::series::work::{Unit, Worker};
 use crate::spec::faults::check_machine;
@@ -121,9 +122,10 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
         let calibrator = Calibrator { results: &directory, is_anew: false, is_over: &is_over };
         let failed_trials = calibrate(&mut cases, &entries, &calibrator, options)?;
         let worker = Worker::new(&cases, &journal, options);
-        let runner = SeriesRunner::new(&worker, done, budget, attempt_began);
+        let runner =
+            SeriesRunner::new(&worker, queues(&cases, &journal, options)?, done, budget, attempt_began);
         for (unit, ran) in failed_trials {
-            runner.finish(&unit, worker.record(&unit, ran.map(Some)))?;
+            runner.finish(&unit, &[], worker.record(&unit, ran.map(Some)))?;
         }
         worker.collect_interrupted(true)?;
         print_progress(&format!(
@@ -171,6 +173,32 @@ fn start_of_night(suite: &Suite, cases: &[Prepared], options: &SeriesOptions) ->
         saved,
         faults: faults.collect(),
     })
+}
+
+/// Returns the queue of each case that is a search, and writes its grid into the journal. A night continues the earlier ones.
+fn queues(
+    cases: &[Prepared],
+    journal: &SeriesJournal,
+    options: &SeriesOptions,
+) -> Result<Vec<Option<Queue>>> {
+    let SeriesHeader { suite, label, shard, .. } = &journal.header;
+    let history =
+        journal.header.night().map(|_| options.judging.history(&options.results, suite)).transpose()?;
+    let mut queues = Vec::new();
+    for (position, prepared) in cases.iter().enumerate() {
+        let Some(planner) = prepared.planner.as_ref().ok().filter(|planner| planner.is_search()) else {
+            queues.push(None);
+            continue;
+        };
+        journal.append(&JournalLine::Grid(position, planner.grid()?))?;
+        let earlier = history.as_ref().map(|history| history.coverage_before(label, &prepared.case.name));
+        queues.push(Some(planner.queue(
+            &earlier.unwrap_or_default(),
+            shard.number as usize - 1,
+            shard.of as usize,
+        )?));
+    }
+    Ok(queues)
 }
 
 /// The longest time for shrinking one failure. A series that only repeats or measures chosen runs has none.

@@ -68,17 +68,19 @@ pub(crate) fn write(
             }
         }
     }
-    let searches = summary.cases.iter().filter(|case| case.is_search());
-    let searches = Vec::from_iter(searches.map(|case| (&*case.name, &case.growth)));
-    let mut pictures = Vec::from_iter(draw(&summary).map(|svg| ("leaders.svg", "Leaders over time", svg)));
-    if !searches.is_empty() {
-        pictures.push(("coverage.svg", "Coverage over time", super::growth::draw(&searches)));
+    let mut pictures =
+        Vec::from_iter(draw(&summary).map(|svg| ("leaders.svg".to_owned(), "Leaders over time", svg)));
+    for (nth, case) in summary.searches().enumerate() {
+        let (grid, earlier) = case.grid.as_ref().expect("a search has a grid");
+        let file = if nth == 0 { "coverage.svg".to_owned() } else { format!("coverage-{}.svg", nth + 1) };
+        let svg = grid.draw(&case.name, &case.time_spent().unwrap_or_default(), &case.tally.search, earlier);
+        pictures.push((file, "The combinations of phases and faults that the search has covered", svg));
     }
     let mut blocks = blocks(&summary, directory, results);
     for (file, about, _) in &pictures {
         // The picture of a comparison is its answer, and follows the title.
-        let position = if *file == "leaders.svg" { 1 } else { blocks.len() };
-        blocks.insert(position, ReportBlock::Picture(file, about));
+        let position = if file == "leaders.svg" { 1 } else { blocks.len() };
+        blocks.insert(position, ReportBlock::Picture(file.clone(), about));
     }
     let is_brief = summary.cases.len() > DETAILED_CASES_MAX;
     let shown = directory.display().to_string();
@@ -94,7 +96,7 @@ pub(crate) fn write(
     let page = document::page(&format!("{} {}{shard}", header.suite, header.label), &blocks);
     let texts = [document::markdown(&blocks), junit(&summary), page, super::encode::json(&summary) + "\n"];
     for (name, text) in
-        REPORTS.into_iter().zip(&texts).chain(pictures.iter().map(|(file, _, svg)| (*file, svg)))
+        REPORTS.into_iter().zip(&texts).chain(pictures.iter().map(|(file, _, svg)| (&**file, svg)))
     {
         crate::os::write(&directory.join(name), text)?;
     }
@@ -109,6 +111,11 @@ pub(crate) fn write(
 }
 
 impl SeriesSummary {
+    /// The cases that have searched for unknown bugs. A search for a planted one ends with its find, so its coverage means nothing.
+    fn searches(&self) -> impl Iterator<Item = &CaseResult> {
+        self.cases.iter().filter(|case| case.grid.is_some() && !case.case.expect.is_flaw())
+    }
+
     /// The answer of an entry that is a comparison.
     fn answer(&self, entry: usize) -> Option<String> {
         let rows = self.comparisons.get(&self.header.entries[entry].name)?;
@@ -170,6 +177,18 @@ impl SeriesSummary {
             (_, Some(_)) => format!("{} in {runs}", states.join(", ")),
             (failures, None) => format!("{} in {runs}", count(failures, "failure")),
         });
+        let searches = Vec::from_iter(self.searches());
+        if let [only] = searches[..] {
+            parts.extend(only.coverage());
+        } else if !searches.is_empty() {
+            let counts = searches.iter().filter_map(|case| case.combinations);
+            let (covered, all) = counts.fold((0, 0), |sum, (covered, all)| (sum.0 + covered, sum.1 + all));
+            parts.push(format!("{covered} of {all} combinations covered in {} searches", searches.len()));
+        }
+        let broken = self.cases.iter().map(|case| case.tally.search.broken_actions().len()).sum::<usize>();
+        if broken > 0 {
+            parts.push(format!("{} always failed", count(broken, "action")));
+        }
         if self.header.night().is_some() && !self.tracker.has_history {
             parts.push("no history of earlier nights".to_owned());
         }
@@ -244,6 +263,20 @@ fn blocks(summary: &SeriesSummary, directory: &Path, results: &Path) -> Vec<Repo
     section(
         "Runs that could not be judged",
         summary.cases.iter().flat_map(|case| case.tally.doubts()).map(item).collect(),
+    );
+    let broken = summary
+        .cases
+        .iter()
+        .map(|case| (case, case.tally.search.broken_actions()))
+        .filter(|(_, lines)| !lines.is_empty());
+    let advice = "either the system or this action in its description is broken".to_owned();
+    section(
+        "Actions that always fail",
+        broken
+            .map(|(case, lines)| {
+                ReportBlock::Item(case.name.clone(), [lines, vec![advice.clone()]].concat(), None)
+            })
+            .collect(),
     );
     let unclear = summary.cases.iter().filter(|case| case.is_incomplete);
     section(
@@ -409,11 +442,7 @@ fn tested(summary: &SeriesSummary, is_brief: bool) -> Vec<ReportBlock> {
         let lines = details(&Tally { left_out: Some(left_out), ..sum });
         blocks.push(ReportBlock::Item("all cases together; the report has each one".to_owned(), lines, None));
     } else {
-        let lines = |case: &CaseResult| {
-            let mut lines = vec![format!("Options: {}", case.options)];
-            lines.extend(case.is_search().then(|| case.growth.to_text()));
-            [lines, details(&case.tally)].concat()
-        };
+        let lines = |case: &CaseResult| [vec![format!("Options: {}", case.options)], case.details()].concat();
         blocks.extend(cases.map(|case| ReportBlock::Item(case.name.clone(), lines(case), None)));
     }
     blocks

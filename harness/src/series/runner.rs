@@ -2,7 +2,8 @@
 //!
 //! Entries and their cases take turns, so that a change in the load of the machine affects them equally. The next unit starts as
 //! soon as there is room for it: one of `--jobs`, or else the processors that its calibration asks for. The end of the budget cuts
-//! the runs in progress short. After a failure, no unit starts until it has been shrunk. Nothing here changes a plan.
+//! the runs in progress short. After a failure, no unit starts until it has been shrunk. A search also
+//! has a [`Queue`], which chooses the scripts of each of its units.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -23,6 +24,7 @@ use crate::os::pool::cores;
 use crate::plan::Plan;
 use crate::report::ProgressView;
 use crate::run::child::is_interrupted;
+use crate::search::{Attempt, Queue};
 
 /// A case ends after this many successive units without a verdict.
 const ERRORS_MAX: u32 = 3;
@@ -41,6 +43,8 @@ pub(super) struct SeriesRunner<'a> {
 struct RunnerState {
     tallies: Vec<Tally>,
     cases: Vec<CaseProgress>,
+    /// For each case that is a search.
+    queues: Vec<Option<Queue>>,
     /// Whether the triage has seen all failures so far.
     is_triaged: bool,
     /// The units in progress, each with the room that it occupies.
@@ -64,6 +68,7 @@ struct CaseProgress {
 impl<'a> SeriesRunner<'a> {
     pub(super) fn new(
         worker: &'a Worker<'a>,
+        queues: Vec<Option<Queue>>,
         done: Vec<Record>,
         budget: Option<Duration>,
         began: Instant,
@@ -72,6 +77,7 @@ impl<'a> SeriesRunner<'a> {
         let state = RunnerState {
             tallies: vec![Tally::default(); cases.len()],
             cases: vec![CaseProgress::default(); cases.len()],
+            queues,
             ..RunnerState::default()
         };
         let used_s = done.iter().map(|record| record.ended_s).fold(0.0, f64::max);
@@ -84,7 +90,7 @@ impl<'a> SeriesRunner<'a> {
             runner.advance(&mut state, case);
         }
         for record in done {
-            runner.add(&mut state, record);
+            runner.add(&mut state, &[], record);
         }
         for entry in 0..journal.header.entries.len() {
             runner.decide(&mut state, entry);
@@ -114,11 +120,11 @@ impl<'a> SeriesRunner<'a> {
         let progress = ProgressView::new(&self.worker.journal.header.suite, parts);
 
         let has_ended = Condvar::new();
-        let perform = |unit: Unit, plan| {
+        let perform = |unit: Unit, plan, planned: Vec<Attempt>| {
             let perform = AssertUnwindSafe(|| {
                 let record = self.worker.perform(&unit, plan, &|| self.is_over(unit.case));
                 let has_failed = !record.tally.failures.is_empty();
-                self.finish(&unit, record)?;
+                self.finish(&unit, &planned, record)?;
                 if has_failed {
                     triage.attribute()?;
                     self.state().is_triaged = false;
@@ -150,10 +156,14 @@ impl<'a> SeriesRunner<'a> {
                     continue;
                 }
                 if let Some(unit) = self.select(&state) {
-                    let plan = self.worker.plan(&unit);
+                    let plan = self.worker.plan(&unit, state.queues[unit.case].as_ref());
                     if let Some(room) = self.room_for(&state, &unit, plan.as_deref().ok()) {
                         self.start(&mut state, &unit, room);
-                        scope.spawn(|| perform(unit, plan));
+                        let planned = plan.as_ref().map(|plan| plan.search.clone()).unwrap_or_default();
+                        if let Some(queue) = &mut state.queues[unit.case] {
+                            queue.start(&planned);
+                        }
+                        scope.spawn(|| perform(unit, plan, planned));
                         continue;
                     }
                 } else if state.running.is_empty() {
@@ -173,8 +183,8 @@ impl<'a> SeriesRunner<'a> {
         }
     }
 
-    /// Writes a unit into the journal, and counts it.
-    pub(super) fn finish(&self, unit: &Unit, mut record: Record) -> Result<()> {
+    /// Writes a unit into the journal, and counts it. `planned` has the scripts that it has taken from its queue.
+    pub(super) fn finish(&self, unit: &Unit, planned: &[Attempt], mut record: Record) -> Result<()> {
         let case = &self.cases[unit.case].case;
         let has_changed = self.cases[unit.case].has_changed();
         let mut state = self.state();
@@ -198,7 +208,7 @@ impl<'a> SeriesRunner<'a> {
             progress.started.remove(&number);
             progress.next = progress.next.min(number);
         }
-        self.add(&mut state, record);
+        self.add(&mut state, planned, record);
         Ok(())
     }
 
@@ -314,7 +324,15 @@ impl<'a> SeriesRunner<'a> {
         }
     }
 
-    fn add(&self, state: &mut RunnerState, Record { case, unit, tally, ended_s, .. }: Record) {
+    fn add(
+        &self,
+        state: &mut RunnerState,
+        planned: &[Attempt],
+        Record { case, unit, tally, ended_s, .. }: Record,
+    ) {
+        if let Some(queue) = &mut state.queues[case] {
+            queue.finish(planned, &tally.search);
+        }
         let progress = &mut state.cases[case];
         if unit.is_some() {
             progress.began_s.get_or_insert(ended_s - tally.seconds);

@@ -83,7 +83,7 @@ pub(crate) struct SuiteEntry {
 pub(crate) enum SearchKind {
     /// Each seed has the plan of a single run
     Random,
-    /// Each seed also draws the nodes, settings and clients; scenarios take turns to choose them
+    /// A queue chooses the scripts of each run, and each seed also draws the nodes, settings and clients
     Guided,
 }
 
@@ -291,6 +291,11 @@ impl SuiteEntry {
         )?;
         let is_guided =
             self.search.map_or(draws_scenarios && !self.is_measured(), |search| search == SearchKind::Guided);
+        if is_guided && spec.faults.is_some() {
+            return Err(
+                Error::usage("a guided search chooses its faults itself").help("remove `faults` or `search`")
+            );
+        }
         let bug = spec.cluster.bug.as_deref().and_then(raft_kv::bugs::find);
         let expect = if is_control {
             Expect::default()

@@ -18,6 +18,7 @@ use super::tracker::{Entry, State, Tracker};
 use crate::error::{Error, Result};
 use crate::reproduce::failure::FaultNames;
 use crate::reproduce::record::SimilarRun;
+use crate::search::{Coverage, Grid};
 use crate::series::Judging;
 
 /// The result of a series. It determines the exit status, which is 0 for the first two.
@@ -80,6 +81,12 @@ pub(super) struct CaseResult {
     /// What its runs say about the rules of its entry.
     pub rules: Vec<RuleResult>,
     pub growth: Growth,
+    /// For a search: its possible combinations, and what earlier nights have covered.
+    #[serde(skip)]
+    pub grid: Option<(Grid, Coverage)>,
+    /// For a search: the number of covered combinations, and that of all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub combinations: Option<(u64, u64)>,
     /// The positions of its failures among those of the series.
     #[serde(skip)]
     pub entries: Vec<usize>,
@@ -123,6 +130,7 @@ struct Journals {
     unfinished: BTreeMap<usize, String>,
     tallies: BTreeMap<usize, Tally>,
     growths: BTreeMap<usize, Growth>,
+    grids: BTreeMap<usize, Grid>,
 }
 
 impl Journals {
@@ -157,6 +165,13 @@ impl Journals {
                     self.growths.entry(record.case).or_default().add(&record);
                     self.tallies.entry(record.case).or_default().add(record.tally);
                 }
+                JournalLine::Grid(case, grid) => {
+                    // If machines differ, the series is measured against the one that can do most.
+                    let size = |grid: &Grid| grid.count(&Coverage::default()).1;
+                    if self.grids.get(&case).is_none_or(|known| size(known) < size(&grid)) {
+                        self.grids.insert(case, grid);
+                    }
+                }
                 JournalLine::Failures(observation) => self.tracker.add(observation),
                 JournalLine::Header(_) | JournalLine::End(_) => (),
             }
@@ -178,7 +193,8 @@ impl SeriesSummary {
         for directory in directories {
             journals.add(directory)?;
         }
-        let Journals { headers, mut problems, tracker, unfinished, mut tallies, mut growths } = journals;
+        let Journals { headers, mut problems, tracker, unfinished, mut tallies, mut growths, mut grids } =
+            journals;
         let Some(mut header) = headers.first().cloned() else {
             return Err(Error::usage(problems.join("\n")).help("name the directories of the shards"));
         };
@@ -219,6 +235,11 @@ impl SeriesSummary {
         summary.add_cases(cases, &tallies, unfinished);
         for (position, case) in summary.cases.iter_mut().enumerate() {
             case.growth = growths.remove(&position).unwrap_or_default();
+            if let Some(grid) = grids.remove(&position) {
+                case.combinations = Some(grid.count(&case.tally.search));
+                case.grid = Some((grid, summary.history.coverage_before(&summary.night.night, &case.name)));
+                summary.night.coverage.insert(case.name.clone(), case.tally.search.clone());
+            }
         }
         summary.add_history();
         summary.add_failures();
@@ -274,6 +295,8 @@ impl SeriesSummary {
                 pairs,
                 rules,
                 growth: Growth::default(),
+                grid: None,
+                combinations: None,
                 entries: Vec::new(),
                 tally: tally.clone(),
             });
@@ -369,7 +392,8 @@ impl SeriesSummary {
                 entry if entry.verdict() == Verdict::Invalid => CaseOutcome::Violated,
                 _ => CaseOutcome::Unknown,
             });
-            for outcome in of_entries.chain(case.tally.doubts().map(|_| CaseOutcome::Unknown)) {
+            let doubts = case.tally.doubts().count() + case.tally.search.broken_actions().len();
+            for outcome in of_entries.chain((doubts > 0).then_some(CaseOutcome::Unknown)) {
                 if outcome.verdict() > case.outcome.verdict() {
                     case.outcome = outcome;
                 }

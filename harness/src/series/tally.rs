@@ -10,6 +10,7 @@ use super::covered::{Covered, Dimension};
 use super::suite::SuiteCase;
 use crate::results::findings::SavedFindings;
 use crate::results::signature::{Problem, Signature, problems};
+use crate::search::Coverage;
 use crate::spec::left_out::LeftOut;
 
 /// Maximum number of seeds that are listed for each signature.
@@ -31,8 +32,13 @@ pub(super) struct Tally {
     /// The elapsed time and the processor time, in seconds.
     pub seconds: f64,
     pub cpu_s: f64,
+    /// The part of `cpu_s` that the nodes have used.
+    pub nodes_cpu_s: f64,
     pub leader_changes: u64,
     pub covered: Covered,
+    /// What the scripts of a search have covered.
+    #[serde(default, skip_serializing_if = "Coverage::is_empty")]
+    pub search: Coverage,
     /// What each checker has judged, by its name.
     pub checkers: BTreeMap<String, CheckerTally>,
     /// What all of the runs have left out. `None` if there is no run.
@@ -179,6 +185,8 @@ impl Tally {
         self.client_hits = self.client_hits.into_iter().chain(other.client_hits).reduce(u64::saturating_add);
         self.seconds += other.seconds;
         self.cpu_s += other.cpu_s;
+        self.nodes_cpu_s += other.nodes_cpu_s;
+        self.search.add(&other.search);
         self.leader_changes += other.leader_changes;
         for (kind, items) in other.covered.0 {
             for (name, times) in &items {

@@ -16,9 +16,39 @@ impl CaseResult {
         if self.case.variation.is_empty() { &self.name } else { &self.case.variation }
     }
 
-    /// Whether it has searched for unknown bugs.
-    pub(super) fn is_search(&self) -> bool {
-        self.case.is_guided && !self.case.expect.is_flaw() && self.tally.runs > 0
+    /// For a search: how much it has covered, and what is missing most.
+    pub(super) fn coverage(&self) -> Option<String> {
+        let (grid, earlier) = self.grid.as_ref()?;
+        let mut text = grid.headline(&self.tally.search);
+        if !earlier.is_empty() {
+            let mut all = earlier.clone();
+            all.add(&self.tally.search);
+            text += &format!(" ({} with earlier nights)", grid.count(&all).0);
+        }
+        Some(text)
+    }
+
+    /// Says where the processor time of a search went.
+    pub(super) fn time_spent(&self) -> Option<String> {
+        let (grid, _) = self.grid.as_ref()?;
+        let Tally { cpu_s, nodes_cpu_s, search, .. } = &self.tally;
+        let percent = |part_s: f64| (100.0 * part_s / cpu_s.max(0.001)).min(100.0);
+        let scripts = percent(grid.cpu_ms(search).sum::<u64>() as f64 / 1000.0);
+        Some(format!(
+            "{cpu_s:.0} processor seconds, {:.0} % of them in the nodes; about {scripts:.0} % in the scripts, and the rest in boots, endings and final reads",
+            percent(*nodes_cpu_s)
+        ))
+    }
+
+    /// What its runs have tested, and what not.
+    pub(super) fn details(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        lines.extend(self.coverage().map(|text| format!("Search: {text}")));
+        for (label, text) in self.grid.iter().flat_map(|(grid, _)| grid.gaps(&self.tally.search)) {
+            lines.extend((!text.is_empty()).then(|| format!("{label}: {text}")));
+        }
+        lines.extend(self.time_spent().map(|text| format!("Time: {text}")));
+        [lines, details(&self.tally)].concat()
     }
 
     /// The finds that the system is known to have, each with the seconds until it was shown.
@@ -140,8 +170,6 @@ pub(super) fn details(tally: &Tally) -> Vec<String> {
         items(Dimension::Speeds).map(|(speed, runs)| format!("{speed} in {}", count(*runs as usize, "run")));
     add("Speed", &Vec::from_iter(speeds).join(", "));
 
-    add("Runs by scenario", &counts(Dimension::Scenarios));
-    add("Scenarios not reached", &tally.covered.never(Dimension::Scenarios).join(", "));
     let sizes =
         items(Dimension::Sizes).map(|(nodes, runs)| format!("{nodes} in {}", count(*runs as usize, "run")));
     add("Nodes", &Vec::from_iter(sizes).join(", "));

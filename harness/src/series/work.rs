@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use checkers::history::{Event, FaultPhase, Outcome, Phase};
+use checkers::history::Phase;
 use checkers::{Evidence, Expectations, Summary, TraceCoverage, UnknownReason, Verdict};
 use journal::SeriesJournal;
 use parking_lot::Mutex;
@@ -18,8 +18,8 @@ use super::tally::{Sample, Tally};
 use super::tracker::{Observation, Occurrence, Source};
 use super::{Prepared, examples};
 use crate::error::Result;
+use crate::plan::Plan;
 use crate::plan::consent::Admitted;
-use crate::plan::{Plan, Planner};
 use crate::report::files::judge_run;
 use crate::report::print_progress;
 use crate::reproduce::failure::{Failure, injected};
@@ -28,6 +28,7 @@ use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
 use crate::results::signature::{Problem, Signature, problems};
 use crate::run::child;
+use crate::search::{Coverage, Queue};
 use crate::series::SeriesOptions;
 use crate::series::suite::SuiteEntry;
 
@@ -78,10 +79,10 @@ impl<'a> Worker<'a> {
     }
 
     /// Draws the plan of a unit.
-    pub(super) fn plan(&self, unit: &Unit) -> Result<Admitted<Plan>> {
+    pub(super) fn plan(&self, unit: &Unit, queue: Option<&Queue>) -> Result<Admitted<Plan>> {
         let prepared = &self.cases[unit.case];
         let all = &self.cases[self.cases_of(prepared.case.entry)];
-        prepared.planner()?.base.admit(prepared.plan(self.entry(unit.case), all, unit.seed)?)
+        prepared.planner()?.base.admit(prepared.plan(self.entry(unit.case), all, unit.seed, queue)?)
     }
 
     pub(super) fn runner(&self) -> child::Runner {
@@ -163,10 +164,12 @@ impl<'a> Worker<'a> {
         // A known or allowed violation must not hide what the rest of the run would show.
         runner.keep_going = self.entry(unit.case).is_measured() || !prepared.case.expect.allows_all();
         let began = Instant::now();
+        let planned = plan.as_ref().map(|plan| plan.search.clone()).unwrap_or_default();
         let mut record = self.record(unit, plan.and_then(|plan| runner.run_until(&plan, is_over)));
         record.tally.seconds = began.elapsed().as_secs_f64();
-        for name in prepared.planner.iter().flat_map(Planner::scenarios) {
-            record.tally.covered.add(Dimension::Scenarios, name, 0);
+        // A run that fails before its first script would fail again, so the search must go on to other scripts.
+        if record.tally.search.is_empty() && record.tally.cut_short == 0 {
+            record.tally.search = Coverage::of_prevented(&planned);
         }
         record
     }
@@ -223,6 +226,8 @@ impl<'a> Worker<'a> {
                 Tally { cut_short: 1, covered: tally.covered, left_out: tally.left_out, ..Tally::default() };
         }
         tally.cpu_s = cpu_s;
+        tally.nodes_cpu_s = run.read_traffic("nodes_cpu_s").unwrap_or(0.0);
+        tally.search = Coverage::of_run(&plan.search, &plan.schedule, &plan.workload, evidence, cpu_s);
         let is_kept = has_failure
             || !tally.failures.is_empty()
             || self.options.keeps_runs
@@ -343,7 +348,7 @@ impl<'a> Worker<'a> {
         let mut tally = Tally {
             hits: is_hit.into(),
             leader_changes: summary.leader_changes,
-            covered: covered(plan, evidence, &summary, &values),
+            covered: covered(plan, &summary, &values),
             client_hits: (plan.described.is_some() && plan.settings.bug.is_some() && expect.is_flaw())
                 .then(|| (is_hit && is_seen_by_clients(evidence)).into()),
             left_out: Some(plan.left_out.clone()),
@@ -375,8 +380,8 @@ fn warn(result: Result<()>) {
     }
 }
 
-/// What one run has covered. Its faults and scenarios count only if the evidence shows them.
-fn covered(plan: &Plan, evidence: &Evidence, summary: &Summary, values: &BTreeMap<String, f64>) -> Covered {
+/// What one run has covered. Its faults count only if the evidence shows them.
+fn covered(plan: &Plan, summary: &Summary, values: &BTreeMap<String, f64>) -> Covered {
     let mut covered = Covered::default();
     for injection in plan.schedule.injections() {
         covered.add(Dimension::Faults, injection.fault.name, 0);
@@ -396,33 +401,6 @@ fn covered(plan: &Plan, evidence: &Evidence, summary: &Summary, values: &BTreeMa
     } else {
         covered.add(Dimension::Speeds, &plan.speed().to_string(), 1);
     }
-    // The scripts of random faults are named after these.
-    if plan.deadline_ms.is_none() {
-        let mut begun = BTreeSet::new();
-        for (_, event) in evidence.history.incidents() {
-            if let Event::Fault { injection: Some(number), phase: FaultPhase::Inject, receipt, .. } = event
-                && receipt.outcome == Outcome::Installed
-            {
-                let Some(script) =
-                    plan.schedule.script_of(*number).map(|position| &plan.schedule.0[position])
-                else {
-                    continue;
-                };
-                begun.insert(&script.name);
-                let crash = plan
-                    .schedule
-                    .injections()
-                    .nth(*number)
-                    .filter(|injection| injection.fault.name == "disk-crash");
-                if let Some(crash) = crash {
-                    covered.add(Dimension::CrashPoints, &format!("{} {}", script.name, crash.params), 1);
-                }
-            }
-        }
-        for name in begun {
-            covered.add(Dimension::Scenarios, name, 1);
-        }
-    }
     covered
 }
 
@@ -432,8 +410,8 @@ fn counters(&FinishedRun { plan, evidence, run, .. }: &FinishedRun<'_>) -> BTree
     let phase = |phase| evidence.history.phase_start(phase).unwrap_or_else(|| evidence.history.last_time());
     let driven_ns = phase(Phase::Recovery).saturating_sub(phase(Phase::Drive)).max(1);
     let packets = run
-        .read_traffic()
-        .map(|packets| (PACKETS.to_owned(), packets as f64 * 1e9 / driven_ns as f64 / speed));
+        .read_traffic("packets")
+        .map(|packets| (PACKETS.to_owned(), packets * 1e9 / driven_ns as f64 / speed));
     checkers::counters(evidence)
         .into_iter()
         .map(|(name, value)| {

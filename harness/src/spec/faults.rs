@@ -36,7 +36,8 @@ pub(crate) fn check_machine(fault: &Fault) -> Result<()> {
 /// Like [`check_machine`], for drawing a plan. It probes the machine only for capabilities that a run can do without.
 pub(crate) fn this_machine(fault: &Fault, _: &Params) -> Result<()> {
     // No run starts without processes and links, and the other faults depend only on the system.
-    let is_optional = matches!(fault.needs, Needs::Packets | Needs::Clocks | Needs::Disks | Needs::Steps);
+    let is_optional =
+        matches!(fault.needs, Needs::Packets | Needs::Clocks | Needs::Disks | Needs::Steps | Needs::Threads);
     if is_optional { check_machine(fault) } else { Ok(()) }
 }
 
@@ -60,7 +61,8 @@ pub(crate) fn check_support(fault: &Fault, system: &System) -> Result<()> {
         }
         Needs::Membership => (Action::Transfer, "does not support leadership transfers"),
         Needs::Compaction => (Action::Compact, "has no compaction that the harness can request"),
-        Needs::Backups => (Action::Backup, "has no backup procedure that the harness knows"),
+        Needs::Defragmentation => (Action::Defragment, "has no defragmentation that the harness can request"),
+        Needs::Backups | Needs::Copies => (Action::Backup, "has no backup procedure that the harness knows"),
         _ => return Ok(()),
     };
     if system.file.has(action) {

@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use checkers::plain::one_line;
 use serde::{Deserialize, Serialize};
 
+use crate::error::Error;
+
 /// The maximum number of scenarios that one line names.
 const SCENARIOS_SHOWN: usize = 8;
 
@@ -23,7 +25,7 @@ pub enum Omitted {
     Operation,
     /// A fault that is not injected.
     Fault,
-    /// A scenario that is not part of the schedule.
+    /// A scenario or a phase that is not part of the schedule.
     Scenario,
     /// An option that a scenario or the search would have chosen.
     Preference,
@@ -46,14 +48,20 @@ impl LeftOut {
         self.0.insert(Omission { kind, name: name.to_owned(), reason: reason.into() });
     }
 
+    /// Records that something was left out because of this error, with its advice.
+    pub(crate) fn refuse(&mut self, kind: Omitted, name: &str, error: &Error) {
+        let help = error.help.iter().map(|help| format!("; {help}"));
+        self.add(kind, name, error.message.clone() + &String::from_iter(help));
+    }
+
     /// Adds everything that `other` contains.
     pub fn extend(&mut self, other: &Self) {
         self.0.extend(other.0.iter().cloned());
     }
 
-    /// Removes all things of this kind, and returns their names.
-    pub(crate) fn take(&mut self, kind: Omitted) -> Vec<String> {
-        self.0.extract_if(.., |item| item.kind == kind).map(|item| item.name).collect()
+    /// The names of the things of this kind, each with its reason.
+    pub(crate) fn of_kind(&self, kind: Omitted) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().filter(move |item| item.kind == kind).map(|item| (&*item.name, &*item.reason))
     }
 
     /// Replaces the features that an earlier run of the same plan has missed.

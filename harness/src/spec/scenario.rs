@@ -25,6 +25,19 @@ pub static SCENARIOS: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
     read("scenarios.toml", include_str!("scenarios.toml")).expect("a test parses the built-in scenarios")
 });
 
+/// The scenarios that reproduce one known bug, or test one rule. Each file lies beside what uses it.
+pub static REPRODUCTIONS: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
+    let files = [
+        ("bugs/scenarios.toml", raft_kv::bugs::SCENARIOS),
+        ("scenarios/finds.toml", include_str!("../series/suites/scenarios/finds.toml")),
+        ("scenarios/rules.toml", include_str!("../series/suites/scenarios/rules.toml")),
+    ];
+    files
+        .into_iter()
+        .flat_map(|(file, text)| read(file, text).expect("a test parses these scenarios"))
+        .collect()
+});
+
 const NOTATION: &str = "docs/scenarios.md describes the notation. An example:
 [returning-leader]
 steps = '''
@@ -53,11 +66,6 @@ pub struct Scenario {
     /// The sizes of clusters for which it is drawn; by default, 3 nodes or more. The first is the default of `--nodes`.
     #[serde(default)]
     pub nodes: Vec<u16>,
-    /// How often it is drawn, relative to others; by default 1. With 0, it runs only by name.
-    pub weight: Option<f64>,
-    /// Whether it costs as much as many others. A search then runs it last and alone, and a single run does not draw it.
-    #[serde(default)]
-    pub costly: bool,
     /// How many times in a row it runs; by default once.
     pub repeat: Option<usize>,
     /// The targets from which the definition of each role is drawn.
@@ -73,7 +81,7 @@ pub struct Scenario {
 }
 
 /// `leader`, or a choice such as `{leader|follower}`.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(try_from = "String")]
 pub(crate) struct RoleChoice(pub Vec<Target>);
 
@@ -85,7 +93,7 @@ impl TryFrom<String> for RoleChoice {
     }
 }
 
-fn options<'de, D: serde::Deserializer<'de>>(text: D) -> Result<RunSpec, D::Error> {
+pub(crate) fn options<'de, D: serde::Deserializer<'de>>(text: D) -> Result<RunSpec, D::Error> {
     let refuse = serde::de::Error::custom;
     let spec = RunSpec::from_settings(&String::deserialize(text)?).map_err(|error| refuse(error.message))?;
     // A scenario may come from anyone, so it must not choose programs.
@@ -99,7 +107,7 @@ fn options<'de, D: serde::Deserializer<'de>>(text: D) -> Result<RunSpec, D::Erro
     Ok(spec)
 }
 
-/// Returns the scenarios that a value of `--scenario` names: built-in ones, `all` with a weight, or those in files.
+/// Returns the scenarios that a value of `--scenario` names: built-in ones, or those in files.
 ///
 /// # Errors
 ///
@@ -107,14 +115,12 @@ fn options<'de, D: serde::Deserializer<'de>>(text: D) -> Result<RunSpec, D::Erro
 pub fn select(list: &str) -> Result<Vec<Arc<Scenario>>> {
     let mut selected = Vec::new();
     for name in list.split(',').map(str::trim) {
-        if name == "all" {
-            selected.extend(SCENARIOS.iter().filter(|scenario| scenario.weight != Some(0.0)).cloned());
-        } else if name.contains(['.', '/']) {
+        if name.contains(['.', '/']) {
             selected.extend(read(name, &systems::file::read(Path::new(name))?)?);
         } else {
-            selected.push(Arc::clone(names::find("scenario", name, SCENARIOS.iter(), |scenario| {
-                &scenario.name
-            })?));
+            // The reproductions are parsed only if they are needed.
+            let known = SCENARIOS.iter().chain(std::iter::once(()).flat_map(|()| REPRODUCTIONS.iter()));
+            selected.push(Arc::clone(names::find("scenario", name, known, |scenario| &scenario.name)?));
         }
     }
     Ok(selected)
@@ -135,9 +141,6 @@ pub(crate) fn read(file: &str, text: &str) -> Result<Vec<Arc<Scenario>>> {
     for (name, table) in tables {
         let mut scenario = Scenario { name, digest: digest.clone(), ..table };
         scenario.parse_steps(&source)?;
-        if scenario.conducts() {
-            scenario.prefers.mode = Some(Mode::Stepped);
-        }
         scenarios.insert(scenario.steps.span().start, Arc::new(scenario));
     }
     if scenarios.is_empty() {
@@ -164,6 +167,35 @@ impl SourceFile<'_> {
 }
 
 impl Scenario {
+    /// Makes a scenario from its parts.
+    pub(crate) fn generate(
+        name: &str,
+        roles: BTreeMap<String, RoleChoice>,
+        nodes: Vec<u16>,
+        prefers: RunSpec,
+        steps: &str,
+    ) -> Result<Self> {
+        let mut scenario = Self {
+            name: name.to_owned(),
+            digest: String::new(),
+            about: String::new(),
+            prefers,
+            nodes,
+            repeat: None,
+            roles,
+            steps: Spanned::new(0..steps.len(), steps.to_owned()),
+            lines: Vec::new(),
+            expectations: Vec::new(),
+        };
+        scenario.parse_steps(&SourceFile { file: name, text: steps })?;
+        Ok(scenario)
+    }
+
+    /// Whether it asserts something. Counters add up over a run, so such a scenario must run alone.
+    pub(crate) fn has_assertions(&self) -> bool {
+        self.expectations.iter().any(|expected| expected.bound.is_asserted)
+    }
+
     /// Whether it begins with `kill:before=boot`, so that a run can have it only once.
     pub(crate) fn has_late_founder(&self) -> bool {
         let is_late = |line: &Line| matches!(line, Line::Inject(fault, _) if fault.params.optional_word(BEFORE.name).is_some());
@@ -175,23 +207,15 @@ impl Scenario {
         self.repeat.unwrap_or(1) as u64
     }
 
-    /// Whether it needs a stepped run.
-    pub(crate) fn conducts(&self) -> bool {
-        self.lines.iter().any(
-            |lines| matches!(&lines[0], Line::Inject(injection, _) if injection.fault.needs == Needs::Steps),
-        )
-    }
-
     fn parse_steps(&mut self, source: &SourceFile<'_>) -> Result<()> {
         let mut end = self.steps.span().start;
-        if !(0.0..=1000.0).contains(&self.weight.unwrap_or(1.0)) || !(1..=100).contains(&self.repetitions()) {
-            return Err(
-                source.error(end, &"the weight of this scenario must be 0 to 1000, and its repeat 1 to 100")
-            );
+        if !(1..=100).contains(&self.repetitions()) {
+            return Err(source.error(end, &"the repeat of this scenario must be 1 to 100"));
         }
         let roles = self.roles.iter().map(|(name, choice)| (name.clone(), choice.0[0].clone()));
         let script = Script { roles: roles.collect(), ..Script::default() };
         let mut faults = 0;
+        let mut labels = BTreeMap::new();
         for text in self.steps.get_ref().lines().map(str::trim) {
             // A line with escapes is not found, and gets the position of the previous one.
             let found = source.text[end..].find(text).map(|distance| end + distance);
@@ -201,7 +225,15 @@ impl Scenario {
             if text.is_empty() || text.starts_with('#') {
                 continue;
             }
-            let lines = alternatives(text).map_err(|error| source.error(start + error.offset, &error))?;
+            let (label, text) = without_labels(text, &labels).map_err(|(offset, label)| {
+                source.error(start + offset, &format!("no earlier fault has the label `{label}`"))
+            })?;
+            let lines = alternatives(&text).map_err(|error| source.error(start + error.offset, &error))?;
+            if let Some(label) = label
+                && (!lines[0].is_fault() || labels.insert(label, faults + 1).is_some())
+            {
+                return Err(source.error(start, &"only a fault can have a label, and each needs its own"));
+            }
             if let [Line::Expect(expectation)] = &lines[..] {
                 self.expectations.push(expectation.clone());
                 continue;
@@ -226,6 +258,41 @@ impl Scenario {
         if self.lines.is_empty() {
             return Err(source.error(self.steps.span().start, &"the scenario has no steps").help(NOTATION));
         }
+        let needs_steps = |line: &Line| matches!(line, Line::Inject(injection, _) if matches!(injection.fault.needs, Needs::Steps | Needs::Threads));
+        if self.lines.iter().any(|lines| needs_steps(&lines[0])) {
+            self.prefers.mode = Some(Mode::Stepped);
+        }
         Ok(())
     }
+}
+
+/// Returns the label of a line such as `cut = partition leader`, and the line in the notation of plans, in which a heal names faults by
+/// their `numbers`. Spaces fill the gaps, so that errors keep their columns. Fails with the offset of an unknown label.
+fn without_labels<'a>(
+    line: &'a str,
+    numbers: &BTreeMap<&str, usize>,
+) -> Result<(Option<&'a str>, String), (usize, &'a str)> {
+    let is_label = |word: &str| {
+        word.starts_with(|first: char| first.is_ascii_alphabetic())
+            && word.chars().all(|own| own.is_ascii_alphanumeric() || own == '-')
+    };
+    let label = line.split_once(" = ").map(|(label, _)| label).filter(|label| is_label(label));
+    let start = label.map_or(0, |label| label.len() + " = ".len());
+    let mut plain = " ".repeat(start);
+    let mut offset = start;
+    let mut is_in_heal = false;
+    for part in line[start..].split_inclusive([' ', '{', '|', '}']) {
+        let word = part.trim_end_matches([' ', '{', '|', '}']);
+        // In `{heal cut|wait 0}`, a heal ends with its alternative. In `heal {cut|kill}`, it does not.
+        if is_in_heal && is_label(word) && word != "heal" {
+            let number = numbers.get(word).ok_or((offset, word))?;
+            plain += &format!("{number:<width$}{}", &part[word.len()..], width = word.len());
+        } else {
+            plain += part;
+        }
+        is_in_heal =
+            (is_in_heal || word == "heal") && (line.starts_with("heal") || !part.ends_with(['|', '}']));
+        offset += part.len();
+    }
+    Ok((label, plain))
 }

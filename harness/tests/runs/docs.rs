@@ -65,14 +65,17 @@ fn reference() -> String {
         "[Scenarios](scenarios.md) wait for them and expect them, reports show them, and `harness compare` compares them.",
         head(&["counter", "what it counts"]).chain(counters),
     );
-    let scenarios = SCENARIOS.iter().map(|scenario| {
-        let drawn = if scenario.weight == Some(0.0) { "by name" } else { "in `all`" };
-        vec![code(&scenario.name), scenario.about.clone(), drawn.to_owned()]
-    });
+    let scenarios = SCENARIOS.iter().map(|scenario| vec![code(&scenario.name), scenario.about.clone()]);
     text += &table(
         "Scenarios",
         "`--scenario NAME` runs one.",
-        head(&["scenario", "what happens", "runs"]).chain(scenarios),
+        head(&["scenario", "what happens"]).chain(scenarios),
+    );
+    let phases = harness::search::phases().map(|(name, about)| vec![code(name), about.to_owned()]);
+    text += &table(
+        "Phases",
+        "A [search](search.md) combines them with faults. `--scenario PHASE+FAULT` runs one such script.",
+        head(&["phase", "what happens"]).chain(phases),
     );
     let workloads = WORKLOADS.iter().map(|workload| {
         let kinds = workload.operation_kinds.iter().map(|kind| kind.name());

@@ -5,7 +5,7 @@ use std::fs;
 use checkers::Verdict;
 use harness::os::pool::sweep;
 use harness::spec::RunSpec;
-use harness::spec::scenario::SCENARIOS;
+use harness::spec::scenario::{REPRODUCTIONS, SCENARIOS};
 use self_test::Simulator;
 
 use crate::common::{Scratch, harness, shown};
@@ -50,11 +50,24 @@ pub(crate) const WITH_TWO_VERSIONS: [&str; 2] = ["rolling-upgrade", "rolling-dow
 
 #[apply(case)]
 fn every_named_scenario_has_a_known_failure() {
-    let finds = include_str!("../../src/series/suites/finds.toml");
-    for scenario in SCENARIOS.iter().filter(|scenario| scenario.weight == Some(0.0)) {
+    let users = [
+        include_str!("../../src/search/space.toml"),
+        include_str!("../../src/series/suites/finds.toml"),
+        include_str!("../../src/series/suites/pre-vote.toml"),
+        include_str!("../../src/series/suites/conformance.toml"),
+        include_str!("../../../docs/finds.md"),
+        include_str!("../../../docs/finds/consul-stale-read.md"),
+        include_str!("../../../docs/finds/hashicorp-heartbeat-race.md"),
+        include_str!("../../../docs/finds/hashicorp-stuck-transfer.md"),
+    ];
+    for scenario in SCENARIOS.iter().chain(&*REPRODUCTIONS) {
         let name = &*scenario.name;
         let is_listed = FAILURES.iter().any(|row| row.0 == name) || WITH_TWO_VERSIONS.contains(&name);
-        assert!(is_listed || finds.contains(&format!("scenario = {name:?}")), "add {name} to FAILURES");
+        let exposes = raft_kv::bugs::BUGS.iter().any(|bug| bug.exposed_by.contains(name));
+        assert!(
+            is_listed || exposes || users.iter().any(|text| text.contains(name)),
+            "add {name} to FAILURES"
+        );
     }
 }
 
@@ -107,6 +120,9 @@ fn a_mistake_is_refused_with_its_file_line_and_column() {
         ("{kill leader|kill @x}", "1: there is no role `x`"),
         ("loss:percent=0..500 one", "6: percent"),
         ("heal 2", "1: no fault number 2"),
+        ("heal cut", "6: no earlier fault has the label `cut`"),
+        ("rest = wait 1", "1: only a fault can have a label"),
+        ("cut = kill leadr", "12: "),
         ("wait 3..1", "6: expected a number"),
         ("until sucessor", "7: there is no counter `sucessor`, did you mean `successors`?"),
         ("until outage_ms", "7: expected a counter of events"),

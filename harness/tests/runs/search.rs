@@ -1,6 +1,5 @@
 //! Tests scenarios, `--speed` and the search without a trace. The assertions read plans, histories and summaries.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
@@ -61,9 +60,9 @@ fn a_scenario_with_a_learner_is_refused_for_a_system_without_learners() {
 #[apply(case)]
 fn an_earlier_scenario_does_not_make_the_cluster_too_small_for_a_later_one() {
     let scratch = Scratch::new("scenarios-sizes");
-    let words = ["test", "--scenario=all-crash,leader-keeps-a-minority"];
+    let words = ["test", "--scenario=all-crash,minority-keeps-asking"];
     let text = shown(&harness(scratch.path(), &words).output().expect("the harness starts"));
-    assert!(text.contains("leader-keeps-a-minority needs 5 nodes"), "{text}");
+    assert!(text.contains("minority-keeps-asking needs 5 nodes"), "{text}");
 }
 
 #[apply(case)]
@@ -79,30 +78,6 @@ fn fast_clocks_never_loosen_a_limit_in_real_time() {
             shown(&output)
         );
     }
-}
-
-#[apply(case)]
-fn a_search_plans_everything_once_before_anything_twice() {
-    let search = self_test::Simulator::from_words("--system black-box --nodes 3").expect("it is bundled");
-    let mut planned = BTreeSet::new();
-    for seed in 1..=4 {
-        let scripts = search.draw(seed).expect("a plan").plan.schedule.0;
-        let mut names = BTreeSet::from_iter(scripts.into_iter().map(|script| script.name));
-        assert!(names.remove("each-node-leads") && names.remove("final-crash"), "{names:?}");
-        assert!(!names.is_empty() && planned.is_disjoint(&names), "{names:?} after {planned:?}");
-        planned.extend(names);
-    }
-}
-
-#[apply(case)]
-#[ignore = "second tier"]
-fn a_search_names_the_scenarios_that_it_has_run_and_the_rest() {
-    require(Needs::Steps);
-    let scratch = Scratch::new("search-breadth");
-    let summary =
-        run(scratch.path(), "test --system black-box --mode stepped --nodes 3 --rate 5 --runs 1", 0);
-    let runs = &summary["cases"][0]["covered"]["scenarios"];
-    assert!(runs["final-crash"] == 1 && runs["follower-loses-leader"] == 0, "{runs}");
 }
 
 #[apply(case)]

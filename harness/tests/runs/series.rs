@@ -518,7 +518,7 @@ fn an_entry_without_faults_gets_the_guided_search_which_finds_a_planted_bug() {
     let summary = object(&place.ends("nightly --budget 3m --json", 0, ""));
     assert!(
         summary["cases"][0]["hits"].as_u64() > Some(0)
-            && summary["cases"][0]["covered"]["scenarios"].is_object(),
+            && summary["cases"][0]["search"]["combinations"].is_object(),
         "{summary}"
     );
 }

@@ -177,6 +177,7 @@ impl<'a, I: Injector> Injections<'a, I> {
             all: self.injector.nodes(),
             leader: self.injector.leader(),
             affected,
+            down: self.down(),
             hurt: &self.hurt,
             roles: &self.roles,
             assigned: &mut self.assigned,
@@ -234,8 +235,15 @@ impl<'a, I: Injector> Injections<'a, I> {
         self.continue_injection(open, state)
     }
 
-    /// Returns why a change of the members must wait for other such faults.
+    /// Returns why a change of the members or the pause of a thread must wait for other such faults.
     fn conflict(&mut self, fault: &Fault, nodes: &[NodeId]) -> Option<String> {
+        if fault.needs == Needs::Threads {
+            let mut others = self.open.values().filter(|(_, stage)| !matches!(stage, Stage::Refused(_)));
+            let is_taken = others.any(|(other, _)| {
+                other.injection.fault == fault && other.nodes.iter().any(|node| nodes.contains(node))
+            });
+            return is_taken.then(|| "a node can have only one paused thread".to_owned());
+        }
         if fault.needs != Needs::Membership {
             return None;
         }

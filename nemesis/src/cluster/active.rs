@@ -27,6 +27,8 @@ pub struct ActiveFault {
     pub killed: BTreeMap<NodeId, Identity>,
     /// Nodes that are paused.
     pub paused: BTreeMap<NodeId, Paused>,
+    /// Nodes that have a breakpoint, or a thread that is paused at one.
+    pub(crate) paused_threads: BTreeSet<NodeId>,
     /// Named processes that were killed or paused without the rest of their node.
     pub(crate) processes: BTreeSet<(NodeId, String)>,
     /// Nodes that are restarted repeatedly.
@@ -150,6 +152,7 @@ impl ActiveFault {
     pub fn is_empty(&self) -> bool {
         self.killed.is_empty()
             && self.paused.is_empty()
+            && self.paused_threads.is_empty()
             && self.processes.is_empty()
             && self.storms.is_empty()
             && self.slowed.is_empty()
@@ -196,7 +199,7 @@ impl ActiveFault {
         effect.faulty_disk.extend(self.flips.iter().map(|flip| flip.node));
         effect.impaired.extend(self.tcp.keys().chain(self.processes.iter().map(|(node, _)| node)));
         effect.skewed.extend(&self.conducted);
-        effect.impaired.extend(&self.conducted);
+        effect.impaired.extend(self.conducted.iter().chain(&self.paused_threads));
         for link in self.cut.keys() {
             match (link.from, link.to) {
                 (Endpoint::Node(from), Endpoint::Node(to)) => drop(effect.cut.insert((from, to))),

@@ -12,6 +12,12 @@ pub trait Maintenance {
     /// Asks the node to take a snapshot, or to discard old revisions.
     fn compact(&mut self, asked: NodeId) -> Answer<Compacted>;
 
+    /// Asks the node to rewrite its files without their free space.
+    fn defragment(&mut self, asked: NodeId) -> Answer<()>;
+
+    /// Takes a backup through this node, and deletes it.
+    fn copy(&mut self, asked: NodeId) -> Answer<()>;
+
     /// Does what the system requires before a running node changes its version.
     fn prepare_version(&mut self, _node: NodeId) -> Answer<()> {
         Answer::known(Ok(()))

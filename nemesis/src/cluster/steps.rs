@@ -5,6 +5,7 @@ use std::time::Duration;
 use evidence::history::NodeId;
 use evidence::timeline::NodeState;
 
+use crate::clock::stepped::{ThreadCommand, ThreadReport};
 use crate::net::Link;
 
 /// What a script lets a client send.
@@ -42,6 +43,9 @@ pub trait Steps {
 
     /// Lets a new client send a request to the node, and does not wait for the answer.
     fn request(&self, node: NodeId, request: Request);
+
+    /// Pauses a thread of the node or continues it, and returns the state of that thread.
+    fn command_thread(&self, node: NodeId, command: &ThreadCommand) -> ThreadReport;
 
     /// The role and the term that the node has last shown.
     fn state(&self, node: NodeId) -> NodeState;

@@ -81,6 +81,13 @@ impl Content {
         self.pages.iter().filter_map(filled).collect()
     }
 
+    /// The runs of pages that have been written. All other pages are zeros.
+    pub(super) fn written_ranges(&self) -> Vec<Range<u64>> {
+        let numbers = Vec::from_iter(self.pages.keys());
+        let runs = numbers.chunk_by(|one, next| **one + 1 == **next);
+        runs.map(|run| run[0] * PAGE..(run[run.len() - 1] + 1) * PAGE).collect()
+    }
+
     /// Returns `length` bytes from `offset`, or fewer if the file ends earlier.
     pub(super) fn read(&self, offset: u64, length: usize) -> Vec<u8> {
         let end = self.size.min(offset.saturating_add(length as u64));

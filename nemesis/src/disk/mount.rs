@@ -24,6 +24,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::unistd::{getegid, geteuid};
 
 use super::FaultyDisk;
+use super::content::Content;
 use super::delay::{DelayEnd, Delays};
 use super::journal::Counts;
 use super::power::{Losses, Mode, Unsynced};
@@ -212,6 +213,17 @@ fn formatted(capacity_bytes: u64) -> Tree {
     tree
 }
 
+impl Disk {
+    /// The ranges that `select` chooses in the current content of a file.
+    fn ranges(&self, path: &str, select: fn(&Content) -> Vec<Range<u64>>) -> Vec<Range<u64>> {
+        let Some(FileId(number)) = self.file(path) else { return Vec::new() };
+        match self.shared.lock().tree.inodes.get(&number).map(|inode| &inode.kind) {
+            Some(InodeContent::File { volatile, .. }) => select(volatile),
+            _ => Vec::new(),
+        }
+    }
+}
+
 impl FaultyDisk for Disk {
     fn arm(&self, rule: DiskRule) -> RuleId {
         let rule = if crate::mutant::is("disk-does-nothing") {
@@ -301,11 +313,7 @@ impl FaultyDisk for Disk {
     }
 
     fn filled_ranges(&self, path: &str) -> Vec<Range<u64>> {
-        let Some(FileId(number)) = self.file(path) else { return Vec::new() };
-        match self.shared.lock().tree.inodes.get(&number).map(|inode| &inode.kind) {
-            Some(InodeContent::File { volatile, .. }) => volatile.filled_ranges(),
-            _ => Vec::new(),
-        }
+        self.ranges(path, Content::filled_ranges)
     }
 
     fn files(&self) -> BTreeMap<String, u64> {
@@ -319,7 +327,8 @@ impl FaultyDisk for Disk {
     }
 
     fn look(&self, paths: &[String]) -> io::Result<Vec<Option<FileState>>> {
-        probe::look(&self.root, paths)
+        let written = |path: &String| (self.root.join(path), self.ranges(path, Content::written_ranges));
+        probe::look(&Vec::from_iter(paths.iter().map(written)))
     }
 
     fn byte(&self, path: &str, offset: u64) -> io::Result<u8> {

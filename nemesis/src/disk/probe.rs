@@ -13,10 +13,11 @@
 use std::ffi::{CStr, CString};
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
@@ -59,12 +60,15 @@ pub struct ProbeResults {
     pub sync_time: Duration,
 }
 
-/// Reads complete files and returns their sizes and hashes; `None` for files that do not exist.
-pub(super) fn look(root: &Path, paths: &[String]) -> io::Result<Vec<Option<FileState>>> {
-    let names = paths.iter().map(|path| c_path(&root.join(path))).collect::<io::Result<Vec<_>>>()?;
+/// Returns the sizes and hashes of files; `None` for those that do not exist. Each comes with its written ranges, and only these
+/// are read: a log is often preallocated, and reading its zeros would cost more than all the work of its node.
+pub(super) fn look(files: &[(PathBuf, Vec<Range<u64>>)]) -> io::Result<Vec<Option<FileState>>> {
+    let names = files.iter().map(|(path, _)| c_path(path)).collect::<io::Result<Vec<_>>>()?;
     let mut buffer = vec![0_u8; 1 << 20];
-    let results = in_child(RESPONSE_LIMIT, paths.len(), &mut || {
-        names.iter().for_each(|name| report(read_all(name, &mut buffer)));
+    let results = in_child(RESPONSE_LIMIT, files.len(), &mut || {
+        for (name, (_, ranges)) in names.iter().zip(files) {
+            report(read_ranges(name, ranges, &mut buffer));
+        }
     })?;
     let state = |result: Result<[u64; 2], Errno>| match result {
         Ok([bytes, hash]) => Ok(Some(FileState { bytes, hash })),
@@ -187,29 +191,27 @@ fn c_path(path: &Path) -> io::Result<CString> {
 
 // The following functions run in the child process, so they must not allocate memory.
 
-/// Returns the size and the hash of a file.
-fn read_all(name: &CStr, buffer: &mut [u8]) -> io::Result<[u64; 2]> {
+/// Returns the size of a file, and the hash of these ranges. Pages of zeros do not count, so it does not matter whether they are read.
+fn read_ranges(name: &CStr, ranges: &[Range<u64>], buffer: &mut [u8]) -> io::Result<[u64; 2]> {
     const ZEROS: &[u8] = &[0; 4096];
     const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
     const FNV_PRIME: u64 = 0x0100_0000_01b3;
+    let mix = |hash: u64, value: u64| (hash ^ value).wrapping_mul(FNV_PRIME);
     let file = open(name, OFlag::O_RDONLY)?;
-    let (mut offset, mut hash) = (0_u64, FNV_OFFSET);
-    loop {
-        let length = file.read_at(buffer, offset)?;
-        if length == 0 {
-            return Ok([offset, hash]);
+    let mut hash = FNV_OFFSET;
+    for range in ranges {
+        for start in range.clone().step_by(buffer.len()) {
+            let wanted = buffer.len().min((range.end - start) as usize);
+            let length = file.read_at(&mut buffer[..wanted], start)?;
+            for (page, offset) in buffer[..length].chunks(ZEROS.len()).zip((start..).step_by(ZEROS.len())) {
+                if *page != ZEROS[..page.len()] {
+                    hash = page.iter().fold(mix(hash, offset), |hash, &byte| mix(hash, byte.into()));
+                }
+            }
+            report(Ok(STILL_READING));
         }
-        for page in buffer[..length].chunks(ZEROS.len()) {
-            // Preallocated files are mostly zeros, and a zero only multiplies the hash.
-            hash = if page == ZEROS {
-                hash.wrapping_mul(FNV_PRIME.wrapping_pow(ZEROS.len() as u32))
-            } else {
-                page.iter().fold(hash, |hash, &byte| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME))
-            };
-        }
-        offset += length as u64;
-        report(Ok(STILL_READING));
     }
+    Ok([nix::sys::stat::fstat(&file)?.st_size.cast_unsigned(), hash])
 }
 
 /// Sends a result to the parent process.

@@ -46,6 +46,7 @@ pub fn changes(
         disk::restore,
         process::pause_clients::restore,
         process::crash_at::disarm,
+        process::pause_thread::restore,
         process::pause::restore,
         process::named::restore,
         process::slow::restore,

@@ -1,4 +1,4 @@
-//! The faults that perform the procedures of an operator: compaction, change of version, and restoration from a backup.
+//! The faults that perform the procedures of an operator: compaction, defragmentation, backup, change of version, and restoration.
 
 use std::fs;
 use std::mem::take;
@@ -15,7 +15,7 @@ use super::process::kill::{kill, start};
 use super::process::running_target;
 use super::{Fault, InjectionParams, Mechanism, Needs, Param};
 use crate::Rng;
-use crate::cluster::{ActiveFault, Cluster, Compacted, Maintenance, VersionChange};
+use crate::cluster::{ActiveFault, Answer, Cluster, ClusterError, Compacted, Maintenance, VersionChange};
 use crate::target::Target;
 
 /// Discards the old revisions of all keys, again and again.
@@ -32,6 +32,30 @@ pub(super) const COMPACT: Fault = Fault {
     mechanism: Mechanism::Custom(compact, None),
     repeat: Some(compact_again),
     ..Fault::on(Needs::Compaction)
+};
+
+/// Rewrites the files of nodes while they serve. The script continues meanwhile, so that a later fault can interrupt it.
+pub(super) const DEFRAGMENT: Fault = Fault {
+    name: "defragment",
+    about: "ask the target nodes to rewrite their files without their free space",
+    targets: &[Target::Leader, Target::One],
+    mechanism: Mechanism::Custom(
+        |cx, injection, _| ask_each(cx, injection, |system, node| system.defragment(node)),
+        None,
+    ),
+    ..Fault::on(Needs::Defragmentation)
+};
+
+/// Reads the whole state of nodes while they serve. `lose-majority` also tests whether such a backup can be restored.
+pub(super) const BACKUP: Fault = Fault {
+    name: "backup",
+    about: "take a backup through the target nodes",
+    targets: &[Target::Leader, Target::One],
+    mechanism: Mechanism::Custom(
+        |cx, injection, _| ask_each(cx, injection, |system, node| system.copy(node)),
+        None,
+    ),
+    ..Fault::on(Needs::Copies)
 };
 
 /// Kills nodes and restarts them as another version of the system, with their data.
@@ -73,6 +97,9 @@ pub(super) const LOSE_MAJORITY: Fault = Fault {
 /// The time between a refused request and the request to the next node.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
+/// The time until a procedure that has failed is requested again. Each request may start a program.
+const PROCEDURE_DELAY: Duration = Duration::from_secs(1);
+
 /// The time within which a node must run its program. A script may prepare the node first.
 const RUNS_WITHIN: Duration = Duration::from_secs(10);
 
@@ -110,6 +137,35 @@ fn compact_again(cx: &mut FaultContext<'_>) -> FaultResult {
     for &node in &cx.active.compacting {
         // The answer is ignored: other faults may prevent a compaction, and the first one is already proven.
         drop(maintenance(cx.cluster)?.compact(node));
+    }
+    Ok(())
+}
+
+/// Requests a procedure that leaves nothing to heal. The evidence is that the node has confirmed it.
+fn ask_each(
+    cx: &mut FaultContext<'_>,
+    injection: &InjectionParams<'_>,
+    ask: fn(&mut dyn Maintenance, NodeId) -> Answer<()>,
+) -> FaultResult {
+    for &node in injection.targets {
+        let began = cx.cluster.now();
+        let request = ask(maintenance(cx.cluster)?, node);
+        match cx.answered(request) {
+            Ok(()) => {
+                cx.active.acts_from.get_or_insert(began);
+                cx.proof.note(Response.saw("done").on(node));
+            }
+            // The node may still be at work, so the checkers must know of the request.
+            Err(ClusterError::Unanswered) => {
+                cx.proof.require(false, Response.saw("none before the heal").on(node))
+            }
+            Err(reason) => {
+                cx.proof.note(Response.saw(reason.to_string()).on(node));
+                if !cx.wait(PROCEDURE_DELAY) {
+                    break;
+                }
+            }
+        }
     }
     Ok(())
 }

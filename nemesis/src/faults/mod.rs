@@ -52,6 +52,7 @@ pub const FAULTS: &[&Fault] = &[
     &process::kill::KILL,
     &process::kill::STOP,
     &process::pause::PAUSE,
+    &process::pause_thread::PAUSE_THREAD,
     &process::pause_clients::PAUSE_CLIENTS,
     &process::kill::RESTART_STORM,
     &process::slow::SLOW,
@@ -98,6 +99,8 @@ pub const FAULTS: &[&Fault] = &[
     &disk::broken::LOST_WRITE,
     &disk::broken::BIT_FLIP,
     &maintenance::COMPACT,
+    &maintenance::DEFRAGMENT,
+    &maintenance::BACKUP,
     &maintenance::CHANGE_VERSION,
     &maintenance::LOSE_MAJORITY,
 ];
@@ -356,25 +359,33 @@ pub enum Needs {
     Disks,
     /// The old revisions of the keys, which the system must be able to discard on request.
     Compaction,
+    /// The files of a node, which the system must be able to rewrite on request.
+    Defragmentation,
+    /// The state of a node, which the system must be able to copy while it serves.
+    Copies,
     /// The programs of the nodes. The run must have a second version of the system.
     Versions,
     /// The data of all nodes, which the system must be able to restore from a backup.
     Backups,
     /// The messages and clocks of a stepped run.
     Steps,
+    /// The single threads of the nodes, which the tracer of a stepped run can stop.
+    Threads,
 }
 
 impl Needs {
     /// Returns the default group of the faults that change this part of the cluster.
     const fn group(self) -> &'static str {
         match self {
-            Self::Processes | Self::Failpoints => "process",
+            Self::Processes | Self::Failpoints | Self::Threads => "process",
             Self::Links => "partitions",
             Self::Packets | Self::Steps => "packets",
             Self::Clocks => "clock",
             Self::Membership => "members",
             Self::Disks => "disk",
-            Self::Compaction | Self::Versions | Self::Backups => "maintenance",
+            Self::Compaction | Self::Defragmentation | Self::Copies | Self::Versions | Self::Backups => {
+                "maintenance"
+            }
         }
     }
 }

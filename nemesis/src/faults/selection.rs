@@ -22,7 +22,7 @@ pub const GROUPS: &[(&str, &str)] = &[
     ("clock", "clocks are stepped, stopped, or run fast or slow"),
     ("disk", "unsynced data is lost; disk operations fail or are slow"),
     ("members", "members are removed and added again; leadership is transferred"),
-    ("maintenance", "old revisions are compacted; nodes restart as another version"),
+    ("maintenance", "data is compacted, defragmented and backed up; nodes restart as another version"),
     ("none", "no fault"),
 ];
 
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn a_group_selects_all_its_faults() {
         check("clock", "clock-step clock-rate clock-freeze clock-strobe");
-        check("process", "kill stop pause pause-clients restart-storm slow crash-at");
+        check("process", "kill stop pause pause-thread pause-clients restart-storm slow crash-at");
         for choice in parse("clock,disk").expect("groups") {
             assert_eq!(choice.fault.group, choice.group.expect("of a group"));
         }

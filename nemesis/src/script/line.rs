@@ -174,7 +174,7 @@ pub enum Line {
     Move(Move, Option<Amount>),
     /// `rounds 4..8`: this number of drawn elections, each with its writes, deliveries and crashes.
     Rounds(Amount),
-    /// `optional` before an `until` or a move.
+    /// `optional` before an `until` or a move that may miss its aim, or before a fault that a run may have to leave out.
     Optional(Box<Line>),
     /// `expect …` or `assert …`.
     Expect(Expectation),
@@ -218,7 +218,10 @@ impl Amount {
 impl Line {
     /// Whether the line has a number among the faults of its scenario.
     pub fn is_fault(&self) -> bool {
-        matches!(self, Self::Inject(..) | Self::Any(_) | Self::CrashPoint(_) | Self::Nothing)
+        match self {
+            Self::Optional(line) => line.is_fault(),
+            _ => matches!(self, Self::Inject(..) | Self::Any(_) | Self::CrashPoint(_) | Self::Nothing),
+        }
     }
 
     /// Draws the ranges, and converts the times. Returns `None` for a line that is no definite step.
@@ -248,6 +251,7 @@ impl Line {
                 }
                 Step::Move(step)
             }
+            Self::Optional(line) if line.is_fault() => return line.draw(election_ms, rng),
             Self::Optional(line) => Step::Optional(Box::new(line.draw(election_ms, rng)?)),
             Self::Rounds(_)
             | Self::CrashPoint(_)

@@ -100,8 +100,8 @@ fn statement(input: &mut &str) -> Result<Line> {
         return unmarked(input);
     }
     let line = unmarked
-        .verify(|line| matches!(line, Line::Await(..) | Line::Until(..) | Line::Move(..)))
-        .context(Label("`until` or a move, such as `elect`"))
+        .verify(|line| matches!(line, Line::Await(..) | Line::Until(..) | Line::Move(..) | Line::Inject(..)))
+        .context(Label("a fault, `until`, or a move such as `elect`"))
         .parse_next(input)?;
     Ok(Line::Optional(Box::new(line)))
 }

@@ -325,11 +325,30 @@ mod tests {
             all: five(),
             leader: leader.map(NodeId),
             affected,
+            down: BTreeSet::new(),
             roles: &Roles::new(),
             assigned: &mut Assigned::new(),
         };
         let (nodes, _) = resolver.resolve(&target, &mut Rng::new(seed, 0))?;
         Ok(nodes.into_iter().map(|node| node.0).collect())
+    }
+
+    #[test]
+    fn a_role_goes_to_a_node_that_runs() {
+        for seed in 0..20 {
+            let down = BTreeSet::from([1, 2, 3].map(NodeId));
+            let resolver = Resolver {
+                hurt: &[],
+                all: five(),
+                leader: Some(NodeId(5)),
+                affected: down.clone(),
+                down,
+                roles: &Roles::from([("victim".to_owned(), Target::Follower)]),
+                assigned: &mut Assigned::new(),
+            };
+            let resolved = resolver.resolve(&Target::Role("victim".to_owned()), &mut Rng::new(seed, 0));
+            assert_eq!(resolved.expect("a leader is known").0, [NodeId(4)]);
+        }
     }
 
     #[test]

@@ -24,6 +24,8 @@ pub(crate) struct Resolver<'a> {
 
     /// The nodes that random choices avoid.
     pub(crate) affected: BTreeSet<NodeId>,
+    /// Those of them that do not run.
+    pub(crate) down: BTreeSet<NodeId>,
     /// The targets of earlier faults, the last one first.
     pub(crate) hurt: &'a [NodeId],
     pub(crate) roles: &'a Roles,
@@ -79,8 +81,17 @@ impl Resolver<'_> {
         let nodes = match target {
             Target::Role(name) => {
                 if !self.assigned.contains_key(name) {
-                    let taken = self.assigned.values().flatten().copied().collect();
-                    self.assigned.insert(name.clone(), resolve(&self.roles[name], &taken)?);
+                    let definition = &self.roles[name];
+                    let taken = BTreeSet::from_iter(self.assigned.values().flatten().copied());
+                    let mut nodes = resolve(definition, &taken)?;
+                    // After `kill leader`, the dead node is a follower too, but no further fault could hit it.
+                    if *definition != Target::Rest && nodes.iter().any(|node| self.down.contains(node)) {
+                        let running = resolve(definition, &(&taken | &self.down))?;
+                        if !running.iter().any(|node| taken.contains(node)) {
+                            nodes = running;
+                        }
+                    }
+                    self.assigned.insert(name.clone(), nodes);
                 }
                 self.assigned[name].clone()
             }

@@ -50,11 +50,12 @@ fn shown(cluster: &TestCluster) -> FaultEffect {
 #[test]
 fn every_fault_records_the_effect_that_the_cluster_shows() {
     // Skip the clock faults, because they need processes with a clock hook. `tests/sandbox/clock` tests the clock
-    // faults. `slow-tcp` and `reset-connections` need network namespaces, so `tests/sandbox/net` tests them. `hold` needs
-    // a stepped run.
+    // faults. `slow-tcp` and `reset-connections` need network namespaces, so `tests/sandbox/net` tests them. `hold` and
+    // `pause-thread` need a stepped run.
     in_parallel(
         FAULTS.iter().filter(|fault| {
-            fault.needs != Needs::Clocks && !["slow-tcp", "reset-connections", "hold"].contains(&fault.name)
+            fault.needs != Needs::Clocks
+                && !["slow-tcp", "reset-connections", "hold", "pause-thread"].contains(&fault.name)
         }),
         |fault| {
             let mut cluster = TestCluster::new(5).with_disks();
@@ -74,7 +75,9 @@ fn every_fault_records_the_effect_that_the_cluster_shows() {
                     assert!(effect.sync_delay_ms >= Some(10));
                     assert_eq!(FaultEffect { sync_delay_ms: None, ..effect }, shown(&cluster));
                 }
-                "transfer-leadership" => assert!(effect.is_empty(), "it is over at once"),
+                "transfer-leadership" | "defragment" | "backup" => {
+                    assert!(effect.is_empty(), "it is over at once")
+                }
                 _ => {
                     assert!(!effect.is_empty(), "{name} did nothing: {receipt:?}");
                     assert_eq!(effect, shown(&cluster), "{name}");

@@ -28,6 +28,14 @@ impl Maintenance for TestCluster {
         Answer::known(self.unless_refused(asked, response))
     }
 
+    fn defragment(&mut self, asked: NodeId) -> Answer<()> {
+        Answer::known(self.unless_refused(asked, ()))
+    }
+
+    fn copy(&mut self, asked: NodeId) -> Answer<()> {
+        Answer::known(self.unless_refused(asked, ()))
+    }
+
     fn change_version(&mut self, node: NodeId) -> Result<VersionChange, ClusterError> {
         self.upgraded.extend((self.flaw != Flaw::MaintenanceIgnored).then_some(node));
         self.unless_refused(

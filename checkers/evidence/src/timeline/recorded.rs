@@ -1,6 +1,6 @@
 //! Makes the timeline of a recorded run. The times of all nodes are comparable, because they come from one clock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::counters::{COUNTERS, Counting};
 use super::leadership::untraced_exits;
@@ -28,6 +28,20 @@ impl Timeline {
         timeline.state.end_write_gap();
         timeline.count_conditions();
         timeline
+    }
+
+    /// Returns the counters just before each of these times. Their differences show what happened in the periods between.
+    pub fn counts_at(evidence: &Evidence, times: &BTreeSet<Time>) -> BTreeMap<Time, CounterValues> {
+        let mut timeline = Self::new(&evidence.expectations.nodes);
+        let mut moments = moments(evidence).into_iter().peekable();
+        let mut counts = BTreeMap::new();
+        for &end in times {
+            while let Some((time, moment)) = moments.next_if(|(time, _)| *time < end) {
+                timeline.follow(time, moment);
+            }
+            counts.insert(end, timeline.counts());
+        }
+        counts
     }
 
     /// Returns the counters of a recorded run by name, without those that its evidence cannot show.

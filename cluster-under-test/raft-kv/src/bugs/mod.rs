@@ -48,6 +48,9 @@ pub static BUGS: LazyLock<Vec<&'static Bug>> = LazyLock::new(|| {
     topics.into_iter().flatten().collect()
 });
 
+/// The scenarios that [`Bug::exposed_by`] names and the harness does not have itself, as the text of a scenario file.
+pub const SCENARIOS: &str = include_str!("scenarios.toml");
+
 /// The rules from which each bug deviates.
 const BASE: Rules = Rules { enforces_invariants: false, ..PAPER };
 

@@ -34,6 +34,7 @@ pub enum Action {
     Transfer,
     Compact,
     Compacted,
+    Defragment,
     Backup,
     Restore,
     ChangeVersion,
@@ -150,7 +151,7 @@ impl DescriptionFile {
             let values = Placeholders { file: self, node, own: &all.saved };
             if step.r#if.as_ref().is_none_or(|condition| values.holds(condition)) {
                 let limit_s = match action {
-                    Action::Backup | Action::Restore | Action::ChangeVersion => 60,
+                    Action::Defragment | Action::Backup | Action::Restore | Action::ChangeVersion => 60,
                     _ if step.command.is_some() => 10,
                     _ => 3,
                 };
@@ -230,7 +231,7 @@ impl DescriptionFile {
         })
     }
 
-    /// Performs an action that has no result: a backup to `file`, a restoration from it, or what precedes a change of version.
+    /// Performs an action that has no result: a defragmentation, a backup to `file`, a restoration from it, or what precedes a change of version.
     pub fn maintain(&self, action: Action, node: &NodeSpec, file: Option<&Path>) -> Result<(), ActionError> {
         self.perform(action, node, Vec::from_iter(file.map(|file| ("backup".to_owned(), absolute(file)))))
             .map(drop)

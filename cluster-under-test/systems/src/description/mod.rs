@@ -288,6 +288,9 @@ pub struct RunDefaults {
     /// Options under which the system keeps its promises, such as `reads=lease`. A search sets each in some runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub vary: Vec<String>,
+    /// The text of a scenario file. A search runs these scenarios too, and checks their assertions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scenarios: Option<String>,
 }
 
 /// An argument of a command.

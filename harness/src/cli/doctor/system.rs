@@ -2,14 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use checkers::log_lines::printable;
 use checkers::text::count;
-use checkers::timeline::Counter;
 use checkers::{CHECKERS, Checker, Verdict};
 use nemesis::faults::FAULTS;
-use nemesis::script::Expectation;
 use systems::{Action, NodeSpec, Observe, System};
 
 use crate::cli::locations::Locations;
@@ -20,8 +17,10 @@ use crate::plan::{FaultSource, Plan, Planner, Trial};
 use crate::results::evidence::read_evidence;
 use crate::run::calibrate::Calibrator;
 use crate::run::child::{RunResult, Runner};
+use crate::search;
 use crate::spec::faults::{check_machine, check_support, machine};
-use crate::spec::scenario::{self, Scenario};
+use crate::spec::left_out::Omitted;
+use crate::spec::scenario;
 use crate::spec::{ClusterSpec, RunSpec};
 use checkers::history::OpKind;
 
@@ -101,13 +100,7 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
     };
 
     availability("faults", FAULTS.iter().map(|fault| (fault.name.to_owned(), lacks_fault(fault))))?;
-    availability(
-        "scenarios",
-        scenario::SCENARIOS
-            .iter()
-            .filter(|scenario| scenario.weight != Some(0.0))
-            .map(|scenario| (scenario.name.clone(), lacks_scenario(scenario, &plan))),
-    )?;
+    phases(&plan)?;
 
     let mut problems = ran.found.findings.iter().filter(|finding| finding.verdict() != Verdict::Valid);
     problems.try_for_each(|finding| line("problem", &format!("{}: {}", finding.checker, finding.summary)))?;
@@ -298,12 +291,22 @@ fn availability(label: &str, items: impl Iterator<Item = (String, Option<String>
     })
 }
 
-fn lacks_scenario(scenario: &Arc<Scenario>, plan: &Admitted<Plan>) -> Option<String> {
-    let planner =
-        Planner::with_programs(plan, &RunSpec::default(), FaultSource::Named(vec![Arc::clone(scenario)]));
-    if let Err(error) = planner.and_then(|planner| planner.plan(1)) {
-        return Some(error.help.unwrap_or(error.message));
-    }
-    let lacks = |expected: &Expectation| Counter::find(&expected.bound.counter)?.lacks(&plan.expectations);
-    scenario.expectations.iter().find_map(lacks).map(|fields| format!("needs {fields}"))
+/// Shows the phases and scenarios that a search can run and prove, and what the others need.
+fn phases(plan: &Admitted<Plan>) -> Result<()> {
+    let planner = Planner::with_programs(
+        plan,
+        &RunSpec::default(),
+        FaultSource::Drawn(search::select("all", plan.system())?),
+    )?;
+    let grid = planner.grid()?;
+    let rows = grid
+        .rows
+        .iter()
+        .map(|row| (row.name.clone(), row.lacks.as_ref().map(|fields| format!("needs {fields}"))));
+    let left_out = planner
+        .space()?
+        .left_out
+        .of_kind(Omitted::Scenario)
+        .map(|(name, reason)| (name.to_owned(), Some(reason.to_owned())));
+    availability("search", rows.chain(left_out))
 }

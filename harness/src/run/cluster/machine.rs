@@ -21,7 +21,7 @@ use std::{io, thread};
 
 use nemesis::clock::Child;
 use nemesis::disk::{Disk, FaultyDisk};
-use nemesis::os::NodeProcesses;
+use nemesis::os::{NodeProcesses, proc};
 use nix::unistd::{Pid, getpgid};
 use parking_lot::Mutex;
 
@@ -121,6 +121,12 @@ impl RunningNode {
         let Some(main) = self.pid()? else { return Ok(Vec::new()) };
         let others = self.all.list()?.into_iter().map(|process| process.pid).filter(|&pid| pid != main);
         Ok(std::iter::once(main).chain(others).collect())
+    }
+
+    /// The processor time of the processes that are running.
+    pub(super) fn processor_time(&self) -> Duration {
+        let processes = self.all.list().unwrap_or_default();
+        processes.iter().filter_map(|process| Some(proc::stat(process.pid).ok()??.cpu())).sum()
     }
 
     /// Returns how the node ended, or `None` while the node is up. If the node has ended, this function also kills its

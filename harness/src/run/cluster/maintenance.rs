@@ -22,6 +22,19 @@ impl Maintenance for RunningCluster {
         self.request("compact through", asked, DescriptionFile::compact)
     }
 
+    fn defragment(&mut self, asked: NodeId) -> Answer<()> {
+        self.request("defragment", asked, |api, spec| api.maintain(Action::Defragment, spec, None))
+    }
+
+    fn copy(&mut self, asked: NodeId) -> Answer<()> {
+        let path = self.backup_file(monotonic_ns());
+        self.request("take a backup through", asked, move |api, spec| {
+            let taken = api.maintain(Action::Backup, spec, Some(&path));
+            let _is_missing = std::fs::remove_file(&path).or_else(|_| std::fs::remove_dir_all(&path));
+            taken
+        })
+    }
+
     fn prepare_version(&mut self, node: NodeId) -> Answer<()> {
         match self.system().action(Action::ChangeVersion) {
             Some(_) => {

@@ -102,6 +102,7 @@ struct NodeStates {
     exited: BTreeSet<NodeId>,
     /// In real time, the processor time for which each node has been seen busy and silent.
     computed: BTreeMap<NodeId, Duration>,
+    processor_time_of_killed: Duration,
     /// Why the system cannot be stepped, until the history contains it.
     obstacle_to_stepping: Option<String>,
     /// The nodes that have ended after SIGTERM, each with its exit status.

@@ -59,6 +59,8 @@ impl Processes for RunningCluster {
             return Err(ClusterError::Down(node));
         }
         drop(self.errors(node, false));
+        let used = machine.processor_time();
+        self.states().processor_time_of_killed += used;
         let end = machine.end().map_err(os)?;
         // The processes are killed one by one, and a later one may abort because of that.
         self.signalled_processes(node);
@@ -171,6 +173,13 @@ impl Processes for RunningCluster {
 }
 
 impl RunningCluster {
+    /// The processor time of all nodes so far, without the processes that have ended by themselves.
+    pub(crate) fn processor_time(&self) -> Duration {
+        let of_running: Duration =
+            self.shared.machines.lock().values().map(RunningNode::processor_time).sum();
+        of_running + self.states().processor_time_of_killed
+    }
+
     fn signal(&self, node: NodeId, signal: Signal, action: &'static str) -> Result<(), ClusterError> {
         // Hold the lock while the signal is sent. Otherwise, the process could be reaped and another process could get
         // its pid.

@@ -5,6 +5,7 @@ use crate::run::conductor::Conductor;
 use checkers::history::NodeId;
 use checkers::timeline::NodeState;
 use nemesis::clock::Clock;
+use nemesis::clock::stepped::{ThreadCommand, ThreadReport};
 use nemesis::cluster::{Request, Steps};
 use nemesis::net::Link;
 use std::time::Duration;
@@ -57,6 +58,10 @@ impl Steps for RunningCluster {
 
     fn request(&self, node: NodeId, request: Request) {
         self.conducting().request(node, request);
+    }
+
+    fn command_thread(&self, node: NodeId, command: &ThreadCommand) -> ThreadReport {
+        self.clock(node).command_thread(command)
     }
 
     fn state(&self, node: NodeId) -> NodeState {

@@ -188,16 +188,14 @@ impl Observer {
         self.traces.view.lock().timeline.state.leader()
     }
 
-    /// Waits until a node is elected while another one still leads. Returns the new leader and the old one.
-    pub async fn rival_leaders(&self) -> (NodeId, NodeId) {
+    /// Waits until a node is elected. Returns it, and another node that still leads.
+    pub async fn next_leader(&self) -> (NodeId, Option<NodeId>) {
         let elected = Arc::clone(&self.traces.view.lock().elected);
         loop {
             elected.notified().await;
             let view = self.traces.view.lock();
-            if let Some((new, _)) = view.timeline.state.leader()
-                && let Some((old, _)) = view.timeline.state.leaders().find(|(other, _)| *other != new)
-            {
-                return (new, old);
+            if let Some((new, _)) = view.timeline.state.leader() {
+                return (new, view.timeline.state.leaders().map(|(node, _)| node).find(|node| *node != new));
             }
         }
     }

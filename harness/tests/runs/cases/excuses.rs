@@ -41,8 +41,8 @@ fn a_wait_may_expire_only_if_it_is_optional() {
 }
 
 #[apply(case)]
-fn an_empty_scenario_and_an_optional_fault_are_errors() {
-    for (steps, message) in [("; # nothing", "has no steps"), ("optional kill n1", "`until` or a move")] {
+fn an_empty_scenario_and_an_optional_wait_are_errors() {
+    for (steps, message) in [("; # nothing", "has no steps"), ("optional wait 1", "`until`")] {
         let text = with_scenario("empty", steps).run(254, "test --scenario mine.toml");
         assert!(text.contains(message), "{text}");
     }

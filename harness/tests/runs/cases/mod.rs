@@ -25,6 +25,7 @@ mod pages;
 mod plans;
 mod records;
 mod scripts;
+mod search;
 mod stepped;
 
 /// A copy of the files in `tests/cases/`, in which commands run with `harness` on the `PATH`.

@@ -12,7 +12,7 @@ use super::Checkout;
 use crate::common::object;
 
 /// The plans of all runs below a directory, without trials and copies.
-fn plans(directory: &Path) -> Vec<Plan> {
+pub(super) fn plans(directory: &Path) -> Vec<Plan> {
     if let Ok(plan) = Plan::read(&directory.join("plan.json")) {
         return vec![plan];
     }
@@ -28,7 +28,7 @@ fn summary(checkout: &Checkout, arguments: &str) -> Json {
 
 #[apply(case)]
 #[ignore = "second tier"]
-fn a_seed_has_one_plan_after_any_other_seeds_and_with_any_jobs_and_shards() {
+fn a_seed_and_its_visits_have_one_plan_after_any_other_seeds_and_with_any_jobs_and_shards() {
     let checkout = Checkout::without_python("fixed-plans");
     checkout.write("short.toml", "[short]\nnodes = [3]\nsteps = '{kill|pause|partition} follower'");
     let run = "{ system = 'black-box', scenario = './short.toml', rate = 10 }";
@@ -55,7 +55,7 @@ fn a_seed_has_one_plan_after_any_other_seeds_and_with_any_jobs_and_shards() {
         assert!(plan.calibration.speed_max.is_some() && plan.date > 0);
         let plan = Plan { date: 0, ..plan };
         // A trial on a busy machine is not stored, so the next command may get another calibration, which is an input.
-        let inputs = (plan.seed, format!("{:?}", plan.calibration));
+        let inputs = (plan.seed, format!("{:?} {:?}", plan.calibration, plan.search));
         assert_eq!(*by_seed.entry(inputs).or_insert(plan.clone()), plan);
     }
 }

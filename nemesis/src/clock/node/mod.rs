@@ -153,6 +153,11 @@ impl NodeClock {
         stepped::advance(&self.page, time);
     }
 
+    /// In a stepped run, pauses a thread of the node or continues it.
+    pub fn command_thread(&self, command: &stepped::ThreadCommand) -> stepped::ThreadReport {
+        stepped::command_thread(&self.page, command)
+    }
+
     /// Restores a clock.
     ///
     /// # Errors

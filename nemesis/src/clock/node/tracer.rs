@@ -186,6 +186,11 @@ impl Tracer {
             _ => {}
         }
         self.timers.adjust(&self.page);
+        self.resume(pid, deliver)
+    }
+
+    /// Lets a stopped thread continue, with this signal or with 0.
+    pub(super) fn resume(&self, pid: Pid, deliver: i32) -> io::Result<()> {
         let stops_at_exit = self.threads.get(&pid).is_some_and(TracedThread::must_stop_at_syscall_exit);
         request(if stops_at_exit { libc::PTRACE_SYSCALL } else { libc::PTRACE_CONT }, pid, deliver)
     }

@@ -18,6 +18,7 @@ pub(super) mod kill;
 pub(super) mod named;
 pub(super) mod pause;
 pub(super) mod pause_clients;
+pub(super) mod pause_thread;
 pub(super) mod slow;
 
 /// The defaults of the faults on processes.

@@ -108,7 +108,7 @@ fn cpu_ticks(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<u64> {
 }
 
 /// All processes of the node, and the state of all their threads.
-fn threads(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<(Vec<Pid>, Vec<Stat>)> {
+pub(super) fn threads(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<(Vec<Pid>, Vec<Stat>)> {
     let pids = cluster.processes().pids(node)?;
     let threads = pids.iter().map(|&pid| proc::threads(pid)).collect::<std::io::Result<Vec<_>>>();
     let threads = threads.map_err(FaultError::examining(Needs::Processes, node))?;
@@ -140,6 +140,6 @@ fn stays_stopped(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<bool> {
     Ok(true)
 }
 
-fn task_source(pids: &[Pid]) -> String {
+pub(super) fn task_source(pids: &[Pid]) -> String {
     pids.iter().map(|pid| format!("/proc/{pid}/task/*/stat")).collect::<Vec<_>>().join(", ")
 }

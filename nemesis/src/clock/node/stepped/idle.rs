@@ -128,6 +128,13 @@ impl Census {
         self.processes.get_mut(&self.threads.get(&thread)?.process)
     }
 
+    /// The process of a machine that has the most threads, or else the newest. It is the server, and not a script around it.
+    pub(super) fn largest_process(&self, machine: usize) -> Option<Pid> {
+        let own =
+            self.processes.iter().filter(|(_, process)| process.machine == machine).map(|(&pid, _)| pid);
+        own.max_by_key(|&pid| self.threads.values().filter(|thread| thread.process == pid).count())
+    }
+
     /// Notes that the stepper has let a thread continue.
     pub(super) fn wake(&mut self, thread: Pid) {
         if let Some(thread) = self.threads.get_mut(&thread) {

@@ -15,9 +15,11 @@
 //! Each node has its own control page, on which faults skew its clocks against the stepped time. Everything else shares
 //! page 0. The threads within a process are still scheduled by the kernel, so two runs can differ.
 
+mod breakpoints;
 mod file_times;
 mod idle;
 mod stepper;
+mod symbols;
 
 use std::fs::File;
 use std::io;
@@ -25,7 +27,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -40,6 +42,7 @@ use super::inject::read_vdso;
 use super::page::Page;
 use super::tracee::Tracee;
 use crate::clock::{Child, Clock, ClusterTime};
+pub use breakpoints::{ThreadCommand, ThreadReport};
 use stepper::Stepper;
 pub use stepper::claimed_processors;
 
@@ -52,6 +55,10 @@ const WITHHOLD: u64 = 4;
 const ADVANCE: u64 = 5;
 const PACE: u64 = 6;
 const SKIP: u64 = 7;
+const THREAD: u64 = 8;
+
+/// The memory in which the run passes a [`ThreadCommand`], and gets its [`ThreadReport`].
+type ThreadMessage = [u8; 1024];
 
 /// What the stepper sees in addition to waits. A signal can wake a thread of another process.
 const FURTHER_CALLS: &[(i64, Timed)] = &[
@@ -64,6 +71,9 @@ const FURTHER_CALLS: &[(i64, Timed)] = &[
 
 /// The control pages, in a process that is stepped.
 static PAGES: OnceLock<Vec<Arc<Page>>> = OnceLock::new();
+
+/// Whether the nodes must start so that single threads of them can be paused.
+static PAUSES_THREADS: AtomicBool = AtomicBool::new(false);
 
 /// Continues in a child process whose time is stepped. This process becomes the stepper, and ends with the status of the child.
 /// Call it before any thread is started. The seed determines the random bytes that programs get from the kernel, and the
@@ -173,6 +183,20 @@ pub(crate) fn withhold(replies: i64) {
     }
 }
 
+/// Prepares all nodes that start from now on for the fault `pause-thread`. This makes them slower.
+pub fn allow_thread_pauses() {
+    PAUSES_THREADS.store(true, Ordering::Relaxed);
+}
+
+pub(super) fn command_thread(page: &Page, command: &ThreadCommand) -> ThreadReport {
+    let mut message: ThreadMessage = [0; _];
+    if postcard::to_slice(command, &mut message).is_err() {
+        return ThreadReport::Refused("the name of the function is too long".to_owned());
+    }
+    call(THREAD, page.descriptor().as_raw_fd() as u64, message.as_mut_ptr() as u64);
+    postcard::from_bytes(&message).expect("the stepper has written its report")
+}
+
 fn call(request: u64, first: u64, second: u64) {
     // SAFETY: the system call ignores its arguments.
     unsafe { libc::syscall(libc::SYS_getppid, CALL, request, first, second) };
@@ -188,7 +212,17 @@ pub(super) fn next_page() -> Option<Arc<Page>> {
 pub(super) fn spawn(command: &mut Command, page: &Page) -> io::Result<Child> {
     let descriptor = page.descriptor().as_raw_fd() as u64;
     // Only nodes get this filter, because the harness examines files at every step.
-    let mut filter = filter::program(&file_times::CALLS.map(|number| (number, Timed::Always)));
+    let mut calls = Vec::from(file_times::CALLS.map(|number| (number, Timed::Always)));
+    if PAUSES_THREADS.load(Ordering::Relaxed) {
+        calls.extend(breakpoints::CALLS.map(|(number, _)| (number, Timed::Always)));
+        // A stepped run has one processor, so these runtimes would run all their tasks on the one thread that is paused.
+        for variable in ["GOMAXPROCS", "TOKIO_WORKER_THREADS"] {
+            if command.get_envs().all(|(name, _)| name != variable) {
+                command.env(variable, "2");
+            }
+        }
+    }
+    let mut filter = filter::program(&calls);
     let join = move || {
         call(JOIN, descriptor, 0);
         filter::install(&mut filter)

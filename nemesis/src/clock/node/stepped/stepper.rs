@@ -25,9 +25,10 @@ use super::super::tracee::Tracee;
 use super::super::tracer::{Tracer, pending_events, seize_stopped};
 use super::super::unreached::name;
 use super::super::waits::Wait;
+use super::breakpoints::{self, Breakpoints, SymbolCache};
 use super::file_times::{self, FileTimes};
 use super::idle::{Census, Work};
-use super::{ADVANCE, JOIN, PACE, SETTLE, SKIP, STAND, WITHHOLD};
+use super::{ADVANCE, JOIN, PACE, SETTLE, SKIP, STAND, THREAD, ThreadMessage, WITHHOLD};
 use crate::Rng;
 use crate::clock::{Clock, FREE_COMPUTING, Notice};
 
@@ -56,6 +57,8 @@ pub(super) struct Stepper {
     machines: Vec<(Tracer, Rng)>,
     census: Census,
     file_times: Vec<FileTimes>,
+    breakpoints: Vec<Breakpoints>,
+    symbols: SymbolCache,
     /// The threads that are in one of [`file_times::CALLS`].
     in_file_call: BTreeSet<Pid>,
     /// The processor time after which a busy machine is in overtime.
@@ -102,6 +105,8 @@ impl Stepper {
             machines: pages.iter().zip(0..).map(machine).collect(),
             census: Census::new(pages.len()),
             file_times: pages.iter().map(|_| FileTimes::default()).collect(),
+            breakpoints: pages.iter().map(|_| Breakpoints::default()).collect(),
+            symbols: SymbolCache::new(),
             in_file_call: BTreeSet::new(),
             free_computing: FREE_COMPUTING,
             settling: VecDeque::new(),
@@ -277,8 +282,9 @@ impl Stepper {
             }
             self.census.forget(thread);
             self.in_file_call.remove(&thread);
-            for (tracer, _) in &mut self.machines {
+            for ((tracer, _), breakpoints) in self.machines.iter_mut().zip(&mut self.breakpoints) {
                 tracer.ended(thread, status);
+                breakpoints.forget(thread);
             }
             if thread == self.root {
                 self.end = Some(if libc::WIFEXITED(status) {
@@ -291,6 +297,7 @@ impl Stepper {
         }
         self.census.meet(thread);
         self.census.wake(thread);
+        let pid = self.census.threads.get(&thread).ok_or(io::ErrorKind::NotFound)?.process;
         let process = self.census.process_of(thread).ok_or(io::ErrorKind::NotFound)?;
         let machine = process.machine;
         let tracee = Tracee(thread);
@@ -299,6 +306,9 @@ impl Stepper {
             0 if self.in_file_call.remove(&thread) => {
                 let _is_unmapped = self.file_times[machine].convert(tracee);
                 return Ok(ptrace::cont(thread, None)?);
+            }
+            0 if libc::WSTOPSIG(status) == libc::SIGTRAP && self.breakpoints[machine].hit(tracee, pid)? => {
+                return self.resume_unless_paused(machine, thread);
             }
             libc::PTRACE_EVENT_CLONE | libc::PTRACE_EVENT_FORK | libc::PTRACE_EVENT_VFORK => {
                 self.census.meet(Pid::from_raw(ptrace::getevent(thread)? as i32));
@@ -334,12 +344,42 @@ impl Stepper {
                         return Ok(ptrace::syscall(thread, None)?);
                     }
                     libc::SYS_kill | libc::SYS_pidfd_send_signal => self.census.is_signalled = true,
-                    _ => {}
+                    call => {
+                        if let Some((_, name)) = breakpoints::CALLS.iter().find(|(number, _)| *number == call)
+                        {
+                            self.breakpoints[machine].call(thread, pid, name);
+                            return self.resume_unless_paused(machine, thread);
+                        }
+                    }
                 }
             }
             _ => {}
         }
         self.machines[machine].0.stopped(thread, libc::WSTOPSIG(status), status >> 16)
+    }
+
+    fn resume_unless_paused(&mut self, machine: usize, thread: Pid) -> io::Result<()> {
+        let tracer = &mut self.machines[machine].0;
+        if !self.breakpoints[machine].is_paused(thread) {
+            return tracer.resume(thread, 0);
+        }
+        // Its last wait has ended, so the timeout of that wait must not interrupt it.
+        tracer.threads.entry(thread).or_default().wait = None;
+        Ok(())
+    }
+
+    /// Performs the command at this address of the run, and replaces it by the report.
+    fn command_thread(&mut self, machine: usize, run: Tracee, address: u64) -> io::Result<()> {
+        let mut message: ThreadMessage = [0; _];
+        run.read(address, &mut message)?;
+        let command = postcard::from_bytes(&message).map_err(io::Error::other)?;
+        let server = self.census.largest_process(machine);
+        let (report, released) = self.breakpoints[machine].perform(&command, server, &mut self.symbols);
+        if let Some(thread) = released {
+            self.census.wake(thread);
+            let _has_ended = self.machines[machine].0.resume(thread, 0);
+        }
+        run.write(address, postcard::to_slice(&report, &mut message).map_err(io::Error::other)?)
     }
 
     /// Returns the number of bytes. Like the kernel, it may write fewer than were requested.
@@ -383,6 +423,7 @@ impl Stepper {
                 self.settling.push_back(tracee.0);
                 return Ok(());
             }
+            THREAD => self.command_thread(machine, tracee, registers.r10)?,
             WITHHOLD => self.census.withheld += registers.rdx.cast_signed(),
             _ => {}
         }

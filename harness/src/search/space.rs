@@ -1,0 +1,399 @@
+//! The combinations that a search can try, and the scenario of each visit.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock};
+
+use checkers::model::Object;
+use nemesis::faults::{self, Fault};
+use nemesis::target::Target;
+use serde::{Deserialize, Serialize};
+use systems::{Lease, System, names};
+
+use crate::error::Result;
+use crate::spec::RunSpec;
+use crate::spec::scenario::{self, RoleChoice, Scenario};
+use crate::workload::{WORKLOADS, Workload};
+
+/// The load of a workload is made for a single run. A search has hundreds of scripts, so it sends at most this many requests per second.
+const RATE_MAX: u32 = 60;
+const CONCURRENCY_MAX: u32 = 15;
+
+/// The runs of the phases draw among the plain workloads, and so cover most of their rows too.
+const PLAIN_WORKLOAD_TURNS: f64 = 0.1;
+
+/// A named scenario gets its repetitions per round, up to this number.
+const SCENARIO_TURNS_MAX: u64 = 3;
+
+static SPACE: LazyLock<Space> =
+    LazyLock::new(|| toml::from_str(include_str!("space.toml")).expect("a test generates every script"));
+
+/// The content of `space.toml`, whose comments explain the fields.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Space {
+    basics: Vec<String>,
+    scenarios: Vec<String>,
+    efforts: Vec<Effort>,
+    families: Vec<Family>,
+    lines: BTreeMap<String, Vec<String>>,
+    workload: Phase,
+    phases: Vec<Phase>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Effort {
+    load: String,
+    #[serde(default, deserialize_with = "scenario::options")]
+    prefers: RunSpec,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Family {
+    name: String,
+    faults: Vec<String>,
+    #[serde(default)]
+    is_early: bool,
+    turns: Option<f64>,
+    wait: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Phase {
+    name: String,
+    about: String,
+    /// What a report says if it has never occurred.
+    missing: String,
+    /// They take turns, and so do `prefers` and `nodes`.
+    victims: Vec<String>,
+    #[serde(default)]
+    prefers: Vec<Preference>,
+    #[serde(default)]
+    nodes: Vec<u16>,
+    #[serde(default)]
+    roles: BTreeMap<String, RoleChoice>,
+    /// By default, all.
+    families: Option<Vec<String>>,
+    counter: Option<String>,
+    /// Whether its script must be the first of its run.
+    #[serde(default)]
+    is_first: bool,
+    /// A factor for the turns of each family.
+    turns: Option<f64>,
+    steps: String,
+}
+
+#[derive(Debug, Deserialize)]
+struct Preference(#[serde(deserialize_with = "scenario::options")] RunSpec);
+
+/// The name of each phase, with what happens in it.
+pub fn phases() -> impl Iterator<Item = (&'static str, &'static str)> {
+    SPACE.phases.iter().map(|phase| (&*phase.name, &*phase.about))
+}
+
+/// The workloads that can be rows. A bare lease is known to be unsafe if its owner or a clock is slow.
+pub(crate) fn workloads() -> impl Iterator<Item = &'static Workload> {
+    WORKLOADS.iter().copied().filter(|workload| workload.lease != Some(Lease::Bare))
+}
+
+/// Whether a workload needs more of a server than updates of keys. A search uses it only in its own row.
+pub(crate) fn is_special(name: &str) -> bool {
+    WORKLOADS.iter().any(|own| own.name == name && (!own.is_plain() || own.object == Object::Queue))
+}
+
+/// The number of efforts with which a search tries to reach a phase.
+pub(super) fn efforts() -> usize {
+    SPACE.efforts.len()
+}
+
+/// The names of the faults, in the order of their families.
+pub(super) fn columns() -> impl Iterator<Item = &'static str> {
+    SPACE.families.iter().flat_map(|family| &family.faults).map(String::as_str)
+}
+
+/// What a row of the grid stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum RowKind {
+    Phase,
+    Workload,
+    Scenario,
+}
+
+/// One cell of the grid: a phase or a workload with a fault, or a named scenario.
+#[derive(Clone, Debug)]
+pub struct Combination {
+    /// Such as `installing+power-loss`, `lease+pause` or `figure-8`. `--scenario` accepts it.
+    pub name: String,
+    /// The part before the `+`.
+    pub(crate) row: String,
+    /// Where its row and its family stand in their lists, from 0 to 1. Within a round, the lowest come first.
+    pub(super) position: f64,
+    source: Source,
+}
+
+#[derive(Clone, Debug)]
+enum Source {
+    Named(Arc<Scenario>),
+    Generated {
+        phase: &'static Phase,
+        family: &'static Family,
+        fault: &'static Fault,
+        /// The name of the workload, if that is the row.
+        workload: Option<&'static str>,
+        /// Added to the number of a visit, so that the first visits of different faults take different choices.
+        offset: u64,
+    },
+}
+
+/// Returns what a value of `--scenario` names: `all`, single combinations, or scenarios.
+pub(crate) fn select(list: &str, system: &System) -> Result<Vec<Combination>> {
+    let mut selected = Vec::<Combination>::new();
+    for name in list.split(',').map(str::trim) {
+        if name == "all" {
+            let own = system.defaults.scenarios.iter().map(|text| scenario::read("defaults.scenarios", text));
+            selected.extend(own.collect::<Result<Vec<_>>>()?.concat().into_iter().map(|own| named(own, 0.0)));
+            selected.extend(all());
+        } else if name.contains('+') && !name.contains(['.', '/']) {
+            let all = all();
+            selected.push(names::find("scenario", name, all.iter(), |known| &known.name)?.clone());
+        } else {
+            selected.extend(scenario::select(name)?.into_iter().map(|scenario| named(scenario, 0.0)));
+        }
+    }
+    Ok(selected)
+}
+
+fn named(scenario: Arc<Scenario>, position: f64) -> Combination {
+    Combination {
+        name: scenario.name.clone(),
+        row: scenario.name.clone(),
+        position,
+        source: Source::Named(scenario),
+    }
+}
+
+fn all() -> Vec<Combination> {
+    let fraction = |nth: usize, of: usize| nth as f64 / of as f64;
+    let mut all = Vec::new();
+    for (nth, phase) in SPACE.phases.iter().enumerate() {
+        all.extend(row(phase, None, fraction(nth, SPACE.phases.len())));
+    }
+    for workload in workloads() {
+        all.extend(row(&SPACE.workload, Some(workload.name), 0.5));
+    }
+    for (nth, name) in SPACE.scenarios.iter().enumerate() {
+        let scenario = scenario::select(name).expect("it is built in").remove(0);
+        all.push(named(scenario, fraction(nth, SPACE.scenarios.len())));
+    }
+    all
+}
+
+fn row(phase: &'static Phase, workload: Option<&'static str>, position: f64) -> Vec<Combination> {
+    let row = workload.unwrap_or(&phase.name);
+    let mut combinations = Vec::new();
+    for (nth, family) in SPACE.families.iter().enumerate() {
+        if phase.families.as_ref().is_some_and(|names| !names.contains(&family.name)) {
+            continue;
+        }
+        for (member, name) in family.faults.iter().enumerate() {
+            let fault = faults::find(name).expect("a test generates every script");
+            // A fault that is a family by itself sweeps its settings, and must begin with the first.
+            let offset = if family.faults.len() == 1 { 0 } else { (nth + member) as u64 };
+            if victims(phase, fault).next().is_some() {
+                combinations.push(Combination {
+                    name: format!("{row}+{name}"),
+                    row: row.to_owned(),
+                    position: (position + nth as f64 / SPACE.families.len() as f64) / 2.0,
+                    source: Source::Generated { phase, family, fault, workload, offset },
+                });
+            }
+        }
+    }
+    combinations
+}
+
+/// The victims of a phase that the fault can hit.
+fn victims(phase: &'static Phase, fault: &'static Fault) -> impl Iterator<Item = &'static str> {
+    let fits = |victim: &&str| match *victim {
+        "all" => fault.targets.contains(&Target::All) || fault.targets.contains(&Target::Majority),
+        _ => fault.targets != [Target::All],
+    };
+    phase.victims.iter().map(String::as_str).filter(fits)
+}
+
+impl Combination {
+    pub(crate) fn kind(&self) -> RowKind {
+        match self.source {
+            Source::Named(_) => RowKind::Scenario,
+            Source::Generated { workload: Some(_), .. } => RowKind::Workload,
+            Source::Generated { .. } => RowKind::Phase,
+        }
+    }
+
+    pub(crate) fn fault(&self) -> Option<&'static Fault> {
+        if let Source::Generated { fault, .. } = self.source { Some(fault) } else { None }
+    }
+
+    /// Whether it belongs to every search, and not to the user or a description.
+    pub(crate) fn is_built_in(&self) -> bool {
+        self.named().is_none_or(|own| scenario::SCENARIOS.iter().any(|known| Arc::ptr_eq(known, own)))
+    }
+
+    /// The scenario, unless it is generated.
+    pub(crate) fn named(&self) -> Option<&Arc<Scenario>> {
+        if let Source::Named(scenario) = &self.source { Some(scenario) } else { None }
+    }
+
+    /// The workload, if that is its row.
+    pub(crate) fn workload(&self) -> Option<&'static Workload> {
+        let Source::Generated { workload, .. } = self.source else { return None };
+        WORKLOADS.iter().copied().find(|known| Some(known.name) == workload)
+    }
+
+    fn phase(&self) -> Option<&'static Phase> {
+        if let Source::Generated { phase, .. } = self.source { Some(phase) } else { None }
+    }
+
+    /// Its place among the basics, if it is one.
+    pub(crate) fn basic_rank(&self) -> Option<usize> {
+        SPACE.basics.iter().position(|name| *name == self.name)
+    }
+
+    /// The sizes of clusters for which it is written; empty for any size from three on.
+    pub(crate) fn sizes(&self) -> &[u16] {
+        match &self.source {
+            Source::Named(scenario) => &scenario.nodes,
+            Source::Generated { phase, .. } => &phase.nodes,
+        }
+    }
+
+    /// Whether its script must be the first of its run.
+    pub(crate) fn is_first(&self) -> bool {
+        self.phase().is_some_and(|phase| phase.is_first)
+            || self.named().is_some_and(|own| own.has_late_founder())
+    }
+
+    /// Whether its victim is chosen by its role in Raft, which the logs must show.
+    pub(crate) fn needs_leader(&self) -> bool {
+        let is_by_role = |victim: &String| victim.parse().is_ok_and(|target: Target| target.needs_leader());
+        self.kind() == RowKind::Phase
+            && self.phase().is_some_and(|phase| phase.victims.iter().all(is_by_role))
+    }
+
+    /// The counters that must rise during its script.
+    pub(crate) fn counters(&self) -> Vec<String> {
+        let Source::Named(scenario) = &self.source else {
+            return Vec::from_iter(self.phase().and_then(|phase| phase.counter.clone()));
+        };
+        let is_live = |name: &String| checkers::Counter::find(name).is_some_and(checkers::Counter::is_live);
+        let expected = scenario
+            .expectations
+            .iter()
+            .filter(|expected| expected.when.is_empty())
+            .map(|expected| &expected.bound);
+        expected
+            .filter(|bound| !bound.is_upper && bound.value > 0)
+            .map(|bound| bound.counter.clone())
+            .filter(is_live)
+            .collect()
+    }
+
+    /// The counter that decides how much load its phase gets, if it takes a load.
+    pub(crate) fn effort_counter(&self) -> Option<&'static str> {
+        self.phase().filter(|phase| phase.steps.lines().any(|line| line == "LOAD"))?.counter.as_deref()
+    }
+
+    /// What a report says if its row has never been tried, and if it was tried in vain.
+    pub(super) fn missing(&self) -> [String; 2] {
+        let row = &self.row;
+        match (self.kind(), self.phase()) {
+            (RowKind::Phase, Some(phase)) => {
+                [format!("not tried yet: {}", phase.about), phase.missing.clone()]
+            }
+            (RowKind::Workload, _) => {
+                [format!("the workload {row} did not run"), format!("the workload {row} met no fault")]
+            }
+            _ => [format!("the scenario {row} did not run"), format!("the scenario {row} missed its aim")],
+        }
+    }
+
+    /// Names the combinations that take turns with it, and returns how many visits they get per round.
+    pub(super) fn share(&self) -> ((&str, &str), f64) {
+        match &self.source {
+            Source::Named(scenario) => {
+                ((&self.row, ""), scenario.repetitions().min(SCENARIO_TURNS_MAX) as f64)
+            }
+            Source::Generated { phase, family, .. } => {
+                let is_drawn = self.workload().is_some_and(|workload| !is_special(workload.name));
+                let of_row = if is_drawn { Some(PLAIN_WORKLOAD_TURNS) } else { phase.turns };
+                ((&self.row, &family.name), of_row.unwrap_or(1.0) * family.turns.unwrap_or(1.0))
+            }
+        }
+    }
+
+    /// The repetition of its scenario that a visit draws. It decides the choices and the crash point.
+    pub(crate) fn repetition(&self, visit: u64) -> u64 {
+        if let Source::Generated { offset, .. } = self.source { visit + offset } else { visit }
+    }
+
+    /// Returns the scenario of a visit. `effort` is the position of its load, if the phase takes one.
+    pub(crate) fn scenario(&self, visit: u64, effort: usize) -> Arc<Scenario> {
+        let (phase, family, fault) = match &self.source {
+            Source::Named(scenario) => return Arc::clone(scenario),
+            Source::Generated { phase, family, fault, .. } => (*phase, *family, *fault),
+        };
+        let repetition = self.repetition(visit);
+        let victims = Vec::from_iter(victims(phase, fault));
+        let victim = *in_turn(&victims, repetition).expect("a combination has a victim");
+        let effort = &SPACE.efforts[effort];
+
+        let usual = [format!("{} VICTIM", fault.name)];
+        let lines = SPACE.lines.get(fault.name).map_or(&usual[..], Vec::as_slice);
+        // In a steady phase, no code is rare.
+        let is_steady = phase.steps.lines().any(|line| line == "FAULT");
+        let injection = format!("fault = {}", in_turn(lines, repetition).expect("a fault has a line"))
+            .replace("VICTIM", if victim == "all" { victim } else { "@victim" })
+            .replace("CODE", if is_steady { "usual" } else { "{rare|usual}" });
+        let fill = |line| match line {
+            "FAULT" => &injection,
+            "EARLY" if family.is_early => &injection,
+            "LATE" if !family.is_early => &injection,
+            "EARLY" | "LATE" => "",
+            // Longer than the longest election timeout and an election.
+            "WAIT" => family.wait.as_deref().unwrap_or("wait 3.5..4"),
+            "LOAD" => &effort.load,
+            _ => line,
+        };
+        let mut steps = Vec::from_iter(phase.steps.lines().map(fill)).join("\n");
+        steps.extend(phase.counter.iter().map(|counter| format!("\nexpect {counter}")));
+
+        let mut roles = phase.roles.clone();
+        roles.insert(
+            "victim".to_owned(),
+            RoleChoice(vec![victim.parse().expect("a test generates every script")]),
+        );
+        let mut prefers = in_turn(&phase.prefers, repetition / victims.len() as u64)
+            .map_or_else(RunSpec::default, |own| own.0.clone());
+        if self.effort_counter().is_some() && effort.prefers != RunSpec::default() {
+            prefers = effort.prefers.over(&prefers);
+        }
+        if let Some(workload) = self.workload() {
+            prefers.workload = Some(workload.name.to_owned());
+            prefers.rate = workload.load.map(|load| load.rate.min(RATE_MAX));
+            prefers.concurrency = workload.load.map(|load| load.concurrency.min(CONCURRENCY_MAX));
+        }
+        let mut nodes = phase.nodes.clone();
+        if nodes.is_empty() && fault.nodes_min > 3 {
+            nodes.push(fault.nodes_min);
+        }
+        let scenario = Scenario::generate(&self.name, roles, nodes, prefers, &steps);
+        Arc::new(scenario.expect("a test generates every script"))
+    }
+}
+
+fn in_turn<T>(choices: &[T], repetition: u64) -> Option<&T> {
+    choices.get(repetition.checked_rem(choices.len() as u64)? as usize)
+}

@@ -1,0 +1,157 @@
+//! Tests of the space and the queue. `tests/runs/cases/search.rs` tests what real runs cover.
+
+use std::collections::BTreeSet;
+
+use nemesis::faults::FAULTS;
+use serde_json::json;
+
+use super::{Attempt, Combination, Coverage, Demand, Queue, Visit, select, space};
+use crate::spec::scenario::{REPRODUCTIONS, SCENARIOS};
+
+fn all() -> Vec<Combination> {
+    select("all", systems::find("raft-kv").expect("it is built in")).expect("it is built in")
+}
+
+/// A search in which each run has a few scripts, all of which cover their combination.
+struct Search {
+    queue: Queue,
+    coverage: Coverage,
+}
+
+impl Search {
+    fn new(earlier: &Coverage, shard: usize, shards: usize) -> Self {
+        let queue = Queue::new(
+            &all(),
+            &Vec::from_iter(all().into_iter().map(|own| (own, true))),
+            earlier,
+            shard,
+            shards,
+        );
+        Self { queue, coverage: Coverage::default() }
+    }
+
+    fn next(&self) -> Vec<Visit> {
+        self.queue.next(1.0, &|_| Some(Demand { setup: (), length: 0.125 })).0
+    }
+
+    /// Performs runs, and returns their visits without the basics.
+    fn run(&mut self, runs: usize) -> Vec<(String, u64)> {
+        let mut visited = Vec::new();
+        for _ in 0..runs {
+            for Visit { combination, number, is_basic, .. } in self.next() {
+                self.finish(&json!({ "combinations": { &combination.name: { "attempts": 1, "occurred": 1, "covered": 1, "cpu_ms": 0 } } }));
+                visited.extend((!is_basic).then_some((combination.name, number)));
+            }
+        }
+        visited
+    }
+
+    fn finish(&mut self, shown: &serde_json::Value) {
+        let shown = serde_json::from_value(shown.clone()).expect("it is a coverage");
+        self.queue.finish(&[], &shown);
+        self.coverage.add(&shown);
+    }
+}
+
+#[test]
+fn every_fault_is_in_the_space_and_every_script_can_be_generated() {
+    let all = all();
+    for (nth, combination) in all.iter().enumerate() {
+        // Each phase and each fault meets all visits and efforts, in some combination.
+        combination.scenario(nth as u64 % 7, nth % space::efforts());
+    }
+    // A restoration begins a new cluster, so it cannot share a run with other scripts.
+    for fault in FAULTS.iter().filter(|fault| fault.name != "lose-majority") {
+        assert!(
+            all.iter().any(|own| own.fault() == Some(fault)),
+            "add {} to a family in space.toml",
+            fault.name
+        );
+    }
+    assert_eq!(BTreeSet::from_iter(all.iter().map(|own| &own.name)).len(), all.len());
+}
+
+#[test]
+fn there_are_few_built_in_scenarios_and_no_two_have_one_name() {
+    assert!(SCENARIOS.len() <= 30, "generate it, or put it beside its bug");
+    let names = Vec::from_iter(SCENARIOS.iter().chain(&*REPRODUCTIONS).map(|scenario| &scenario.name));
+    assert_eq!(BTreeSet::from_iter(&names).len(), names.len());
+}
+
+#[test]
+fn a_search_begins_with_the_basics_and_soon_has_every_phase_and_every_common_fault() {
+    let mut search = Search::new(&Coverage::default(), 0, 1);
+    let first = search.next();
+    assert!(first.len() == 6 && first.iter().all(|visit| visit.is_basic), "{first:?}");
+    let visited = search.run(60);
+    for (phase, _) in space::phases() {
+        assert!(visited.iter().any(|(name, _)| name.starts_with(phase)), "{phase}");
+    }
+    for fault in ["kill", "stop", "partition-deaf", "disk-hang", "disk-full", "pause-thread", "clock-rate"] {
+        assert!(visited.iter().any(|(name, _)| name.ends_with(fault)), "{fault}");
+    }
+}
+
+#[test]
+fn three_short_nights_visit_what_one_long_night_visits() {
+    let mut earlier = Coverage::default();
+    let mut nights = Vec::new();
+    for _ in 0..3 {
+        let mut night = Search::new(&earlier, 0, 1);
+        assert!(night.next()[0].is_basic);
+        // The first run has the basics.
+        nights.extend(night.run(1 + 10));
+        earlier.add(&night.coverage);
+    }
+    let is_compared =
+        |(name, _): &(String, u64)| all().iter().any(|own| own.name == *name && own.basic_rank().is_none());
+    let long = Search::new(&Coverage::default(), 0, 1).run(1 + 28);
+    let missed = Vec::from_iter(long.into_iter().filter(|visit| !nights.contains(visit)).filter(is_compared));
+    assert_eq!(missed, []);
+    assert_eq!(BTreeSet::from_iter(&nights).len(), nights.len(), "a night has repeated a visit");
+}
+
+#[test]
+fn shards_share_no_visit_and_the_part_of_a_lost_one_comes_first_in_the_next_night() {
+    let mut shards = [0, 1, 2].map(|shard| Search::new(&Coverage::default(), shard, 3));
+    let [first, second, lost] = shards.each_mut().map(|shard| BTreeSet::from_iter(shard.run(12)));
+    assert!(first.is_disjoint(&second) && first.is_disjoint(&lost) && second.is_disjoint(&lost));
+    let mut earlier = shards[0].coverage.clone();
+    earlier.add(&shards[1].coverage);
+    for shard in 0..3 {
+        let next = Search::new(&earlier, shard, 3).run(3);
+        assert!(next.iter().all(|visit| lost.contains(visit)), "{next:?}");
+    }
+}
+
+#[test]
+fn a_run_in_progress_keeps_its_visits_and_returns_those_that_did_not_begin() {
+    let mut search = Search::new(&Coverage::default(), 0, 1);
+    let names =
+        |search: &Search| Vec::from_iter(search.next().into_iter().map(|visit| visit.combination.name));
+    let first = names(&search);
+    let planned =
+        Vec::from_iter(first.iter().map(|name| Attempt { combination: name.clone(), ..Attempt::default() }));
+    search.queue.start(&planned);
+    assert!(names(&search).iter().all(|name| !first.contains(name)));
+    search.queue.finish(&planned, &Coverage::of_prevented(&planned[..2]));
+    assert_eq!(names(&search), first[2..]);
+}
+
+#[test]
+fn a_phase_that_does_not_occur_gets_more_load_and_is_postponed_in_the_end() {
+    let mut search = Search::new(&Coverage::default(), 0, 1);
+    search.run(1);
+    let effort = |search: &Search| {
+        let of_phase = |visit: &Visit| {
+            (visit.combination.row == "installing").then_some(Demand { setup: (), length: 1.0 })
+        };
+        search.queue.next(1.0, &of_phase).0[0].effort
+    };
+    for tried in 0..space::efforts() {
+        assert_eq!(effort(&search), Some(tried));
+        search.finish(&json!({ "efforts": { "installed_snapshots": { tried.to_string(): [1, 0] } } }));
+    }
+    assert_eq!(effort(&search), None);
+    assert!(search.run(20).iter().all(|(name, _)| !name.starts_with("installing")));
+}
