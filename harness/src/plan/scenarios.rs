@@ -89,7 +89,7 @@ impl Stage<'_> {
                 }
                 Ok(script) => schedule.0.push(script),
                 Err(error) if !combination.is_built_in() => {
-                    self.left_out.add(Omitted::Scenario, &combination.name, error.message)
+                    self.left_out.add(Omitted::Scenario, &combination.name, error.message);
                 }
                 Err(error) => refused.push(error.message),
             }

@@ -158,7 +158,7 @@ impl Prepared {
         match &planner.source {
             FaultSource::Named(all) => scenarios.extend(all.iter().map(|scenario| &scenario.digest)),
             FaultSource::Drawn(all) => {
-                scenarios.extend(all.iter().filter_map(|own| Some(&own.named()?.digest)))
+                scenarios.extend(all.iter().filter_map(|own| Some(&own.named()?.digest)));
             }
             FaultSource::Random(_) => {}
         }

@@ -157,7 +157,7 @@ fn ask_each(
             }
             // The node may still be at work, so the checkers must know of the request.
             Err(ClusterError::Unanswered) => {
-                cx.proof.require(false, Response.saw("none before the heal").on(node))
+                cx.proof.require(false, Response.saw("none before the heal").on(node));
             }
             Err(reason) => {
                 cx.proof.note(Response.saw(reason.to_string()).on(node));

@@ -76,7 +76,7 @@ fn every_fault_records_the_effect_that_the_cluster_shows() {
                     assert_eq!(FaultEffect { sync_delay_ms: None, ..effect }, shown(&cluster));
                 }
                 "transfer-leadership" | "defragment" | "backup" => {
-                    assert!(effect.is_empty(), "it is over at once")
+                    assert!(effect.is_empty(), "it is over at once");
                 }
                 _ => {
                     assert!(!effect.is_empty(), "{name} did nothing: {receipt:?}");

@@ -58,7 +58,7 @@ fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut 
     for &node in injection.targets {
         if running_target(cx, node)?.is_some() {
             cx.active.paused_threads.insert(node);
-            command(cx, node, ThreadCommand::Survey)?;
+            command(cx, node, &ThreadCommand::Survey)?;
         }
     }
     let places = if cx.wait(SURVEY) { await_places(cx, injection.params, rng)? } else { BTreeMap::new() };
@@ -109,7 +109,7 @@ fn await_places(
                 None if attempts == 0 => ThreadCommand::PauseInRareCode(draw),
                 None => ThreadCommand::Look,
             };
-            if let ThreadReport::Paused(place) = command(cx, node, next)? {
+            if let ThreadReport::Paused(place) = command(cx, node, &next)? {
                 places.insert(node, place);
                 first_pause.get_or_insert(cx.cluster.now());
             }
@@ -126,8 +126,8 @@ fn await_places(
 }
 
 /// Sends a command to the tracer. After a refusal, the fault leaves the node alone.
-fn command(cx: &mut FaultContext<'_>, node: NodeId, command: ThreadCommand) -> FaultResult<ThreadReport> {
-    let report = cx.cluster.steps().ok_or(Needs::Threads)?.command_thread(node, &command);
+fn command(cx: &mut FaultContext<'_>, node: NodeId, command: &ThreadCommand) -> FaultResult<ThreadReport> {
+    let report = cx.cluster.steps().ok_or(Needs::Threads)?.command_thread(node, command);
     if let ThreadReport::Refused(reason) = &report {
         cx.proof.note(Processes.saw(reason).on(node));
         release(cx, node)?;
