@@ -71,7 +71,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 
 /// Returns the time within which a leader without a majority must step down.
 fn limit(run: &Conditions<'_>) -> Time {
-    2 * run.election + run.slack
+    let stated = run.settings.step_down_ms.unwrap_or(0).saturating_mul(1_000_000);
+    (2 * run.election).max(stated).saturating_add(run.slack)
 }
 
 /// Returns the first period in which the leader should have stepped down, and the voters that it lacked. A leader that

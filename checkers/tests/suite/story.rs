@@ -9,6 +9,7 @@
 //! expect traces leadership truncation   (which events the traces contain, and further observables; default: all)
 //! expect consistency sequential (or: exclusive, at-least-once, or stale-ms=500)
 //! expect raft 100 1000 pre-vote check-quorum simulated   (heartbeat and election timeout in milliseconds, and what is on)
+//! expect step-down 5000         (the time that the description allows for it)
 //! workload append-list          (determines the model of each key; default: register)
 //! budget 100                    (maximum number of configurations)
 //!
@@ -262,10 +263,15 @@ impl<'a> StoryLine<'a> {
                     election_ms,
                     pre_vote,
                     check_quorum,
+                    step_down_ms: None,
                     simulated,
                     stepped: self.words.contains(&"stepped"),
                     approximate: self.words.contains(&"approximate"),
                 });
+            }
+            "step-down" => {
+                expectations.raft.as_mut().expect("`expect raft` is first").step_down_ms =
+                    Some(self.number());
             }
             "complete" => expectations.complete = true,
             "successor" => expectations.successor = true,

@@ -200,6 +200,7 @@ impl Plan {
             election_ms: self.settings.election_ms,
             pre_vote: self.settings.has_pre_vote(),
             check_quorum: self.settings.has_check_quorum(),
+            step_down_ms: self.system().settings.step_down_ms,
             simulated: false,
             stepped: self.stepped,
             approximate: !self.system().settings.exact_timers,

@@ -191,7 +191,9 @@ impl Expectations {
             scale(&mut times.operation_timeout_ms, 1000);
         }
         if let Some(raft) = &mut self.raft {
-            [&mut raft.heartbeat_ms, &mut raft.election_ms].into_iter().for_each(|time_ms| scale(time_ms, 1));
+            let times =
+                [&mut raft.heartbeat_ms, &mut raft.election_ms].into_iter().chain(&mut raft.step_down_ms);
+            times.for_each(|time_ms| scale(time_ms, 1));
         }
         for bound in self.bounds.iter_mut().filter(|bound| bound.counter.ends_with("_ms")) {
             bound.value /= u64::from(speed);
@@ -212,6 +214,9 @@ pub struct RaftSettings {
     pub pre_vote: bool,
     /// Whether a leader without a majority steps down.
     pub check_quorum: bool,
+    /// The time within which it does so, if that can be longer than two election timeouts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step_down_ms: Option<u64>,
     /// Whether the run is simulated: without a recorded fault, no node is late, no message is lost, and a message or a
     /// sync takes at most a twentieth of `election_ms`.
     pub simulated: bool,

@@ -327,6 +327,9 @@ pub struct NodeSettings {
     pub pre_vote: Option<bool>,
     /// The default of `--check-quorum`.
     pub check_quorum: Option<bool>,
+    /// The time within which a leader without a majority steps down, if that can be longer than two election timeouts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step_down_ms: Option<u64>,
     /// Whether the nodes keep exactly to the timers of the Raft paper, and trace every PreVote. Stricter rules then apply.
     #[serde(default)]
     pub exact_timers: bool,

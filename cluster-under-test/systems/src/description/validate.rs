@@ -233,9 +233,13 @@ impl Description {
         }
         let range = format!("use 1 to {LIMIT_MAX_S} seconds");
         require((1..=LIMIT_MAX_S).contains(&self.node.boot_limit_s), "node.boot_limit_s", &range)?;
-        let is_in_range =
-            self.settings.failover_ms.is_none_or(|time_ms| (1..=TIMEOUT_MAX_MS).contains(&time_ms));
-        require(is_in_range, "settings.failover_ms", format!("use 1 to {TIMEOUT_MAX_MS} milliseconds"))?;
+        for (field, time_ms) in [
+            ("settings.failover_ms", self.settings.failover_ms),
+            ("settings.step_down_ms", self.settings.step_down_ms),
+        ] {
+            let is_in_range = time_ms.is_none_or(|time_ms| (1..=TIMEOUT_MAX_MS).contains(&time_ms));
+            require(is_in_range, field, format!("use 1 to {TIMEOUT_MAX_MS} milliseconds"))?;
+        }
         let has_both = self.settings.failover_ms.is_some() && self.settings.failover_timeouts.is_some();
         require(!has_both, "settings.failover_timeouts", "remove this field or `failover_ms`")?;
         for (field, pattern) in [("node.panic", &self.node.panic), ("node.retry", &self.node.retry)] {
