@@ -120,13 +120,21 @@ impl Network {
         let ends = [link.from, link.to].map(|end| self.number(end));
         let number = table.link(ends[0], ends[1]);
         let rule = table.rule(number);
-        let is_cut = rule.block || ends.iter().any(|&end| table.is_off[end].load(Ordering::SeqCst));
         let Queue { segments, sent, .. } = &table.held.links.lock()[number];
+        let is_cut = rule.block
+            || table.is_off[ends[1]].load(Ordering::SeqCst)
+            || segments.front().is_some_and(|(_, first, _)| self.waits_for_power(link, first));
         Waiting {
             segments: segments.len(),
             due: segments.front().filter(|_| !is_cut).map(|(due, ..)| *due),
             sent: *sent,
         }
+    }
+
+    /// Whether a segment is the reset that a machine without power will send when it returns. What it has sent before is on its way.
+    /// If that waited too, a heartbeat of a dead leader would arrive long after its death, without any fault of the network.
+    fn waits_for_power(&self, link: Link, segment: &Segment) -> bool {
+        segment.is_reset && self.table().is_off[self.number(link.from)].load(Ordering::SeqCst)
     }
 
     /// Sets whether new segments on this link end [`await_segments`](Self::await_segments).
@@ -178,7 +186,10 @@ impl Network {
         while let Some((_, segment, packet)) = segments.pop_front() {
             super::switch::deliver(tun, counted, &packet);
             bytes += segment.bytes;
-            if segments.front().is_some_and(|(due, ..)| Some(*due) > due_by) {
+            if segments
+                .front()
+                .is_some_and(|(due, next, _)| Some(*due) > due_by || self.waits_for_power(link, next))
+            {
                 break;
             }
         }

@@ -99,3 +99,22 @@ fn a_delay_on_a_cut_link_is_proven_when_the_cut_is_healed() {
     checkout.run(0, STEPPED);
     assert!(checkout.events("fault").iter().all(|fault| fault["receipt"]["outcome"] == "installed"));
 }
+
+#[apply(case)]
+fn what_a_leader_has_sent_before_its_power_loss_does_not_wait_for_its_restart() {
+    require(Needs::Steps);
+    require(Needs::Disks);
+    let steps = "delay:delay_ms=300:jitter_ms=0:direction=out leader; wait 1; power-loss leader; wait 3; heal; wait 3";
+    let checkout = with_scenario("power-in-flight", steps);
+    checkout.run(0, STEPPED);
+    let faults = checkout.events("fault");
+    let loss = faults.iter().find(|event| event["fault"] == "power-loss").expect("it is recorded");
+    let history = checkout.read("results/latest/history.jsonl");
+    let parse = |line| serde_json::from_str::<serde_json::Value>(line).expect("JSON");
+    let origin = parse(history.lines().next().expect("a header"))["origin_ns"].as_u64().expect("a time");
+    let lost_at = origin + loss["time"].as_u64().expect("a time");
+    let is_soon_after = |at| (lost_at + 1_000_000..lost_at + 400_000_000).contains(&at);
+    let record = checkout.read("results/latest/steps.jsonl");
+    let mut deliveries = record.lines().map(parse).filter(|step| step["from"] == loss["nodes"][0]);
+    assert!(deliveries.any(|step| step["at_ns"].as_u64().is_some_and(is_soon_after)));
+}
