@@ -11,7 +11,7 @@ use super::space::{self, Combination, RowKind};
 
 /// The sizes of the picture, in pixels: a cell with its gap, the names of the rows, those of the columns, and the longest bar.
 const CELL: usize = 17;
-const LEFT: usize = 210;
+const LEFT: usize = 240;
 const TOP: usize = 190;
 const BAR: usize = 110;
 
