@@ -64,7 +64,11 @@ impl<'a> Conditions<'a> {
             RaftSettings { approximate: false, .. } if settings.simulated || settings.stepped => election / 2,
             // Another library may look at a timer only once per election timeout, which can be twice the minimum.
             RaftSettings { stepped: true, .. } => 2 * election,
-            _ => (REAL_SLACK_MIN / speed).max(10 * election).max(2 * SECOND),
+            // Many libraries count ticks, and a node that waits for a processor misses some.
+            _ => evidence::overload::extended(
+                &evidence.history,
+                (REAL_SLACK_MIN / speed).max(10 * election).max(2 * SECOND),
+            ),
         };
         Some(Self {
             evidence,

@@ -25,6 +25,25 @@ pub fn counted_between(history: &History, from: Time, until: Time) -> Time {
     counted(until.saturating_sub(from), overlaps.fold(0, Time::saturating_add))
 }
 
+/// Returns the longest time that it takes anywhere in the history until `limit` has been [counted].
+pub fn extended(history: &History, limit: Time) -> Time {
+    let overloads = Vec::from_iter(history.incidents().iter().filter_map(|(_, event)| match *event {
+        Event::Overload { time, began, .. } => Some((began, time.saturating_sub(began))),
+        _ => None,
+    }));
+    // The longest such period begins with an overload. Each overload within it moves its end by the time that does not count.
+    let from_overload = |first: usize| {
+        let (start, mut length) = (overloads[first].0, limit);
+        for &(began, lasted) in &overloads[first..] {
+            let Some(left) = start.saturating_add(length).checked_sub(began) else { break };
+            let overloaded = lasted.min(left.saturating_mul(SLOWDOWN.into()));
+            length = length.saturating_add(overloaded - counted(overloaded, overloaded));
+        }
+        length.min(limit.saturating_mul(SLOWDOWN.into()))
+    };
+    (0..overloads.len()).map(from_overload).max().unwrap_or(limit)
+}
+
 /// A slowdown at which no extension of a limit helps, because the timeouts of clients and nodes are not extended.
 const SEVERE_SLOWDOWN: u32 = 3 * SLOWDOWN;
 
