@@ -1,4 +1,5 @@
 """A client program for `[client.lines]`: it reads, writes and compare-and-sets registers in raft-kv or etcd.
+Its arguments are HOST:PORT, and for TLS the certificate of the server.
 
 The program first writes `{"type":"ready"}`. Then, for each operation, it reads one line of JSON from its standard input and writes
 one line of JSON to its standard output:
@@ -13,6 +14,7 @@ one line of JSON to its standard output:
 import base64
 import http.client
 import json
+import ssl
 import sys
 
 # The HTTP statuses of requests that the server rejects without executing them.
@@ -28,8 +30,11 @@ class Rejected(Exception):
 
 
 class Store:
-    def __init__(self, address):
-        self.connection = http.client.HTTPConnection(address)
+    def __init__(self, address, certificate=None):
+        if certificate:
+            self.connection = http.client.HTTPSConnection(address, context=ssl.create_default_context(cafile=certificate))
+        else:
+            self.connection = http.client.HTTPConnection(address)
 
     def post(self, path, body):
         try:
@@ -69,7 +74,7 @@ def value(answer):
     return int(base64.b64decode(keys[0]["value"])) if keys else None
 
 
-store = Store(sys.argv[1])
+store = Store(*sys.argv[1:])
 print('{"type":"ready"}', flush=True)
 for line in sys.stdin:
     op = json.loads(line)

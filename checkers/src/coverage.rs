@@ -7,7 +7,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use evidence::history::Source;
-use evidence::history::{Event, FaultPhase, History, NodeId, Op, Outcome, Phase, Time, is_update};
+use evidence::history::{Event, FaultPhase, History, NodeId, Outcome, Phase, Time, is_update};
 use evidence::summary::{FaultCounts, OperationCounts, Summary};
 use evidence::text::log_lines::printable;
 use evidence::text::{count, joined, names, seconds};
@@ -243,7 +243,7 @@ fn unread_keys(history: &History) -> BTreeMap<&str, (BTreeSet<NodeId>, bool)> {
     let from = history.phase_start(Phase::FinalReads).unwrap_or(Time::MAX);
     let mut keys = BTreeMap::<&str, (BTreeSet<NodeId>, bool)>::new();
     for read in history.operations().iter().filter(|operation| operation.invoked_at >= from) {
-        let (Op::Read { key }, Some(node)) = (&read.op, read.node) else { continue };
+        let (true, Some(key), Some(node)) = (read.op.is_read(), read.op.key(), read.node) else { continue };
         let (failed, is_read) = keys.entry(key).or_default();
         *is_read |= read.reply().is_some();
         // The successful read is the last attempt.

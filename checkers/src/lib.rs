@@ -37,8 +37,8 @@ pub use client::transactions::{self, CHECKER as TRANSACTIONS};
 pub use evidence::summary::Summary;
 pub use evidence::timeline::{self, COUNTERS, Counter, Timeline};
 pub use evidence::{
-    Bound, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService, Observable, Quirk,
-    RaftSettings, ServiceTimes, TimeLimit, TraceCoverage, history, overload, text,
+    Bound, CheckerOutput, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService,
+    Observable, Quirk, RaftSettings, ServiceTimes, TimeLimit, TraceCoverage, history, overload, text,
 };
 pub use explain::chart::{self, Chart};
 pub use explain::counterexample::Counterexample;

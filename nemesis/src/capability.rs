@@ -93,6 +93,7 @@ fn packets(sandbox: &doctor::Report) -> Result<String, TrialError> {
 
 fn steps(sandbox: &doctor::Report) -> Result<String, TrialError> {
     require_namespaces(sandbox)?;
+    sandbox.no_stepping.clone().map_or(Ok(()), Err)?;
     clocks(sandbox).map(|_| "clocks that stand still, and messages that wait in the switch".to_owned())
 }
 

@@ -10,8 +10,8 @@ pub mod timeline;
 
 pub use history::trace;
 pub use run::{
-    Bound, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService, Observable, Quirk,
-    RaftSettings, ServiceTimes, TimeLimit, TraceCoverage, disturbance, gaps, level, overload, receipts,
-    restorations, summary,
+    Bound, CheckerOutput, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService,
+    Observable, Quirk, RaftSettings, ServiceTimes, TimeLimit, TraceCoverage, disturbance, gaps, level,
+    overload, receipts, restorations, summary,
 };
 pub use timeline::connectivity;

@@ -49,6 +49,7 @@ pub const CHECKERS: &[&Checker] = &[
     &client::staleness::CHECKER,
     &client::transactions::CHECKER,
     &client::watch::CHECKER,
+    &client::workload::CHECKER,
     // Needless or missing elections, which can interrupt the service.
     &raft::read_quorum::CHECKER,
     &raft::pre_vote::CHECKER,
@@ -137,7 +138,7 @@ fn check_clusters(
     let findings = (first..=restorations.len()).map(|number| {
         let history = view(&evidence.history, restorations, number);
         let (traces, expectations) = (evidence.traces.clone(), evidence.expectations.clone());
-        checker.check(&Evidence { history, traces, expectations }, budget)
+        checker.check(&Evidence { history, traces, expectations, checker_output: None }, budget)
     });
     let mut findings = findings.collect::<Vec<_>>();
     findings.sort_by_key(Finding::verdict);

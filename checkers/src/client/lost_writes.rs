@@ -52,6 +52,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let Some(end) = history.phase_start(Phase::FinalReads) else {
         return Finding::unknown(UnknownReason::Incomplete, "the run ended before its final reads");
     };
+    // Reads that have failed are in the history too, so this concerns only a workload without any.
+    if !history.operations().iter().any(|operation| operation.op.is_read()) {
+        return Finding::skipped("the workload has no reads");
+    }
     let (mut checked, mut lost) = (Scope::default(), Vec::new());
     let mut all = Scope::default();
     let majority = evidence.expectations.nodes.len() / 2 + 1;

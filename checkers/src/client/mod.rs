@@ -14,6 +14,7 @@ pub mod sequential;
 pub mod staleness;
 pub mod transactions;
 pub(crate) mod watch;
+pub(crate) mod workload;
 
 pub use delivery::{CHECKER as DELIVERY, unordered_queue};
 pub use eventual_set::eventual_set;

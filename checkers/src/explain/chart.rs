@@ -56,7 +56,7 @@ pub struct Chart {
     pub faults: Vec<ShownFault>,
     covered: Vec<ShownAim>,
     operations: Operations,
-    kinds: Vec<&'static str>,
+    kinds: Vec<String>,
     keys: Vec<String>,
     omitted: String,
     seconds: Seconds,
@@ -450,7 +450,7 @@ fn operations(
     names: &[String],
     (from, until): (Time, Time),
     limit: usize,
-) -> (Operations, Vec<&'static str>, Vec<String>) {
+) -> (Operations, Vec<String>, Vec<String>) {
     let all = evidence.history.operations();
     let mut listed: Vec<&Operation> = all.iter().collect();
     let mut complete = None;
@@ -471,13 +471,13 @@ fn operations(
         listed = all[near.clone()].iter().chain(others).collect();
         listed.sort_by_key(|operation| operation.invoked_at);
     }
-    let (mut kinds, mut keys): (Vec<&'static str>, BTreeMap<String, usize>) = (Vec::new(), BTreeMap::new());
+    let (mut kinds, mut keys): (Vec<String>, BTreeMap<String, usize>) = (Vec::new(), BTreeMap::new());
     let mut key_names = Vec::new();
     let mut columns = Operations { total: all.len(), complete, ..Operations::default() };
     for operation in listed {
-        let kind = operation.op.kind().name();
-        let kind = kinds.iter().position(|known| *known == kind).unwrap_or_else(|| {
-            kinds.push(kind);
+        let kind = operation.op.name();
+        let kind = kinds.iter().position(|known| known == kind).unwrap_or_else(|| {
+            kinds.push(kind.to_owned());
             kinds.len() - 1
         });
         let key = short(operation.op.key().unwrap_or_default());

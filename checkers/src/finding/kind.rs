@@ -122,6 +122,9 @@ pub enum AnomalyKind {
     GNonadjacent,
     G2Item,
 
+    // Wrong answers: a user's own workload. The identity of the anomaly has the kind that their checker has named.
+    BrokenPromise,
+
     // The events of watches.
     LostEvent,
     DuplicatedEvent,

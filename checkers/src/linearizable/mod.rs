@@ -41,7 +41,7 @@ pub use decide::{has_order, judge};
 pub use live::LiveCheck;
 
 use evidence::history::keys::for_each_key;
-use evidence::history::{History, Object, Operation, Reply, by_key};
+use evidence::history::{History, Object, Op, Operation, Phase, Reply, by_key};
 use evidence::text::{count, seconds};
 use evidence::{Consistency, Evidence};
 
@@ -59,7 +59,7 @@ pub const CHECKER: Checker = Checker {
     applies: |evidence| {
         let operations = evidence.history.operations();
         matches!(evidence.expectations.consistency, Consistency::Linearizable | Consistency::Exclusive)
-            && evidence.history.object() != Object::Lease
+            && !matches!(evidence.history.object(), Object::Lease | Object::Custom)
             && (operations.is_empty() || operations.iter().any(|operation| operation.op.key().is_some()))
     },
     clusters: Clusters::Each,
@@ -72,6 +72,11 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     let object = history.object();
     if let Some(reason) = object.unsupported_reason(history) {
         return Finding::unknown(UnknownReason::CheckerFailed, reason);
+    }
+    let has_ended = history.phase_start(Phase::FinalReads).is_some();
+    let is_plain_write = |operation: &Operation| matches!(operation.op, Op::Write { .. });
+    if has_ended && !history.operations().is_empty() && history.operations().iter().all(is_plain_write) {
+        return Finding::skipped("the workload has no reads");
     }
     let keys = by_key(history.operations());
     let mut report = FindingBuilder::new(history);
@@ -89,7 +94,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
         Object::Register => by_search(&mut report, judge_register),
         Object::List => by_search(&mut report, objects::judge_key::<List>),
         Object::Lock => by_search(&mut report, objects::judge_key::<Lock>),
-        Object::Lease => return Finding::skipped("a lease depends on time, and has its own checker"),
+        Object::Lease | Object::Custom => return Finding::skipped("this workload has its own checker"),
         Object::Election => by_search(&mut report, objects::judge_key::<Election>),
         Object::Set => by_rules(&mut report, set::check),
         Object::Counter => by_rules(&mut report, counter::check),

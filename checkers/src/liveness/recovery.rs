@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use evidence::disturbance::disturbances;
-use evidence::history::{Event, History, NodeId, Op, Operation, Phase, Time, is_update, is_write};
+use evidence::history::{Event, History, NodeId, Operation, Phase, Time, is_update, is_write};
 use evidence::overload::{counted_between, was_severe};
 use evidence::text::{count, names, seconds};
 use evidence::timeline::leadership_intervals;
@@ -248,8 +248,7 @@ impl Deadline<'_> {
         node: NodeId,
         requests: impl Iterator<Item = &'a Operation>,
     ) -> Option<Anomaly> {
-        let (reads, others): (Vec<_>, Vec<_>) =
-            requests.partition(|request| matches!(request.op, Op::Read { .. }));
+        let (reads, others): (Vec<_>, Vec<_>) = requests.partition(|request| request.op.is_read());
         // A response that no pattern matches may be correct. It makes `coverage` unknown.
         let is_answered = |request: &&Operation| {
             request.reply().is_some() || request.reason().is_some_and(|reason| reason.invalid_response)
@@ -261,7 +260,7 @@ impl Deadline<'_> {
             let line = format!("{node} served 0 of {reads} after the heal at {healed}");
             let mut anomaly = self.anomaly(AnomalyKind::NodeDidNotRecover, line, Some(node));
             anomaly.events.push(self.history.locate(last.invoke_event));
-            anomaly.stall = Some(self.stall(Some(node), |read| matches!(read.op, Op::Read { .. })));
+            anomaly.stall = Some(self.stall(Some(node), |read| read.op.is_read()));
             anomaly
         })
     }

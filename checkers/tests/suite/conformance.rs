@@ -42,7 +42,7 @@ fn nothing_is_valid_for_a_run_without_events() {
     };
     let history = History::new(header, Vec::new()).expect("an empty history is well-formed");
     let expectations = Expectations { complete: true, ..Expectations::default() };
-    let evidence = Evidence { history, traces: Vec::new(), expectations };
+    let evidence = Evidence { history, traces: Vec::new(), expectations, checker_output: None };
     for checker in CHECKERS.iter().filter(|checker| checker.name != "crashes") {
         let finding = checker.check(&evidence, Budget::default());
         assert_eq!(finding.verdict(), Verdict::Unknown, "{}: {}", checker.name, finding.summary);

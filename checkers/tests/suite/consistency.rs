@@ -22,7 +22,8 @@ fn history(events: Vec<Event>) -> History {
 
 fn judge(checker: &Checker, history: &History, consistency: Consistency) -> Finding {
     let expectations = Expectations { consistency, ..Expectations::default() };
-    let evidence = Evidence { history: history.clone(), traces: Vec::new(), expectations };
+    let evidence =
+        Evidence { history: history.clone(), traces: Vec::new(), expectations, checker_output: None };
     assert!((checker.applies)(&evidence));
     let finding = checker.check(&evidence, Budget::default());
     assert_eq!(finding, checker.check(&evidence, Budget::default()), "not deterministic");

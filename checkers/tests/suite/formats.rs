@@ -182,7 +182,7 @@ fn errors_in_a_history_have_line_and_field() {
             format!("{invoke}\n{}\n", r#"{"time":2,"type":"ok","process":3,"reply":"maybe"}"#),
             "line 3, field `reply`: `maybe` is not a reply; expected read, read-list, write, swapped, not-swapped, \
              mismatch, delete, append, add, enqueue, dequeue, acquire, release, elected, resigned, deposed, renewed, \
-             expired, events, compacted or txn",
+             expired, events, compacted, txn or other",
         ),
         (
             format!("{invoke}\n{}\n", r#"{"time":2,"type":"ok","process":3,"reply":"read"}"#),

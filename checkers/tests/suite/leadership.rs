@@ -45,5 +45,5 @@ fn read(run: &Path) -> Evidence {
         Trace::parse(&text(&name), &name, node).expect("a trace").0
     };
     let traces = (1..=3).map(|number| trace(NodeId(number))).collect();
-    Evidence { history, traces, expectations: Expectations::default() }
+    Evidence { history, traces, expectations: Expectations::default(), checker_output: None }
 }

@@ -158,8 +158,12 @@ fn the_histories_contain_every_kind_of_operation() {
 fn every_counterexample_fits_on_a_page() {
     let shape = Shape { operations: 40, clients: 6, values: 200, ties: true };
     for_all(2_000, shape, |history| {
-        let evidence =
-            Evidence { history: history.clone(), traces: Vec::new(), expectations: Expectations::default() };
+        let evidence = Evidence {
+            history: history.clone(),
+            traces: Vec::new(),
+            expectations: Expectations::default(),
+            checker_output: None,
+        };
         let finding = LINEARIZABLE.check(&evidence, Budget::default());
         assert_eq!(finding, LINEARIZABLE.check(&evidence, Budget::default()), "not deterministic");
         if finding.verdict() == Verdict::Invalid {
@@ -189,7 +193,8 @@ fn a_counterexample_that_stays_large_has_a_short_text() {
     perform_operation(2, Op::Read { key: key() }, Reply::Read { value: Some(5) });
     let header = Header { origin_ns: 0, system: "none".into(), workload: "register".into(), seed: 0 };
     let history = History::new(header, events).expect("well-formed");
-    let evidence = Evidence { history, traces: Vec::new(), expectations: Expectations::default() };
+    let evidence =
+        Evidence { history, traces: Vec::new(), expectations: Expectations::default(), checker_output: None };
     let finding = LINEARIZABLE.check(&evidence, Budget::default());
     assert_eq!(finding.verdict(), Verdict::Invalid, "{finding:#?}");
     let longest = finding.anomalies[0].text.iter().map(String::len).max();

@@ -38,7 +38,7 @@ fn evidence(events: &str, traces: &[&str]) -> Evidence {
         Trace::parse(text, &name, node).expect("a well-formed trace").0
     };
     let traces = traces.iter().zip(1..).map(trace).collect();
-    Evidence { history, traces, expectations: Expectations::default() }
+    Evidence { history, traces, expectations: Expectations::default(), checker_output: None }
 }
 
 fn judged(evidence: &Evidence) -> Vec<Finding> {

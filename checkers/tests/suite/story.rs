@@ -11,6 +11,7 @@
 //! expect raft 100 1000 pre-vote check-quorum simulated   (heartbeat and election timeout in milliseconds, and what is on)
 //! expect step-down 5000         (the time that the description allows for it)
 //! workload append-list          (determines the model of each key; default: register)
+//! checker {"type":"checked",…}  (a line that the user's checker has printed; also: checker-failure TEXT)
 //! budget 100                    (maximum number of configurations)
 //!
 //! 0 invoke write x 1 n2         (process, operation, key, arguments, node)
@@ -65,8 +66,8 @@ use serde::de::value::Error;
 use serde::de::{DeserializeOwned, IntoDeserializer};
 
 use history_checker::{
-    Bound, Budget, Evidence, Expectations, ExpectedFault, History, MajorityService, RaftSettings,
-    ServiceTimes, Trace,
+    Bound, Budget, CheckerOutput, Evidence, Expectations, ExpectedFault, History, MajorityService,
+    RaftSettings, ServiceTimes, Trace,
 };
 
 /// The input of a story.
@@ -95,6 +96,7 @@ impl Story {
         let mut expectations = Expectations::default();
         let mut events = Vec::new();
         let mut traces: BTreeMap<NodeId, Vec<TraceLine>> = BTreeMap::new();
+        let mut checker_output = None::<CheckerOutput>;
         let mut time = 900_000_000;
         let nodes =
             text.split_whitespace().filter_map(|word| word.trim_end_matches(':').parse().ok()).collect();
@@ -110,6 +112,10 @@ impl Story {
                 subject = words.rest();
             } else if words.accept("workload") {
                 workload = words.rest();
+            } else if words.accept("checker") {
+                checker_output.get_or_insert_default().stdout += &(words.rest() + "\n");
+            } else if words.accept("checker-failure") {
+                checker_output.get_or_insert_default().failure = Some(words.rest());
             } else if words.accept("budget") {
                 budget.configurations = words.number();
             } else if words.accept("expect") {
@@ -134,7 +140,10 @@ impl Story {
             .into_iter()
             .map(|(node, lines)| Trace::new(&format!("nodes/{node}/trace.jsonl"), node, lines))
             .collect();
-        Story { name: name.to_owned(), subject, evidence: Evidence { history, traces, expectations }, budget }
+        let checker_output =
+            checker_output.map(|output| CheckerOutput { operations: history.operations().len(), ..output });
+        let evidence = Evidence { history, traces, expectations, checker_output };
+        Story { name: name.to_owned(), subject, evidence, budget }
     }
 }
 

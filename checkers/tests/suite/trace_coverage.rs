@@ -71,7 +71,7 @@ fn evidence(trace_coverage: TraceCoverage, roles: &[(Role, u64)]) -> Evidence {
     let lines = lines.map(|(event, at_ns)| TraceLine { at_ns, event }).collect();
     let traces = vec![Trace::new("trace.jsonl", NODE, lines)];
     let expectations = Expectations { trace_coverage, nodes: vec![NODE], ..Expectations::default() };
-    Evidence { history, traces, expectations }
+    Evidence { history, traces, expectations, checker_output: None }
 }
 
 #[test]

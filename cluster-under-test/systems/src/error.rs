@@ -23,7 +23,7 @@ pub enum ErrorOrigin {
 }
 
 /// An error with advice for the user.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Error {
     /// The origin of the error.
     pub origin: ErrorOrigin,

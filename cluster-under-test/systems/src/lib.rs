@@ -14,6 +14,7 @@ mod description;
 pub mod error;
 pub mod fetch;
 pub mod file;
+pub mod image;
 pub mod names;
 mod node;
 mod protocol;

@@ -17,13 +17,16 @@ use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::report::files::judge_run_within;
 use crate::report::{self, JudgedRun};
-use crate::results::evidence::read_evidence;
+use crate::reproduce::local::admit_checker;
+use crate::results::evidence::{read_evidence, read_plan_and_history};
 use crate::results::history_file::{judge_history, unfinished};
 use crate::results::judgement::Judgement;
 use crate::results::recorded::{HistorySource, STDIN};
 use crate::results::run_dir::RunDir;
+use crate::run::own_checker;
 use crate::run::reread::reread;
 use crate::spec::Span;
+use crate::workload::CUSTOM;
 
 #[derive(clap::Args)]
 pub(super) struct Args {
@@ -35,6 +38,9 @@ pub(super) struct Args {
     #[arg(long, value_name = "FILE|NAME", conflicts_with = "watch")]
     system: Option<String>,
 
+    /// Run the program `workload.check` of a run, although you have not run it before
+    #[arg(long)]
+    allow_programs: bool,
     /// Judge histories of other tools by this model, instead of the one that their operations show; `harness list models`
     /// describes the models
     #[arg(long, value_name = "MODEL")]
@@ -154,6 +160,7 @@ fn judge_in_child(path: &Path, args: &Args) -> Result<Verdict> {
         args.max_time.map(|time| format!("--max-time={time}")),
         args.max_memory.map(|bytes| format!("--max-memory={}M", bytes >> 20)),
         args.consistency.map(|level| format!("--consistency={level}")),
+        args.allow_programs.then(|| "--allow-programs".to_owned()),
         args.verbose.then(|| "--verbose".to_owned()),
         args.json.then(|| "--json".to_owned()),
     ];
@@ -269,6 +276,10 @@ fn judge_within(path: &Path, args: &Args, budget: Budget) -> Result<Judged> {
     let run = RunDir::open(path)?;
     args.refuse_question(path)?;
     let plan = Box::new(run.read_plan()?);
+    if plan.workload == CUSTOM.name {
+        let (_, history, _) = read_plan_and_history(&run)?;
+        own_checker::check(&admit_checker(&plan, path, args.allow_programs)?, &run, &history)?;
+    }
     Ok(Judged {
         judgement: judge_run_within(&run, args.consistency, budget)?,
         origin: Origin::Run(run, plan),

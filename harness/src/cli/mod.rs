@@ -95,9 +95,11 @@ pub fn main() -> ExitCode {
         Some("bully") => return raft_kv::bully::cli::main_from(args),
         // The probe that reads the clocks of a node is also in this executable.
         Some(nemesis::clock::probe::ARGUMENT) => return nemesis::clock::probe::main(),
+        Some(systems::image::enter::ARGUMENT) => return systems::image::enter::main(args.skip(1)),
         Some(_) | None => (),
     }
     crate::os::allow_more_files();
+    nemesis::os::memory::watch();
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {

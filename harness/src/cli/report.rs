@@ -45,6 +45,13 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
         let merged = series::write_report(&args.directories, None, results, &args.judging)?;
         return super::series::print(&merged, args.json);
     }
+    // A pattern that matches nothing stays as it is. That is no mistake in the command, but a night that has not taken place.
+    if let Some(pattern) =
+        args.directories.iter().find(|path| !path.exists() && path.to_string_lossy().contains('*'))
+    {
+        return Err(Error::harness(format!("no shard was found: nothing matches {}", pattern.display()))
+            .help("all shards have failed before their first run, or have not uploaded their results; read their logs"));
+    }
     let unused = [
         ("--history", args.judging.history.is_some()),
         ("--json", args.json),

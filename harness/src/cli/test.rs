@@ -140,7 +140,7 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
     {
         match plan.described.as_ref().filter(|_| program.package.is_none()) {
             // For a user's own system, a changed program file is allowed: the run shows whether the new build still fails.
-            Some(_) => rebuilt |= program.renew()?,
+            Some(_) => rebuilt |= systems::image::renew(program)?,
             None => program.verify()?,
         }
     }

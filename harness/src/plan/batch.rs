@@ -388,6 +388,10 @@ impl Planner {
         }
         let mut options = drawn.split();
         options.extend(options::draw(rng));
+        // The user's own workload gets at least half of the runs, beside the built-in ones that their client supports.
+        if self.base.system().workload.is_some() && rng.random() {
+            options.push(RunSpec::with(|spec| spec.workload = Some(crate::workload::CUSTOM.name.to_owned())));
+        }
         for option in &self.variations {
             // Reads under a lease would hide the bugs of the usual reads, so only the phases that ask for them get them.
             // The special workloads have their own rows, and show less about the log.

@@ -25,6 +25,14 @@ impl Plan {
                 machine.sandbox.refusals.last().map(|(_, missing)| missing),
             )?;
         }
+        if self.system().node.image.is_some()
+            && machine.sandbox.kind.as_ref().is_ok_and(|kind| !kind.has_namespaces())
+        {
+            require(
+                "run a node from an image",
+                machine.sandbox.refusals.first().map(|(_, missing)| missing),
+            )?;
+        }
         for Injection { fault, .. } in self.schedule.injections() {
             // If no sandbox works, entering it gives the exact error.
             if fault.needs != Needs::Links {

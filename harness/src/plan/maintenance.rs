@@ -102,6 +102,12 @@ fn check_restoration(config: &Plan, schedule: &Schedule) -> Result<()> {
             "choose another workload, such as --workload set",
         );
     }
+    if *object == Object::Custom {
+        return refuse(
+            "`workload.check` would take the writes that a restoration discards for lost ones".to_owned(),
+            "choose a built-in workload",
+        );
+    }
     if config.expectations.consistency != Consistency::Linearizable {
         return refuse(
             "a restoration can be checked only with linearizable operations".to_owned(),

@@ -318,6 +318,13 @@ impl Plan {
         (1..=self.nodes).map(NodeId).collect()
     }
 
+    /// Returns the generator of the operations. For a user's workload, that starts a program.
+    pub(crate) fn start_generator(&self) -> Result<Box<dyn workload::Generator>> {
+        let mut generator = (workload::find(&self.workload)?.generator)();
+        generator.start(self.system(), self.program.as_ref(), self.seed_of(RandomStream::Operations))?;
+        Ok(generator)
+    }
+
     /// The options of the clients.
     pub fn client_options(&self) -> ClientOptions {
         let workload = workload::find(&self.workload).expect("the plan has been checked");

@@ -92,7 +92,13 @@ impl RunSpec {
     }
 
     fn workload_on(&self, system: &System) -> Result<&'static Workload> {
-        workload::find(self.workload.as_deref().or(system.defaults.workload.as_deref()).unwrap_or(WORKLOAD))
+        let first = if system.workload.is_some() {
+            Some(&workload::CUSTOM)
+        } else {
+            workload::known_to(system).next()
+        };
+        let usual = first.map_or(WORKLOAD, |workload| workload.name);
+        workload::find(self.workload.as_deref().or(system.defaults.workload.as_deref()).unwrap_or(usual))
     }
 }
 

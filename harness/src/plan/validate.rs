@@ -191,6 +191,10 @@ impl Plan {
         let &Workload { name, object, consistency: usual, .. } = workload::find(&self.workload)?;
         let refuse = |message: String, help: &str| Err(Error::usage(message).help(help));
         match self.expectations.consistency {
+            level if object == Object::Custom && level != usual => refuse(
+                format!("--consistency has no effect on the workload {name}"),
+                "your program `workload.check` decides what is correct",
+            ),
             Consistency::Exclusive if object != Object::Election => refuse(
                 format!("--consistency exclusive: the workload {name} has no elections"),
                 "choose --workload election",

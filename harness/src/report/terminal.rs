@@ -167,6 +167,9 @@ fn held(text: &mut String, findings: &[Finding]) {
         [only] => vec![only.summary.clone()],
         _ => MAIN_PROMISES.into_iter().filter_map(with_evidence).collect(),
     };
+    if let Some(own) = checked.iter().find(|finding| finding.checker == "workload") {
+        lines.insert(0, format!("your own checker ({})", own.summary));
+    }
     if checked.len() > lines.len() {
         let noun = if lines.is_empty() { "checker" } else { "more checker" };
         lines.push(format!("{} found no violation", count(checked.len() - lines.len(), noun)));

@@ -136,6 +136,11 @@ pub(crate) fn localize(
     Ok((admitted.admit(plan)?, local))
 }
 
+/// Admits the plan of the run directory `record` with the description of this checkout, in order to run its `workload.check`.
+pub(crate) fn admit_checker(recorded: &Plan, record: &Path, allows_programs: bool) -> Result<Admitted<Plan>> {
+    Admitted::plan(with_system(recorded, find_system(recorded, record)?), allows_programs)
+}
+
 /// Returns the plan with another description, and with the evidence and the quirks that this one declares.
 fn with_system(recorded: &Plan, system: &System) -> Plan {
     let mut plan = recorded.clone();
@@ -186,7 +191,8 @@ pub(crate) fn build_of(plan: &Plan) -> String {
 pub(super) fn was_given(plan: &Plan, program: &Program) -> bool {
     let has_option = plan.spec.as_ref().is_some_and(|spec| spec.cluster.binary.is_some());
     let is_described = plan.described.as_ref().is_some_and(|file| {
-        file.description.download.is_empty() && file.first_word().file_name() == program.path.file_name()
+        let has_name = file.first_word().file_name() == program.path.file_name();
+        file.description.download.is_empty() && (has_name || file.description.node.image.is_some())
     });
     program.package.is_none() && (has_option || !is_described)
 }

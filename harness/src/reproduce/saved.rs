@@ -95,7 +95,7 @@ pub(crate) fn copy(run: &RunDir, place: &Path, compresses: bool) -> Result<()> {
         copy(file)?;
     }
     let traces = run.read_plan()?.node_ids().into_iter().map(|node| run.trace(node));
-    traces.chain([run.steps()]).filter(|file| file.exists()).try_for_each(copy)?;
+    traces.chain([run.steps(), run.checker_output()]).filter(|file| file.exists()).try_for_each(copy)?;
     // The findings show whether the run is complete. If it is, judging the copy brings them up to date.
     if !EarlierJudgement::read(run).text.is_empty() {
         copy(run.findings())?;

@@ -4,7 +4,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
 use checkers::history::{Event, HistoryReader, NodeId};
-use checkers::{Evidence, History, Malformed, Trace, Warning};
+use checkers::{CheckerOutput, Evidence, History, Malformed, Trace, Warning};
 
 use crate::error::{Error, Result};
 use crate::os::record::{self, unreadable};
@@ -53,7 +53,18 @@ pub(crate) fn with_traces(
             warnings.extend(trace_warnings);
         }
     }
-    Ok((Evidence { history, traces, expectations: plan.expectations.in_real_time() }, warnings))
+    let expectations = plan.expectations.in_real_time();
+    Ok((Evidence { history, traces, expectations, checker_output: read_checker_output(run)? }, warnings))
+}
+
+fn read_checker_output(run: &RunDir) -> Result<Option<CheckerOutput>> {
+    let path = run.checker_output();
+    if !path.exists() {
+        return Ok(None);
+    }
+    serde_json::from_str(&record::read_text(run.path(), &path)?).map_err(|error| {
+        Error::usage(format!("{}: {error}", path.display())).help("`harness check` writes it anew")
+    })
 }
 
 /// Checks that plan and history belong to the same run. The plan contains the expectations for the history, so the plan

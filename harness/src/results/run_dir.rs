@@ -192,6 +192,11 @@ impl RunDir {
         self.path.join("findings.json")
     }
 
+    /// The path of `checker.json`, which has the output of the program `workload.check`.
+    pub fn checker_output(&self) -> PathBuf {
+        self.path.join("checker.json")
+    }
+
     /// The path of `counterexample.svg`.
     pub fn picture(&self) -> PathBuf {
         self.path.join("counterexample.svg")

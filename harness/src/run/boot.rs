@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use checkers::history::{Completion, ExitIntent, NodeId};
+use checkers::history::{Completion, ExitIntent, NodeId, Object, Op};
 use checkers::log_lines::{is_logged_error, printable};
-use nemesis::net::{Endpoint, foreign};
+use nemesis::net::{Endpoint, SandboxKind, foreign};
 use systems::{Action, Client, NodeSpec};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -34,6 +34,9 @@ const RETRY_PERIOD: Duration = Duration::from_millis(25);
 const REFUSING_FOLLOWERS: &str = "another node serves. If followers neither forward nor redirect, write a pattern for this response as \
     `not_leader` in the table of the client; clients then search for the leader\n";
 
+const ONE_USER: &str = "without root, an entry point cannot switch to another user or give files to one; if it tries, name that user \
+    as `node.user`\n";
+
 /// Starts the nodes and waits until every node serves requests.
 ///
 /// # Errors
@@ -47,6 +50,7 @@ pub async fn boot(
     stop: &StopRequest,
 ) -> Result<()> {
     check_client_port(cluster)?;
+    let probe = Probe::of(plan)?;
     let began = Instant::now();
     let mut nodes = cluster.node_ids();
     let late = plan.schedule.late_founder();
@@ -62,7 +66,7 @@ pub async fn boot(
             }
             let is_last = nodes.last() == Some(&node);
             tokio::select! {
-                served = wait_until_serving(plan, cluster, (node, is_last), began, progress, stop) => served?,
+                served = wait_until_serving(plan, cluster, &probe, (node, is_last), began, progress, stop) => served?,
                 never = progress.remind() => never,
             }
         }
@@ -122,20 +126,21 @@ fn check_client_port(cluster: &RunningCluster) -> Result<()> {
 async fn wait_until_serving(
     plan: &Plan,
     cluster: &RunningCluster,
+    probe: &Probe,
     (node, is_last): (NodeId, bool),
     began: Instant,
     progress: &ProgressView,
     stop: &StopRequest,
 ) -> Result<()> {
     let system = cluster.system();
-    let workload = workload::find(&plan.workload)?;
     let mut client = cluster.system().client(cluster.spec(node), plan.client_options());
     let (mut last_death, mut deaths) = (None::<Death>, BTreeMap::<NodeId, usize>::new());
     progress.waiting("boot", &format!("waiting for {node}"));
     for attempt in 1.. {
         let obstacle = match cluster.pending_step(node) {
             Some(step) => Err(format!("{step} (see {})", cluster.spec(node).steps_log().display())),
-            None => probe(&mut *client, workload, &format!("boot-{node}-{attempt}"))
+            None => probe
+                .send(&mut *client, &format!("boot-{node}-{attempt}"))
                 .await
                 .map_err(|error| format!("its client's last error: {error}")),
         };
@@ -163,8 +168,10 @@ async fn wait_until_serving(
                 if system.node.restart { format!(" {} times", deaths[&death.node]) } else { String::new() };
             let message = format!("{} ended{times} while booting: {}", death.node, death.status);
             let origin = if death.crash { ErrorOrigin::Machine } else { ErrorOrigin::ExitAtBoot };
+            let has_one_user = system.node.image.is_some() && cluster.network().kind() == SandboxKind::User;
+            let hint = if has_one_user && system.node.user.is_none() { ONE_USER } else { "" };
             return Err(Error { origin, ..Error::harness(message) }
-                .help(cluster.unsupported().to_text() + &log_excerpts(cluster.specs(), death.node)));
+                .help(cluster.unsupported().to_text() + hint + &log_excerpts(cluster.specs(), death.node)));
         }
         if stop.requested() {
             return Err(Error::harness("stopped while booting"));
@@ -174,7 +181,7 @@ async fn wait_until_serving(
             let ended =
                 last_death.map(|death| format!("{} ended and was restarted: {}\n", death.node, death.status));
             let refusal =
-                if serves_elsewhere(plan, cluster, workload, node).await { REFUSING_FOLLOWERS } else { "" };
+                if serves_elsewhere(plan, cluster, probe, node).await { REFUSING_FOLLOWERS } else { "" };
             let origin =
                 if cluster.has_failed_while_booting() { ErrorOrigin::Machine } else { ErrorOrigin::SlowBoot };
             return Err(Error { origin, ..Error::harness(message) }.help(
@@ -190,13 +197,13 @@ async fn wait_until_serving(
 }
 
 /// Whether another node serves, although the description does not say how a follower refuses.
-async fn serves_elsewhere(plan: &Plan, cluster: &RunningCluster, workload: &Workload, node: NodeId) -> bool {
+async fn serves_elsewhere(plan: &Plan, cluster: &RunningCluster, probe: &Probe, node: NodeId) -> bool {
     let system = cluster.system();
     if system.client.store().is_none_or(|store| store.not_leader.is_some()) {
         return false;
     }
     for other in cluster.specs().filter(|other| other.id != node) {
-        if probe(&mut *system.client(other, plan.client_options()), workload, "boot").await.is_ok() {
+        if probe.send(&mut *system.client(other, plan.client_options()), "boot").await.is_ok() {
             return true;
         }
     }
@@ -222,15 +229,38 @@ fn all_vote(cluster: &RunningCluster, node: NodeId) -> std::result::Result<(), S
     }
 }
 
-/// Executes operations of the workload on this key, to check whether the client's node serves requests. An error
-/// contains the failed operation and the reason.
-async fn probe(client: &mut dyn Client, workload: &Workload, key: &str) -> std::result::Result<(), String> {
-    for op in workload::probe(workload, key) {
-        if let Completion::Fail { reason } | Completion::Info { reason } = client.invoke(&op).await {
-            return Err(format!("{op} on {key}: {}", printable(&reason.text, REASON_CHARS)));
+/// The operations that show whether a node serves.
+enum Probe {
+    BuiltIn(&'static Workload),
+    /// The first read of a user's workload.
+    Custom(Op),
+}
+
+impl Probe {
+    fn of(plan: &Plan) -> Result<Self> {
+        let workload = workload::find(&plan.workload)?;
+        if workload.object != Object::Custom {
+            return Ok(Self::BuiltIn(workload));
         }
+        let mut generator = plan.start_generator()?;
+        generator.check_writes()?;
+        Ok(Self::Custom(generator.final_reads().remove(0)))
     }
-    Ok(())
+
+    /// `key` is one that the run does not use. An error contains the failed operation and the reason.
+    async fn send(&self, client: &mut dyn Client, key: &str) -> std::result::Result<(), String> {
+        let operations = match self {
+            Self::BuiltIn(workload) => workload::probe(workload, key),
+            Self::Custom(read) => vec![read.clone()],
+        };
+        for op in operations {
+            if let Completion::Fail { reason } | Completion::Info { reason } = client.invoke(&op).await {
+                let place = if let Self::BuiltIn(_) = self { format!(" on {key}") } else { String::new() };
+                return Err(format!("{op}{place}: {}", printable(&reason.text, REASON_CHARS)));
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Number of lines at the end of a log that are searched for errors.

@@ -52,6 +52,8 @@ const FINAL_READ_ATTEMPTS: u32 = 5;
 const READ_AGAIN_LIMIT: Duration = Duration::from_secs(5);
 /// An outage is long after this number of election timeouts, which suffice for a usual election.
 const OUTAGE_TIMEOUTS: usize = 4;
+/// A workload that has no write among this many operations may have none at all.
+const DRAWS_MAX: usize = 1000;
 const PROGRESS_PERIOD: Duration = Duration::from_millis(250);
 
 /// What all phases and client tasks of a run share.
@@ -112,6 +114,9 @@ impl Driver {
         end_of_clients.request();
         clients.join_all().await;
         drop(outages);
+        if let Some(error) = self.generator.lock().failure() {
+            return Err(error.clone());
+        }
         if stop.requested() {
             self.read_again().await;
             return Ok(Driven { packets, is_stuck: false });
@@ -271,7 +276,7 @@ impl Driver {
                 (node, request) = next_request() => (node, request, None),
                 (new, old) = self.cluster.observer().next_leader(), if asks_leaders => {
                     let key = self.last_acknowledged.lock().clone();
-                    if let Some(read) = key.and_then(|key| self.read_of(Some(&key))).filter(|read| matches!(read, Op::Read { .. })) {
+                    if let Some(read) = key.and_then(|key| self.read_of(Some(&key))).filter(Op::is_read) {
                         let (driver, idle) = (Arc::clone(self), Arc::clone(&idle));
                         clients.spawn(async move { _ = driver.send(new, &read, &idle).await });
                     }
@@ -285,7 +290,9 @@ impl Driver {
                 Request::Write => {
                     let slot = ClientSlot::probe(self.plan.concurrency, node);
                     let is_write = |op: &Op| has_written(op, &Completion::Ok(Reply::Write));
-                    let write = std::iter::repeat_with(|| self.next_op(slot, &mut rng)).find(is_write);
+                    let write = std::iter::repeat_with(|| self.next_op(slot, &mut rng))
+                        .take(DRAWS_MAX)
+                        .find(is_write);
                     written = write.as_ref().and_then(Op::key).map(str::to_owned);
                     write
                 }
@@ -323,7 +330,11 @@ impl Driver {
     /// plan with any other unsupported operation is refused.
     fn next_op(&self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
         loop {
-            let op = self.generator.lock().next(slot, rng);
+            let mut generator = self.generator.lock();
+            let op = generator.next(slot, rng);
+            if generator.failure().is_some() {
+                self.stop.request();
+            }
             if self.cluster.system().supports(op.kind()) {
                 return op;
             }

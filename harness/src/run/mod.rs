@@ -10,6 +10,7 @@ pub use drive::{PROBE_PERIOD, RETRY_DELAY};
 mod ledger;
 mod observer;
 mod overload;
+pub(crate) mod own_checker;
 mod recorder;
 pub(crate) mod reread;
 
@@ -100,7 +101,7 @@ pub async fn run(
 
 /// What the phases of a run share.
 struct Phases<'a> {
-    plan: &'a Plan,
+    plan: &'a Admitted<Plan>,
     run: &'a RunDir,
     sandbox: &'a Sandbox,
     options: RunOptions<'a>,
@@ -155,7 +156,7 @@ impl Phases<'_> {
             duration: self.plan.duration(),
             cluster: cluster.clone(),
             recorder: Arc::clone(&self.recorder),
-            generator: (workload.generator)().into(),
+            generator: real.start_generator()?.into(),
             stop: self.stop.clone(),
             last_acknowledged: Default::default(),
         };
@@ -202,7 +203,7 @@ impl Phases<'_> {
         }
         let conducted = cluster.conductor().map_or(Ok(()), Conductor::finish);
         cluster.stop_all();
-        let mut completed = self.plan.clone();
+        let mut completed = Plan::clone(self.plan);
         completed.left_out.set_features(&cluster.unsupported());
         completed.left_out.extend(&lacking(self.sandbox));
         if completed.left_out != self.plan.left_out {
@@ -228,7 +229,7 @@ impl Phases<'_> {
         // A history without its end is never valid, and cannot agree with the ledger.
         let ledger = self.warn(self.recorder.finish()).and(Some(&self.recorder.ledger));
         self.progress.phase("check", "reading and judging the run");
-        let judgement = judge_new_run(self.run, ledger, self.options.always_reports)?;
+        let judgement = self.judge_files(ledger)?;
         if judgement.verdict == Verdict::Invalid {
             // The recorded events prove a violation, whatever went wrong afterwards.
             if let Err(Error { message, help, .. }) = ended {
@@ -242,6 +243,20 @@ impl Phases<'_> {
             self.warn(remove_unneeded_files(self.run, self.plan, self.options.keep_pcap));
         }
         Ok(judgement)
+    }
+
+    /// Like [`crate::report::files::judge_run`], for the run that this process has just recorded. If the history is damaged or differs
+    /// from the ledger of the clients, the harness is at fault, and the run is not judged.
+    fn judge_files(&self, ledger: Option<&Ledger>) -> Result<Judgement> {
+        let wrong = |error: Error| {
+            Error::harness(format!("the harness recorded a wrong history: {}", error.message))
+                .help(DEFECT_HELP)
+        };
+        let (plan, history, warnings) = read_plan_and_history(self.run).map_err(wrong)?;
+        ledger.map_or(Ok(()), |ledger| ledger.compare(&history)).map_err(wrong)?;
+        // Without its output, the verdict is unknown.
+        self.warn(own_checker::check(self.plan, self.run, &history));
+        report(self.run, with_traces(self.run, plan, history, warnings)?, self.options.always_reports)
     }
 
     /// Turns an error into a warning. A full disk must not hide the verdict.
@@ -298,15 +313,4 @@ fn remove_unneeded_files(run: &RunDir, plan: &Plan, keep_pcap: bool) -> Result<(
         std::fs::remove_file(run.pcap()).map_err(|error| Error::io("remove", &run.pcap(), &error))?;
     }
     Ok(())
-}
-
-/// Like [`crate::report::files::judge_run`], for the run that this process has just recorded. If the history is damaged or differs from the
-/// ledger of the clients, the harness is at fault, and the run is not judged.
-fn judge_new_run(run: &RunDir, ledger: Option<&Ledger>, always_reports: bool) -> Result<Judgement> {
-    let wrong = |error: Error| {
-        Error::harness(format!("the harness recorded a wrong history: {}", error.message)).help(DEFECT_HELP)
-    };
-    let (plan, history, warnings) = read_plan_and_history(run).map_err(wrong)?;
-    ledger.map_or(Ok(()), |ledger| ledger.compare(&history)).map_err(wrong)?;
-    report(run, with_traces(run, plan, history, warnings)?, always_reports)
 }

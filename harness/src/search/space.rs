@@ -12,7 +12,7 @@ use systems::{Lease, System, names};
 use crate::error::Result;
 use crate::spec::RunSpec;
 use crate::spec::scenario::{self, RoleChoice, Scenario};
-use crate::workload::{WORKLOADS, Workload};
+use crate::workload::{WORKLOADS, WRITES, Workload};
 
 /// The load of a workload is made for a single run. A search has hundreds of scripts, so it sends at most this many requests per second.
 const RATE_MAX: u32 = 60;
@@ -93,9 +93,13 @@ pub fn phases() -> impl Iterator<Item = (&'static str, &'static str)> {
     SPACE.phases.iter().map(|phase| (&*phase.name, &*phase.about))
 }
 
-/// The workloads that can be rows. A bare lease is known to be unsafe if its owner or a clock is slow.
+/// The workloads that can be rows. A bare lease is known to be unsafe if its owner or a clock is slow, and any other workload
+/// shows more than writes alone.
 pub(crate) fn workloads() -> impl Iterator<Item = &'static Workload> {
-    WORKLOADS.iter().copied().filter(|workload| workload.lease != Some(Lease::Bare))
+    WORKLOADS
+        .iter()
+        .copied()
+        .filter(|workload| workload.lease != Some(Lease::Bare) && workload.name != WRITES.name)
 }
 
 /// Whether a workload needs more of a server than updates of keys. A search uses it only in its own row.

@@ -1,5 +1,6 @@
 //! A case that is ready to run: its programs are admitted and present, and it draws a plan for each seed.
 
+use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
@@ -149,11 +150,10 @@ impl Prepared {
         Some(&self.planner.as_ref().ok()?.base)
     }
 
-    /// A digest of the programs, the description and the scenarios. It contains no paths, so that it is the same for shards
+    /// The digests of the programs, the description and the scenarios. They have no paths, so that they are the same for shards
     /// on different machines. `None` if the case cannot run.
-    pub(super) fn digest(&self) -> Option<String> {
+    pub(super) fn digest(&self) -> Option<BTreeMap<String, String>> {
         let planner = self.planner.as_ref().ok()?;
-        let files: Vec<_> = self.files.iter().map(|(_, sha256, _)| sha256).collect();
         let mut scenarios = Vec::new();
         match &planner.source {
             FaultSource::Named(all) => scenarios.extend(all.iter().map(|scenario| &scenario.digest)),
@@ -162,7 +162,16 @@ impl Prepared {
             }
             FaultSource::Random(_) => {}
         }
-        Some(digest(&(scenarios, &planner.base.system().file.description, files)))
+        let mut digests = BTreeMap::from([
+            ("a scenario".to_owned(), digest(&scenarios)),
+            ("the description".to_owned(), digest(&planner.base.system().file.description)),
+        ]);
+        for (path, sha256, _) in &self.files {
+            // Two versions of a program may have the same name.
+            let name = format!("the file {}", path.file_name().unwrap_or_default().display());
+            *digests.entry(name).or_default() += sha256.as_deref().unwrap_or("missing");
+        }
+        Some(digests)
     }
 
     /// Whether a program under test has changed since the case was prepared.

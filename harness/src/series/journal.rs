@@ -56,8 +56,8 @@ pub(super) struct SeriesHeader {
     pub shard: Shard,
     /// The SHA-256 of the harness.
     pub harness: String,
-    /// A digest of the programs under test of each case; `None` if this machine cannot run the case.
-    pub programs: Vec<Option<String>>,
+    /// The digests of what each case tests, by name; `None` if this machine cannot run the case.
+    pub programs: Vec<Option<BTreeMap<String, String>>>,
     pub entries: Vec<SuiteEntry>,
     /// The directory of saved failures, if the suite names one.
     pub saved: Option<PathBuf>,
@@ -338,7 +338,14 @@ impl SeriesHeader {
     }
 
     /// Names what differs, if the headers differ.
-    pub(super) fn difference(&self, other: &Self) -> &'static str {
+    pub(super) fn difference(&self, other: &Self) -> &str {
+        let both = self
+            .programs
+            .iter()
+            .zip(&other.programs)
+            .filter_map(|(one, other)| one.as_ref().zip(other.as_ref()));
+        let mut changed = both
+            .flat_map(|(one, other)| one.iter().filter(|(name, digest)| other.get(*name) != Some(digest)));
         if self.label != other.label {
             "the night or the entries"
         } else if self.suite != other.suite || self.entries != other.entries || self.saved != other.saved {
@@ -348,7 +355,7 @@ impl SeriesHeader {
         } else if self.harness != other.harness {
             "the build of the harness"
         } else {
-            "a program, description or scenario"
+            changed.next().map_or("a program, description or scenario", |(name, _)| name)
         }
     }
 }

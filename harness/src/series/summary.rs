@@ -429,7 +429,12 @@ fn check_same_series(directory: &Path, header: &SeriesHeader, other: &SeriesHead
     } else {
         return Ok(());
     };
-    Err(Error::usage(format!("{}: {reason}", directory.display())).help("name each shard of one series once"))
+    let help = if has_other_programs {
+        "build the system once, and give all shards the same files"
+    } else {
+        "name each shard of one series once"
+    };
+    Err(Error::usage(format!("{}: {reason}", directory.display())).help(help))
 }
 
 /// The outcome, apart from failures.

@@ -23,11 +23,11 @@ use crate::plan::consent::Admitted;
 use crate::report::files::judge_run;
 use crate::report::print_progress;
 use crate::reproduce::failure::{Failure, injected};
-use crate::results::evidence::read_evidence;
+use crate::results::evidence::{read_evidence, read_plan_and_history};
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
 use crate::results::signature::{Problem, Signature, problems};
-use crate::run::child;
+use crate::run::{child, own_checker};
 use crate::search::{Coverage, Queue};
 use crate::series::SeriesOptions;
 use crate::series::suite::SuiteEntry;
@@ -317,11 +317,7 @@ impl<'a> Worker<'a> {
     /// Returns the case of a run, and its files; `None` if it was killed before it had a history.
     fn judge_interrupted(&self, path: &Path) -> Option<(usize, RunDir, SavedFindings, Plan, Evidence)> {
         let run = RunDir::open(path).ok()?;
-        let found =
-            read_findings(path).or_else(|_| judge_run(&run).and_then(|_| read_findings(path))).ok()?;
-
-        let plan = run.read_plan().ok()?;
-        let (evidence, _) = read_evidence(&run).ok()?;
+        let (plan, history, _) = read_plan_and_history(&run).ok()?;
         // The suite may have changed since, so take the most similar case.
         let similarity = |case: &usize| {
             self.cases[*case].config().map(|own| {
@@ -329,6 +325,15 @@ impl<'a> Worker<'a> {
             })
         };
         let case = (0..self.cases.len()).max_by_key(similarity)?;
+        if read_findings(path).is_err() {
+            // The run was killed before its verdict, and so perhaps before the user's checker has seen its history.
+            if let Some(admitted) = self.cases[case].config().and_then(|own| own.admit(plan.clone()).ok()) {
+                warn(own_checker::check(&admitted, &run, &history));
+            }
+            judge_run(&run).ok()?;
+        }
+        let found = read_findings(path).ok()?;
+        let (evidence, _) = read_evidence(&run).ok()?;
         Some((case, run, found, plan, evidence))
     }
 
@@ -427,7 +432,7 @@ fn is_seen_by_clients(evidence: &Evidence) -> bool {
     let trace_coverage = TraceCoverage::Nothing;
     let observables = Default::default();
     let expectations = Expectations { trace_coverage, observables, ..evidence.expectations.clone() };
-    let blind = Evidence { history: evidence.history.clone(), traces: Vec::new(), expectations };
+    let blind = Evidence { traces: Vec::new(), expectations, ..evidence.clone() };
     checkers::verdict(&checkers::check(checkers::CHECKERS, &blind, checkers::Budget::default()))
         == Verdict::Invalid
 }

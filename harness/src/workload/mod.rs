@@ -7,11 +7,13 @@ use std::time::Duration;
 use checkers::Consistency;
 use checkers::history::{Completion, MicroOp, NodeId, Object, Op, OpKind, Reply};
 use rand_pcg::Pcg64Mcg;
+use systems::program::Program;
 use systems::{Guard, Lease, System, names};
 
 use crate::error::{Error, Result};
 
 mod counter;
+mod custom;
 mod election;
 mod keys;
 mod lease;
@@ -23,6 +25,10 @@ mod txn;
 mod unique;
 mod watch;
 mod work_queue;
+mod writes;
+
+pub use custom::CUSTOM;
+pub use writes::WRITES;
 
 /// Every workload, in the order shown by `harness list`.
 pub const WORKLOADS: &[&Workload] = &[
@@ -44,6 +50,8 @@ pub const WORKLOADS: &[&Workload] = &[
     &unique::LOCKED_APPEND,
     &unique::FENCED_APPEND,
     &watch::WATCH,
+    &CUSTOM,
+    &WRITES,
 ];
 
 /// Finds a workload by its name. The error suggests the most similar name.
@@ -154,7 +162,7 @@ pub enum Part {
 }
 
 /// The operations with which a client checks whether its node serves requests. All these operations belong to the
-/// workload, because the client might not support other operations. Together, the operations leave the key unchanged.
+/// workload, because the client might not support other operations. The run must not use the key.
 pub fn probe(workload: &Workload, key: &str) -> Vec<Op> {
     let key = || key.to_owned();
     let has = |kind| workload.operation_kinds.contains(&kind);
@@ -168,8 +176,10 @@ pub fn probe(workload: &Workload, key: &str) -> Vec<Op> {
         vec![Op::Renew { key: key() }]
     } else if has(OpKind::Campaign) {
         vec![Op::Campaign { key: key() }, Op::Resign { key: key() }]
-    } else {
+    } else if has(OpKind::Read) || !has(OpKind::Write) {
         vec![Op::Read { key: key() }]
+    } else {
+        vec![Op::Write { key: key(), value: 0 }]
     }
 }
 
@@ -185,8 +195,12 @@ pub fn operation_kinds(workload: &Workload, system: &System) -> Result<Vec<OpKin
     let (supported, missing) = all.partition::<Vec<_>, _>(|&kind| system.supports(kind));
     let Some(kind) = missing.into_iter().find(|&kind| kind != OpKind::Cas) else { return Ok(supported) };
     let (name, system_name) = (workload.name, &system.name);
-    let error =
-        Error::usage(format!("--workload {name}: the clients of {system_name} do not support {kind}"));
+    let error = Error::usage(match kind {
+        OpKind::Other => {
+            format!("--workload {name}: the description of {system_name} has no table [workload]")
+        }
+        _ => format!("--workload {name}: the clients of {system_name} do not support {kind}"),
+    });
     let others = known_to(system).map(|other| other.name).collect::<Vec<_>>();
     Err(error.help(match &others[..] {
         [] => format!("they support no workload; add `operations` to the description of {system_name}"),
@@ -220,12 +234,33 @@ pub fn has_written(op: &Op, completion: &Completion) -> bool {
         | Op::Campaign { .. }
         | Op::Renew { .. }
         | Op::Resign { .. } => true,
-        Op::Drain { .. } | Op::Other(_) => false,
+        Op::Other(other) => other.writes == Some(true),
+        Op::Drain { .. } => false,
     }
 }
 
 /// Generates the operations of all processes of a run.
 pub trait Generator: Send {
+    /// Starts the program that prints the operations, if there is one. `program` is that of the nodes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the program cannot start, or if its first line is wrong.
+    fn start(&mut self, _system: &System, _program: Option<&Program>, _seed: u64) -> Result<()> {
+        Ok(())
+    }
+    /// Discards the operations of that program up to its first write.
+    ///
+    /// # Errors
+    ///
+    /// Fails if it prints none, or a wrong line.
+    fn check_writes(&mut self) -> Result<()> {
+        Ok(())
+    }
+    /// Why that program has stopped working. The run must then end, because only reads are left.
+    fn failure(&self) -> Option<&Error> {
+        None
+    }
     /// The next operation of the process in this slot. Random choices come from `rng`.
     fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op;
     /// Receives the result of an operation. Later operations may depend on this result.

@@ -103,7 +103,7 @@ proptest! {
 
     #[test]
     fn generators_use_all_kinds_of_operations_and_unique_values(seed: u64, fail_every in 2_usize..9, info_every in 5_usize..99) {
-        for workload in WORKLOADS {
+        for workload in built_in() {
             let name = workload.name;
             let generated = generate(workload, seed, fail_every, info_every);
             let object = workload.object;
@@ -132,7 +132,7 @@ proptest! {
 
     #[test]
     fn operations_depend_only_on_the_seed(seed: u64) {
-        for workload in WORKLOADS.iter().filter(|workload| workload.object != Object::Lease) {
+        for workload in built_in().filter(|workload| workload.object != Object::Lease) {
             prop_assert_eq!(generate(workload, seed, 3, 50), generate(workload, seed, 3, 50));
             prop_assert_ne!(generate(workload, seed, 3, 50), generate(workload, seed.wrapping_add(1), 3, 50));
         }
@@ -140,7 +140,7 @@ proptest! {
 
     #[test]
     fn the_number_of_operations_per_key_is_limited(seed: u64) {
-        for workload in WORKLOADS.iter().filter(|workload| workload.consistency == Consistency::Linearizable) {
+        for workload in built_in().filter(|workload| workload.consistency == Consistency::Linearizable) {
             let mut operations = HashMap::<String, u32>::new();
             for (_, op) in generate(workload, seed, 7, 1999) {
                 // Skip locks and elections, because the limit of operations per key does not count releases and
@@ -155,7 +155,7 @@ proptest! {
 
 #[test]
 fn the_final_reads_include_every_used_key() {
-    for workload in WORKLOADS {
+    for workload in built_in() {
         let mut generator = (workload.generator)();
         let mut rng = Pcg64Mcg::seed_from_u64(1);
         let ops = (0..500).map(|turn| generator.next(ClientSlot::of(turn % SLOTS, NODES), &mut rng));
@@ -257,7 +257,7 @@ fn the_owner_of_a_leased_lock_releases_it_once_and_sends_nothing_else() {
 /// For example, the client of a queue might not support `read`, so a probe with `read` would never succeed.
 #[test]
 fn a_probe_uses_only_operations_of_the_workload() {
-    for workload in WORKLOADS {
+    for workload in built_in() {
         let ops = probe(workload, "boot");
         let foreign = ops.iter().find(|op| !workload.operation_kinds.contains(&op.kind()));
         assert!(foreign.is_none() && !ops.is_empty(), "{}: {foreign:?}", workload.name);
@@ -301,7 +301,8 @@ fn judge_with_many_timeouts(workload: &Workload, copies: usize) -> Verdict {
     }
     let header = Header { origin_ns: 0, system: "store".into(), workload: workload.name.into(), seed: 1 };
     let history = History::new(header, events).expect("each process has one operation");
-    let evidence = Evidence { history, traces: Vec::new(), expectations: Expectations::default() };
+    let evidence =
+        Evidence { history, traces: Vec::new(), expectations: Expectations::default(), checker_output: None };
     LINEARIZABLE.check(&evidence, Budget { configurations: 10_000, ..Budget::default() }).verdict()
 }
 
@@ -328,4 +329,9 @@ fn fresh_registers_keep_many_values_until_the_end_and_are_read_where_they_were_w
         updated.extend(written(&op).into_iter().map(|(key, _)| key));
         assert!(updated.is_empty() || updated.contains(&keys(&op)[0]), "{op}");
     }
+}
+
+/// The workloads that a built-in checker judges.
+fn built_in() -> impl Iterator<Item = &'static Workload> {
+    WORKLOADS.iter().copied().filter(|workload| ![CUSTOM.name, WRITES.name].contains(&workload.name))
 }

@@ -346,7 +346,7 @@ fn a_missing_repeated_foreign_or_killed_shard_is_never_green() {
         (r#""of":2"#, r#""of":3"#, "number of shards"),
         ("kill:follower", "pause", "in the entries"),
         (r#""harness":""#, r#""harness":"0"#, "build of the harness"),
-        (r#""programs":[""#, r#""programs":["0"#, "a program"),
+        (r#""the description":""#, r#""the description":"0"#, "in the description"),
     ] {
         place.write(&file, &original.replacen(from, to, 1));
         place.ends(&both, 254, reason);
@@ -464,7 +464,7 @@ fn a_suite_starts_no_program_without_consent() {
     place.ends("nightly --night 2026-12-05 --runs 1 --allow-programs", 255, "ended while booting");
     assert!(place.path("ran").exists());
     write_marker(&place, "changed");
-    place.ends("nightly --night 2026-12-05 --runs 1", 255, "a program, description or scenario changed");
+    place.ends("nightly --night 2026-12-05 --runs 1", 255, "the file marker.sh changed");
 }
 
 #[apply(case)]

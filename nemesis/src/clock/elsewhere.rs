@@ -87,10 +87,6 @@ pub mod stepped {
         None
     }
 
-    pub fn claimed_processors() -> usize {
-        0
-    }
-
     pub fn settle() {}
 
     pub fn stand() {}

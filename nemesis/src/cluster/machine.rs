@@ -60,8 +60,7 @@ impl Machine {
         let machine = Self { work: sender, random: None };
         match network.kind() {
             SandboxKind::Root | SandboxKind::User => machine.run(move || {
-                unshare(CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWNS)?;
-                nix::unistd::sethostname(node.to_string())?;
+                net::become_machine(&node.to_string())?;
                 private.iter().try_for_each(replace)
             })?,
             SandboxKind::Loopback => network.serve_sockets(node, machine.run(net::intercept)?)?,

@@ -15,6 +15,7 @@ use super::NetworkError;
 use super::network::NetworkOptions;
 use super::rule::Rule;
 use super::sandbox::{self, Request, Sandbox, SandboxKind};
+use super::tcp::Tcp;
 use crate::os::{MissingCapability, in_child};
 
 /// The first Linux version with `epoll_pwait2`. The switch needs the nanosecond resolution of this system call for
@@ -32,6 +33,8 @@ pub struct Report {
     pub kind: Result<SandboxKind, MissingCapability>,
     /// The better kinds, each with the reason why the machine refuses it.
     pub refusals: Vec<(SandboxKind, MissingCapability)>,
+    /// Why the network of a stepped run cannot be built, although that of other runs can.
+    pub no_stepping: Option<MissingCapability>,
     /// One line per check.
     pub checks: Vec<DoctorLine>,
 }
@@ -70,6 +73,7 @@ pub fn probe(tun: &Path) -> Report {
             return Report {
                 kind: Err(MissingCapability::new(&error, error.help())),
                 refusals: Vec::new(),
+                no_stepping: None,
                 checks,
             };
         }
@@ -94,7 +98,8 @@ pub fn probe(tun: &Path) -> Report {
             Some(reason) => DoctorLine::bad("pcap", reason, help),
         });
     }
-    Report { kind: outcome.map(|_| kind), refusals, checks }
+    let no_stepping = outcome.as_ref().ok().and_then(|found| found.no_stepping.clone());
+    Report { kind: outcome.map(|_| kind), refusals, no_stepping, checks }
 }
 
 /// The restrictions of a sandbox that works.
@@ -102,6 +107,7 @@ pub fn probe(tun: &Path) -> Report {
 struct CheckResult {
     /// Why the switch cannot capture packets. `None` if the switch can capture packets.
     no_capture: Option<String>,
+    no_stepping: Option<MissingCapability>,
     warnings: Vec<String>,
 }
 
@@ -130,7 +136,10 @@ fn use_sandbox(kind: SandboxKind, tun: &Path) -> Outcome {
     let no_capture = exchange(&sandbox, own.as_ref().ok().map(|own| own.path().join("network.pcap")));
     let no_capture =
         no_capture?.or(own.err().map(|error| format!("failed to create a temporary directory: {error}")));
-    Ok(CheckResult { no_capture, warnings: sandbox.warnings })
+    let stepped = NetworkOptions { tcp: Tcp::stepped(), ..NetworkOptions::default() };
+    let refusal = kind.has_namespaces().then(|| sandbox.network(&[NodeId(1)], stepped).err()).flatten();
+    let no_stepping = refusal.map(|error| MissingCapability::new(&error, error.help()));
+    Ok(CheckResult { no_capture, no_stepping, warnings: sandbox.warnings })
 }
 
 /// Sends one packet that must arrive and one packet that a rule must block. Returns why the packets were not captured.

@@ -35,7 +35,7 @@ mod tcp;
 
 pub use capture::CaptureState;
 pub use held::{LATENCY_MAX, Waiting};
-pub(crate) use namespace::become_root_of;
+pub(crate) use namespace::{become_machine, become_root_of};
 pub use network::{Network, NetworkError, NetworkOptions};
 pub use relay::foreign;
 pub(crate) use relay::intercept;

@@ -33,6 +33,12 @@ pub(super) fn unshare_as_user() -> Result<(), StepError> {
     become_root_of(SANDBOX)
 }
 
+/// Gives this thread the host name, the mounts and the System V objects of a machine of its own.
+pub(crate) fn become_machine(name: &str) -> io::Result<()> {
+    unshare(CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWNS)?;
+    Ok(nix::unistd::sethostname(name)?)
+}
+
 /// Moves this process to new namespaces of these types, and to a new user namespace in which this user is root.
 pub(crate) fn become_root_of(namespaces: CloneFlags) -> Result<(), StepError> {
     let (uid, gid) = (geteuid(), getegid());

@@ -201,7 +201,28 @@ fn attempt(kind: SandboxKind, tun: &Path) -> Result<(), MissingCapability> {
     let request = Request { tun: tun.to_owned(), host_listeners: Vec::new() };
     let sandbox = enter_as(kind, &request).map_err(|error| MissingCapability::new(&error, error.help()))?;
     let network = sandbox.network(&[NodeId(1)], NetworkOptions::default());
-    network.map(drop).map_err(|error| MissingCapability::new(&error, error.help()))
+    let network = network.map_err(|error| MissingCapability::new(&error, error.help()))?;
+    start_node(&network)
+        .step(SetupStep::StartNode)
+        .map_err(|error| MissingCapability::new(&error, error.help()))
+}
+
+/// Starts a process as a run starts a node. The seccomp profile of a container may allow namespaces, but not their use.
+fn start_node(network: &Network) -> io::Result<()> {
+    namespace::become_machine("n1")?;
+    mount(Some("tmpfs"), "/tmp", Some("tmpfs"), MsFlags::empty(), None::<&str>).or_else(
+        |errno| match errno {
+            nix::Error::ENOENT => Ok(()),
+            refused => Err(refused),
+        },
+    )?;
+    // Everything that a machine may refuse precedes the search for the program.
+    let mut command = std::process::Command::new("/proc/self/no-such-program");
+    network.command_in(NodeId(1), &mut command)?;
+    match command.status() {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
 }
 
 fn open_memory_of_child() -> io::Result<()> {
@@ -258,6 +279,7 @@ pub(super) fn enter_as(kind: SandboxKind, request: &Request) -> Result<Sandbox, 
                 Vec::new()
             };
             mask.thread_set_mask().step(SetupStep::Fork)?;
+            crate::os::memory::volunteer();
             let tun = std::path::absolute(&request.tun).unwrap_or_else(|_| request.tun.clone());
             Ok(Sandbox { host_listeners, warnings, refusals: Vec::new(), tun, mark, kind })
         }

@@ -32,6 +32,9 @@ pub enum SetupStep {
     /// Creating a network namespace for a node.
     #[error("unshare a network namespace for a node")]
     NodeNamespace,
+    /// Giving a process the host name, the temporary directory and the network of a node.
+    #[error("give a node its host name, its /tmp and its network")]
+    StartNode,
     /// Opening the TUN device.
     #[error("open the TUN device")]
     OpenTun,
@@ -78,14 +81,14 @@ impl StepError {
                 "user namespaces are disabled or used up: increase the sysctl user.max_user_namespaces, or run as root"
             }
             SetupStep::UserNamespaces if PERMISSIONS.contains(&errno) => {
-                "this process may not create user namespaces: in a container, allow unshare (docker run --privileged); \
+                "this process may not create user namespaces: give a container the flags in docs/machines.md; \
                  on Debian, set the sysctl kernel.unprivileged_userns_clone=1; or run as root"
             }
             SetupStep::UserNamespaces if errno == Errno::EINVAL => {
                 "this kernel has no user namespaces (CONFIG_USER_NS): run as root"
             }
             SetupStep::Namespaces if PERMISSIONS.contains(&errno) => {
-                "root lacks CAP_SYS_ADMIN here: in a container, run it with --privileged"
+                "root lacks CAP_SYS_ADMIN here: give a container the flags in docs/machines.md"
             }
             SetupStep::MapIds | SetupStep::MountPrivate | SetupStep::NodeNamespace
                 if PERMISSIONS.contains(&errno) =>
@@ -93,11 +96,12 @@ impl StepError {
                 "AppArmor restricts user namespaces on this machine (Ubuntu 24.04 and later): run as root, or \
                  `sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0`"
             }
+            SetupStep::StartNode => "give a container the flags in docs/machines.md",
             SetupStep::OpenTun if PERMISSIONS.contains(&errno) => {
                 "run `sudo chmod 666 /dev/net/tun`, name another device with HARNESS_TUN=PATH, or run as root"
             }
             SetupStep::OpenTun if [Errno::ENOENT, Errno::ENODEV, Errno::ENXIO].contains(&errno) => {
-                "start a container with --privileged; elsewhere run `sudo modprobe tun`, or name a device with HARNESS_TUN"
+                "give a container the flags in docs/machines.md; elsewhere run `sudo modprobe tun`, or name a device with HARNESS_TUN"
             }
             SetupStep::AttachTun if errno == Errno::EBUSY => {
                 "another network of this process still uses tun0: drop it before creating the next one"
@@ -110,7 +114,7 @@ impl StepError {
                  /proc/sys/net/ipv4/tcp_available_congestion_control; every kernel has reno"
             }
             SetupStep::Tcp if errno == Errno::EROFS => {
-                "--tcp slow_start_after_idle=false needs a writable /proc/sys"
+                "stepped runs and --tcp slow_start_after_idle=false need a writable /proc/sys; give a container the flags in docs/machines.md"
             }
             SetupStep::Mark => "remove this hard limit (`ulimit -Hx`); Linux does not enforce it",
             SetupStep::Intercept => {

@@ -14,7 +14,7 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
-use crate::os::{NodeProcesses, ProcessMark};
+use crate::os::{NodeProcesses, ProcessMark, memory};
 
 /// The signal that a guardian receives when its parent ends.
 pub(super) const PARENT_ENDED: Signal = Signal::SIGUSR1;
@@ -84,7 +84,9 @@ fn reap(child: Pid) -> nix::Result<Option<i32>> {
     loop {
         match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
             Ok(WaitStatus::Exited(pid, status)) if pid == child => found = Some(status),
-            Ok(WaitStatus::Signaled(pid, signal, _)) if pid == child => found = Some(128 + signal as i32),
+            Ok(WaitStatus::Signaled(pid, signal, _)) if pid == child => {
+                found = Some(memory::status_after(signal as i32));
+            }
             Ok(WaitStatus::StillAlive) | Err(Errno::ECHILD) => return Ok(found),
             Ok(_) | Err(Errno::EINTR) => {}
             Err(errno) => return Err(errno),

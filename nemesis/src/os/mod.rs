@@ -1,6 +1,7 @@
 //! Finds, observes and signals OS processes. The sandbox, the disks, the clocks and the faults use this module.
 
 mod mark;
+pub mod memory;
 mod node_processes;
 mod pidfd;
 pub mod proc;

@@ -2,8 +2,11 @@
 
 use std::fmt;
 
+use serde_json::Value as Json;
+
 /// One EDN value, called a *form*.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Deserialize)]
+#[serde(try_from = "Json")]
 pub enum Edn {
     /// `nil`, or `null` in JSON.
     Nil,
@@ -115,9 +118,49 @@ fn write_text(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
     f.write_str("\"")
 }
 
-/// Serializes the value as the text of [`Edn::shown`].
+/// Booleans and fractions become symbols. Serializing the result gives the same JSON again.
+impl TryFrom<Json> for Edn {
+    type Error = serde_json::Error;
+
+    /// Fails for a number beyond 64 bits. The parser has rounded it, so that two different IDs could look the same.
+    fn try_from(json: Json) -> serde_json::Result<Edn> {
+        Ok(match json {
+            Json::Null => Edn::Nil,
+            Json::Number(number) => match (number.as_i128(), number.as_f64()) {
+                (Some(integer), _) => Edn::Integer(integer),
+                (_, Some(float)) if float.abs() < i64::MAX as f64 => Edn::Symbol(number.to_string()),
+                _ => return Err(serde::de::Error::custom("write a number beyond 64 bits as a string")),
+            },
+            Json::Bool(truth) => Edn::Symbol(truth.to_string()),
+            Json::String(text) => Edn::Text(text),
+            Json::Array(items) => {
+                Edn::Sequence(items.into_iter().map(Edn::try_from).collect::<Result<_, _>>()?)
+            }
+            Json::Object(fields) => {
+                let entry = |(name, value)| Edn::try_from(value).map(|value| (Edn::Text(name), value));
+                let mut entries = fields.into_iter().map(entry).collect::<Result<Vec<_>, _>>()?;
+                entries.sort();
+                Edn::Map(entries)
+            }
+        })
+    }
+}
+
+/// Serializes the nearest value of JSON.
 impl serde::Serialize for Edn {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&self.shown())
+        match self {
+            Edn::Nil => serializer.serialize_unit(),
+            Edn::Integer(number) => match serde_json::Number::from_i128(*number) {
+                Some(number) => number.serialize(serializer),
+                None => serializer.collect_str(number),
+            },
+            Edn::Symbol(text) if let Ok(json) = text.parse::<Json>() => json.serialize(serializer),
+            Edn::Text(text) | Edn::Keyword(text) | Edn::Symbol(text) => serializer.serialize_str(text),
+            Edn::Sequence(forms) => serializer.collect_seq(forms),
+            Edn::Map(entries) => {
+                serializer.collect_map(entries.iter().map(|(key, value)| (key.name(), value)))
+            }
+        }
     }
 }

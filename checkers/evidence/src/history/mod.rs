@@ -183,21 +183,24 @@ pub enum Op {
         /// The key of the queue.
         key: String,
     },
-    /// Any other operation of a history that another tool recorded.
+    /// An operation that no built-in model knows.
     #[serde(skip_deserializing)]
     Other(Box<OtherOp>),
 }
 
-/// An operation of a workload that only other tools run, with the values as they were recorded.
-/// It is counted and exported, but no checker judges it.
+/// An operation of a user's own workload, or of one that only other tools run, with the values as they were recorded. No built-in
+/// checker judges these values.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 pub struct OtherOp {
     /// The name of the operation.
+    #[serde(rename = "f")]
     pub function: String,
     /// The key of the object.
     pub key: String,
     /// The value of the request.
     pub value: Edn,
+    /// Whether it changes the state, so that its success proves a commit. Other tools do not say.
+    pub writes: Option<bool>,
     /// The value of a `fail` or an `info`. A transaction that was aborted can have read messages before.
     #[serde(skip)]
     pub partial: Option<Edn>,
@@ -223,6 +226,15 @@ impl Op {
             | Op::Drain { key } => Some(key),
             Op::Other(other) => Some(&other.key),
             Op::Txn { .. } | Op::Watch { .. } => None,
+        }
+    }
+
+    /// Returns whether it is the plain read of a built-in workload, or any operation of a user's workload that does not write.
+    pub fn is_read(&self) -> bool {
+        if let Op::Other(other) = self {
+            other.writes == Some(false)
+        } else {
+            matches!(self, Op::Read { .. })
         }
     }
 

@@ -22,13 +22,15 @@ pub enum Object {
     Election,
     /// A lease, which ends unless it is renewed in time.
     Lease,
+    /// Whatever the operations of a user's own workload mean. Only their checker knows the model.
+    Custom,
 }
 
 impl Object {
     /// Returns the object that has the name of the workload, or else the one that the first specific operation shows.
     pub(super) fn of(workload: &str, operations: &[Operation]) -> Object {
         use Object::{Counter, Election, List, Lock, Queue, Register, Set};
-        let named = [Register, List, Set, Counter, Queue, Lock, Election]
+        let named = [Register, List, Set, Counter, Queue, Lock, Election, Object::Custom]
             .into_iter()
             .find(|object| object.name() == workload);
         let has_lists =
@@ -68,6 +70,7 @@ impl Object {
             | (Object::Queue, Op::Enqueue { .. } | Op::Dequeue { .. } | Op::Drain { .. })
             | (Object::Lock, Op::Acquire { .. } | Op::Release { .. })
             | (Object::Lease, Op::Renew { .. })
+            | (Object::Custom, Op::Other(_))
             | (Object::Election, Op::Campaign { .. } | Op::Resign { .. }) => true,
             _ => false,
         }

@@ -479,6 +479,7 @@ pub fn is_write(operation: &Operation) -> bool {
         | (_, None | Some(Reply::NotSwapped { .. } | Reply::Mismatch | Reply::Dequeue { value: None })) => {
             false
         }
+        (Op::Other(other), Some(_)) => other.writes != Some(false),
         (Op::Txn { ops }, Some(_)) => ops.iter().any(|op| matches!(op, MicroOp::Append { .. })),
         (_, Some(_)) => true,
     }
@@ -496,8 +497,8 @@ pub fn is_update(operation: &Operation) -> bool {
         | Op::Campaign { .. }
         | Op::Resign { .. }
         | Op::Watch { .. }
-        | Op::Drain { .. }
-        | Op::Other(_) => false,
+        | Op::Drain { .. } => false,
+        Op::Other(other) => other.writes == Some(true),
         Op::Txn { ops } => ops.iter().any(|op| matches!(op, MicroOp::Append { .. })),
         Op::Write { .. }
         | Op::Renew { .. }

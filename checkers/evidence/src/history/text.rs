@@ -6,7 +6,8 @@ use std::thread;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Completion, Event, FORMAT, FailureReason, History, HistoryBuilder, Op, ProcessId, Reply, Time, Values,
+    Completion, Event, FORMAT, FailureReason, History, HistoryBuilder, Op, OtherOp, ProcessId, Reply, Time,
+    Values,
 };
 use crate::history::json::{self, Line, Malformed, Warning};
 
@@ -49,7 +50,8 @@ impl Header {
 pub fn write_line(event: &Event) -> String {
     let fields = match event {
         Event::Invoke { process: ProcessId(process), node, op, .. } => {
-            format!(r#""type":"invoke","process":{process}{},{}"#, optional("node", node), fields(op))
+            let op = if let Op::Other(other) = op { fields(other) } else { fields(op) };
+            format!(r#""type":"invoke","process":{process}{},{op}"#, optional("node", node))
         }
         Event::Complete { process: ProcessId(process), completion, .. } => {
             let (kind, result) = match completion {
@@ -269,6 +271,12 @@ fn read_fault(line: &Line<'_>, time: Time) -> Result<Event, Malformed> {
 fn read_op(line: &Line<'_>) -> Result<Op, Malformed> {
     let function = line.text("f")?;
     let key = || line.field("key");
+    // A user's own operation may have any name, also that of a built-in one.
+    if let writes @ Some(_) = line.optional("writes")? {
+        let value = line.field("value")?;
+        let other = OtherOp { function: function.into(), key: key()?, value, writes, partial: None };
+        return Ok(Op::Other(Box::new(other)));
+    }
     let value = || line.field("value");
     match &*function {
         "read" => Ok(Op::Read { key: key()? }),
@@ -320,12 +328,13 @@ fn read_reply(line: &Line<'_>) -> Result<Reply, Malformed> {
         "events" => Ok(Reply::Events { events: line.field("events")? }),
         "compacted" => Ok(Reply::Compacted { revision: line.field("revision")? }),
         "txn" => Ok(Reply::Txn { ops: line.field("ops")? }),
+        "other" => Ok(Reply::Other { value: line.field("value")? }),
         unknown => Err(line.malformed(
             "reply",
             format!(
                 "`{unknown}` is not a reply; expected read, read-list, write, swapped, not-swapped, mismatch, delete, \
                  append, add, enqueue, dequeue, acquire, release, elected, resigned, deposed, renewed, expired, \
-                 events, compacted or txn"
+                 events, compacted, txn or other"
             ),
         )),
     }

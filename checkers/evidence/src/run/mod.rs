@@ -35,6 +35,22 @@ pub struct Evidence {
     pub traces: Vec<Trace>,
     /// What the run was expected to exercise.
     pub expectations: Expectations,
+    /// What the user's own checker has said about the history, in a run with their own workload.
+    pub checker_output: Option<CheckerOutput>,
+}
+
+/// The record of one execution of the program `workload.check`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CheckerOutput {
+    /// The number of operations that it was given.
+    pub operations: usize,
+    /// What went wrong, if it has not ended in order: `ended with exit status: 1`.
+    pub failure: Option<String>,
+    /// Its standard output.
+    pub stdout: String,
+    /// Its standard error.
+    pub stderr: String,
 }
 
 impl Evidence {
@@ -100,7 +116,7 @@ impl Evidence {
 /// Creates the evidence of a history without traces and without a plan.
 impl From<History> for Evidence {
     fn from(history: History) -> Evidence {
-        Evidence { history, traces: Vec::new(), expectations: Expectations::default() }
+        Evidence { history, traces: Vec::new(), expectations: Expectations::default(), checker_output: None }
     }
 }
 

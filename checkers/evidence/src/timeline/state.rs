@@ -141,7 +141,7 @@ impl ClusterState {
                     return false;
                 }
                 succession.is_asked = true;
-                succession.is_read_as_leader |= self.nodes[&node].leads() && matches!(op, Op::Read { .. });
+                succession.is_read_as_leader |= self.nodes[&node].leads() && op.is_read();
                 true
             }
             Moment::Answer { write: None, .. } => false,

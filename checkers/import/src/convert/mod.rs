@@ -113,7 +113,13 @@ fn other(operation: &RecordedOperation<'_>, key: String) -> (Op, Completion) {
     };
     let (value, partial) = (operation.request.clone(), operation.partial.clone());
     (
-        Op::Other(Box::new(OtherOp { function: operation.function.to_owned(), key, value, partial })),
+        Op::Other(Box::new(OtherOp {
+            function: operation.function.to_owned(),
+            key,
+            value,
+            writes: None,
+            partial,
+        })),
         completion,
     )
 }

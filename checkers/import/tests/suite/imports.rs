@@ -38,8 +38,12 @@ fn operations(history: &History) -> Vec<String> {
 }
 
 fn verdict(history: &History) -> Verdict {
-    let evidence =
-        Evidence { history: history.clone(), traces: Vec::new(), expectations: Expectations::default() };
+    let evidence = Evidence {
+        history: history.clone(),
+        traces: Vec::new(),
+        expectations: Expectations::default(),
+        checker_output: None,
+    };
     LINEARIZABLE.check(&evidence, Budget::default()).verdict()
 }
 

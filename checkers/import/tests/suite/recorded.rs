@@ -18,7 +18,8 @@ fn folder(name: &str) -> PathBuf {
 }
 
 fn verdict(history: History) -> Verdict {
-    let evidence = Evidence { history, traces: Vec::new(), expectations: Expectations::default() };
+    let evidence =
+        Evidence { history, traces: Vec::new(), expectations: Expectations::default(), checker_output: None };
     LINEARIZABLE.check(&evidence, Budget::default()).verdict()
 }
 

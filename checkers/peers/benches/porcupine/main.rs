@@ -62,7 +62,7 @@ fn main() -> ExitCode {
         }
         let ours = measure(|| Some(is_linearizable(&history)));
         let rust = measure(|| porcupine_rs_models::is_linearizable(&history));
-        let evidence = Evidence { history, traces: Vec::new(), expectations: Expectations::default() };
+        let evidence = Evidence { history, traces: Vec::new(), expectations: Expectations::default(), checker_output: None };
         let complete =
             measure(|| Some(LINEARIZABLE.check(&evidence, Budget::default()).verdict() == Verdict::Valid));
         let go = by_go.get(&name).copied();

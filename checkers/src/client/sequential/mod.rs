@@ -46,7 +46,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
         Object::Counter => judge::<Counter>,
         Object::Queue => judge::<Queue>,
         Object::Lock => judge::<Lock>,
-        Object::Lease => return Finding::skipped("a lease depends on time, and has its own checker"),
+        Object::Lease | Object::Custom => return Finding::skipped("this workload has its own checker"),
         Object::Election => judge::<Election>,
     };
     // Leave out failed operations, because they had no effect.

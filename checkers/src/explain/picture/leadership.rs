@@ -9,7 +9,7 @@
 use evidence::Evidence;
 use evidence::disturbance::{Disturbance, disturbances};
 use evidence::history::trace::{Role, Trace, TraceEvent};
-use evidence::history::{NodeId, OpKind, Operation, Phase, Time};
+use evidence::history::{NodeId, Operation, Phase, Time};
 use evidence::text::joined;
 use evidence::timeline::leadership_intervals;
 
@@ -150,8 +150,7 @@ impl PanelRows<'_> {
     /// Returns the times of the acknowledged writes, in order.
     fn acknowledged(&self) -> Vec<Time> {
         let operations = self.evidence.history.operations().iter();
-        let times =
-            operations.filter(|known| known.op.kind() != OpKind::Read).filter_map(Operation::returned);
+        let times = operations.filter(|known| !known.op.is_read()).filter_map(Operation::returned);
         let mut times =
             times.filter(|at| (self.span.from..=self.span.until).contains(at)).collect::<Vec<_>>();
         times.sort_unstable();

@@ -23,7 +23,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use evidence::history::Object;
-use evidence::history::{Completion, FailureReason, MicroOp, Op, OpKind};
+use evidence::history::{Completion, Edn, FailureReason, MicroOp, Op, OpKind, Reply};
 use evidence::trace::SecondResponse;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -46,7 +46,7 @@ const START_LIMIT: Duration = Duration::from_secs(30);
 pub struct LinesOptions {
     /// The program and its arguments.
     pub command: Vec<CommandArgument>,
-    /// The operations that the client program supports. By default, all operations are allowed.
+    /// The built-in operations that the client program supports. By default all, or none if there is a table `[workload]`.
     pub operations: Option<Vec<OpKind>>,
     /// The environment variables of the client program, in addition to those of the harness.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -173,7 +173,7 @@ impl LinesClient {
             if let Ok(response) = response {
                 let running = self.late.remove(at);
                 return response
-                    .is_ok_and(|line| serde_json::from_str::<Completion>(&line).is_ok())
+                    .is_ok_and(|line| parse_completion(&line, self.options.object).is_ok())
                     .then_some(running);
             }
         }
@@ -240,10 +240,15 @@ impl Running {
             _ => None,
         };
         let request = RequestLine { object: object.name(), op, bytes };
-        let line = serde_json::to_string(&request).expect("an operation has only string keys") + "\n";
+        let line = if let Op::Other(other) = op {
+            serde_json::to_string(other)
+        } else {
+            serde_json::to_string(&request)
+        };
+        let line = line.expect("an operation has only string keys") + "\n";
         self.input.write_all(line.as_bytes()).await.map_err(|error| failed(&error))?;
         let response = self.response(second_responses).await?;
-        let completion = serde_json::from_str::<Completion>(&response).map_err(|error| {
+        let completion = parse_completion(&response, object).map_err(|error| {
             FailureReason::invalid_response(&format!(
                 "cannot parse the response `{response}` of the client program: {error}"
             ))
@@ -276,6 +281,20 @@ impl Running {
     }
 }
 
+/// The success of a user's own operation has no field `reply`, and any `value`.
+fn parse_completion(line: &str, object: Object) -> serde_json::Result<Completion> {
+    #[derive(Deserialize)]
+    #[serde(tag = "type", rename_all = "lowercase", deny_unknown_fields)]
+    enum Success {
+        Ok { value: Option<Edn> },
+    }
+    if object == Object::Custom && serde_json::from_str::<Json>(line)?["type"] == "ok" {
+        let Success::Ok { value } = serde_json::from_str(line)?;
+        return Ok(Completion::Ok(Reply::Other { value: Box::new(value.unwrap_or(Edn::Nil)) }));
+    }
+    serde_json::from_str(line)
+}
+
 fn failed(error: &io::Error) -> FailureReason {
     let text = format!("cannot exchange data with the client program: {error}");
     // A line that is not UTF-8 has this kind.
@@ -286,9 +305,9 @@ fn failed(error: &io::Error) -> FailureReason {
 /// never has an effect, and `info` for any other operation.
 fn uncertain(op: &Op, reason: FailureReason) -> Completion {
     let only_reads = match op {
-        Op::Read { .. } | Op::Watch { .. } => true,
+        Op::Watch { .. } => true,
         Op::Txn { ops } => ops.iter().all(|op| matches!(op, MicroOp::Read { .. })),
-        _ => false,
+        _ => op.is_read(),
     };
     if only_reads { Completion::Fail { reason } } else { Completion::Info { reason } }
 }
@@ -315,8 +334,6 @@ impl Client for LinesClient {
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
-
-    use evidence::history::Reply;
 
     use super::*;
     use crate::node::settings::Reads;

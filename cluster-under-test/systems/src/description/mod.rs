@@ -25,6 +25,7 @@ use step::Step;
 use text::Texts;
 use validate::MANUAL;
 use values::Defined;
+use workload::WorkloadTable;
 
 pub(crate) mod actions;
 pub(crate) mod bundled;
@@ -46,6 +47,7 @@ mod tests;
 mod text;
 mod validate;
 pub(crate) mod values;
+mod workload;
 
 pub(crate) use text::fill;
 
@@ -137,6 +139,9 @@ pub struct Description {
     pub failpoints: Option<FailpointTable>,
     /// How clients send operations to a node.
     pub client: Protocol,
+    /// The user's own operations and checker.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workload: Option<WorkloadTable>,
 }
 
 /// The failpoints of a node. While the file `{failpoints}` contains the line `NAME=crash@NTH`, the node exits when it reaches
@@ -195,8 +200,18 @@ impl Declaration {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "the table [node]")]
 pub struct NodeTable {
-    /// The program and its arguments.
+    /// The program and its arguments. With `image`, the arguments of its entry point; by default, those of the image.
+    #[serde(default)]
     pub command: Vec<CommandArgument>,
+    /// The path of an OCI layout, or of an archive of `docker save` or `podman save`. All commands of the node then run in this image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
+    /// What replaces the entry point of the image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub entrypoint: Option<Vec<String>>,
+    /// The path in the image at which `{data}` is mounted. By default, the volume that the image declares.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume: Option<PathBuf>,
     /// The environment variables of the node, in addition to `PATH`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
@@ -505,7 +520,12 @@ impl DescriptionFile {
         let mut commands: Vec<_> =
             downloads.map(|package| format!("harness may download from {}", package.source())).collect();
         let mut first = shell::quoted(program);
-        if !self.description.download.is_empty() || self.description.program.is_some() {
+        if self.description.node.image.is_some() {
+            commands.push(format!("the image is {first}"));
+            let entrypoint = self.description.node.entrypoint.as_ref().map(|words| words.join(" "));
+            let own = words(command).next().map(shell::quoted).unwrap_or_default();
+            first = format!("{} {own}", entrypoint.as_deref().unwrap_or("its entry point with"));
+        } else if !self.description.download.is_empty() || self.description.program.is_some() {
             commands.push(format!("{{program}} is {first}"));
             first = words(command).next().map(shell::quoted).unwrap_or_default();
         }
@@ -522,9 +542,11 @@ impl DescriptionFile {
             commands.push(format!("clients run {program}{}", arguments(command)));
             commands.extend(env.iter().map(variable));
         }
-        commands.extend(self.description.tools().map(|(field, command)| {
-            format!("{field} runs {}", words(command).map(shell::quoted).collect::<Vec<_>>().join(" "))
-        }));
+        commands.extend(self.description.tools().chain(self.description.workload_commands()).map(
+            |(field, command)| {
+                format!("{field} runs {}", words(command).map(shell::quoted).collect::<Vec<_>>().join(" "))
+            },
+        ));
         // A value can be any part of a command.
         commands.extend(
             self.description
@@ -561,6 +583,20 @@ impl Description {
         let all =
             prepare.chain(processes).chain(steps).map(|(field, command)| (field + ".command", &command[..]));
         all.chain(self.version_command.iter().map(|command| ("version_command".to_owned(), &command[..])))
+    }
+
+    /// Returns the commands of `[workload]`, with the names of their fields.
+    pub(crate) fn workload_commands(&self) -> impl Iterator<Item = (String, &[CommandArgument])> {
+        let commands = self.workload.iter().flat_map(WorkloadTable::commands);
+        commands.map(|(field, command)| (field.to_owned(), command))
+    }
+
+    /// Returns whether this one of its [`tools`](Self::tools) runs in the image of the node.
+    pub(crate) fn is_in_image(&self, command: &[CommandArgument]) -> bool {
+        let is_on_host = |step: &Step| {
+            step.on_host && step.command.as_deref().is_some_and(|own| std::ptr::eq(own, command))
+        };
+        self.node.image.is_some() && !self.all_steps().any(|(.., step)| is_on_host(step))
     }
 
     /// Returns whether this command belongs to an action.

@@ -50,9 +50,7 @@ impl Placeholders<'_> {
         let mut script = Vec::new();
         for Prepare { command, creates, nodes } in &self.file.description.node.prepare {
             // After an error of a faulty disk, the data may still exist, and must not be replaced.
-            if nodes.contain(self.node.id)
-                && matches!(self.working_directory().join(self.fill(creates)).try_exists(), Ok(false))
-            {
+            if nodes.contain(self.node.id) && matches!(self.path_on_host(creates).try_exists(), Ok(false)) {
                 script.push(words(&self.command("node.prepare.command", command)?));
             }
         }
@@ -61,7 +59,7 @@ impl Placeholders<'_> {
         }
         std::fs::create_dir_all(&self.node.data_dir)?;
         script.push(format!("exec {}", words(&start)));
-        let mut shell = self.command("node.prepare", &[CommandArgument::One("/bin/sh".to_owned())])?;
+        let mut shell = self.host_command("node.prepare", &[CommandArgument::One("/bin/sh".to_owned())])?;
         shell.arg("-c").arg(script.join(" && "));
         Ok(shell)
     }

@@ -8,9 +8,13 @@ use std::process::Command;
 use evidence::text::log_lines::printable;
 
 use super::pattern::{Pattern, Subject};
-use super::values::Placeholders;
+use super::text::names;
+use super::validate::Template;
+use super::values::{Placeholders, absolute};
 use super::{CommandArgument, DescriptionFile, words};
 use crate::error::{Error, Result};
+use crate::image::enter::{self, Entry};
+use crate::image::{self, Image};
 use crate::node::program::{Program, sha256};
 
 /// The directories with programs in downloaded packages.
@@ -30,18 +34,27 @@ impl DescriptionFile {
             Some(path) => std::path::absolute(path).map_err(|error| Error::file("find", path, &error))?,
             None => self.program_path()?,
         };
+        let path = if description.node.image.is_some() { image::file_of(path) } else { path };
         // Do not resolve symbolic links: the behavior of some programs depends on the name under which they are called.
         let hash = sha256(&path).map_err(|error| Error::usage(error.message))?;
         let mut program = Program { sha256: hash, path, ..Program::default() };
 
+        if description.node.image.is_some() {
+            program.image = Some(Image::unpack(&program.path)?.0.id);
+        }
+
         // A shell is not the program under test, but the program that replaces it is.
         let script =
             words(&description.node.command).flat_map(|text| text.split_whitespace()).collect::<Vec<_>>();
-        let executed =
-            script.windows(2).rfind(|pair| pair[0] == "exec").and_then(|pair| named("", pair[1]).ok());
+        let executed = script
+            .windows(2)
+            .rfind(|pair| pair[0] == "exec")
+            .and_then(|pair| named("", pair[1]).ok())
+            .filter(|_| program.image.is_none());
         let beside = description
             .processes
             .values()
+            .filter(|_| program.image.is_none())
             .filter_map(|process| self.find("", &process.command, Some(&program)).ok());
         let own = if self.path.is_relative() { Vec::new() } else { self.own_files() };
         let others = beside.chain(own).chain(executed.clone()).filter(|path| *path != program.path);
@@ -59,9 +72,22 @@ impl DescriptionFile {
     ///
     /// Fails if the program does not exist.
     pub fn program_path(&self) -> Result<PathBuf> {
-        let path = match &self.description.program {
-            Some(name) => self.find("program", &[CommandArgument::One(name.clone())], None)?,
-            None => self.find("node.command", &self.description.node.command, None)?,
+        let path = match (&self.description.node.image, &self.description.program) {
+            (Some(name), _) => {
+                let path =
+                    self.directory()?.join(super::fill(name, &|placeholder| self.value(placeholder, None)));
+                let missing = format!(
+                    "{}: node.image: there is no archive or OCI layout {}",
+                    self.path.display(),
+                    path.display()
+                );
+                let help = format!("the harness pulls nothing; {}", image::HELP);
+                Some(image::file_of(path))
+                    .filter(|path| path.is_file())
+                    .ok_or_else(|| Error::usage(missing).help(help))?
+            }
+            (None, Some(name)) => self.find("program", &[CommandArgument::One(name.clone())], None)?,
+            (None, None) => self.find("node.command", &self.description.node.command, None)?,
         };
         std::path::absolute(&path).map_err(|error| Error::file("find", &path, &error))
     }
@@ -92,6 +118,7 @@ impl DescriptionFile {
         self.description
             .program
             .iter()
+            .chain(&self.description.node.image)
             .chain(words(&self.description.node.command))
             .next()
             .map(PathBuf::from)
@@ -106,8 +133,10 @@ impl DescriptionFile {
         let parts = text.split(|c: char| c.is_whitespace() || "\"'\\=;:".contains(c));
         let names = parts.filter_map(|word| word.strip_prefix("{here}/").or(word.strip_prefix("./")));
         let arguments = words(&self.description.node.command).flat_map(|text| text.split([' ', '=', ':']));
-        let names =
-            names.chain(arguments.filter(|word| word.starts_with('/') && !word.starts_with("/proc/")));
+        let is_on_host = self.description.node.image.is_none();
+        let names = names.chain(
+            arguments.filter(|word| is_on_host && word.starts_with('/') && !word.starts_with("/proc/")),
+        );
         names.map(|name| directory.join(name)).filter(|path| path.is_file()).collect()
     }
 
@@ -191,7 +220,36 @@ impl Placeholders<'_> {
         let table = &self.file.description.node;
         let has_relative_files = table.files.keys().any(|path| !self.fill(path).starts_with('/'));
         let default = if has_relative_files { "{files}" } else { "{data}" };
-        Path::new(&self.fill("{data}")).join(self.fill(table.directory.as_deref().unwrap_or(default)))
+        // With an image, `directory` is a path in it.
+        let named = table.directory.as_deref().filter(|_| table.image.is_none());
+        Path::new(&self.fill("{data}")).join(self.fill(named.unwrap_or(default)))
+    }
+
+    /// Where the harness finds a file that the node has at this path.
+    pub(crate) fn path_on_host(&self, text: &str) -> PathBuf {
+        let path = self.working_directory().join(self.fill(text));
+        let Some(container) = self.node.container() else { return path };
+        let volume = self.file.description.node.volume.as_ref();
+        if let Some(inner) = volume.and_then(|volume| path.strip_prefix(volume).ok()) {
+            Path::new(&self.fill("{data}")).join(inner)
+        } else if self.visible_in_image(&[]).iter().any(|visible| path.starts_with(visible)) {
+            path
+        } else {
+            image::root_of(&container).join(path.strip_prefix("/").unwrap_or(&path))
+        }
+    }
+
+    /// The directories of this machine that a command in the image can name by placeholders.
+    fn visible_in_image(&self, arguments: &[CommandArgument]) -> Vec<PathBuf> {
+        let mut visible = vec![absolute(self.node.run_directory()).into(), self.fill("{data}").into()];
+        // It could hide a directory of the image, so it is there only if it is needed.
+        let templates = self.file.description.node_templates();
+        let mut names =
+            templates.iter().flat_map(Template::names).chain(words(arguments).flat_map(|text| names(text)));
+        if names.any(|name| name == "here") {
+            visible.insert(0, self.fill("{here}").into());
+        }
+        visible
     }
 
     /// The working directory, or `{files}` while a fault has deleted it.
@@ -204,6 +262,9 @@ impl Placeholders<'_> {
     /// Creates the command that starts the node.
     pub(crate) fn node_command(&self) -> io::Result<Command> {
         let description = &self.file.description;
+        if description.node.image.is_some() {
+            return self.image_command(description.node.entrypoint.clone(), &description.node.command);
+        }
         let mut command = description.node.command.clone();
         if self.node.program.is_some()
             && description
@@ -217,18 +278,55 @@ impl Placeholders<'_> {
         self.command("node.command", &command)
     }
 
-    /// Creates a command with the working directory and the environment of the node.
+    /// Creates a command with the working directory and the environment of the node, and in its image if it has one.
     pub(crate) fn command(&self, field: &str, arguments: &[CommandArgument]) -> io::Result<Command> {
-        let program = self.node.program.as_ref();
+        if self.file.description.is_in_image(arguments) {
+            // Like `docker exec`, it bypasses the entry point.
+            self.image_command(Some(Vec::new()), arguments)
+        } else {
+            self.host_command(field, arguments)
+        }
+    }
+
+    fn image_command(
+        &self,
+        entrypoint: Option<Vec<String>>,
+        arguments: &[CommandArgument],
+    ) -> io::Result<Command> {
+        let table = &self.file.description.node;
+        let entry = Entry {
+            container: self.node.container().expect("the program of this description is an image"),
+            visible: self.visible_in_image(arguments),
+            data: self.fill("{data}").into(),
+            volume: table.volume.clone(),
+            entrypoint: entrypoint.map(|words| words.iter().map(|word| self.fill(word)).collect()),
+            directory: table.directory.as_ref().map(|text| self.fill(text).into()),
+            user: table.user.clone(),
+            path: table.env.get("PATH").map(|text| self.fill(text)),
+        };
+        let mut command = self.with_environment(std::env::current_exe()?);
+        command.arg(enter::ARGUMENT).arg(serde_json::to_string(&entry)?).args(self.arguments(arguments));
+        Ok(command)
+    }
+
+    /// Like [`command`](Self::command), for a program of this machine.
+    pub(super) fn host_command(&self, field: &str, arguments: &[CommandArgument]) -> io::Result<Command> {
         let path = self.program(field, arguments).map_err(|error| io::Error::other(error.message))?;
+        let mut command = self.with_environment(path);
+        command.args(self.arguments(&arguments[1..]));
+        Ok(command)
+    }
+
+    fn with_environment(&self, path: PathBuf) -> Command {
+        let program = self.node.program.as_ref();
         let mut command = Command::new(path);
-        command.args(self.arguments(&arguments[1..])).current_dir(self.existing_directory());
+        command.current_dir(self.existing_directory());
         // The nodes get only `PATH` and the environment variables in the description file. Other variables could be
         // missing when the run is replayed on another machine.
         command.env_clear().env("PATH", self.file.search_path(program));
         // The backtrace distinguishes the panics of a Rust program. Those of ordinary errors would only slow it down.
         command.env("RUST_BACKTRACE", "1").env("RUST_LIB_BACKTRACE", "0");
         command.envs(self.file.description.node.env.iter().map(|(name, text)| (name, self.fill(text))));
-        Ok(command)
+        command
     }
 }

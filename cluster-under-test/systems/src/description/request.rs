@@ -54,6 +54,10 @@ impl TryFrom<String> for RequestLine {
         };
         match line.parts() {
             Some((Some(_), _, path)) if is_path(path) => Ok(line),
+            _ if line.0.contains("https://") => Err(ParseError(format!(
+                "`{}`: the built-in clients have no TLS; use a client program, as in examples/tls/tls.toml, or a step with `command`",
+                line.0
+            ))),
             Some((None, _, name)) if !name.contains('{') => Ok(line),
             _ => Err(ParseError(format!(
                 "`{}` is not an HTTP method and a path; write for example `GET /{{key}}` or `GET :8080/status`, or for gRPC `KV/Get`",

@@ -17,7 +17,7 @@ use super::request::RequestLine;
 use super::step::Step;
 use super::text::Texts;
 use super::values::{FURTHER, OF_EXAMPLES, RESERVED};
-use super::{CommandArgument, Description, MAIN_PROCESS, Protocol, text, words};
+use super::{CommandArgument, Description, MAIN_PROCESS, Protocol, text, words, workload};
 use crate::error::Error;
 use crate::names::{NAME_BYTES_MAX, is_plain_name};
 use crate::node::parameters::Parameter;
@@ -125,6 +125,7 @@ impl Description {
         let node = &self.node;
         let mut all =
             Vec::from_iter(words(&node.command).map(|text| Template::new("node.command", text, &[])));
+        all.extend(node.entrypoint.iter().flatten().map(|text| Template::new("node.entrypoint", text, &[])));
         all.extend(node.directory.iter().map(|text| Template::new("node.directory", text, &[])));
         all.extend(node.logs.iter().flat_map(Texts::all).map(|text| Template::new("node.logs", text, &[])));
         all.push(Template::new("node.member", &node.member, &[]));
@@ -255,6 +256,7 @@ impl Description {
             "only the name of a file may contain `*`",
         )?;
         self.check_tolerances()?;
+        self.check_image()?;
         self.check_commands()?;
         self.check_placeholders()?;
         for (field, action, step) in self.all_steps() {
@@ -262,6 +264,7 @@ impl Description {
         }
         self.check_actions()?;
         self.check_client()?;
+        self.check_workload()?;
         self.check_leader()
     }
 
@@ -311,13 +314,45 @@ impl Description {
         Ok(())
     }
 
+    fn check_image(&self) -> Checked {
+        let node = &self.node;
+        let Some(image) = &node.image else {
+            let of_image =
+                [("node.entrypoint", node.entrypoint.is_some()), ("node.volume", node.volume.is_some())];
+            let on_host = self.all_steps().map(|(field, _, step)| (field + ".on_host", step.on_host));
+            let mut fields =
+                of_image.map(|(field, is_set)| (field.to_owned(), is_set)).into_iter().chain(on_host);
+            return fields
+                .try_for_each(|(field, is_set)| require(!is_set, &field, "this field needs `node.image`"));
+        };
+        Template::new("node.image", image, &[]).check(&["here"])?;
+        let is_below_root = |path: &std::path::PathBuf| path.is_absolute() && path.parent().is_some();
+        require(
+            node.volume.iter().all(is_below_root),
+            "node.volume",
+            "write a directory of the image, such as /data",
+        )?;
+        for (field, is_set) in [
+            ("download", !self.download.is_empty()),
+            ("program", self.program.is_some()),
+            ("version_command", self.version_command.is_some()),
+        ] {
+            require(!is_set, field, "remove this field, because `node.image` has the program")?;
+        }
+        Ok(())
+    }
+
     fn check_commands(&self) -> Checked {
         let client = if let Protocol::Lines(options) = &self.client { Some(&options.command) } else { None };
-        let main = [("node.command", Some(&self.node.command)), ("client.lines.command", client)];
+        let main = [
+            ("node.command", Some(&self.node.command).filter(|_| self.node.image.is_none())),
+            ("client.lines.command", client),
+        ];
         for (field, command) in main
             .into_iter()
             .filter_map(|(field, command)| Some((field.to_owned(), &command?[..])))
             .chain(self.tools())
+            .chain(self.workload_commands())
         {
             let help = r#"the first element must be the program, as a string: ["./server", "--id", "{id}"]"#;
             require(
@@ -506,6 +541,19 @@ impl Description {
             "actions",
             "{target_member} comes from `actions.members`, which is missing",
         )
+    }
+
+    fn check_workload(&self) -> Checked {
+        let Some(table) = &self.workload else { return Ok(()) };
+        let help = "only a client program can perform your own operations; add [client.lines]";
+        require(self.client.is_program(), "workload", help)?;
+        let range = format!("use 1 to {LIMIT_MAX_S} seconds");
+        require((1..=LIMIT_MAX_S).contains(&table.check_limit_s), "workload.check_limit_s", range)?;
+        for (field, command) in table.commands() {
+            words(command)
+                .try_for_each(|text| Template::new(field, text, &[]).check(workload::PLACEHOLDERS))?;
+        }
+        Ok(())
     }
 
     fn check_client(&self) -> Checked {

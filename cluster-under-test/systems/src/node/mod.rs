@@ -113,6 +113,17 @@ impl NodeSpec {
         node.with_file_name("shared")
     }
 
+    /// Returns the mount point of the node's [`Container`](crate::image::Container), if its program is an image.
+    pub fn container(&self) -> Option<PathBuf> {
+        let program = self.program.as_ref().filter(|program| program.image.is_some())?;
+        std::path::absolute(self.trace.with_file_name(format!("image-{:.12}", program.sha256))).ok()
+    }
+
+    /// Returns the directory of the run, which has `nodes/NODE/trace.jsonl`.
+    pub(crate) fn run_directory(&self) -> &Path {
+        self.trace.ancestors().nth(3).filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    }
+
     /// Returns the path of the file with the output of the steps and actions for this node.
     pub fn steps_log(&self) -> PathBuf {
         self.trace.with_file_name("steps.log")

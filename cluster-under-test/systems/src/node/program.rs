@@ -32,6 +32,9 @@ pub struct Program {
     /// provided the program.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub package: Option<String>,
+    /// If `path` is a container image, its ID: the digest of its configuration, which has those of all layers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
     /// The SHA-256 of the further programs and scripts that a user's description starts, by their paths.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub others: BTreeMap<PathBuf, String>,

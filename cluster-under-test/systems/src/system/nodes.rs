@@ -31,6 +31,9 @@ impl System {
         let table = &self.node;
         std::fs::create_dir_all(node.files())?;
         crate::node::create_directory(&directory)?;
+        if table.image.is_some() {
+            crate::node::create_directory(&node.data_dir)?;
+        }
         if self.passes("shared") {
             std::fs::create_dir_all(node.shared())?;
         }
@@ -55,10 +58,7 @@ impl System {
     pub fn log_files(&self, node: &NodeSpec) -> Vec<PathBuf> {
         let values = Placeholders::new(&self.file, node);
         let paths = self.node.logs.as_ref().map_or(&[][..], |paths| paths.all());
-        paths
-            .iter()
-            .map(|path| values.working_directory().join(values.fill(path)).components().collect())
-            .collect()
+        paths.iter().map(|path| values.path_on_host(path).components().collect()).collect()
     }
 
     /// Creates the client of one logical process for this node. The client must not retry operations.
@@ -75,7 +75,7 @@ impl System {
                     .wait_replicas
                     .as_ref()
                     .and_then(|text| Placeholders::new(&self.file, node).fill(text).parse().ok());
-                Box::new(RedisClient::new(node.address, server, replicas.unwrap_or(0), options))
+                Box::new(RedisClient::new(node.clone(), server, replicas.unwrap_or(0), options))
             }
             Protocol::Lines(lines) => {
                 let node = node.clone();
@@ -103,11 +103,10 @@ impl System {
                 redis::OPERATIONS.contains(&kind)
                     && options.operations.as_ref().is_none_or(|supported| supported.contains(&kind))
             }
-            // Few systems have watches or leases, so a client program must declare them.
-            Protocol::Lines(options) => options
-                .operations
-                .as_ref()
-                .map_or(!matches!(kind, OpKind::Watch | OpKind::Renew), |all| all.contains(&kind)),
+            Protocol::Lines(_) if kind == OpKind::Other => self.workload.is_some(),
+            Protocol::Lines(LinesOptions { operations: Some(all), .. }) => all.contains(&kind),
+            // Few systems have watches or leases, and one with its own workload may not even have registers.
+            Protocol::Lines(_) => self.workload.is_none() && !matches!(kind, OpKind::Watch | OpKind::Renew),
         }
     }
 

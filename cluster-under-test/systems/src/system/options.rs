@@ -93,7 +93,10 @@ impl System {
             Protocol::Lines(options) => Some(("client.lines.command".to_owned(), &options.command[..])),
             _ => None,
         };
-        for (field, command) in main.into_iter().chain(client).chain(description.tools()) {
+        let tools = description.tools().filter(|(_, command)| !description.is_in_image(command));
+        for (field, command) in
+            main.into_iter().chain(client).chain(tools).chain(description.workload_commands())
+        {
             let node = NodeSpec {
                 program: program.cloned(),
                 settings: settings.clone(),

@@ -323,7 +323,8 @@ impl World {
             traces.push(Trace::new(&name, node, lines));
         }
         let history = History::new(header, history).expect("the simulation records well-formed histories");
-        let evidence = Evidence { history, traces, expectations: plan.expectations.clone() };
+        let evidence =
+            Evidence { history, traces, expectations: plan.expectations.clone(), checker_output: None };
         SimulatedRun {
             evidence,
             files,

@@ -240,7 +240,10 @@ impl RunPage<'_> {
         });
         let version = plan.program.as_ref().map_or_else(
             || "part of harness".to_owned(),
-            |program| format!("{} (SHA-256 {})", program.version, program.sha256),
+            |program| match &program.image {
+                Some(id) => format!("{} (image {id})", program.version),
+                None => format!("{} (SHA-256 {})", program.version, program.sha256),
+            },
         );
         let versions = vec![row("harness", plan.harness.clone()), (plan.system.clone(), version)];
         [("Run", run), ("Settings", settings.collect()), ("Versions", versions)]

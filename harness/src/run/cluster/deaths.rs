@@ -12,6 +12,7 @@ use nemesis::clock::{NodeClock, Notice};
 use nemesis::cluster::{ClusterError, Processes};
 use nemesis::disk::FaultyDisk;
 use nemesis::net::SandboxKind;
+use nemesis::os::memory;
 use nix::sys::signal::Signal;
 use parking_lot::MutexGuard;
 use regex::Regex;
@@ -198,10 +199,14 @@ impl RunningCluster {
         if may_be_ours {
             status_seen += FROM_RELAY;
         }
+        let lack = memory::lack().filter(|_| signal(status) == Some(Signal::SIGKILL));
+        if let Some(reason) = &lack {
+            status_seen += &format!(", {reason}, which is no bug of the system");
+        }
         let death = Death {
             node,
             status: status_seen,
-            crash: crash && !may_be_ours,
+            crash: crash && !may_be_ours && lack.is_none(),
             may_be_refusal,
             intent,
             after_disk_error: may_abort,

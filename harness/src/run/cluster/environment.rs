@@ -16,6 +16,7 @@ use nemesis::mutant;
 use nemesis::net::{Link, LinkCounters, Rule, TcpStacks};
 use nemesis::os::proc::{self, Stat};
 use nix::unistd::Pid;
+use systems::image::Container;
 use systems::{NodeSpec, System};
 
 use super::RunningCluster;
@@ -228,6 +229,19 @@ pub(super) fn disks(plan: &Plan, run: &RunDir) -> Result<BTreeMap<NodeId, Arc<Di
         Ok((node, Arc::new(disk)))
     };
     plan.node_ids().into_iter().map(mount).collect()
+}
+
+/// Mounts the image for each node, and that of the other version too. A machine sees only what was mounted before its boot.
+pub(super) fn containers(plan: &Plan, specs: &BTreeMap<NodeId, NodeSpec>) -> Result<Vec<Container>> {
+    let mut containers = Vec::new();
+    for program in plan.program.iter().chain(&plan.other_program) {
+        for spec in specs.values() {
+            if let Some(at) = (NodeSpec { program: Some(program.clone()), ..spec.clone() }).container() {
+                containers.push(Container::mount(&program.path, at)?);
+            }
+        }
+    }
+    Ok(containers)
 }
 
 /// Lets a faulty disk copy the log files on it to the standard error of its node. Returns the other log files.

@@ -24,6 +24,7 @@ use nemesis::net::Network;
 use parking_lot::{Mutex, MutexGuard};
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
+use systems::image::Container;
 use systems::{NodeSpec, System};
 
 use crate::error::{Error, Result};
@@ -74,6 +75,8 @@ struct ClusterParts {
     /// The machines on which nodes have run since their last power loss. They end before the disks, which they keep mounted.
     hosts: Mutex<BTreeMap<NodeId, Machine>>,
     private: Vec<PrivateDirectory>,
+    /// The images of the nodes, which stay mounted as long as these values exist.
+    _containers: Vec<Container>,
     /// The disks on which the nemesis can inject faults, one per node. If the plan contains no disk faults, this map is
     /// empty. The disks are unmounted after the processes of the nodes have ended.
     disks: BTreeMap<NodeId, Arc<Disk>>,
@@ -165,6 +168,7 @@ impl RunningCluster {
                 (id, spec)
             })
             .collect::<BTreeMap<_, _>>();
+        let containers = environment::containers(plan, &specs)?;
         let observed = |spec: &NodeSpec| {
             let further = environment::log_files(system, spec, disks.get(&spec.id))?;
             Ok(ObservedFiles {
@@ -207,6 +211,7 @@ impl RunningCluster {
                 clocks,
                 hosts: Mutex::default(),
                 private: environment::private_directories(plan, run),
+                _containers: containers,
                 disks,
                 observer,
                 conductor,

@@ -276,7 +276,8 @@ impl RunningCluster {
     fn placed(&self, spec: &NodeSpec, mut command: Command) -> std::io::Result<Command> {
         command.stdin(Stdio::null()).stdout(append_to(&spec.stdout())?).stderr(append_to(&spec.stderr())?);
         self.shared.network.command_in(spec.id, &mut command)?;
-        match &self.system().node.user {
+        // A user of an image is not one of this machine.
+        match self.system().node.user.as_ref().filter(|_| self.system().node.image.is_none()) {
             Some(user) if self.network().kind().has_namespaces() => run_as(&mut command, user)?,
             Some(_) if nix::unistd::geteuid().is_root() => {
                 return Err(std::io::Error::other(

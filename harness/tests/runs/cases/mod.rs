@@ -21,6 +21,7 @@ mod liveness;
 mod logs;
 mod nights;
 mod own_systems;
+mod own_workloads;
 mod pages;
 mod plans;
 mod records;

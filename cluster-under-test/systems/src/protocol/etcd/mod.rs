@@ -213,9 +213,12 @@ impl EtcdGateway {
         let (range, object) = (self.with_consistency(range), self.options.object);
         self.ask(RANGE, range, |answer| {
             Some(match object {
-                Object::Register | Object::Counter | Object::Lock | Object::Election | Object::Lease => {
-                    Reply::Read { value: wire::held(answer)?.number()? }
-                }
+                Object::Register
+                | Object::Counter
+                | Object::Lock
+                | Object::Election
+                | Object::Lease
+                | Object::Custom => Reply::Read { value: wire::held(answer)?.number()? },
                 Object::List | Object::Queue => Reply::ReadList { values: wire::held(answer)?.list()? },
                 Object::Set => Reply::ReadList { values: wire::elements(answer)? },
             })

@@ -96,7 +96,7 @@ impl FileResolver for Imports {
         if std::fs::read_to_string(&path).is_ok_and(|text| text.lines().any(declares_edition)) {
             return Err(protox::Error::new(format!(
                 "{name}: Protobuf editions are not supported; use a copy with `syntax` proto3 in place of `edition`, and \
-                 with `optional` before each field whose presence matters"
+                 with `optional` before each field whose presence matters; or use a client program, as in examples/tls/tls.toml"
             )));
         }
         let mut file = File::open(name, &path)?.file_descriptor_proto().clone();

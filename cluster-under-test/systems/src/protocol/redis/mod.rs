@@ -28,7 +28,8 @@
 //! of the client cannot.
 //!
 //! For other systems that implement Redis's protocol, the client uses no sentinels and connects directly to the server
-//! of its node.
+//! of its node. If that server answers `MOVED` with the address of another node, it has not executed the command, and the client
+//! sends it there. The next operation begins at its own node again, so that each node is still asked.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -40,14 +41,18 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::error::Error;
+use crate::node::NodeSpec;
 use crate::node::settings::Reads;
-use crate::protocol::{BoxFuture, Client, ClientOptions, OpResult, fail, info};
+use crate::protocol::{BoxFuture, Client, ClientOptions, OpResult, RequestError, fail, info};
 use connection::RedisConnection;
 
 mod connection;
 
 /// The time within which all replicas of a new cluster must have synchronized with the master.
 const COPY_MAX: Duration = Duration::from_secs(20);
+
+/// The maximum number of redirects of one command. Two nodes may name each other.
+const REDIRECTS_MAX: usize = 3;
 
 /// Returns commands with which a user can try out the server at this address.
 pub(crate) fn examples(address: SocketAddr) -> Vec<String> {
@@ -74,6 +79,7 @@ const REJECTIONS: &[&str] = &[
     "MASTERDOWN",
     "CLUSTERDOWN",
     "MOVED",
+    "REDIRECT",
     "NOREPLICAS",
     "MISCONF",
     "OOM",
@@ -118,7 +124,7 @@ pub struct Sentinel {
 
 /// A Redis client that belongs to one node.
 pub(crate) struct RedisClient {
-    node: Ipv4Addr,
+    node: NodeSpec,
     port: u16,
     sentinel: Option<Sentinel>,
     wait_replicas: u16,
@@ -134,7 +140,7 @@ pub(crate) struct RedisClient {
 
 impl RedisClient {
     pub(crate) fn new(
-        node: Ipv4Addr,
+        node: NodeSpec,
         server: &RedisOptions,
         wait_replicas: u16,
         options: ClientOptions,
@@ -197,9 +203,12 @@ impl RedisClient {
 
     async fn read(&mut self, key: &str) -> OpResult<Reply> {
         let answer = match self.options.object {
-            Object::Register | Object::Counter | Object::Lock | Object::Election | Object::Lease => {
-                self.ask(&["GET", key]).await?
-            }
+            Object::Register
+            | Object::Counter
+            | Object::Lock
+            | Object::Election
+            | Object::Lease
+            | Object::Custom => self.ask(&["GET", key]).await?,
             Object::Set => self.ask(&["SMEMBERS", key]).await?,
             Object::List | Object::Queue => self.ask(&["LRANGE", key, "0", "-1"]).await?,
         };
@@ -222,7 +231,7 @@ impl RedisClient {
             },
             Reads::ReadIndex | Reads::Lease => self.master().await?,
         };
-        match connection.ask(words, self.deadline).await {
+        match self.ask_and_follow(&mut connection, &mut None, words).await {
             Ok(Frame::Error(reason)) => fail(error_reply(&reason)),
             Ok(answer) => {
                 let kept = if self.options.reads == Reads::Serializable {
@@ -245,7 +254,8 @@ impl RedisClient {
         read: impl FnOnce(&Frame) -> Option<Reply>,
     ) -> OpResult<Reply> {
         let mut connection = self.master().await?;
-        let reply = match connection.ask(words, self.deadline).await {
+        let mut redirected = None;
+        let reply = match self.ask_and_follow(&mut connection, &mut redirected, words).await {
             Ok(Frame::Error(reason)) => {
                 let reason = error_reply(&reason);
                 return if reason.undeclared { info(reason) } else { fail(reason) };
@@ -259,10 +269,38 @@ impl RedisClient {
         };
         let had_effect = !matches!(reply, Reply::NotSwapped { .. } | Reply::Dequeue { value: None });
         if had_effect && self.wait_replicas > 0 {
-            wait(&mut connection, self.wait_replicas.into(), self.deadline).await?;
+            wait(redirected.as_mut().unwrap_or(&mut connection), self.wait_replicas.into(), self.deadline)
+                .await?;
         }
         self.master = Some(connection);
         Ok(reply)
+    }
+
+    /// Sends a command, and follows redirects. After one, `redirected` has the connection on which the reply came.
+    async fn ask_and_follow(
+        &self,
+        own: &mut RedisConnection,
+        redirected: &mut Option<RedisConnection>,
+        words: &[&str],
+    ) -> Result<Frame, RequestError> {
+        let mut answer = own.ask(words, self.deadline).await?;
+        for _ in 0..REDIRECTS_MAX {
+            let Some(address) = self.redirect_in(&answer) else { break };
+            let opened = RedisConnection::open(address, self.deadline).await;
+            let connection = redirected.insert(opened.map_err(|reason| RequestError::unsent(reason.text))?);
+            answer = connection.ask(words, self.deadline).await?;
+        }
+        Ok(answer)
+    }
+
+    /// Reads `MOVED SLOT HOST:PORT`, or Valkey's `REDIRECT HOST:PORT`. Only a node of the run can be the target.
+    fn redirect_in(&self, answer: &Frame) -> Option<SocketAddr> {
+        let Frame::Error(text) = answer else { return None };
+        let text = str::from_utf8(text)
+            .ok()
+            .filter(|text| text.starts_with("MOVED ") || text.starts_with("REDIRECT "))?;
+        let (host, port) = text.rsplit(' ').next()?.rsplit_once(':')?;
+        Some((self.node.member_in(host)?.1, port.parse().ok()?).into())
     }
 
     /// Removes the connection to the master from the client and returns it, or opens a new connection. If the system
@@ -319,7 +357,7 @@ impl RedisClient {
 
     /// Opens a connection to this port of the client's node.
     async fn connect(&self, port: u16) -> OpResult<RedisConnection> {
-        RedisConnection::open((self.node, port).into(), self.deadline).await.or_else(fail)
+        RedisConnection::open((self.node.address, port).into(), self.deadline).await.or_else(fail)
     }
 }
 
@@ -414,7 +452,7 @@ mod tests {
             padding: crate::Padding::default(),
         };
         let mut client = RedisClient::new(
-            Ipv4Addr::LOCALHOST,
+            NodeSpec::new(evidence::history::NodeId(1), Vec::new(), ".".as_ref()),
             &RedisOptions {
                 port,
                 operations: None,

@@ -18,6 +18,7 @@
 mod breakpoints;
 mod file_times;
 mod idle;
+mod processor;
 mod stepper;
 mod symbols;
 
@@ -44,7 +45,6 @@ use super::tracee::Tracee;
 use crate::clock::{Child, Clock, ClusterTime};
 pub use breakpoints::{ThreadCommand, ThreadReport};
 use stepper::Stepper;
-pub use stepper::claimed_processors;
 
 /// The run calls the stepper through `getppid`, which every container allows, with this first argument.
 const CALL: i32 = 0x5354_4550;

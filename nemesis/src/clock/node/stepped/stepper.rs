@@ -3,12 +3,9 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::sys::ptrace;
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
@@ -28,6 +25,7 @@ use super::super::waits::Wait;
 use super::breakpoints::{self, Breakpoints, SymbolCache};
 use super::file_times::{self, FileTimes};
 use super::idle::{Census, Work};
+use super::processor::Processor;
 use super::{ADVANCE, JOIN, PACE, SETTLE, SKIP, STAND, THREAD, ThreadMessage, WITHHOLD};
 use crate::Rng;
 use crate::clock::{Clock, FREE_COMPUTING, Notice};
@@ -78,8 +76,7 @@ pub(super) struct Stepper {
     paced: Option<Instant>,
     /// For how many further pauses the processor counts as shared with other work.
     contended: u32,
-    /// The claim to the processor of the run. It ends when the run leaves the processor idle.
-    claim: Option<UnixDatagram>,
+    processor: Processor,
     root: Pid,
     /// The exit status of the run.
     end: Option<i32>,
@@ -118,7 +115,7 @@ impl Stepper {
             busy_events: 0,
             paced: None,
             contended: 0,
-            claim: None,
+            processor: Processor::new(),
             root: Pid::this(),
             end: None,
         };
@@ -129,10 +126,12 @@ impl Stepper {
     /// Steps the run of a child that stops itself. Afterwards, no process of it is left.
     pub(super) fn run(mut self, child: Pid) -> io::Result<i32> {
         self.root = child;
-        let processors = sched_getaffinity(Pid::this())?;
         let forwarded = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]);
         (forwarded | Signal::SIGCHLD).thread_block()?;
-        self.claim = share_one_processor(child, &processors);
+        self.processor.choose(child);
+        for process in [Pid::this(), child] {
+            set_preemptive(process, false);
+        }
         let ended = self.step(&forwarded);
         let mut left: Vec<_> =
             self.census.processes.keys().copied().chain(ended.is_err().then_some(child)).collect();
@@ -171,6 +170,9 @@ impl Stepper {
                     let _has_ended = kill(self.root, Signal::try_from(signal.ssi_signo as i32).ok());
                 }
             } else if is_idle {
+                if self.contended > 0 {
+                    self.processor.evade(self.census.threads.keys().copied());
+                }
                 self.wake_next();
             } else {
                 self.advance(TICK_NS);
@@ -290,7 +292,7 @@ impl Stepper {
                 self.end = Some(if libc::WIFEXITED(status) {
                     libc::WEXITSTATUS(status)
                 } else {
-                    128 + libc::WTERMSIG(status)
+                    crate::os::memory::status_after(libc::WTERMSIG(status))
                 });
             }
             return Ok(());
@@ -398,7 +400,9 @@ impl Stepper {
             .unwrap_or(0);
         match registers.rsi {
             PACE => {
-                self.claim.take_if(|_| self.paced.is_some() && registers.rdx != 0);
+                if self.paced.is_some() && registers.rdx != 0 {
+                    self.processor.release();
+                }
                 self.paced = (registers.rdx != 0).then(Instant::now);
             }
             STAND => self.is_standing = true,
@@ -601,36 +605,6 @@ fn answer(tracee: Tracee, registers: Registers, result: Option<u64>) -> io::Resu
         tracee.set_registers(Registers { orig_rax: u64::MAX, rax, ..registers })?;
     }
     Ok(ptrace::cont(tracee.0, None)?)
-}
-
-/// Moves the stepper and the run to one processor, on which a thread that wakes does not preempt the running one. That makes
-/// steps faster and more repeatable. Parallel runs choose different processors, as long as they keep the returned socket.
-fn share_one_processor(child: Pid, allowed: &CpuSet) -> Option<UnixDatagram> {
-    let processors: Vec<_> =
-        (0..CpuSet::count()).filter(|&processor| allowed.is_set(processor) == Ok(true)).collect();
-    for (turn, &processor) in processors.iter().cycle().take(4096).enumerate() {
-        let Ok(claim) = claim(processor, turn / processors.len()) else { continue };
-        let mut one = CpuSet::new();
-        one.set(processor).ok()?;
-        for process in [Pid::this(), child] {
-            sched_setaffinity(process, &one).ok()?;
-            set_preemptive(process, false);
-        }
-        return Some(claim);
-    }
-    None
-}
-
-fn claim(processor: usize, turn: usize) -> io::Result<UnixDatagram> {
-    UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!("harness-processor-{processor}-{turn}"))?)
-}
-
-/// The number of processors of this process that stepped runs keep busy.
-pub fn claimed_processors() -> usize {
-    let allowed = sched_getaffinity(Pid::this()).unwrap_or_default();
-    (0..CpuSet::count())
-        .filter(|&processor| allowed.is_set(processor) == Ok(true) && claim(processor, 0).is_err())
-        .count()
 }
 
 /// Sets whether a thread that wakes takes the processor from the running one. Since Linux 6.12, that needs a shorter time slice.

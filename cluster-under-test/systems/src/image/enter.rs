@@ -1,0 +1,195 @@
+//! The hidden subcommand that starts one command of a node inside its [`Container`](super::Container).
+//!
+//! It begins in the namespaces of the node, changes its root directory and its user, and replaces itself by the program. So the
+//! program has the pid that the harness waits for, and the tracer of the clocks follows it.
+
+use std::ffi::OsString;
+use std::fs;
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
+
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::sched::{CloneFlags, unshare};
+use nix::unistd::{getegid, geteuid, pivot_root};
+use serde::{Deserialize, Serialize};
+
+use super::{Image, root_of};
+
+/// The name of the subcommand. It is followed by an [`Entry`] in JSON, and by the arguments of the command.
+pub const ARGUMENT: &str = "enter-image";
+
+/// Where the files of the machine are, while the container is put together.
+const HOST: &str = ".host";
+/// What a container shares with the machine of its node.
+const OF_THE_MACHINE: [&str; 4] = ["/dev", "/proc", "/sys", "/etc/hosts"];
+/// The `PATH` of Docker, for an image without one.
+const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// The exit status if the program cannot start, as in a shell.
+const NOT_STARTED: u8 = 127;
+
+/// How a command enters a container. Each `None` stands for what the image says.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Entry {
+    pub container: PathBuf,
+    /// The directories of the machine that keep their paths inside, so that placeholders mean the same there.
+    pub visible: Vec<PathBuf>,
+    /// The data directory of the node, and the path at which it appears in addition.
+    pub data: PathBuf,
+    pub volume: Option<PathBuf>,
+    /// What precedes the arguments.
+    pub entrypoint: Option<Vec<String>>,
+    pub directory: Option<PathBuf>,
+    pub user: Option<String>,
+    pub path: Option<String>,
+}
+
+/// Runs the subcommand with the arguments that follow its name. It returns only after an error.
+pub fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let entry = serde_json::from_str::<Entry>(&arguments.next().unwrap_or_default().to_string_lossy());
+    let Err(error) = entry.map_err(io::Error::from).and_then(|entry| entry.execute(arguments.collect()));
+    eprintln!("error: node.image: {error}");
+    ExitCode::from(NOT_STARTED)
+}
+
+/// Whether this process can become other users. The user namespace of an ordinary user has only one: see user_namespaces(7).
+pub(super) fn has_other_users() -> bool {
+    fs::read_to_string("/proc/self/uid_map").is_ok_and(|map| map.split_whitespace().skip(2).ne(["1"]))
+}
+
+impl Entry {
+    fn execute(self, arguments: Vec<OsString>) -> io::Result<std::convert::Infallible> {
+        let image = Image::read(&self.container).ok_or_else(|| io::Error::other("it is not mounted"))?;
+        let volume = match (&self.volume, &Vec::from_iter(image.volumes())[..]) {
+            (Some(volume), _) | (None, &[volume]) => Some(volume),
+            (None, []) => None,
+            (None, several) => {
+                return Err(io::Error::other(format!("choose one of {several:?} as node.volume")));
+            }
+        };
+        self.change_root(volume)?;
+        let home = self.change_user(&image, volume)?;
+
+        // As with `docker run`, arguments replace those of the image, and so does another entry point.
+        let config = &image.config;
+        let has_own = !arguments.is_empty() || self.entrypoint.is_some();
+        let first = self.entrypoint.iter().chain(&config.entrypoint).take(1).flatten();
+        let usual = config.cmd.iter().flatten().filter(|_| !has_own);
+        let mut words = first.chain(usual).map(OsString::from).chain(arguments);
+        let program = words.next().ok_or_else(|| io::Error::other("it has no command; add node.command"))?;
+        let mut command = Command::new(&program);
+
+        // Later variables replace earlier ones. The inherited ones are those of the description, and the `PATH` of the machine.
+        command.env("PATH", PATH).env("HOME", home).env("HOSTNAME", nix::unistd::gethostname()?);
+        command.envs(config.env.iter().flatten().filter_map(|variable| variable.split_once('=')));
+        command.envs(std::env::vars_os().filter(|(name, _)| name != "PATH"));
+        command.envs(self.path.iter().map(|path| ("PATH", path)));
+        let directory = Path::new("/").join(config.working_dir.as_deref().unwrap_or_default());
+        let directory = directory.join(self.directory.unwrap_or_default());
+        fs::create_dir_all(&directory)?;
+        let error = command.args(words).current_dir(directory).exec();
+        Err(io::Error::other(format!("cannot start {} in the image: {error}", program.display())))
+    }
+
+    /// Makes the container the root directory. The mounts come afterwards, so that no link of the image can direct one outside.
+    fn change_root(&self, volume: Option<&PathBuf>) -> io::Result<()> {
+        let same = OF_THE_MACHINE.iter().map(Path::new).chain(self.visible.iter().map(PathBuf::as_path));
+        let mut mounts = Vec::new();
+        for (source, target) in
+            same.map(|path| (path, path)).chain(volume.map(|volume| (&*self.data, &**volume)))
+        {
+            match source.canonicalize() {
+                Ok(real) => mounts
+                    .push((Path::new("/").join(HOST).join(real.strip_prefix("/").unwrap_or(&real)), target)),
+                // Without its volume, a node would write where no fault reaches.
+                Err(error) if source != target => return Err(error),
+                Err(_) => {}
+            }
+        }
+        let root = root_of(&self.container);
+        let none = None::<&str>;
+        unshare(CloneFlags::CLONE_NEWNS)?;
+        mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)?;
+        fs::create_dir_all(root.join(HOST))?;
+        pivot_root(&root, &root.join(HOST))?;
+        std::env::set_current_dir("/")?;
+        for (source, target) in mounts {
+            let bind = || {
+                if source.is_file() {
+                    fs::create_dir_all(target.with_file_name(""))?;
+                    fs::File::options().append(true).create(true).open(target)?;
+                } else {
+                    fs::create_dir_all(target)?;
+                }
+                io::Result::Ok(mount(Some(&source), target, none, MsFlags::MS_BIND | MsFlags::MS_REC, none)?)
+            };
+            bind()
+                .map_err(|error| io::Error::other(format!("cannot mount {}: {error}", target.display())))?;
+        }
+        Ok(umount2(HOST, MntFlags::MNT_DETACH)?)
+    }
+
+    /// Becomes the user of the image, and returns their home directory.
+    ///
+    /// That user is the caller under another number, in a new user namespace, and so owns all files. This needs no privileges.
+    fn change_user(&self, image: &Image, volume: Option<&PathBuf>) -> io::Result<String> {
+        let named = self.user.as_deref().or(image.config.user.as_deref()).filter(|name| !name.is_empty());
+        let mut user = User::find(named.unwrap_or("0"))?;
+        // Many entry points begin as root, and switch to the owner of the volume unless they already are another user. Where nobody
+        // can switch, they begin as that owner.
+        if let Some((id, group)) = volume.and_then(|volume| image.owners.get(&PathBuf::from_iter(volume)))
+            && user.id == 0
+            && self.user.is_none()
+            && !has_other_users()
+        {
+            user = User::find(&format!("{id}:{group}"))?;
+        }
+        if user.id != 0 {
+            let maps =
+                [("uid_map", user.id, geteuid().as_raw()), ("gid_map", user.group, getegid().as_raw())];
+            unshare(CloneFlags::CLONE_NEWUSER)?;
+            fs::write("/proc/self/setgroups", "deny")?;
+            for (file, inside, outside) in maps {
+                fs::write(format!("/proc/self/{file}"), format!("{inside} {outside} 1"))?;
+            }
+        } else if has_other_users() {
+            // Root can become any user, who then needs their own directories. A later layer may have deleted some of them.
+            for (path, &(id, group)) in &image.owners {
+                if volume.is_none_or(|volume| !path.starts_with(volume)) {
+                    let _ = std::os::unix::fs::lchown(path, Some(id), Some(group));
+                }
+            }
+        }
+        Ok(user.home)
+    }
+}
+
+struct User {
+    id: u32,
+    group: u32,
+    home: String,
+}
+
+impl User {
+    /// Resolves `USER[:GROUP]`, with names or numbers. The C library must not do this, because it would load modules of the image.
+    fn find(text: &str) -> io::Result<Self> {
+        let (user, group) = text.split_once(':').map_or((text, None), |(user, group)| (user, Some(group)));
+        // Both files begin a line with the name, the password and the number: see passwd(5) and group(5).
+        let look_up = |file: &str, name: &str| {
+            let lines = fs::read_to_string(file).unwrap_or_default();
+            let mut entries = lines.lines().map(|line| Vec::from_iter(line.split(':').map(str::to_owned)));
+            let fields = entries.find(|fields| fields.len() > 2 && (fields[0] == name || fields[2] == name));
+            let number = fields.as_ref().map_or(name, |fields| &fields[2]).parse::<u32>();
+            let number = number.map_err(|_| io::Error::other(format!("its {file} has no `{name}`")))?;
+            io::Result::Ok((number, fields.unwrap_or_default()))
+        };
+        let (id, fields) = look_up("/etc/passwd", user)?;
+        let group = group.or(fields.get(3).map(String::as_str)).unwrap_or("0");
+        Ok(Self {
+            id,
+            group: look_up("/etc/group", group)?.0,
+            home: fields.get(5).map_or("/", String::as_str).to_owned(),
+        })
+    }
+}

@@ -1,0 +1,114 @@
+//! Runs the program `workload.check` of a description on a history, and records its output in the run directory.
+//!
+//! The checker `workload` then judges that record. So `explain`, `report` and the summary of a night start no program, and need no
+//! consent.
+
+use std::fs::File;
+use std::io::{self, BufWriter, Read, Seek, Write};
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use checkers::history::{Completion, Object, Op, Operation, Phase, Reply};
+use checkers::{CheckerOutput, History};
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+use serde_json::json;
+
+use crate::error::{Error, Result};
+use crate::os::record;
+use crate::plan::Plan;
+use crate::plan::consent::Admitted;
+use crate::results::run_dir::RunDir;
+
+const POLL_PERIOD: Duration = Duration::from_millis(10);
+/// The number of bytes of each stream that are recorded.
+const OUTPUT_BYTES_MAX: u64 = 4 << 20;
+
+/// Checks the history of a run, if it has a workload of the user. An earlier, different output is kept beside the new one.
+///
+/// # Errors
+///
+/// Fails if the program does not exist, or if its output cannot be saved. Any failure of the program is part of that output.
+pub(crate) fn check(plan: &Admitted<Plan>, run: &RunDir, history: &History) -> Result<()> {
+    let system = plan.system();
+    let Some(table) = system.workload.as_ref().filter(|_| history.object() == Object::Custom) else {
+        return Ok(());
+    };
+    let [_, check] = table.commands();
+    let mut command = system.file.workload_command(check, plan.program.as_ref())?;
+    command.env("HARNESS_RUN", std::path::absolute(run.path()).unwrap_or_default());
+    let output = execute(command, history, Duration::from_secs(table.check_limit_s))
+        .map_err(|error| Error::harness(format!("cannot run workload.check: {error}")))?;
+    let path = run.checker_output();
+    let text = serde_json::to_string_pretty(&output).map_err(Error::harness)? + "\n";
+    let earlier = path.with_extension("earlier.json");
+    match record::read_text(run.path(), &path) {
+        Ok(old) if old == text => return Ok(()),
+        Ok(old) if !earlier.exists() => crate::os::write(&earlier, &old)?,
+        _ => {}
+    }
+    crate::os::write(&path, &text)
+}
+
+fn execute(mut command: Command, history: &History, limit: Duration) -> io::Result<CheckerOutput> {
+    // With files instead of pipes, the program may read and print as much as it likes, in any order.
+    let (mut stdin, stdout, stderr) = (tempfile::tempfile()?, tempfile::tempfile()?, tempfile::tempfile()?);
+    let final_reads = history.phase_start(Phase::FinalReads);
+    let mut writer = BufWriter::new(&stdin);
+    for operation in history.operations() {
+        let is_final = final_reads.is_some_and(|began| operation.invoked_at >= began);
+        writeln!(writer, "{}", line(operation, is_final))?;
+    }
+    writer.into_inner()?;
+    stdin.rewind()?;
+    let mut child = command
+        .stdin(stdin)
+        .stdout(stdout.try_clone()?)
+        .stderr(stderr.try_clone()?)
+        .process_group(0)
+        .spawn()?;
+
+    let deadline = Instant::now() + limit;
+    let mut failure = loop {
+        match child.try_wait()? {
+            Some(status) => break (!status.success()).then(|| format!("ended with {status}")),
+            None if Instant::now() < deadline => std::thread::sleep(POLL_PERIOD),
+            None => break Some(format!("did not end within check_limit_s = {}", limit.as_secs())),
+        }
+    };
+    let _has_ended = killpg(Pid::from_raw(child.id().cast_signed()), Signal::SIGKILL);
+    child.wait()?;
+    if stdout.metadata()?.len() > OUTPUT_BYTES_MAX {
+        failure.get_or_insert(format!("printed more than {} MiB", OUTPUT_BYTES_MAX >> 20));
+    }
+    let operations = history.operations().len();
+    Ok(CheckerOutput { operations, failure, stdout: read(stdout)?, stderr: read(stderr)? })
+}
+
+/// An operation with its result. Checkers such as Porcupine want the two together, although a history has them apart.
+fn line(operation: &Operation, is_final: bool) -> serde_json::Value {
+    let mut line = if let Op::Other(other) = &operation.op { json!(other) } else { json!(operation.op) };
+    line["id"] = json!(operation.index);
+    line["process"] = json!(operation.process);
+    line["node"] = json!(operation.node);
+    line["final"] = json!(is_final);
+    line["invoked"] = json!(operation.invoked_at);
+    // An operation with an unknown outcome may take effect at any later time.
+    line["completed"] = json!(operation.completed_at.filter(|_| !operation.is_uncertain()));
+    line["type"] = json!(match operation.completion {
+        Some(Completion::Ok(_)) => "ok",
+        Some(Completion::Fail { .. }) => "fail",
+        Some(Completion::Info { .. }) | None => "info",
+    });
+    line["result"] =
+        if let Some(Reply::Other { value }) = operation.reply() { json!(value) } else { json!(null) };
+    line
+}
+
+fn read(mut file: File) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    file.rewind()?;
+    file.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}

@@ -1,0 +1,61 @@
+//! Recognises the work of the kernel's out-of-memory killer, whose SIGKILL looks like any other.
+
+use std::fs;
+use std::sync::LazyLock;
+
+static KILLS_AT_START: LazyLock<u64> = LazyLock::new(kills);
+
+/// Notes how many processes the kernel has killed before this one began. Call it before any fork.
+pub fn watch() {
+    LazyLock::force(&KILLS_AT_START);
+}
+
+/// Makes the kernel kill this process and its descendants before their supervisor, which must survive to name the reason. See
+/// proc_pid_oom_score_adj(5).
+pub(crate) fn volunteer() {
+    let _has_no_such_file = fs::write("/proc/self/oom_score_adj", "1000");
+}
+
+/// The likely reason for a SIGKILL that the harness has not sent; `None` if the kernel has killed nothing since [`watch`].
+pub fn lack() -> Option<String> {
+    let of =
+        limit_bytes().map_or("this machine".to_owned(), |bytes| format!("the limit of {} MiB", bytes >> 20));
+    (kills() > *KILLS_AT_START).then(|| format!("for lack of memory within {of}"))
+}
+
+/// The exit status that passes on the end of a run by this signal. After a lack of memory, it also tells the user.
+pub(crate) fn status_after(signal: i32) -> i32 {
+    let Some(reason) = lack().filter(|_| signal == libc::SIGKILL) else { return 128 + signal };
+    eprintln!("error: the kernel has killed the run {reason}; that is no bug of the system under test");
+    eprintln!(
+        "help: raise the limit, or lower --jobs, --nodes or --value-bytes; faulty disks are in memory too"
+    );
+    255
+}
+
+/// The count is that of the whole machine, also in a container.
+fn kills() -> u64 {
+    let counts = fs::read_to_string("/proc/vmstat").unwrap_or_default();
+    counts.lines().find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok()).unwrap_or(0)
+}
+
+/// The lowest limit of the control groups of this process, in either version: see cgroups(7).
+fn limit_bytes() -> Option<u64> {
+    /// Version 1 writes a huge number for "no limit".
+    const UNLIMITED: u64 = 1 << 60;
+    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
+    let mut limits = Vec::new();
+    for line in groups.lines() {
+        let (root, file, path) = match Vec::from_iter(line.splitn(3, ':'))[..] {
+            [_, "", path] => ("/sys/fs/cgroup", "memory.max", path),
+            [_, "memory", path] => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", path),
+            _ => continue,
+        };
+        // A container sees its own group at the root, whatever its path is.
+        for group in std::path::Path::new(path).ancestors() {
+            let text = fs::read_to_string(format!("{root}{}/{file}", group.display())).unwrap_or_default();
+            limits.extend(text.trim().parse::<u64>());
+        }
+    }
+    limits.into_iter().min().filter(|&bytes| bytes < UNLIMITED)
+}
