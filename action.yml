@@ -16,6 +16,8 @@ inputs:
   shard:
     description: Part of the night that this job runs, such as 2/4. A last job with `merge` must combine the parts.
     default: 1/1
+  night:
+    description: "Date of the night, such as 2026-12-22. All shards need the same one, also if they start after midnight. Default: today in UTC."
   merge:
     description: With `true`, the action combines the shards of this workflow run, and tests nothing.
     default: "false"
@@ -77,6 +79,7 @@ runs:
         FILE: ${{ inputs.file }}
         BUDGET: ${{ inputs.budget }}
         SHARD: ${{ inputs.shard }}
+        NIGHT: ${{ inputs.night }}
         MERGE: ${{ inputs.merge }}
         HISTORY: ${{ inputs.history }}
       run: |
@@ -84,7 +87,7 @@ runs:
         if [ "$MERGE" = true ]; then
           set -- report "$RUNNER_TEMP"/shards/*/*of*/
         else
-          set -- nightly ${FILE:+"$FILE"} --allow-programs --budget "$BUDGET" --shard "$SHARD"
+          set -- nightly ${FILE:+"$FILE"} --allow-programs --budget "$BUDGET" --shard "$SHARD" ${NIGHT:+--night "$NIGHT"}
           if [[ $SHARD != */1 ]]; then
             artifact=nightly-${SHARD/\//of}
             # The job that merges the shards writes the summary.
@@ -106,6 +109,9 @@ runs:
       uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
       with:
         name: ${{ steps.run.outputs.artifact }}
+        # A job that is run again replaces its earlier results.
+        overwrite: true
+        retention-days: 30
         # The directories of nights, SUITE/DATE…, without the complete runs. The artifact keeps the path from the first `*` on.
         path: |
           results/*/2???-??-??*

@@ -13,7 +13,11 @@ jobs:
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
+    outputs:
+      night: ${{ steps.date.outputs.night }}
     steps:
+      - id: date
+        run: echo "night=$(date -u +%F)" >> "$GITHUB_OUTPUT"
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
@@ -26,6 +30,12 @@ jobs:
             target/release/harness
             target/release/self-test
           if-no-files-found: error
+      # All shards must test the same programs.
+      - run: bash .ci/build-examples && tar --create --file examples.tar examples/*/kv
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: examples
+          path: examples.tar
 
   runs:
     needs: build
@@ -43,10 +53,13 @@ jobs:
         with:
           name: harness
           path: target/release
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - run: bash .ci/build-examples
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: examples
+      - run: tar --extract --file examples.tar
       - uses: ./
         with:
+          night: ${{ needs.build.outputs.night }}
           binary: target/release/harness
           file: .ci/nightly.toml
           budget: 2h

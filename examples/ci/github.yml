@@ -1,5 +1,5 @@
 # Tests your system every night on four machines. Copy this file to .github/workflows/nightly.yml in your repository. Replace
-# OWNER with the owner of the harness repository, and `make` with the command that builds your system.
+# OWNER with the owner of the harness repository, `make` with the command that builds your system, and `mykv` with what it makes.
 name: nightly
 on:
   schedule:
@@ -8,7 +8,31 @@ on:
 permissions:
   contents: read
 jobs:
+  # Two builds rarely give the same bytes, and only shards of the same program can be merged.
+  build:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    outputs:
+      # A shard that is run again on the next day still belongs to this night.
+      night: ${{ steps.date.outputs.night }}
+    steps:
+      - id: date
+        run: echo "night=$(date -u +%F)" >> "$GITHUB_OUTPUT"
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: make
+      # An artifact loses the permissions of its files, but an archive keeps them.
+      - run: tar --create --file system.tar mykv
+      - uses: actions/upload-artifact@v7
+        with:
+          name: system
+          path: system.tar
+          overwrite: true
+          retention-days: 7
+
   runs:
+    needs: build
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     strategy:
@@ -19,10 +43,14 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - run: make
+      - uses: actions/download-artifact@v8
+        with:
+          name: system
+      - run: tar --extract --file system.tar
       - uses: OWNER/harness@v0.1.0
         with:
           file: nightly.toml
+          night: ${{ needs.build.outputs.night }}
           budget: 2h
           shard: ${{ matrix.shard }}
 

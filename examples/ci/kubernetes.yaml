@@ -1,6 +1,11 @@
 # Tests a system every night in eight pods, and merges their shards when all have ended. Needs Kubernetes 1.33 or later.
 # Containerfile describes the image, which has the system and nightly.toml in /srv/nightly. All pods share the volume for the results.
 #
+# A CronJob ends the name of each Job with its scheduled time, in minutes since 1970. All pods take the night from that, so one that is
+# attempted again after midnight still belongs to it. To start a night by hand, name both Jobs in the same way:
+#
+#   for name in harness-nightly harness-report; do kubectl create job "$name-$(($(date +%s) / 60))" --from "cronjob/$name"; done
+#
 # Only the pods of the shards are privileged, for packet and disk faults (see docs/machines.md). They need:
 # - CAP_SYS_ADMIN, and no seccomp or AppArmor profile that forbids unshare(2) and mount(2): each run has its own pid, mount and
 #   network namespaces, and mounts /proc and the disks of its nodes.
@@ -52,8 +57,12 @@ spec:
                 - sh
                 - -c
                 - |
-                  night=$(date -u +%F) shard=$((JOB_COMPLETION_INDEX + 1))
-                  harness nightly --allow-programs --budget 4h --night "$night" --shard "$shard/$SHARDS"
+                  night=$(date -u -d "@$((${JOB##*-} * 60))" +%F) || exit 254
+                  shard=$((JOB_COMPLETION_INDEX + 1))
+                  harness nightly --allow-programs --budget 4h --night "$night" --shard "$shard/$SHARDS" &
+                  # This shell is process 1, and only it gets the signal of an eviction.
+                  trap 'kill $!; wait $!; exit 143' TERM
+                  wait $!
                   status=$?
                   # After other statuses, the pod is attempted again.
                   case $status in 0 | 1 | 2 | 254) touch "results/.ended-$night-$shard" ;; esac
@@ -61,6 +70,8 @@ spec:
               env:
                 - name: SHARDS
                   value: "8"
+                - name: JOB
+                  valueFrom: { fieldRef: { fieldPath: "metadata.labels['batch.kubernetes.io/job-name']" } }
               securityContext:
                 privileged: true
               resources:
@@ -95,15 +106,20 @@ spec:
                 - sh
                 - -c
                 - |
-                  night=$(date -u +%F) deadline=$(($(date +%s) + 12 * 3600))
+                  night=$(date -u -d "@$((${JOB##*-} * 60))" +%F) || exit 254
+                  deadline=$(($(date +%s) + 12 * 3600))
                   ended() { find results -maxdepth 1 -name ".ended-$night-*" | wc -l; }
                   # At the deadline, the report names the shards that have not ended, and fails.
                   while [ "$(ended)" -lt "$SHARDS" ] && [ "$(date +%s)" -lt "$deadline" ]; do sleep 30; done
                   rm -f results/.ended-"$night"-*
+                  # The history has all that later nights need.
+                  find results/nightly -maxdepth 1 -name '2???-??-??*' -mtime +30 -exec rm -r {} +
                   exec harness report results/nightly/"$night"-*of"$SHARDS"
               env:
                 - name: SHARDS
                   value: "8"
+                - name: JOB
+                  valueFrom: { fieldRef: { fieldPath: "metadata.labels['batch.kubernetes.io/job-name']" } }
               volumeMounts:
                 - name: results
                   mountPath: /srv/nightly/results

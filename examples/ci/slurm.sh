@@ -9,8 +9,12 @@ set -euo pipefail
 shards=${SHARDS:-8}
 budget=${BUDGET:-4h}
 # The shards can start on different days, but they belong to the same night.
-night=$(date -u +%F)
+night=${NIGHT:-$(date -u +%F)}
 export SBATCH_TIMELIMIT=${SBATCH_TIMELIMIT:-05:00:00}
+
+# The history has all that later nights need.
+[ ! -d results/nightly ] || find results/nightly -maxdepth 1 -name '2???-??-??*' -mtime +30 -exec rm -r {} +
+find . -maxdepth 1 -name 'slurm-*.out' -mtime +30 -delete
 
 # Each shard needs a machine of its own, because it uses all processors. A shard that is queued again continues its journal.
 array=$(sbatch --parsable --job-name=harness-nightly --array="1-$shards" --nodes=1 --exclusive --requeue \

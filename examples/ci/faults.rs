@@ -1,0 +1,18 @@
+//! Copy this file to tests/, put nightly.toml beside Cargo.toml, and add `saved = "failures"` at the top of that, with an empty failures/.gitkeep.
+//! `cargo test` builds the programs of the package first, so the description can start `./target/debug/mykv`.
+
+use std::process::Command;
+
+/// Replays the failures that are committed in failures/, and then runs the first minute of the search.
+#[test]
+fn faults() {
+    // With the results of an earlier test, the harness would continue that one. After a failure, its report stays here.
+    let results = concat!(env!("CARGO_TARGET_TMPDIR"), "/harness");
+    let _ = std::fs::remove_dir_all(results);
+    let output = Command::new("harness")
+        .args(["nightly", "--allow-programs", "--budget=1m", "--results", results])
+        .output()
+        .expect("harness is on the PATH");
+    let [report, log] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+    assert!(output.status.success(), "{log}{report}");
+}
