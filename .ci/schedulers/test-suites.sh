@@ -1,4 +1,4 @@
-# `cargo test` and `go test`. One passes, and the other replays a committed failure.
+# `cargo test` and `go test`. One passes, and the other fails because a committed failure has returned.
 
 PATH=$PWD:$PATH
 sed -i '1i saved = "failures"' nightly.toml
@@ -11,5 +11,5 @@ cp "$examples/ci/faults_test.go" . && echo 'module mykv' > go.mod
 sed -i 's/\["--bug={bug}"\]/"--bug=no-fsync"/' mykv.toml
 expect 1 INVALID harness nightly --allow-programs --shrink-budget 0
 examples=(results/nightly/*/examples/*)
-harness report "${examples[0]}" --save lost && mv results/saved/lost* failures
-expect 1 'INVALID.* open' env --unset XDG_CACHE_HOME go test .
+harness report "${examples[0]}" --save failures/lost.toml --close 'it is fixed'
+expect 1 'INVALID.* returned' env --unset XDG_CACHE_HOME go test .

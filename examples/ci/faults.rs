@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-/// Replays the failures that are committed in failures/, and then runs the first minute of the search.
+/// Replays the failures that `harness report --save failures/NAME.toml --close REASON` has saved, and then searches for a minute.
 #[test]
 fn faults() {
     // With the results of an earlier test, the harness would continue that one. After a failure, its report stays here.

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Replays the failures that are committed in failures/, and then runs the first minute of the search.
+// Replays the failures that `harness report --save failures/NAME.toml --close REASON` has saved, and then searches for a minute.
 func TestFaults(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes a minute")

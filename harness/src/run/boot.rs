@@ -11,6 +11,7 @@ use std::time::Duration;
 use checkers::history::{Completion, ExitIntent, NodeId, Object, Op};
 use checkers::log_lines::{is_logged_error, printable};
 use nemesis::net::{Endpoint, SandboxKind, foreign};
+use nemesis::os::memory;
 use systems::{Action, Client, NodeSpec};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -186,6 +187,9 @@ async fn wait_until_serving(
                 if cluster.has_failed_while_booting() { ErrorOrigin::Machine } else { ErrorOrigin::SlowBoot };
             return Err(Error { origin, ..Error::harness(message) }.help(
                 cluster.unsupported().to_text()
+                    + &memory::limit()
+                        .map(|limit| format!("the nodes may lack memory within {limit}\n"))
+                        .unwrap_or_default()
                     + refusal
                     + &ended.unwrap_or_default()
                     + &log_excerpts(cluster.specs(), node),

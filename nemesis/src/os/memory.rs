@@ -18,9 +18,13 @@ pub(crate) fn volunteer() {
 
 /// The likely reason for a SIGKILL that the harness has not sent; `None` if the kernel has killed nothing since [`watch`].
 pub fn lack() -> Option<String> {
-    let of =
-        limit_bytes().map_or("this machine".to_owned(), |bytes| format!("the limit of {} MiB", bytes >> 20));
+    let of = limit().unwrap_or_else(|| "this machine".to_owned());
     (kills() > *KILLS_AT_START).then(|| format!("for lack of memory within {of}"))
+}
+
+/// Names the limit of a container. Before the kernel kills a process for it, it evicts program code, which makes everything crawl.
+pub fn limit() -> Option<String> {
+    limit_bytes().map(|bytes| format!("the limit of {} MiB", bytes >> 20))
 }
 
 /// The exit status that passes on the end of a run by this signal. After a lack of memory, it also tells the user.
