@@ -144,7 +144,8 @@ impl Plan {
 
     /// The reason why fast clocks would make a check more lenient than the user has asked for, or wrong.
     pub(super) fn needs_real_time(&self) -> Option<&'static str> {
-        if self.client_options().lease.is_some() {
+        let clients = self.client_options();
+        if clients.lease.is_some() || clients.object == Object::Lease {
             Some("the clients of this workload renew leases in real time")
         } else if let Consistency::StaleWithinMs(_) = self.expectations.consistency {
             Some("the age of a read is measured in real time")

@@ -275,6 +275,15 @@ fn a_closed_output_pipe_is_not_an_error() {
     assert!(output.stderr.is_empty(), "{}", shown(&output));
 }
 
+/// A node with fast clocks ends a lease early by the clock of the history, which would look like a violation.
+#[apply(case)]
+fn leases_cannot_have_fast_clocks() {
+    for workload in ["lease", "leased-lock"] {
+        let output = run(&["test", "--system", "black-box", "--workload", workload, "--speed", "2"]);
+        assert_error(&output, 254, &["renew leases in real time"]);
+    }
+}
+
 #[apply(case)]
 fn an_option_without_effect_is_refused() {
     for words in [
