@@ -12,7 +12,7 @@ expect 0 '([0-9]+) of \1 faults' podman run "${all[@]}" harness doctor
 expect 0 ' VALID' podman run "${all[@]}" harness test --scenario figure-8 --seed 1
 expect 0 ' VALID' podman run "${all[@]}" harness test --scenario serving+power-loss --seed 1
 
-# Two containers cannot see each other's claims to a processor. A run moves only to an idle one, so this needs a quiet machine.
+# Two containers cannot see each other's claims to a CPU. A run moves only to an idle one, so this needs a quiet machine.
 use_two_processors() { [ "$(for pid in $(pgrep -f raft-kv); do grep Cpus_allowed_list "/proc/$pid/status"; done | sort -u | grep -cv -- -)" = 2 ]; }
 for _ in 1 2; do podman run --detach "${all[@]}" harness test --mode stepped --nodes 3 --faults partition --time-limit 6000s; done > /dev/null
 [ "$(nproc)" = 1 ] || await use_two_processors

@@ -64,7 +64,7 @@ impl Run {
         let header =
             Header { origin_ns: 0, system: "raft-kv".into(), workload: "register".into(), seed: self.seed };
         writeln!(out, "{}", header.to_line())?;
-        let mut dice = Dice(self.seed);
+        let mut rng = SeededRng(self.seed);
         let mut registers =
             vec![Register::default(); usize::try_from(self.keys).expect("the keys fit in memory")];
         let mut clients: Vec<Client> =
@@ -73,7 +73,7 @@ impl Run {
         let mut write = |event: &Event| writeln!(out, "{}", write_line(event));
         write(&Event::Phase { time, phase: Phase::Drive })?;
         while invoked < self.operations || clients.iter().any(|client| client.open.is_some()) {
-            let client = &mut clients[dice.below(self.clients)];
+            let client = &mut clients[rng.below(self.clients)];
             let process =
                 ProcessId(u32::try_from(client.process).expect("the number of processes fits in 32 bits"));
             time += PACE;
@@ -82,17 +82,17 @@ impl Run {
                     invoked += 1;
                     let node =
                         u16::try_from(1 + client.process % NODES).expect("the node number is at most 5");
-                    let (key, op) = draw(&mut dice, &registers, invoked);
+                    let (key, op) = draw(&mut rng, &registers, invoked);
                     write(&Event::Invoke { time, process, node: Some(NodeId(node)), op: op.clone() })?;
                     client.open = Some((key, op));
                 }
                 continue;
             };
-            let is_lost = dice.below(1_000) < self.info_permille as usize;
+            let is_lost = rng.below(1_000) < self.info_permille as usize;
             let completion = if is_lost {
                 client.process = processes;
                 processes += 1;
-                if dice.below(2) == 0 {
+                if rng.below(2) == 0 {
                     registers[key].invoke(&op);
                 }
                 Completion::Info { reason: "timeout".into() }
@@ -111,10 +111,10 @@ impl Run {
 
 /// Draws the next operation and its key. Half of the operations are reads, and a fifth of the updates are
 /// compare-and-sets. Each value is written once.
-fn draw(dice: &mut Dice, registers: &[Register], value: u64) -> (usize, Op) {
-    let number = dice.below(registers.len() as u64);
+fn draw(rng: &mut SeededRng, registers: &[Register], value: u64) -> (usize, Op) {
+    let number = rng.below(registers.len() as u64);
     let key = format!("r{number}");
-    let op = match (dice.below(10), registers[number].value) {
+    let op = match (rng.below(10), registers[number].value) {
         (0..5, _) => Op::Read { key },
         (5, Some(from)) => Op::Cas { key, from, to: value },
         _ => Op::Write { key, value },
@@ -123,9 +123,9 @@ fn draw(dice: &mut Dice, registers: &[Register], value: u64) -> (usize, Op) {
 }
 
 /// The random number generator SplitMix64.
-struct Dice(u64);
+struct SeededRng(u64);
 
-impl Dice {
+impl SeededRng {
     fn below(&mut self, limit: u64) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;

@@ -21,7 +21,7 @@ const UNDECLARED_MIN: usize = 3;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "coverage",
-    about: "the run was complete, operations of each kind succeeded, and the faults were installed",
+    about: "the run was complete, operations of each kind succeeded, and the faults took effect",
     ..Checker::new(check)
 };
 
@@ -49,8 +49,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if let Some(text) = gaps::real_time(evidence) {
         doubt(UnknownReason::MissingEvidence, text);
     }
-    for text in missed_aims(evidence, &summary) {
-        doubt(UnknownReason::MissedAim, text);
+    for text in unexercised_parts(evidence, &summary) {
+        doubt(UnknownReason::NotExercised, text);
     }
     for text in history.incidents().iter().filter_map(|(_, event)| receipts::heal(event)) {
         doubt(UnknownReason::UnprovenHeal, text);
@@ -86,14 +86,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         Vec::from_iter(receipts.filter(|seen| matches!(seen.source, Source::Expired | Source::Waived)));
     if let Some(first) = expired.iter().find(|seen| expected.every_step && seen.source == Source::Expired) {
         let text = format!(
-            "the scenario waited in vain until {}; if that may happen, begin the line with `optional`",
+            "the scenario timed out waiting until {}; if that may happen, begin the line with `optional`",
             printable(&first.seen, 100)
         );
-        doubt(UnknownReason::MissedAim, text);
+        doubt(UnknownReason::NotExercised, text);
     }
     if let Some(first) = expired.first() {
         exercised.push(format!(
-            "{} expired, such as until {}",
+            "{} timed out, such as until {}",
             count(expired.len(), "wait"),
             printable(&first.seen, 100)
         ));
@@ -121,7 +121,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 }
 
 /// Describes what the run was meant to exercise, but did not.
-fn missed_aims(evidence: &Evidence, summary: &Summary) -> Vec<String> {
+fn unexercised_parts(evidence: &Evidence, summary: &Summary) -> Vec<String> {
     let expected = &evidence.expectations;
     let history = &evidence.history;
     let mut missing_items = Vec::new();
@@ -147,7 +147,7 @@ fn missed_aims(evidence: &Evidence, summary: &Summary) -> Vec<String> {
         let counts = summary.faults.iter().find(|counts| counts.name == fault.name).unwrap_or(&nothing);
         if counts.installed < fault.times {
             missing_items.push(format!(
-                "fault {} was installed {}, needed {} ({} skipped, {} indeterminate)",
+                "fault {} took effect {}, needed {} ({} skipped, {} unconfirmed)",
                 fault.name,
                 count(counts.installed as usize, "time"),
                 fault.times,
@@ -159,13 +159,13 @@ fn missed_aims(evidence: &Evidence, summary: &Summary) -> Vec<String> {
     }
     let installed = summary.faults.iter().map(|fault| fault.installed as usize).sum::<usize>();
     let others = not_installed(summary);
-    // A dense schedule expects no fault: it draws more steps than can apply, without regard to each other.
+    // A dense schedule expects no fault: it draws more faults than can apply, without regard to each other.
     if missing_items.is_empty()
         && !expected.faults.is_empty()
         && installed < others
         && history.phase_start(Phase::Recovery).is_some()
     {
-        missing_items.push(format!("only {installed} of {} injections were installed", installed + others));
+        missing_items.push(format!("only {installed} of {} faults took effect", installed + others));
         missing_items.extend(summary.faults.iter().find_map(|counts| not_injected(history, counts)));
     }
     let injected = history.incidents().iter().filter_map(|(_, event)| match event {
@@ -313,9 +313,9 @@ fn exercised(summary: &Summary) -> Vec<String> {
     let operations = count((ok + fail + info) as usize, "operation");
     let mut lines = vec![format!("{operations} ({ok} ok, {fail} fail, {info} info)")];
     for fault in &summary.faults {
-        let mut line = format!("{} installed {}", fault.name, count(fault.installed as usize, "time"));
+        let mut line = format!("{} took effect {}", fault.name, count(fault.installed as usize, "time"));
         if fault.skipped + fault.indeterminate > 0 {
-            line.push_str(&format!(" ({} skipped, {} indeterminate)", fault.skipped, fault.indeterminate));
+            line.push_str(&format!(" ({} skipped, {} unconfirmed)", fault.skipped, fault.indeterminate));
         }
         lines.push(line);
     }

@@ -19,6 +19,46 @@
 //! assert_eq!(verdict(&findings), Verdict::Invalid);
 //! # Ok::<(), history_checker::Malformed>(())
 //! ```
+//!
+//! # Your own model
+//!
+//! To check the linearizability of another kind of object, describe how it behaves with a single client: implement stateright's
+//! [`SequentialSpec`](model::SequentialSpec), and wrap it in [`SpecModel`](model::SpecModel). This service hands out consecutive IDs:
+//!
+//! ```
+//! use history_checker::Budget;
+//! use history_checker::linearizable::{Call, ObjectJudgement, judge};
+//! use history_checker::model::{SequentialSpec, SpecModel};
+//!
+//! #[derive(Clone, PartialEq, Hash)]
+//! struct IdService {
+//!     last: u64,
+//! }
+//!
+//! impl SequentialSpec for IdService {
+//!     type Op = ();
+//!     type Ret = u64;
+//!
+//!     fn invoke(&mut self, _op: &()) -> u64 {
+//!         self.last += 1;
+//!         self.last
+//!     }
+//! }
+//!
+//! fn call(id: usize, invoked: u64, returned: u64, reply: u64) -> Call<SpecModel<IdService>> {
+//!     Call { id, op: (), ret: Some(reply), invoked, returned: Some(returned) }
+//! }
+//!
+//! let model = SpecModel(IdService { last: 0 });
+//!
+//! // Calls that overlap may take effect in either order.
+//! let overlapping = [call(0, 10, 40, 2), call(1, 20, 30, 1)];
+//! assert!(matches!(judge(&model, &overlapping, Budget::default()), ObjectJudgement::Linearizable));
+//!
+//! // Here, the ID 2 was returned before the ID 1 was requested.
+//! let consecutive = [call(0, 10, 20, 2), call(1, 30, 40, 1)];
+//! assert!(matches!(judge(&model, &consecutive, Budget::default()), ObjectJudgement::NotLinearizable(_)));
+//! ```
 
 mod check;
 pub mod client;

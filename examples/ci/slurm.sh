@@ -16,7 +16,7 @@ export SBATCH_TIMELIMIT=${SBATCH_TIMELIMIT:-05:00:00}
 [ ! -d results/nightly ] || find results/nightly -maxdepth 1 -name '2???-??-??*' -mtime +30 -exec rm -r {} +
 find . -maxdepth 1 -name 'slurm-*.out' -mtime +30 -delete
 
-# Each shard needs a machine of its own, because it uses all processors. A shard that is queued again continues its journal.
+# Each shard needs a machine of its own, because it uses all CPUs. A shard that is queued again continues its journal.
 array=$(sbatch --parsable --job-name=harness-nightly --array="1-$shards" --nodes=1 --exclusive --requeue \
   --wrap="exec harness nightly --allow-programs --budget $budget --night $night --shard \$SLURM_ARRAY_TASK_ID/$shards")
 sbatch --job-name=harness-report --dependency="afterany:${array%%;*}" \

@@ -95,7 +95,7 @@ fn puts(
     runtime.block_on(async {
         let admitted = harness::plan::consent::Admitted::plan(plan.clone(), false)?;
         let cluster = harness::run::cluster::RunningCluster::new(&admitted, &run, network)?;
-        harness::run::boot::boot(&plan, &cluster, &ProgressView::new("drive", 0), &StopRequest::default())
+        harness::run::boot::boot(&plan, &cluster, &ProgressView::new("running", 0), &StopRequest::default())
             .await?;
         let node = cluster.spec(NodeId(1));
         let mut client = cluster.system().client(node, plan.client_options());

@@ -1,10 +1,10 @@
 //! Measures the overhead of the switch: compares TCP round trips between two nodes with round trips over the loopback
 //! interface of one node.
 //!
-//! The benchmark measures twice. In the first measurement, the scheduler chooses the processors for the client, the
-//! server and the switch. On an idle machine, the first result mainly shows how long a sleeping processor takes to wake
+//! The benchmark measures twice. In the first measurement, the scheduler chooses the CPUs for the client, the
+//! server and the switch. On an idle machine, the first result mainly shows how long a sleeping CPU takes to wake
 //! up, and loopback has the same delay. In the second measurement, the client, the server and the switch share one
-//! processor. The second result shows the work that the switch adds.
+//! CPU. The second result shows the work that the switch adds.
 //!
 //! Only one request is in flight at a time. Requests and replies have 128 bytes, and Nagle's algorithm is disabled. Run
 //! the benchmark with `cargo bench -p nemesis --bench round_trip`. If the TUN device is not `/dev/net/tun`, set
@@ -42,7 +42,7 @@ fn main() -> io::Result<()> {
     compare(&sandbox, "as scheduled")?;
     let mut one = CpuSet::new();
     one.set(0)?;
-    // Threads that are started later also run only on this processor.
+    // Threads that are started later also run only on this CPU.
     sched_setaffinity(Pid::from_raw(0), &one)?;
     compare(&sandbox, "on one processor")
 }

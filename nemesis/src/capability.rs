@@ -12,11 +12,11 @@ use crate::clock;
 use crate::disk;
 use crate::faults::Needs;
 use crate::net::doctor;
-pub use crate::os::{DEFECT_HELP, Defect, MissingCapability, TrialError};
+pub use crate::os::{DEFECT_HELP, Defect, MissingCapability, ProbeError};
 use crate::os::{may_fork, proc};
 
 /// A function that tests one capability. The argument is the result of the sandbox test.
-type Trial = fn(&doctor::Report) -> Result<String, TrialError>;
+type Trial = fn(&doctor::Report) -> Result<String, ProbeError>;
 
 /// The test of each capability, in the order in which `harness doctor` shows the results. Capabilities that depend on
 /// the system under test are not included.
@@ -48,8 +48,8 @@ impl Capabilities {
         let sandbox = doctor::probe(tun);
         let found = TRIALS.iter().map(|(needs, trial)| match trial(&sandbox) {
             Ok(how) => Ok((*needs, Ok(how))),
-            Err(TrialError::Missing(missing)) => Ok((*needs, Err(missing))),
-            Err(TrialError::Defect(defect)) => Err(defect),
+            Err(ProbeError::Missing(missing)) => Ok((*needs, Err(missing))),
+            Err(ProbeError::Defect(defect)) => Err(defect),
         });
         Ok(Self { found: found.collect::<Result<_, _>>()?, sandbox })
     }
@@ -67,7 +67,7 @@ impl Capabilities {
     }
 }
 
-fn processes(_sandbox: &doctor::Report) -> Result<String, TrialError> {
+fn processes(_sandbox: &doctor::Report) -> Result<String, ProbeError> {
     match proc::stat(Pid::this()) {
         Ok(Some(_)) => Ok("signals, and /proc for evidence".to_owned()),
         Ok(None) => Err(MissingCapability::new(&"/proc does not contain this process", "mount /proc").into()),
@@ -77,24 +77,25 @@ fn processes(_sandbox: &doctor::Report) -> Result<String, TrialError> {
     }
 }
 
-fn disks(sandbox: &doctor::Report) -> Result<String, TrialError> {
+fn disks(sandbox: &doctor::Report) -> Result<String, ProbeError> {
     require_namespaces(sandbox)?;
     disk::self_test().map(|()| "a FUSE file system that can discard unsynced data".to_owned())
 }
 
-fn links(sandbox: &doctor::Report) -> Result<String, TrialError> {
+fn links(sandbox: &doctor::Report) -> Result<String, ProbeError> {
     Ok(format!("a sandbox {}", sandbox.kind.clone()?))
 }
 
-fn packets(sandbox: &doctor::Report) -> Result<String, TrialError> {
+fn packets(sandbox: &doctor::Report) -> Result<String, ProbeError> {
     require_namespaces(sandbox)?;
     Ok("a switch between network namespaces".to_owned())
 }
 
-fn steps(sandbox: &doctor::Report) -> Result<String, TrialError> {
+fn steps(sandbox: &doctor::Report) -> Result<String, ProbeError> {
     require_namespaces(sandbox)?;
     sandbox.no_stepping.clone().map_or(Ok(()), Err)?;
-    clocks(sandbox).map(|_| "clocks that stand still, and messages that wait in the switch".to_owned())
+    clocks(sandbox)
+        .map(|_| "clocks that the harness controls, and messages that wait in the switch".to_owned())
 }
 
 fn require_namespaces(sandbox: &doctor::Report) -> Result<(), MissingCapability> {
@@ -104,7 +105,7 @@ fn require_namespaces(sandbox: &doctor::Report) -> Result<(), MissingCapability>
 /// Tests whether the clocks REALTIME and MONOTONIC can be skewed, together with the waits that depend on them. Both
 /// clocks are tested, because the clock to skew is drawn at random. If a clock is skewed but waits are not, even
 /// correct programs fail.
-fn clocks(_sandbox: &doctor::Report) -> Result<String, TrialError> {
+fn clocks(_sandbox: &doctor::Report) -> Result<String, ProbeError> {
     let tried = clock::test(clock::ClockLevel::Waits);
     tried.map(|()| "a replaced vDSO, and waits traced with ptrace and seccomp".to_owned())
 }
@@ -118,6 +119,6 @@ mod tests {
         let probed = std::thread::spawn(|| (Capabilities::probe("/dev/net/tun".as_ref()), disk::self_test()));
         let (machine, disk) = probed.join().expect("the probe does not panic");
         assert!(machine.is_err(), "{machine:?}");
-        assert!(matches!(disk, Err(TrialError::Defect(_))), "{disk:?}");
+        assert!(matches!(disk, Err(ProbeError::Defect(_))), "{disk:?}");
     }
 }

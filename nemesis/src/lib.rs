@@ -1,6 +1,7 @@
 //! Injects faults into clusters, and provides the sandbox in which the clusters run.
 //!
-//! This example draws a step from a line of a scenario. [`actor::run`] executes such steps on a [`cluster::Cluster`].
+//! This example draws an instruction from a line of a scenario. [`actor::run`] executes such instructions on a
+//! [`cluster::Cluster`].
 //!
 //! ```
 //! let lines = nemesis::script::alternatives("{kill|delay:delay_ms=0.5t} leader")?;

@@ -1,7 +1,7 @@
 //! Selects a *mutant*: a deliberate defect in the harness, with which a test shows that a run notices such a defect.
 //!
 //! Only builds with debug assertions contain mutants. The code that detects defects must not use this module.
-//! `docs/self-test.md` lists the mutants.
+//! `harness/tests/runs/mutants.rs` runs each mutant, and has the result that it must cause.
 
 use std::sync::LazyLock;
 

@@ -2,6 +2,22 @@
 //!
 //! Nodes, clients and the nemesis write these types, and the crate `history-checker` judges them. This crate also derives
 //! facts from them, such as the [`connectivity`] of the nodes, but it makes no verdict.
+//!
+//! ```
+//! use history_evidence::{Evidence, history::History, timeline::Timeline};
+//!
+//! let text = r#"{"format":1,"kind":"history","origin_ns":0,"system":"example","workload":"register","seed":1}
+//! {"time":1,"type":"invoke","process":0,"node":"n1","f":"write","key":"x","value":7}
+//! {"time":2,"type":"ok","process":0,"reply":"write"}
+//! "#;
+//! let (history, _warnings) = History::parse(text, "history.jsonl")?;
+//! // An invocation and its completion are one operation.
+//! assert_eq!(history.operations().len(), 1);
+//!
+//! let timeline = Timeline::of(&Evidence::from(history));
+//! assert_eq!(timeline.counts().get("answers", None), 1);
+//! # Ok::<(), history_evidence::history::json::Malformed>(())
+//! ```
 
 pub mod history;
 mod run;

@@ -4,13 +4,13 @@
 #![no_main]
 
 use history_checker::Budget;
-use history_import::{Question, Recording, judge, to_edn};
+use history_import::{CheckOptions, Recording, judge, to_edn};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(recording) = Recording::read(&mut &*bytes, "history") else { return };
     let budget = Budget { configurations: 10_000, ..Budget::default() };
-    let assessment = judge(recording, &Question { budget, ..Question::default() }).expect("the default question fits");
-    let again = Recording::parse(&to_edn(&assessment.evidence.history), "export");
-    assert_eq!(again.map_or(0, |again| again.operation_count()), assessment.evidence.history.operations().len());
+    let outcome = judge(recording, &CheckOptions { budget, ..CheckOptions::default() }).expect("the default options fit");
+    let again = Recording::parse(&to_edn(&outcome.evidence.history), "export");
+    assert_eq!(again.map_or(0, |again| again.operation_count()), outcome.evidence.history.operations().len());
 });

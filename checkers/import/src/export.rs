@@ -167,7 +167,7 @@ impl Exporter<'_> {
             | Op::Add { value, .. }
             | Op::Enqueue { value, .. } => self.values.form(*value),
             Op::Cas { from, to, .. } => self.list(&[*from, *to]),
-            Op::Txn { ops } => self.steps(ops),
+            Op::Txn { ops } => self.micro_ops(ops),
             Op::Watch { from } => self.values.form(*from),
             Op::Other(other) => other.value.clone(),
             _ => Edn::Nil,
@@ -175,8 +175,8 @@ impl Exporter<'_> {
         self.with_key(op, value)
     }
 
-    fn steps(&self, ops: &[MicroOp]) -> Edn {
-        let step = |op: &MicroOp| {
+    fn micro_ops(&self, ops: &[MicroOp]) -> Edn {
+        let micro_op = |op: &MicroOp| {
             let (name, value) = match op {
                 MicroOp::Append { value, .. } => ("append", self.values.form(*value)),
                 MicroOp::Read { values, .. } => {
@@ -185,7 +185,7 @@ impl Exporter<'_> {
             };
             Edn::Sequence(vec![keyword(name), key_form(op.key()), value])
         };
-        Edn::Sequence(ops.iter().map(step).collect())
+        Edn::Sequence(ops.iter().map(micro_op).collect())
     }
 
     /// Returns the type and the value of a completion. If a completion has no result, its value is the value of the request,
@@ -205,7 +205,7 @@ impl Exporter<'_> {
             Completion::Ok(reply) => match reply {
                 Reply::Read { value } | Reply::Dequeue { value } => form(*value),
                 Reply::ReadList { values } => self.list(values),
-                Reply::Txn { ops } => self.steps(ops),
+                Reply::Txn { ops } => self.micro_ops(ops),
                 Reply::Events { events } => {
                     let events = events.iter().map(|event| {
                         vec![form(Some(event.revision)), key_form(&event.key), form(event.value)]

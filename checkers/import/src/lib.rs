@@ -3,27 +3,27 @@
 //!
 //! ```
 //! use checkers::Verdict;
-//! use history_import::{Question, Recording, judge};
+//! use history_import::{CheckOptions, Recording, judge};
 //!
 //! let text = "{:process 0, :type :invoke, :f :write, :value 5}
 //!             {:process 0, :type :ok, :f :write, :value 5}
 //!             {:process 1, :type :invoke, :f :read}
 //!             {:process 1, :type :ok, :f :read, :value nil}";
-//! let assessment = judge(Recording::parse(text, "history.edn")?, &Question::default())?;
-//! assert_eq!(assessment.verdict(), Verdict::Invalid);
-//! println!("judged as {}: {}", assessment.judged_as, assessment.findings[0].summary);
+//! let outcome = judge(Recording::parse(text, "history.edn")?, &CheckOptions::default())?;
+//! assert_eq!(outcome.verdict(), Verdict::Invalid);
+//! println!("judged as {}: {}", outcome.judged_as, outcome.findings[0].summary);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
 //! `read` turns a file of any [`Format`] into a [`Recording`], `convert` chooses a model and makes a history, and
-//! `question` runs the checker of the model. For a workload without a model, the verdict is unknown and names another tool.
+//! `check` runs the checker of the model. For a workload without a model, the verdict is unknown and names another tool.
 
+mod check;
 mod convert;
 mod export;
-mod question;
 mod read;
 
+pub use check::{CheckOptions, CheckOutcome, InitialValue, InvalidCheckOptions, judge};
 pub use convert::model::{MODELS, ModelName};
 pub use export::to_edn;
-pub use question::{Assessment, InitialValue, Question, UnfitQuestion, judge};
 pub use read::{Format, Recording};

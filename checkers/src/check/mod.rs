@@ -8,7 +8,7 @@ use evidence::restorations::{Restored, restorations, view};
 
 use crate::explain::{cause, diagnosis};
 use crate::finding::{
-    Budget, Checker, Clusters, Concern, Doubt, Finding, UnknownReason, Verdict, exceptions,
+    Budget, Checker, Clusters, Doubt, Finding, UnknownReason, Verdict, ViolationForm, exceptions,
 };
 
 use crate::{client, coverage, linearizable, liveness, raft};
@@ -160,10 +160,10 @@ fn discount_outages(evidence: &Evidence, findings: &mut [Finding]) {
         return;
     };
     for finding in findings {
-        if finding.verdict() != Verdict::Invalid || !finding.concern.depends_on_heals() {
+        if finding.verdict() != Verdict::Invalid || !finding.violation_form.depends_on_heals() {
             continue;
         }
-        let is_outage = finding.concern == Concern::Outage;
+        let is_outage = finding.violation_form == ViolationForm::Outage;
         finding.anomalies.retain(|anomaly| {
             is_outage && diagnosis::completed_at(evidence, anomaly).is_some_and(|at| at < failed_at)
         });
@@ -194,7 +194,7 @@ mod tests {
         };
         let header = Header { origin_ns: 0, system: "test".into(), workload: "register".into(), seed: 0 };
         let mut findings = [&liveness::recovery::CHECKER, &linearizable::CHECKER].map(|checker| Finding {
-            concern: checker.concern,
+            violation_form: checker.violation_form,
             anomalies: vec![Anomaly::new(AnomalyKind::NodeDidNotRecover, Vec::new(), Vec::new())],
             ..Finding::default()
         });

@@ -23,7 +23,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let replies = history.operations().iter().filter_map(Operation::reply);
     let elections = replies.filter(|reply| matches!(reply, Reply::Elected { .. })).count();
     if elections == 0 {
-        return Finding::unknown(UnknownReason::MissedAim, "not checked: no process was elected");
+        return Finding::unknown(UnknownReason::NotExercised, "not checked: no process was elected");
     }
     // The campaigns of the processes that consider themselves leader, each followed by the later elections of its key.
     let mut claims: Vec<Vec<Elected<'_>>> = Vec::new();

@@ -11,7 +11,7 @@ pub(crate) struct Graph<E> {
 
 /// One edge of a path or cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct CycleStep<E> {
+pub(crate) struct CycleEdge<E> {
     /// The node that must come first.
     pub(crate) from: usize,
     /// The node that must come later.
@@ -114,8 +114,8 @@ impl<E: Copy + PartialEq> Graph<E> {
         to: usize,
         allowed: impl Fn(usize, E) -> bool,
         work: &mut u64,
-    ) -> Option<Vec<CycleStep<E>>> {
-        let mut reached: HashMap<usize, CycleStep<E>> = HashMap::new();
+    ) -> Option<Vec<CycleEdge<E>>> {
+        let mut reached: HashMap<usize, CycleEdge<E>> = HashMap::new();
         let mut queue = VecDeque::from([from]);
         while let Some(node) = queue.pop_front() {
             for &(next, reason) in &self.edges[node] {
@@ -123,14 +123,14 @@ impl<E: Copy + PartialEq> Graph<E> {
                 if !allowed(next, reason) || reached.contains_key(&next) {
                     continue;
                 }
-                reached.insert(next, CycleStep { from: node, to: next, reason });
+                reached.insert(next, CycleEdge { from: node, to: next, reason });
                 if next == to {
                     let mut path = Vec::new();
                     let mut end = to;
                     while path.is_empty() || end != from {
-                        let step = reached[&end];
-                        end = step.from;
-                        path.push(step);
+                        let edge = reached[&end];
+                        end = edge.from;
+                        path.push(edge);
                     }
                     path.reverse();
                     return Some(path);
@@ -143,9 +143,9 @@ impl<E: Copy + PartialEq> Graph<E> {
 
     /// Returns a short cycle in a component. In a large component, the search does not start at
     /// every node, so a shorter cycle may exist.
-    pub(crate) fn cycle(&self, component: &[usize], work: &mut u64) -> Option<Vec<CycleStep<E>>> {
+    pub(crate) fn cycle(&self, component: &[usize], work: &mut u64) -> Option<Vec<CycleEdge<E>>> {
         let inside = |node: usize, _| component.binary_search(&node).is_ok();
-        let mut best: Option<Vec<CycleStep<E>>> = None;
+        let mut best: Option<Vec<CycleEdge<E>>> = None;
         for &start in component.iter().take(STARTS_MAX) {
             if let Some(cycle) = self.path(start, start, inside, work)
                 && best.as_ref().is_none_or(|best| cycle.len() < best.len())
@@ -208,9 +208,9 @@ mod tests {
     fn cycle_returns_a_shortest_cycle() {
         let graph = graph(5, &[(0, 1), (1, 2), (2, 3), (3, 4), (4, 0), (2, 0)]);
         let cycle = graph.cycle(&[0, 1, 2, 3, 4], &mut 1_000).expect("there is one");
-        let nodes: Vec<usize> = cycle.iter().map(|step| step.from).collect();
+        let nodes: Vec<usize> = cycle.iter().map(|edge| edge.from).collect();
         assert_eq!(nodes, [0, 1, 2]);
-        assert_eq!(cycle.last().map(|step| step.to), Some(0));
+        assert_eq!(cycle.last().map(|edge| edge.to), Some(0));
     }
 
     #[test]

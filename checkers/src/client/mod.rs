@@ -11,7 +11,7 @@ pub(crate) mod lost_writes;
 pub(crate) mod one_response;
 pub(crate) mod restoration;
 pub mod sequential;
-pub mod staleness;
+pub(crate) mod staleness;
 pub mod transactions;
 pub(crate) mod watch;
 pub(crate) mod workload;

@@ -21,7 +21,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let all = second_responses(evidence).count();
     if all == 0 {
         return Finding::unknown(
-            UnknownReason::MissedAim,
+            UnknownReason::NotExercised,
             "not checked: no client reported a second response",
         );
     }

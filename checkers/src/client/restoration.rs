@@ -25,7 +25,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let history = &evidence.history;
     let all = restorations(history);
     let Some(last) = all.last() else {
-        return Finding::unknown(UnknownReason::MissedAim, "not checked: the cluster was not restored");
+        return Finding::unknown(UnknownReason::NotExercised, "not checked: the cluster was not restored");
     };
     let of_cluster = |(index, restored)| missing_write(&view(history, &all, index + 1), restored);
     let anomalies = all.iter().enumerate().filter_map(of_cluster).collect::<Vec<_>>();
@@ -48,7 +48,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if anomalies.is_empty() && (kept == 0 || resumed(last).is_none()) {
         let when = if kept == 0 { "before the backup" } else { "after the restoration" };
         return Finding::unknown(
-            UnknownReason::MissedAim,
+            UnknownReason::NotExercised,
             format!("not checked: no update succeeded {when}"),
         );
     }

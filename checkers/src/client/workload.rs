@@ -88,7 +88,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     } else if has_said_nothing {
         // After a failed boot, there is nothing to check, and that is no fault of the program.
         let has_replies = history.operations().iter().any(|operation| operation.reply().is_some());
-        let reason = if has_replies { UnknownReason::CheckerFailed } else { UnknownReason::MissedAim };
+        let reason = if has_replies { UnknownReason::CheckerFailed } else { UnknownReason::NotExercised };
         doubts.push(Doubt::new(reason, with_output("has checked nothing", output)));
     }
     let held = Vec::from_iter(checked.iter().map(|(what, count)| format!("{count} {what}"))).join(", ");

@@ -21,7 +21,7 @@ pub(crate) fn add(evidence: &Evidence, findings: &mut [Finding]) {
     if !evidence.expectations.trace_coverage.is_everything() {
         let invalid = findings.iter_mut().filter(|finding| finding.verdict() == Verdict::Invalid);
         for anomaly in invalid
-            .filter(|finding| !finding.concern.depends_on_heals())
+            .filter(|finding| !finding.violation_form.depends_on_heals())
             .flat_map(|finding| &mut finding.anomalies)
         {
             let cause = refusal(&evidence.history, anomaly);

@@ -18,7 +18,7 @@ use serde::Serialize;
 use crate::explain::AnomalyCase;
 use crate::explain::counterexample::{Counterexample, describe};
 use crate::explain::diagnosis::Diagnosis;
-use crate::finding::{Concern, Finding, Verdict};
+use crate::finding::{Finding, Verdict, ViolationForm};
 
 /// The maximum number of characters of a text. Values from a history can be megabytes long.
 const TEXT_MAX: usize = 300;
@@ -54,7 +54,7 @@ pub struct Chart {
     commits: BTreeMap<String, Vec<(f64, u64)>>,
     /// The faults.
     pub faults: Vec<ShownFault>,
-    covered: Vec<ShownAim>,
+    covered: Vec<ShownEvent>,
     operations: Operations,
     kinds: Vec<String>,
     keys: Vec<String>,
@@ -118,14 +118,14 @@ pub struct ShownFault {
     pub from: f64,
     /// The end of the heal.
     pub until: f64,
-    /// Installed, skipped or indeterminate.
+    /// `took effect`, `skipped`, `unconfirmed` or `exited on its own`.
     pub outcome: &'static str,
     /// The evidence of injection and heal, line by line. Empty for distant faults of a run with many faults.
     pub text: String,
 }
 
 #[derive(Debug, Serialize)]
-struct ShownAim {
+struct ShownEvent {
     name: &'static str,
     at: f64,
     text: String,
@@ -183,7 +183,8 @@ impl Chart {
         // Nodes report their states after the last event of the history.
         let last = history.last_time().max(case.as_ref().map_or(0, |case| case.until));
         // The states are compared only at the end, so they may have diverged at any time.
-        let is_timeless = diagnosis.is_some_and(|shown| shown.finding.concern == Concern::DifferenceAtTheEnd);
+        let is_timeless =
+            diagnosis.is_some_and(|shown| shown.finding.violation_form == ViolationForm::DifferenceAtTheEnd);
         let period = case
             .as_ref()
             .filter(|_| !is_timeless)
@@ -207,7 +208,7 @@ impl Chart {
             None => String::new(),
         };
         let phases =
-            [(Phase::Drive, "drive"), (Phase::Recovery, "recovery"), (Phase::FinalReads, "final reads")];
+            [(Phase::Drive, "workload"), (Phase::Recovery, "recovery"), (Phase::FinalReads, "final reads")];
         let phases = phases.iter().filter_map(|&(phase, name)| Some((name, ms(history.phase_start(phase)?))));
         let leader = |led: LeadershipInterval| Leader {
             node: led.node,
@@ -215,8 +216,8 @@ impl Chart {
             from: ms(led.from),
             until: ms(led.until.min(last)),
         };
-        let covered = Timeline::of(evidence).marks.into_iter().map(|(time, counter)| ShownAim {
-            name: counter.name,
+        let covered = Timeline::of(evidence).marks.into_iter().map(|(time, counter)| ShownEvent {
+            name: counter.phrase.unwrap_or(counter.name),
             at: ms(time),
             text: short(counter.about),
         });
@@ -411,9 +412,9 @@ fn faults(evidence: &Evidence, last: Time, focus: (Time, Time)) -> Vec<ShownFaul
             from: ms(began),
             until: ms(until),
             outcome: match receipt.map(|receipt| receipt.outcome) {
-                Some(Outcome::Installed) => "installed",
+                Some(Outcome::Installed) => "took effect",
                 Some(Outcome::Skipped) => "skipped",
-                Some(Outcome::Indeterminate) => "indeterminate",
+                Some(Outcome::Indeterminate) => "unconfirmed",
                 None => "exited on its own",
             },
             text: text.into_iter().chain(healed).collect::<Vec<_>>().join("\n"),

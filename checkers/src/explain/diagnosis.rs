@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::explain::AnomalyCase;
 use crate::explain::story::NodeStory;
-use crate::finding::{Anomaly, AnomalyKind, Concern, Finding, Symptom, Verdict, failures};
+use crate::finding::{Anomaly, AnomalyKind, Finding, Symptom, Verdict, ViolationForm, failures};
 
 /// What the evidence shows about one symptom.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -98,7 +98,7 @@ pub(crate) fn locate(evidence: &Evidence, findings: &mut [Finding]) {
         for anomaly in finding.anomalies.iter_mut().filter(|anomaly| anomaly.kind.is_symptom()) {
             let mut extent = AnomalyCase::new(evidence, anomaly).extent(anomaly);
             // States are compared only now and then, so they may have diverged at any time.
-            if finding.concern == Concern::DifferenceAtTheEnd {
+            if finding.violation_form == ViolationForm::DifferenceAtTheEnd {
                 extent.onset_ns = 0;
             }
             anomaly.extent = Some(extent);

@@ -16,7 +16,7 @@ use evidence::{Evidence, TraceCoverage};
 
 use crate::explain::counterexample::{CoreEvent, CoreOperation, Counterexample};
 use crate::explain::diagnosis::diagnose;
-use crate::finding::{Anomaly, AnomalyKind, Checker, Extent, Finding, Harm, Stall, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Checker, DamageKind, Extent, Finding, Stall, Verdict};
 
 pub(crate) mod cause;
 pub mod chart;
@@ -251,7 +251,7 @@ impl<'a> AnomalyCase<'a> {
                 .faults
                 .iter()
                 .rfind(|fault| fault.effect.down.contains(&node) && (onset_ns..=at).contains(&fault.began));
-            if anomaly.kind.harm() == Harm::State {
+            if anomaly.kind.damage_kind() == DamageKind::State {
                 onset_ns = restart.map_or(at, |fault| fault.began);
             }
             nodes = vec![node];
@@ -259,7 +259,7 @@ impl<'a> AnomalyCase<'a> {
         if nodes.is_empty() {
             nodes.clone_from(&self.evidence.expectations.nodes);
         }
-        if anomaly.kind.harm() == Harm::Outage {
+        if anomaly.kind.damage_kind() == DamageKind::Outage {
             // The nodes without a fault should have served, above all their leader.
             let leader = self.leaders_between(self.until, self.until).pop().map(|leader| leader.node);
             nodes.sort_by_key(|&node| (self.is_under_fault(node, self.until), Some(node) != leader));

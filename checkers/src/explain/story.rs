@@ -14,7 +14,7 @@ use evidence::text::{count, names, seconds};
 
 use super::AnomalyCase;
 use super::counterexample::describe;
-use crate::finding::{Anomaly, Extent, Harm};
+use crate::finding::{Anomaly, DamageKind, Extent};
 
 /// The maximum number of faults, files or nodes that are named. The others are counted.
 const NAMED_MAX: usize = 3;
@@ -37,7 +37,7 @@ impl NodeStory<'_> {
         let error = self.last_error(node);
         let mut sentences = Vec::from_iter(self.milestones(node));
         // The anomaly of a crash already quotes its message.
-        if let Some((at, text)) = error.filter(|_| self.anomaly.kind.harm() != Harm::Crash) {
+        if let Some((at, text)) = error.filter(|_| self.anomaly.kind.damage_kind() != DamageKind::Crash) {
             sentences.push(format!(
                 "Last error of {node}, by {}: {}",
                 seconds(at),

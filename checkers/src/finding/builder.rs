@@ -102,7 +102,7 @@ impl<'a> FindingBuilder<'a> {
     }
 
     /// Returns the finding. `valid` is the summary if everything was judged and there is no anomaly. Judging these
-    /// operations is the purpose of a history, so one without an opportunity has missed its aim.
+    /// operations is the purpose of a history, so a history without an opportunity has tested too little.
     pub(crate) fn finish(mut self, checker: &str, opportunities: Opportunities<'_>, valid: &str) -> Finding {
         let mut finding = if self.total > 0 {
             Finding::new(opportunities, self.anomalies, valid).of_total(self.total)
@@ -110,7 +110,7 @@ impl<'a> FindingBuilder<'a> {
             Finding::unknown(UnknownReason::Undecided, reason)
         } else if opportunities.count == 0 {
             Finding::unknown(
-                UnknownReason::MissedAim,
+                UnknownReason::NotExercised,
                 format!("{}, so there is nothing to check", opportunities.missing),
             )
         } else if let Some(first) = self.unfinished.first() {

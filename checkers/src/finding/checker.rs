@@ -26,7 +26,7 @@ pub struct Checker {
     /// The field of `[settings]` that a system without a trace must state.
     pub(crate) setting: Option<StatedSetting>,
     pub(crate) clusters: Clusters,
-    pub(crate) concern: Concern,
+    pub(crate) violation_form: ViolationForm,
     pub(crate) judge: fn(&Evidence, Budget) -> Finding,
 }
 
@@ -46,7 +46,7 @@ pub(crate) enum Clusters {
 /// What a violation looks like.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the name of each variant is its description")]
-pub enum Concern {
+pub enum ViolationForm {
     #[default]
     WrongResult,
     DifferenceAtTheEnd,
@@ -57,7 +57,7 @@ pub enum Concern {
     Outage,
 }
 
-impl Concern {
+impl ViolationForm {
     /// Returns whether the verdict depends on when the faults ended.
     pub(crate) fn depends_on_heals(self) -> bool {
         !matches!(self, Self::WrongResult | Self::DifferenceAtTheEnd | Self::Crash)
@@ -81,7 +81,7 @@ impl Checker {
             needs_times: false,
             setting: None,
             clusters: Clusters::Together,
-            concern: Concern::WrongResult,
+            violation_form: ViolationForm::WrongResult,
             judge,
         }
     }
@@ -117,7 +117,7 @@ impl Checker {
             None if self.needs_times && gaps::in_logs(evidence).is_some() => {
                 Finding::skipped("a log is late or silent")
             }
-            None if self.concern.depends_on_heals() && gaps::real_time(evidence).is_some() => {
+            None if self.violation_form.depends_on_heals() && gaps::real_time(evidence).is_some() => {
                 Finding::skipped("a timer did not follow the speed")
             }
             None => judge(evidence, budget),
@@ -129,6 +129,6 @@ impl Checker {
             finding = finding.without(self.promise(), &missing);
         }
         finding.not_checked.iter_mut().for_each(|promise| self.name.clone_into(&mut promise.checker));
-        Finding { checker: self.name.to_owned(), concern: self.concern, ..finding }
+        Finding { checker: self.name.to_owned(), violation_form: self.violation_form, ..finding }
     }
 }

@@ -98,20 +98,23 @@ impl Symptom<'_> {
             return false;
         };
         // An unknown onset must not cover every earlier crash and election of the run.
-        let needs_proof =
-            onset == 0 && matches!(other.anomaly.kind.harm(), Harm::Crash | Harm::Timer | Harm::Election);
+        let needs_proof = onset == 0
+            && matches!(
+                other.anomaly.kind.damage_kind(),
+                DamageKind::Crash | DamageKind::Timer | DamageKind::Election
+            );
         other_proven >= if needs_proof { proven } else { onset }
     }
 
     /// Returns whether the other symptom can be a consequence of this one.
     fn can_cause(&self, other: &Self) -> bool {
-        use Harm::{Answer, Bound, Crash, Election, Events, Lag, Outage, State, Timer};
+        use DamageKind::{Answer, Bound, Crash, Election, Events, Lag, Outage, State, Timer};
         // The history of another tool may name no nodes.
         let shares_a_node =
             self.nodes == other.nodes || other.nodes.iter().any(|node| self.nodes.contains(node));
         let has_all_nodes = other.nodes.iter().all(|node| self.nodes.contains(node));
         let overlaps = other.period().is_some_and(|(onset, _)| onset <= self.until);
-        let is_possible = match (self.anomaly.kind.harm(), other.anomaly.kind.harm()) {
+        let is_possible = match (self.anomaly.kind.damage_kind(), other.anomaly.kind.damage_kind()) {
             // Replication spreads a damaged state. Elections, outages and bounds concern the whole cluster.
             (State, _)
             | (Timer | Election, Election)
@@ -131,7 +134,7 @@ impl Symptom<'_> {
 
 /// What a kind of anomaly shows to be wrong.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Harm {
+pub(crate) enum DamageKind {
     /// A term, a vote, a log, the members or the data are damaged or forgotten.
     State,
     /// A response is wrong or unsafe, but the state may be intact.
@@ -154,27 +157,30 @@ pub(crate) enum Harm {
 
 impl AnomalyKind {
     /// Returns whether it is a violation or a death.
-    pub fn is_symptom(self) -> bool {
+    pub(crate) fn is_symptom(self) -> bool {
         self.is_violation() || self == Self::NodeExitedWithoutACrash
     }
 
     /// Returns whether a node or the cluster made no progress within a time limit.
     pub fn is_lack_of_progress(self) -> bool {
-        self == Self::NodeSpins || matches!(self.harm(), Harm::Lag | Harm::Outage)
+        self == Self::NodeSpins || matches!(self.damage_kind(), DamageKind::Lag | DamageKind::Outage)
     }
 
-    /// The kinds are declared in sections, one for each harm.
-    pub(crate) fn harm(self) -> Harm {
+    /// The kinds are declared in sections, one for each [`DamageKind`].
+    pub(crate) fn damage_kind(self) -> DamageKind {
         let sections = [
-            (Self::NewLeaderAppendedNoNoOp, Harm::Answer),
-            (Self::LostEvent, Harm::Events),
-            (Self::LeaderWithoutAQuorum, Harm::Timer),
-            (Self::TermJump, Harm::Election),
-            (Self::NodePanicked, Harm::Crash),
-            (Self::FollowerDoesNotCatchUp, Harm::Lag),
-            (Self::WritesDidNotRecover, Harm::Outage),
-            (Self::OutOfBounds, Harm::Bound),
+            (Self::NewLeaderAppendedNoNoOp, DamageKind::Answer),
+            (Self::LostEvent, DamageKind::Events),
+            (Self::LeaderWithoutAQuorum, DamageKind::Timer),
+            (Self::TermJump, DamageKind::Election),
+            (Self::NodePanicked, DamageKind::Crash),
+            (Self::FollowerDoesNotCatchUp, DamageKind::Lag),
+            (Self::WritesDidNotRecover, DamageKind::Outage),
+            (Self::OutOfBounds, DamageKind::Bound),
         ];
-        sections.iter().rfind(|(first, _)| *first <= self).map_or(Harm::State, |(_, harm)| *harm)
+        sections
+            .iter()
+            .rfind(|(first, _)| *first <= self)
+            .map_or(DamageKind::State, |(_, damage_kind)| *damage_kind)
     }
 }

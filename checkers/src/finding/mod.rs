@@ -23,8 +23,8 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use builder::FindingBuilder;
 pub(crate) use checker::Clusters;
-pub use checker::{Checker, Concern};
-pub(crate) use failure::Harm;
+pub use checker::{Checker, ViolationForm};
+pub(crate) use failure::DamageKind;
 pub use failure::{Extent, Symptom, failures};
 pub use kind::AnomalyKind;
 pub use verdict::{Doubt, Opportunities, UnknownReason, Verdict, verdict};
@@ -58,7 +58,7 @@ pub struct Finding {
     pub total: usize,
     /// What the checker looks for.
     #[serde(skip)]
-    pub concern: Concern,
+    pub violation_form: ViolationForm,
 }
 
 /// A promise of the system about which a run shows nothing. It does not affect the verdict of the run.
@@ -125,7 +125,7 @@ impl Anomaly {
     }
 
     /// Returns the time at which its proof was complete.
-    pub fn proven(&self) -> Option<Time> {
+    pub(crate) fn proven(&self) -> Option<Time> {
         self.extent.as_ref().map(|extent| extent.proven_ns)
     }
 
@@ -305,7 +305,7 @@ impl Finding {
     }
 
     /// Adds the number of checked items of one kind.
-    pub fn with_checked(mut self, what: &str, count: usize) -> Finding {
+    pub(crate) fn with_checked(mut self, what: &str, count: usize) -> Finding {
         self.checked.insert(what.to_owned(), count as u64);
         self
     }

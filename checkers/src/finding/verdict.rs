@@ -76,7 +76,7 @@ pub enum UnknownReason {
     Incomplete,
     /// Nothing speaks against the system, but the run did not exercise what it was meant to. This is the only reason
     /// that a series may tolerate.
-    MissedAim,
+    NotExercised,
 }
 
 impl UnknownReason {

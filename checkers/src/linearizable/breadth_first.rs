@@ -1,5 +1,5 @@
-//! The search engine that keeps sets of configurations (just-in-time linearization). A *step* is an operation in the
-//! search. A *configuration* consists of a state and the set of steps that are already in the order. The engine
+//! The search engine that keeps sets of configurations (just-in-time linearization). A *call* is an operation in the
+//! search. A *configuration* consists of a state and the set of calls that are already in the order. The engine
 //! processes invocations and returns in time order, and keeps every configuration that is consistent with all returns
 //! so far.
 //!
@@ -7,14 +7,14 @@
 //! after which no configuration is left. The number of configurations in memory depends on the number of operations
 //! that are open at the same time, not on the length of the history.
 //!
-//! A step is *open* between its invocation and its return. When a step returns, the engine appends open steps to every
-//! configuration until the configuration contains the returned step. The engine drops a configuration if this is
+//! A call is *open* between its invocation and its return. When a call returns, the engine appends open calls to every
+//! configuration until the configuration contains the returned call. The engine drops a configuration if this is
 //! impossible. The engine compares complete configurations, not only their hashes. So a hash collision cannot hide a
 //! valid order.
 
-use super::dense::{Act, Dense, INITIAL};
+use super::dense::{Dense, INITIAL, RegisterEffect};
 use super::depth_first::TurnResult;
-use super::future::Future;
+use super::future::FutureNeeds;
 use super::layer::{Layer, Masks, head, state_of, trail_of};
 use super::reductions::{Reduction, Reductions};
 use crate::finding::Budget;
@@ -22,11 +22,11 @@ use crate::model::Model;
 
 const NONE: u32 = u32::MAX;
 
-/// The number of configurations that the engine adds to its budget for each [`LONG_STEPS`] steps of the history.
+/// The number of configurations that the engine adds to its budget for each [`LONG_CALLS`] calls of the history.
 /// Without these additional configurations, the engine might use up its budget on an easy history only because the
 /// history is long.
 const FREE_CONFIGURATIONS: u64 = 2_048;
-const LONG_STEPS: u64 = 64;
+const LONG_CALLS: u64 = 64;
 
 /// The work of extending one configuration, as a multiple of the work of processing one event.
 const EXPANSION_COST: u64 = 8;
@@ -37,31 +37,31 @@ pub(super) struct Sets<'d, 'a, M: Model> {
     reductions: Reductions,
     /// The position of the next event.
     event: usize,
-    /// The open step in each slot; [`NONE`] if the slot is free. A *slot* is the position of the bit that represents an
-    /// open step in a configuration.
+    /// The open call in each slot; [`NONE`] if the slot is free. A *slot* is the position of the bit that represents an
+    /// open call in a configuration.
     slots: Vec<u32>,
     free: Vec<u32>,
     slot_of: Vec<u32>,
     masks: Masks,
-    /// A bit mask of the slots of all open steps that will return and can change the state.
+    /// A bit mask of the slots of all open calls that will return and can change the state.
     updates: Vec<u64>,
-    /// A bit mask of the slots of all open pure steps (steps that do not change the state).
+    /// A bit mask of the slots of all open pure calls (calls that do not change the state).
     pure: Vec<u64>,
-    /// The slots of the steps that never returned, grouped by the effect of the steps. The oldest step of a group comes
+    /// The slots of the calls that never returned, grouped by the effect of the calls. The oldest call of a group comes
     /// first.
-    unreturned: Vec<(Act, Vec<u32>)>,
-    future: Future,
+    unreturned: Vec<(RegisterEffect, Vec<u32>)>,
+    future: FutureNeeds,
     configurations: u64,
     current: Layer,
-    /// Configurations that do not contain the returned step yet.
+    /// Configurations that do not contain the returned call yet.
     visited: Layer,
-    /// Configurations that contain the returned step.
+    /// Configurations that contain the returned call.
     complete: Layer,
     /// The configurations in `visited` that are not extended yet, as row numbers.
     stack: Vec<u32>,
-    /// The slot of the returned step while the engine extends configurations; otherwise `None`.
+    /// The slot of the returned call while the engine extends configurations; otherwise `None`.
     closing: Option<u32>,
-    trails: Trails,
+    trails: OrderTree,
     longest: Vec<u32>,
     scratch: Buffers,
 }
@@ -108,19 +108,19 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
             event: 0,
             slots: Vec::new(),
             free: Vec::new(),
-            slot_of: vec![NONE; dense.steps.len()],
+            slot_of: vec![NONE; dense.calls.len()],
             masks,
             updates: Vec::new(),
             pure: Vec::new(),
             unreturned: Vec::new(),
-            future: Future::of(dense),
+            future: FutureNeeds::of(dense),
             configurations: 0,
             current,
             visited: Layer::default(),
             complete: Layer::default(),
             stack: Vec::new(),
             closing: None,
-            trails: Trails::default(),
+            trails: OrderTree::default(),
             longest: Vec::new(),
             scratch: Buffers::default(),
         }
@@ -139,7 +139,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         {
             return TurnResult::Refuted;
         }
-        let allowance = self.dense.steps.len() as u64 / LONG_STEPS * FREE_CONFIGURATIONS;
+        let allowance = self.dense.calls.len() as u64 / LONG_CALLS * FREE_CONFIGURATIONS;
         while work > 0 {
             if self.configurations > self.budget.configurations.saturating_add(allowance)
                 || self.bytes() > self.budget.bytes
@@ -183,12 +183,12 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         self.configurations
     }
 
-    /// Returns a long valid order of some of the steps, which is used to explain the result.
+    /// Returns a long valid order of some of the calls, which is used to explain the result.
     pub(super) fn longest(&self) -> &[u32] {
         &self.longest
     }
 
-    /// Returns the step whose return the engine processed last.
+    /// Returns the call whose return the engine processed last.
     pub(super) fn last_return(&self) -> Option<u32> {
         self.dense.events[..self.event].iter().rev().find(|event| *event % 2 == 1).map(|event| event / 2)
     }
@@ -209,17 +209,17 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         }
     }
 
-    fn is_eager(&self, step: usize) -> bool {
-        self.reductions.has(Reduction::EagerPure) && self.dense.steps[step].is_pure
+    fn is_eager(&self, call: usize) -> bool {
+        self.reductions.has(Reduction::EagerPure) && self.dense.calls[call].is_pure
     }
 
-    fn invoke(&mut self, step: u32) {
-        let index = step as usize;
+    fn invoke(&mut self, call: u32) {
+        let index = call as usize;
         self.future.invoke(self.dense, index);
-        let slot = self.take_slot(step);
+        let slot = self.take_slot(call);
         let (word, bit) = (slot as usize / 64, 1 << (slot % 64));
         let antichain = self.reductions.has(Reduction::Antichain);
-        if self.dense.steps[index].never_returned() {
+        if self.dense.calls[index].never_returned() {
             self.add_unreturned(index, slot);
             if antichain {
                 self.masks.unreturned[word] |= bit;
@@ -229,14 +229,14 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
             if antichain {
                 self.masks.pure[word] |= bit;
             }
-            // Add the pure step to every configuration in which the model allows the step. Adding a pure step early is
-            // sound, because in every valid order, the step can be moved forward to this position. The pure step does
-            // not change the state, and no remaining step has to come before it.
+            // Add the pure call to every configuration in which the model allows the call. Adding a pure call early is
+            // sound, because in every valid order, the call can be moved forward to this position. The pure call does
+            // not change the state, and no remaining call has to come before it.
             let (dense, trails) = (self.dense, &mut self.trails);
             for row in self.current.iter_mut() {
                 if dense.after(state_of(row), index).is_some() {
                     add(row, slot);
-                    row[0] = head(state_of(row), trails.push(trail_of(row), step));
+                    row[0] = head(state_of(row), trails.push(trail_of(row), call));
                 }
             }
         } else {
@@ -245,9 +245,9 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         self.masks.key[word] |= bit & !(self.masks.pure[word] | self.masks.unreturned[word]);
     }
 
-    fn take_slot(&mut self, step: u32) -> u32 {
+    fn take_slot(&mut self, call: u32) -> u32 {
         let slot = self.free.pop().unwrap_or_else(|| {
-            let slot = u32::try_from(self.slots.len()).expect("the number of steps fits in 32 bits");
+            let slot = u32::try_from(self.slots.len()).expect("the number of calls fits in 32 bits");
             self.slots.push(NONE);
             slot
         });
@@ -261,8 +261,8 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
             }
             self.current.widen(words);
         }
-        self.slots[slot as usize] = step;
-        self.slot_of[step as usize] = slot;
+        self.slots[slot as usize] = call;
+        self.slot_of[call as usize] = slot;
         slot
     }
 
@@ -279,12 +279,12 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         self.free.push(slot);
     }
 
-    fn add_unreturned(&mut self, step: usize, slot: u32) {
-        let act = self.dense.steps[step].act;
-        let merge_identical = self.reductions.has(Reduction::Identical) && act != Act::Opaque;
-        match self.unreturned.iter_mut().find(|(other, _)| merge_identical && *other == act) {
+    fn add_unreturned(&mut self, call: usize, slot: u32) {
+        let effect = self.dense.calls[call].effect;
+        let merge_identical = self.reductions.has(Reduction::Identical) && effect != RegisterEffect::Opaque;
+        match self.unreturned.iter_mut().find(|(other, _)| merge_identical && *other == effect) {
             Some((_, slots)) => slots.push(slot),
-            None => self.unreturned.push((act, vec![slot])),
+            None => self.unreturned.push((effect, vec![slot])),
         }
     }
 
@@ -306,8 +306,8 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         }
     }
 
-    /// Frees the slot of the returned step, because all configurations now contain this step. Also frees the slot of
-    /// each step that never returned, if all configurations contain the step.
+    /// Frees the slot of the returned call, because all configurations now contain this call. Also frees the slot of
+    /// each call that never returned, if all configurations contain the call.
     fn end_return(&mut self, slot: u32) {
         self.clear_slot(slot);
         if !self.unreturned.is_empty() {
@@ -348,8 +348,8 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         self.free_slot(slot);
     }
 
-    /// Extends the configuration in `row`: for each open step that may come next, creates a new configuration that also
-    /// contains this step. `target` is the slot of the returned step.
+    /// Extends the configuration in `row`: for each open call that may come next, creates a new configuration that also
+    /// contains this call. `target` is the slot of the returned call.
     fn extend_row(&mut self, row: u32, target: u32) {
         let mut scratch = std::mem::take(&mut self.scratch);
         scratch.row.clear();
@@ -359,7 +359,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         scratch.candidates.extend(missing(&self.updates, &scratch.row));
         scratch.dead_stores.clear();
         if self.is_dead_end(state, &scratch) {
-            scratch.candidates.retain(|&slot| self.dense.steps[self.slots[slot as usize] as usize].is_pure);
+            scratch.candidates.retain(|&slot| self.dense.calls[self.slots[slot as usize] as usize].is_pure);
         } else {
             self.split_off_dead_stores(&mut scratch);
             self.drop_identical(&mut scratch);
@@ -374,9 +374,10 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         let candidates = std::mem::take(&mut scratch.candidates);
         let dead_stores = std::mem::take(&mut scratch.dead_stores);
         for &slot in &candidates {
-            // Only a plain write may follow dead stores (writes whose values no step needs), because a plain write does
+            // Only a plain write may follow dead stores (writes whose values no call needs), because a plain write does
             // not depend on the current value.
-            let first: &[u32] = if matches!(self.act(slot), Act::Write(_)) { &dead_stores } else { &[] };
+            let first: &[u32] =
+                if matches!(self.effect(slot), RegisterEffect::Write(_)) { &dead_stores } else { &[] };
             self.try_row(&mut scratch, first, slot, target);
         }
         scratch.candidates = candidates;
@@ -384,16 +385,16 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         self.scratch = scratch;
     }
 
-    /// Extends the configuration in `scratch.row` by the steps in the slots `first`, and then by the step in `slot`.
+    /// Extends the configuration in `scratch.row` by the calls in the slots `first`, and then by the call in `slot`.
     fn try_row(&mut self, scratch: &mut Buffers, first: &[u32], slot: u32, target: u32) {
-        let step = |slot: u32| self.slots[slot as usize];
+        let call = |slot: u32| self.slots[slot as usize];
         let state = state_of(&scratch.row);
-        let Some(after) = self.dense.after(state, step(slot) as usize) else { return };
+        let Some(after) = self.dense.after(state, call(slot) as usize) else { return };
         scratch.next.clone_from(&scratch.row);
         scratch.added.clear();
         for &slot in first.iter().chain([&slot]) {
             add(&mut scratch.next, slot);
-            scratch.added.push(step(slot));
+            scratch.added.push(call(slot));
         }
         if after != state || !first.is_empty() {
             // Copy the missing bits of a word before the inner loop, because this loop changes the row.
@@ -403,9 +404,9 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
                     let slot = 64 * u32::try_from(word).expect("the number of slots fits in 32 bits")
                         + left.trailing_zeros();
                     left &= left - 1;
-                    if self.dense.after(after, step(slot) as usize).is_some() {
+                    if self.dense.after(after, call(slot) as usize).is_some() {
                         add(&mut scratch.next, slot);
-                        scratch.added.push(step(slot));
+                        scratch.added.push(call(slot));
                     }
                 }
             }
@@ -415,7 +416,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         let layer = if is_complete { &mut self.complete } else { &mut self.visited };
         if let Some(index) = layer.insert(&scratch.next, &self.masks) {
             let before = trail_of(&scratch.row);
-            let trail = scratch.added.iter().fold(before, |trail, &step| self.trails.push(trail, step));
+            let trail = scratch.added.iter().fold(before, |trail, &call| self.trails.push(trail, call));
             layer.set_trail(index, trail);
             self.configurations += 1;
             if !is_complete {
@@ -424,14 +425,14 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         }
     }
 
-    fn act(&self, slot: u32) -> Act {
-        self.dense.steps[self.slots[slot as usize] as usize].act
+    fn effect(&self, slot: u32) -> RegisterEffect {
+        self.dense.calls[self.slots[slot as usize] as usize].effect
     }
 
-    /// Returns whether the next step must not overwrite the current value. This is the case if a future step needs the
-    /// value and no step can write the value again before the future step returns. Only pure steps can then come next.
+    /// Returns whether the next call must not overwrite the current value. This is the case if a future call needs the
+    /// value and no call can write the value again before the future call returns. Only pure calls can then come next.
     ///
-    /// Excluding all other steps is sound, because after an overwrite, no step could restore the value in time.
+    /// Excluding all other calls is sound, because after an overwrite, no call could restore the value in time.
     fn is_dead_end(&self, state: u32, scratch: &Buffers) -> bool {
         if self.dense.values == 0
             || !self.reductions.has(Reduction::LastWriter)
@@ -439,20 +440,20 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         {
             return false;
         }
-        let writes = |slot: u32| self.act(slot).writes() == Some(state);
+        let writes = |slot: u32| self.effect(slot).writes() == Some(state);
         let unreturned = self.unreturned.iter().flat_map(|(_, slots)| slots);
         let broken = self.reductions.breaks(Reduction::LastWriter);
         !scratch.candidates.iter().any(|&slot| writes(slot))
             && (broken || !unreturned.into_iter().any(|&slot| !has(&scratch.row, slot) && writes(slot)))
     }
 
-    /// Moves dead stores out of the candidates for the next step. A *dead store* is a plain write that returns and
-    /// whose value no open or future step needs, not even a compare-and-set that never returned. The engine appends all
-    /// open dead stores at once, directly before the next plain write. If the returned step is a dead store, the engine
+    /// Moves dead stores out of the candidates for the next call. A *dead store* is a plain write that returns and
+    /// whose value no open or future call needs, not even a compare-and-set that never returned. The engine appends all
+    /// open dead stores at once, directly before the next plain write. If the returned call is a dead store, the engine
     /// appends all open dead stores immediately.
     ///
     /// Delaying dead stores is sound, because in every valid order, a dead store can be moved to the place directly
-    /// before the next plain write. No step in between needs the value of the dead store, and the plain write
+    /// before the next plain write. No call in between needs the value of the dead store, and the plain write
     /// overwrites this value.
     ///
     /// If any failed compare-and-set did not return the current value, no write counts as a dead store. The value of a
@@ -464,37 +465,37 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         let Buffers { row, candidates, dead_stores, .. } = scratch;
         let broken = self.reductions.breaks(Reduction::DeadStores);
         let is_value_needed = |value: u32| {
-            let needs_value = |slot: u32| self.act(slot).needs() == Some(value);
+            let needs_value = |slot: u32| self.effect(slot).needs() == Some(value);
             self.future.is_needed(value)
                 || missing(&self.pure, row).any(needs_value)
                 || missing(&self.updates, row).any(needs_value)
-                || !broken && self.unreturned.iter().any(|(act, _)| act.needs() == Some(value))
+                || !broken && self.unreturned.iter().any(|(effect, _)| effect.needs() == Some(value))
         };
         let is_dead_store =
-            |slot: u32| matches!(self.act(slot), Act::Write(value) if !is_value_needed(value));
+            |slot: u32| matches!(self.effect(slot), RegisterEffect::Write(value) if !is_value_needed(value));
         dead_stores.extend(candidates.iter().copied().filter(|&slot| is_dead_store(slot)));
         if !dead_stores.is_empty() {
             candidates.retain(|slot| !dead_stores.contains(slot));
         }
     }
 
-    /// Keeps only one of several candidates for the next step that have the same effect: the candidate that returns
+    /// Keeps only one of several candidates for the next call that have the same effect: the candidate that returns
     /// first.
     ///
-    /// Dropping the other candidates is sound. Suppose that step A returns no later than step B, but that a valid order
-    /// contains B here and A later. Steps A and B can be exchanged, because they have the same effect. Real time allows
-    /// the exchange, because every step that must come after B must also come after A.
+    /// Dropping the other candidates is sound. Suppose that call A returns no later than call B, but that a valid order
+    /// contains B here and A later. Calls A and B can be exchanged, because they have the same effect. Real time allows
+    /// the exchange, because every call that must come after B must also come after A.
     fn drop_identical(&self, scratch: &mut Buffers) {
         if self.dense.values == 0 || !self.reductions.has(Reduction::Identical) {
             return;
         }
-        let returned = |slot: u32| self.dense.steps[self.slots[slot as usize] as usize].returned;
+        let returned = |slot: u32| self.dense.calls[self.slots[slot as usize] as usize].returned;
         let broken = self.reductions.breaks(Reduction::Identical);
         let candidates = &mut scratch.candidates;
         let mut kept = 0;
         for index in 0..candidates.len() {
             let slot = candidates[index];
-            match (0..kept).find(|&other| self.act(candidates[other]) == self.act(slot)) {
+            match (0..kept).find(|&other| self.effect(candidates[other]) == self.effect(slot)) {
                 Some(other) if (returned(slot) < returned(candidates[other])) != broken => {
                     candidates[other] = slot;
                 }
@@ -508,23 +509,23 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         candidates.truncate(kept);
     }
 
-    /// Adds steps that never returned to the candidates for the next step. From each group of steps with the same
-    /// effect, adds the oldest unused step if this step changes the current state. If a candidate that returns has the
-    /// same effect, adds no step of the group. The reason is the same as in [`Self::drop_identical`], because a step
-    /// that never returned counts as returning after all other steps.
+    /// Adds calls that never returned to the candidates for the next call. From each group of calls with the same
+    /// effect, adds the oldest unused call if this call changes the current state. If a candidate that returns has the
+    /// same effect, adds no call of the group. The reason is the same as in [`Self::drop_identical`], because a call
+    /// that never returned counts as returning after all other calls.
     fn add_unreturned_candidates(&self, state: u32, scratch: &mut Buffers) {
         let merge_identical = self.reductions.has(Reduction::Identical) && self.dense.values > 0;
         let completed = scratch.candidates.len();
-        for (act, slots) in &self.unreturned {
-            let changes_nothing = match *act {
-                Act::Swap { from, to } => from != state || to == state,
+        for (effect, slots) in &self.unreturned {
+            let changes_nothing = match *effect {
+                RegisterEffect::Swap { from, to } => from != state || to == state,
                 // A write of the current value changes nothing, unless dead stores come directly before the write.
-                Act::Write(value) => value == state && scratch.dead_stores.is_empty(),
-                Act::Read(_) | Act::Differs(_) | Act::Opaque => false,
+                RegisterEffect::Write(value) => value == state && scratch.dead_stores.is_empty(),
+                RegisterEffect::Read(_) | RegisterEffect::Differs(_) | RegisterEffect::Opaque => false,
             };
             if changes_nothing
                 || merge_identical
-                    && scratch.candidates[..completed].iter().any(|&slot| self.act(slot) == *act)
+                    && scratch.candidates[..completed].iter().any(|&slot| self.effect(slot) == *effect)
             {
                 continue;
             }
@@ -533,11 +534,11 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
     }
 }
 
-/// The orders of the steps in all configurations, stored as a tree. Each node of the tree contains a step and refers to
-/// the node of the previous step. The orders share nearly all of their nodes, so the tree is not much larger than the
+/// The orders of the calls in all configurations, stored as a tree. Each node of the tree contains a call and refers to
+/// the node of the previous call. The orders share nearly all of their nodes, so the tree is not much larger than the
 /// history.
 #[derive(Default)]
-pub(super) struct Trails {
+pub(super) struct OrderTree {
     nodes: Vec<(u32, u32)>,
     /// The number of nodes that triggers the next garbage collection.
     collect_at: usize,
@@ -546,18 +547,18 @@ pub(super) struct Trails {
 /// The minimum number of nodes for a garbage collection.
 const TRAILS_MIN: usize = 1 << 16;
 
-impl Trails {
-    pub(super) fn push(&mut self, before: u32, step: u32) -> u32 {
+impl OrderTree {
+    pub(super) fn push(&mut self, before: u32, call: u32) -> u32 {
         let node = u32::try_from(self.nodes.len()).expect("the budget ends a search before 2³² nodes");
-        self.nodes.push((step, before));
+        self.nodes.push((call, before));
         node
     }
 
     pub(super) fn order(&self, mut trail: u32) -> Vec<u32> {
         let mut order = Vec::new();
         while trail != NONE {
-            let (step, before) = self.nodes[trail as usize];
-            order.push(step);
+            let (call, before) = self.nodes[trail as usize];
+            order.push(call);
             trail = before;
         }
         order.reverse();
@@ -589,9 +590,9 @@ impl Trails {
                 continue;
             }
             moved[node] = kept;
-            let (step, before) = self.nodes[node];
+            let (call, before) = self.nodes[node];
             let before = if before == NONE { NONE } else { moved[before as usize] };
-            self.nodes[kept as usize] = (step, before);
+            self.nodes[kept as usize] = (call, before);
             kept += 1;
         }
         self.nodes.truncate(kept as usize);

@@ -6,9 +6,9 @@
 //!
 //! - The set is small. If it has too many configurations, the engine drops the configurations in which the most work
 //!   remains. If no configuration is left, the engine returns to an earlier event and continues with a larger set.
-//! - An open step can be inserted into the *past* of a configuration: directly before the last plain write in the order. A
+//! - An open call can be inserted into the *past* of a configuration: directly before the last plain write in the order. A
 //!   plain write that returns can nearly always be inserted there, because the last plain write overwrites its value. The
-//!   register then keeps its current value. The steps that need the inserted value and were open at that time are inserted
+//!   register then keeps its current value. The calls that need the inserted value and were open at that time are inserted
 //!   after the insertion, without any cost.
 //!
 //! The caller replays the order, so a mistake in this engine cannot cause a wrong verdict.
@@ -16,10 +16,10 @@
 use std::collections::HashSet;
 use std::hash::Hasher;
 
-use super::breadth_first::Trails;
-use super::dense::{Act, Dense, DenseStep, INITIAL};
+use super::breadth_first::OrderTree;
+use super::dense::{Dense, DenseCall, INITIAL, RegisterEffect};
 use super::depth_first::TurnResult;
-use super::future::Future;
+use super::future::FutureNeeds;
 use crate::finding::Budget;
 use crate::model::Model;
 use rustc_hash::FxBuildHasher;
@@ -34,23 +34,23 @@ const WIDTHS: [usize; 6] = [2, 8, 32, 128, 512, 2_048];
 const MOMENT_EVENTS: usize = 128;
 const MOMENTS_MAX: usize = 34;
 
-/// The maximum number of open steps that never returned and write the same value, and of all open
-/// compare-and-sets. The engine ignores further steps that never returned.
+/// The maximum number of open calls that never returned and write the same value, and of all open
+/// compare-and-sets. The engine ignores further calls that never returned.
 const UNRETURNED_MAX: usize = 32;
 
 /// The maximum number of different values. Every stored moment contains lists for all values.
 const VALUES_MAX: usize = 256;
 
-/// Marks a step in a trail that was inserted before the last plain write.
+/// Marks a call in a trail that was inserted before the last plain write.
 const PAST: u32 = 1 << 31;
 
-/// A state and the open steps that are already in the order.
+/// A state and the open calls that are already in the order.
 #[derive(Clone)]
 struct DelayedConfiguration {
     state: u32,
     trail: u32,
-    /// For each 64 slots, two words with one bit for each slot. The bit in the first word is set if the step is in the
-    /// order. The bit in the second word is set if the step was invoked after the last plain write in the order.
+    /// For each 64 slots, two words with one bit for each slot. The bit in the first word is set if the call is in the
+    /// order. The bit in the second word is set if the call was invoked after the last plain write in the order.
     bits: Vec<u64>,
 }
 
@@ -76,7 +76,7 @@ pub(super) struct Delayed<'d, 'a, M: Model> {
     budget: Budget,
     configurations: u64,
     slot_of: Vec<u32>,
-    trails: Trails,
+    trails: OrderTree,
     now: Frontier,
     /// Earlier moments, the oldest first.
     earlier: Vec<Frontier>,
@@ -92,21 +92,21 @@ struct Frontier {
     /// The position of the next event.
     event: usize,
     current: Vec<DelayedConfiguration>,
-    /// The open step in each slot.
+    /// The open call in each slot.
     slots: Vec<u32>,
     free: Vec<u32>,
-    /// The slots of the open plain writes of each value. The step that returns first comes first.
+    /// The slots of the open plain writes of each value. The call that returns first comes first.
     writes: Vec<Vec<u32>>,
-    /// The slots of the open compare-and-sets. The step that returns first comes first.
+    /// The slots of the open compare-and-sets. The call that returns first comes first.
     swaps: Vec<u32>,
     /// The slots of the open reads of each value.
     reads: Vec<Vec<u32>>,
-    /// The slots of the open steps that require any value except one.
+    /// The slots of the open calls that require any value except one.
     differs: Vec<u32>,
-    /// For each 64 slots, a mask of the steps that must be added to the order, and a mask of the writes whose values may
+    /// For each 64 slots, a mask of the calls that must be added to the order, and a mask of the writes whose values may
     /// still be useful.
     masks: Vec<(u64, u64)>,
-    future: Future,
+    future: FutureNeeds,
 }
 
 impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
@@ -125,14 +125,14 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
             reads: vec![Vec::new(); dense.values],
             differs: Vec::new(),
             masks: Vec::new(),
-            future: Future::of(dense),
+            future: FutureNeeds::of(dense),
         };
         Some(Delayed {
             dense,
             budget,
             configurations: 0,
-            slot_of: vec![NONE; dense.steps.len()],
-            trails: Trails::default(),
+            slot_of: vec![NONE; dense.calls.len()],
+            trails: OrderTree::default(),
             now,
             earlier: Vec::new(),
             width: 0,
@@ -198,87 +198,87 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
 
     fn order(&self, trail: u32) -> Vec<u32> {
         let mut order = Vec::new();
-        // The last plain write and all steps after it.
+        // The last plain write and all calls after it.
         let mut last = Vec::new();
-        for step in self.trails.order(trail) {
-            if step & PAST != 0 {
-                order.push(step & !PAST);
+        for call in self.trails.order(trail) {
+            if call & PAST != 0 {
+                order.push(call & !PAST);
                 continue;
             }
-            if matches!(self.dense.steps[step as usize].act, Act::Write(_)) {
+            if matches!(self.dense.calls[call as usize].effect, RegisterEffect::Write(_)) {
                 order.append(&mut last);
             }
-            last.push(step);
+            last.push(call);
         }
         order.append(&mut last);
         order
     }
 
-    fn act(&self, slot: u32) -> Act {
-        self.dense.steps[self.now.slots[slot as usize] as usize].act
+    fn effect(&self, slot: u32) -> RegisterEffect {
+        self.dense.calls[self.now.slots[slot as usize] as usize].effect
     }
 
-    /// Returns the list of open steps to which a step belongs.
-    fn list(&mut self, act: Act) -> &mut Vec<u32> {
-        match act {
-            Act::Write(value) => &mut self.now.writes[value as usize],
-            Act::Swap { .. } => &mut self.now.swaps,
-            Act::Read(value) => &mut self.now.reads[value as usize],
-            Act::Differs(_) | Act::Opaque => &mut self.now.differs,
+    /// Returns the list of open calls to which a call belongs.
+    fn list(&mut self, effect: RegisterEffect) -> &mut Vec<u32> {
+        match effect {
+            RegisterEffect::Write(value) => &mut self.now.writes[value as usize],
+            RegisterEffect::Swap { .. } => &mut self.now.swaps,
+            RegisterEffect::Read(value) => &mut self.now.reads[value as usize],
+            RegisterEffect::Differs(_) | RegisterEffect::Opaque => &mut self.now.differs,
         }
     }
 
-    fn invoke(&mut self, step: u32) {
-        self.now.future.invoke(self.dense, step as usize);
+    fn invoke(&mut self, call: u32) {
+        self.now.future.invoke(self.dense, call as usize);
         let dense = self.dense;
-        let DenseStep { act, returned, is_pure, .. } = dense.steps[step as usize];
-        let is_optional = dense.steps[step as usize].never_returned();
-        if is_optional && self.list(act).len() > UNRETURNED_MAX {
-            self.forget_used(act);
-            if self.list(act).len() > UNRETURNED_MAX {
+        let DenseCall { effect, returned, is_pure, .. } = dense.calls[call as usize];
+        let is_optional = dense.calls[call as usize].never_returned();
+        if is_optional && self.list(effect).len() > UNRETURNED_MAX {
+            self.forget_used(effect);
+            if self.list(effect).len() > UNRETURNED_MAX {
                 return;
             }
         }
         let slot = self.now.free.pop().unwrap_or_else(|| {
             self.now.slots.push(NONE);
-            u32::try_from(self.now.slots.len() - 1).expect("the number of steps fits in 32 bits")
+            u32::try_from(self.now.slots.len() - 1).expect("the number of calls fits in 32 bits")
         });
-        self.now.slots[slot as usize] = step;
-        self.slot_of[step as usize] = slot;
+        self.now.slots[slot as usize] = call;
+        self.slot_of[call as usize] = slot;
         if self.now.masks.len() * 64 <= slot as usize {
             self.now.masks.push((0, 0));
             self.now.current.iter_mut().for_each(|configuration| configuration.bits.extend([0, 0]));
         }
         let (word, bit) = (slot as usize / 64, 1 << (slot % 64));
-        if !is_optional && !matches!(act, Act::Write(_)) {
+        if !is_optional && !matches!(effect, RegisterEffect::Write(_)) {
             self.now.masks[word].0 |= bit;
         }
-        if matches!(act, Act::Write(_)) || is_optional {
+        if matches!(effect, RegisterEffect::Write(_)) || is_optional {
             self.now.masks[word].1 |= bit;
         }
-        let mut list = std::mem::take(self.list(act));
-        let returns = |slot: u32| dense.steps[self.now.slots[slot as usize] as usize].returned;
+        let mut list = std::mem::take(self.list(effect));
+        let returns = |slot: u32| dense.calls[self.now.slots[slot as usize] as usize].returned;
         list.insert(list.partition_point(|&other| returns(other) <= returned), slot);
-        *self.list(act) = list;
+        *self.list(effect) = list;
         for configuration in &mut self.now.current {
             let state = configuration.state;
-            let is_possible = is_pure && dense.after(state, step as usize).is_some();
+            let is_possible = is_pure && dense.after(state, call as usize).is_some();
             configuration.set(slot, is_possible, true);
             if is_possible {
-                configuration.trail = self.trails.push(configuration.trail, step);
+                configuration.trail = self.trails.push(configuration.trail, call);
             }
         }
     }
 
-    /// Frees the slots of the steps with the same effect that never returned and that all configurations contain.
-    fn forget_used(&mut self, act: Act) {
-        let mut list = std::mem::take(self.list(act));
+    /// Frees the slots of the calls with the same effect that never returned and that all configurations contain.
+    fn forget_used(&mut self, effect: RegisterEffect) {
+        let mut list = std::mem::take(self.list(effect));
         let is_used = |slot: u32| {
-            self.dense.steps[self.now.slots[slot as usize] as usize].never_returned()
+            self.dense.calls[self.now.slots[slot as usize] as usize].never_returned()
                 && self.now.current.iter().all(|configuration| configuration.has(slot))
         };
         let used: Vec<u32> = list.extract_if(.., |slot| is_used(*slot)).collect();
-        *self.list(act) = list;
+        *self.list(effect) = list;
         used.into_iter().for_each(|slot| self.free_slot(slot));
     }
 
@@ -289,7 +289,7 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
         self.now.free.push(slot);
     }
 
-    /// Processes the return of a step: adds the step to the order of each configuration.
+    /// Processes the return of a call: adds the call to the order of each configuration.
     fn complete(&mut self, slot: u32) {
         let mut next = Vec::with_capacity(self.now.current.len());
         for configuration in std::mem::take(&mut self.now.current) {
@@ -299,8 +299,8 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
                 self.extend(&configuration, slot, &mut next);
             }
         }
-        let act = self.act(slot);
-        self.list(act).retain(|&other| other != slot);
+        let effect = self.effect(slot);
+        self.list(effect).retain(|&other| other != slot);
         self.free_slot(slot);
         next.iter_mut().for_each(|configuration| configuration.set(slot, false, false));
         let width = WIDTHS[self.width];
@@ -328,21 +328,21 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
         }
     }
 
-    /// Estimates the remaining work of a configuration: the number of open steps that must be added to the order, and the
+    /// Estimates the remaining work of a configuration: the number of open calls that must be added to the order, and the
     /// number of open writes that can no longer be used.
     fn remaining(&self, configuration: &DelayedConfiguration) -> u32 {
         let words = configuration.bits.chunks_exact(2).zip(&self.now.masks);
         words.map(|(bits, masks)| (masks.0 & !bits[0]).count_ones() + (masks.1 & bits[0]).count_ones()).sum()
     }
 
-    /// Adds the configurations that result from adding the step in `slot` and a few other steps to the order.
+    /// Adds the configurations that result from adding the call in `slot` and a few other calls to the order.
     fn extend(&mut self, from: &DelayedConfiguration, slot: u32, next: &mut Vec<DelayedConfiguration>) {
         for past in [true, false] {
             if past && from.is_recent(slot) {
                 continue;
             }
-            let paths = match self.act(slot) {
-                Act::Write(_) => {
+            let paths = match self.effect(slot) {
+                RegisterEffect::Write(_) => {
                     let mut paths = vec![vec![slot]];
                     // After the write, restore the current value.
                     if !past
@@ -353,8 +353,8 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
                     }
                     paths
                 }
-                Act::Read(value) => self.paths(from, value, past),
-                Act::Swap { from: needed, .. } => {
+                RegisterEffect::Read(value) => self.paths(from, value, past),
+                RegisterEffect::Swap { from: needed, .. } => {
                     let mut paths = self.paths(from, needed, past);
                     if !past && from.state == needed {
                         paths.push(Vec::new());
@@ -362,12 +362,12 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
                     paths.iter_mut().for_each(|path| path.push(slot));
                     paths
                 }
-                Act::Differs(value) => {
+                RegisterEffect::Differs(value) => {
                     let others = (0..self.dense.values as u32).filter(|&other| other != value);
                     let writes = others.filter_map(|other| self.unused_write(from, other, past));
                     writes.take(8).map(|write| vec![write]).collect()
                 }
-                Act::Opaque => Vec::new(),
+                RegisterEffect::Opaque => Vec::new(),
             };
             for path in paths {
                 next.extend(self.follow(from, &path, past).filter(|reached| reached.has(slot)));
@@ -384,12 +384,12 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
         self.now.writes[value as usize].iter().copied().find(|&slot| self.is_usable(from, slot, past))
     }
 
-    /// Returns short sequences of steps after which the register holds the given value.
+    /// Returns short sequences of calls after which the register holds the given value.
     fn paths(&self, from: &DelayedConfiguration, value: u32, past: bool) -> Vec<Vec<u32>> {
         let mut paths: Vec<Vec<u32>> =
             self.unused_write(from, value, past).map(|write| vec![write]).into_iter().collect();
         for &swap in self.now.swaps.iter().filter(|&&swap| self.is_usable(from, swap, past)) {
-            let Act::Swap { from: needed, to } = self.act(swap) else { continue };
+            let RegisterEffect::Swap { from: needed, to } = self.effect(swap) else { continue };
             if to != value {
                 continue;
             }
@@ -402,8 +402,8 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
         paths
     }
 
-    /// Adds a sequence of steps to the order, and all other steps that then cost nothing. Returns `None` if a step is not
-    /// possible or would overwrite a value that a future step needs.
+    /// Adds a sequence of calls to the order, and all other calls that then cost nothing. Returns `None` if a call is not
+    /// possible or would overwrite a value that a future call needs.
     fn follow(
         &mut self,
         from: &DelayedConfiguration,
@@ -414,7 +414,7 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
         let mut next = from.clone();
         let mut state = from.state;
         for (index, &slot) in path.iter().enumerate() {
-            if matches!(self.act(slot), Act::Write(_)) {
+            if matches!(self.effect(slot), RegisterEffect::Write(_)) {
                 // The write overwrites the current value, so compare-and-sets may change this value first.
                 if !past || index > 0 {
                     self.add_swaps(&mut next, state, past);
@@ -441,28 +441,28 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
     /// Adds compare-and-sets that will return to the order, as long as one of them is possible.
     fn add_swaps(&mut self, next: &mut DelayedConfiguration, mut state: u32, past: bool) {
         let is_possible = |search: &Self, next: &DelayedConfiguration, state, slot| {
-            search.act(slot).needs() == Some(state)
+            search.effect(slot).needs() == Some(state)
                 && search.is_usable(next, slot, past)
-                && !search.dense.steps[search.now.slots[slot as usize] as usize].never_returned()
+                && !search.dense.calls[search.now.slots[slot as usize] as usize].never_returned()
         };
         while let Some(&slot) = self.now.swaps.iter().find(|&&slot| is_possible(self, next, state, slot)) {
             state = self.add(next, state, slot, past).expect("the register holds the expected value");
         }
     }
 
-    /// Adds a step to the order, and all pure steps that then become possible. Returns the new state; `None` if the step is
+    /// Adds a call to the order, and all pure calls that then become possible. Returns the new state; `None` if the call is
     /// not possible.
     fn add(&mut self, next: &mut DelayedConfiguration, state: u32, slot: u32, past: bool) -> Option<u32> {
         let flag = if past { PAST } else { 0 };
-        let step = self.now.slots[slot as usize];
-        let state = self.dense.after(state, step as usize)?;
+        let call = self.now.slots[slot as usize];
+        let state = self.dense.after(state, call as usize)?;
         next.bits[slot as usize / 64 * 2] |= 1 << (slot % 64);
-        next.trail = self.trails.push(next.trail, step | flag);
+        next.trail = self.trails.push(next.trail, call | flag);
         for &pure in self.now.reads[state as usize].iter().chain(&self.now.differs) {
-            let step = self.now.slots[pure as usize];
-            if self.is_usable(next, pure, past) && self.dense.after(state, step as usize).is_some() {
+            let call = self.now.slots[pure as usize];
+            if self.is_usable(next, pure, past) && self.dense.after(state, call as usize).is_some() {
                 next.bits[pure as usize / 64 * 2] |= 1 << (pure % 64);
-                next.trail = self.trails.push(next.trail, step | flag);
+                next.trail = self.trails.push(next.trail, call | flag);
             }
         }
         Some(state)

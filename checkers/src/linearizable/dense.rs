@@ -13,7 +13,7 @@ use rustc_hash::FxBuildHasher;
 
 /// The effect of a call on the register; `Opaque` if only the model can determine it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Act {
+pub(super) enum RegisterEffect {
     Read(u32),
     Differs(u32),
     Write(u32),
@@ -21,18 +21,18 @@ pub(super) enum Act {
     Opaque,
 }
 
-impl Act {
+impl RegisterEffect {
     pub(super) fn writes(self) -> Option<u32> {
         match self {
-            Act::Write(value) | Act::Swap { to: value, .. } => Some(value),
-            Act::Read(_) | Act::Differs(_) | Act::Opaque => None,
+            RegisterEffect::Write(value) | RegisterEffect::Swap { to: value, .. } => Some(value),
+            RegisterEffect::Read(_) | RegisterEffect::Differs(_) | RegisterEffect::Opaque => None,
         }
     }
 
     pub(super) fn needs(self) -> Option<u32> {
         match self {
-            Act::Read(value) | Act::Swap { from: value, .. } => Some(value),
-            Act::Differs(_) | Act::Write(_) | Act::Opaque => None,
+            RegisterEffect::Read(value) | RegisterEffect::Swap { from: value, .. } => Some(value),
+            RegisterEffect::Differs(_) | RegisterEffect::Write(_) | RegisterEffect::Opaque => None,
         }
     }
 }
@@ -41,8 +41,8 @@ impl Act {
 pub(super) const NEVER: u64 = u64::MAX;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct DenseStep {
-    pub(super) act: Act,
+pub(super) struct DenseCall {
+    pub(super) effect: RegisterEffect,
     /// The position of the call in the caller's list of calls.
     pub(super) position: u32,
     /// The return time; [`NEVER`] if the call never returned.
@@ -50,7 +50,7 @@ pub(super) struct DenseStep {
     pub(super) is_pure: bool,
 }
 
-impl DenseStep {
+impl DenseCall {
     pub(super) fn never_returned(&self) -> bool {
         self.returned == NEVER
     }
@@ -61,9 +61,9 @@ pub(super) const INITIAL: u32 = 0;
 
 pub(super) struct Dense<'a, M: Model> {
     /// The calls that can affect the verdict, in the order of their invocations.
-    pub(super) steps: Vec<DenseStep>,
-    /// The invocations and returns of all steps, in time order. The number `2 * step` stands for the invocation of a
-    /// step, and `2 * step + 1` for its return. If an invocation and a return have equal times, the invocation comes
+    pub(super) calls: Vec<DenseCall>,
+    /// The invocations and returns of all calls, in time order. The number `2 * call` stands for the invocation of a
+    /// call, and `2 * call + 1` for its return. If an invocation and a return have equal times, the invocation comes
     /// first, because calls with equal times are concurrent. The list contains no returns of calls that never returned.
     pub(super) events: Vec<u32>,
     /// The number of different values; 0 if the object is not a register.
@@ -71,31 +71,32 @@ pub(super) struct Dense<'a, M: Model> {
     /// Whether any call is a failed compare-and-set that did not return the current value. Such a call requires only
     /// that the register does *not* hold the expected value.
     pub(super) has_differs: bool,
-    calls: &'a [Call<M>],
+    /// The caller's list of calls, to which [`DenseCall::position`] refers.
+    originals: &'a [Call<M>],
     states: RefCell<States<M>>,
 }
 
 impl<'a, M: Model> Dense<'a, M> {
-    pub(super) fn new(initial: &M, calls: &'a [Call<M>], reductions: Reductions) -> Self {
+    pub(super) fn new(initial: &M, originals: &'a [Call<M>], reductions: Reductions) -> Self {
         // Leave out calls that never returned and change nothing, because they do not restrict the order.
         let matters = |call: &Call<M>| call.returned.is_some() || !M::is_pure(&call.op, None);
-        let mut kept: Vec<u32> = (0..u32::try_from(calls.len())
+        let mut kept: Vec<u32> = (0..u32::try_from(originals.len())
             .expect("the number of calls fits in 32 bits"))
-            .filter(|&position| matters(&calls[position as usize]))
+            .filter(|&position| matters(&originals[position as usize]))
             .collect();
-        kept.sort_by_key(|&position| calls[position as usize].invoked);
+        kept.sort_by_key(|&position| originals[position as usize].invoked);
         let mut values = ValueNumbers { ids: HashMap::default() };
         let held = initial.register_value();
         let mut is_register = held.is_some();
         values.id(held.flatten());
-        let mut steps: Vec<DenseStep> = kept
+        let mut calls: Vec<DenseCall> = kept
             .into_iter()
             .map(|position| {
-                let call = &calls[position as usize];
-                let act = values.act(M::register_view(&call.op, call.ret.as_ref()));
-                is_register &= act != Act::Opaque;
-                DenseStep {
-                    act,
+                let call = &originals[position as usize];
+                let effect = values.effect(M::register_view(&call.op, call.ret.as_ref()));
+                is_register &= effect != RegisterEffect::Opaque;
+                DenseCall {
+                    effect,
                     position,
                     returned: call.returned.unwrap_or(NEVER),
                     is_pure: call.returned.is_some() && M::is_pure(&call.op, call.ret.as_ref()),
@@ -103,15 +104,15 @@ impl<'a, M: Model> Dense<'a, M> {
             })
             .collect();
         if !is_register {
-            steps.iter_mut().for_each(|step| step.act = Act::Opaque);
+            calls.iter_mut().for_each(|call| call.effect = RegisterEffect::Opaque);
         }
-        let has_differs = steps.iter().any(|step| matches!(step.act, Act::Differs(_)));
+        let has_differs = calls.iter().any(|call| matches!(call.effect, RegisterEffect::Differs(_)));
         let mut dense = Dense {
             events: Vec::new(),
             values: if is_register { values.ids.len() } else { 0 },
             has_differs,
-            steps,
             calls,
+            originals,
             states: RefCell::new(States { ids: HashMap::new(), all: Vec::new() }),
         };
         dense.states.borrow_mut().intern(initial.clone());
@@ -123,13 +124,13 @@ impl<'a, M: Model> Dense<'a, M> {
     }
 
     fn in_time_order(&self) -> Vec<u32> {
-        let mut events: Vec<(u64, u32)> = Vec::with_capacity(2 * self.steps.len());
-        for (index, step) in (0_u32..).zip(&self.steps) {
+        let mut events: Vec<(u64, u32)> = Vec::with_capacity(2 * self.calls.len());
+        for (index, call) in (0_u32..).zip(&self.calls) {
             // Double all times and add 1 to returns, so that invocations sort before returns at equal times.
             let doubled = |time: u64| time.saturating_mul(2);
-            events.push((doubled(self.calls[step.position as usize].invoked), 2 * index));
-            if !step.never_returned() {
-                events.push((doubled(step.returned).saturating_add(1), 2 * index + 1));
+            events.push((doubled(self.originals[call.position as usize].invoked), 2 * index));
+            if !call.never_returned() {
+                events.push((doubled(call.returned).saturating_add(1), 2 * index + 1));
             }
         }
         events.sort_unstable();
@@ -150,47 +151,49 @@ impl<'a, M: Model> Dense<'a, M> {
             return;
         }
         let mut needed = vec![0_u32; self.values];
-        for value in self.steps.iter().filter_map(|step| step.act.needs()) {
+        for value in self.calls.iter().filter_map(|call| call.effect.needs()) {
             needed[value as usize] += 1;
         }
         loop {
-            let before = self.steps.len();
+            let before = self.calls.len();
             let mut no_longer_needed = Vec::new();
-            self.steps.retain(|step| {
+            self.calls.retain(|call| {
                 let unneeded = |value: u32| needed[value as usize] == 0;
-                let keep = !step.never_returned() || !step.act.writes().is_some_and(unneeded);
+                let keep = !call.never_returned() || !call.effect.writes().is_some_and(unneeded);
                 if !keep {
-                    no_longer_needed.extend(step.act.needs());
+                    no_longer_needed.extend(call.effect.needs());
                 }
                 keep
             });
             for value in no_longer_needed {
                 needed[value as usize] -= 1;
             }
-            if self.steps.len() == before {
+            if self.calls.len() == before {
                 return;
             }
         }
     }
 
-    /// Returns the state after a step; `None` if the model does not allow the step in this state.
-    pub(super) fn after(&self, state: u32, step: usize) -> Option<u32> {
-        let DenseStep { act, position, .. } = self.steps[step];
-        match act {
-            Act::Read(value) => (state == value).then_some(state),
-            Act::Differs(value) => (state != value).then_some(state),
-            Act::Write(value) => Some(value),
-            Act::Swap { from, to } if state == from => Some(to),
+    /// Returns the state after a call; `None` if the model does not allow the call in this state.
+    pub(super) fn after(&self, state: u32, call: usize) -> Option<u32> {
+        let DenseCall { effect, position, .. } = self.calls[call];
+        match effect {
+            RegisterEffect::Read(value) => (state == value).then_some(state),
+            RegisterEffect::Differs(value) => (state != value).then_some(state),
+            RegisterEffect::Write(value) => Some(value),
+            RegisterEffect::Swap { from, to } if state == from => Some(to),
             // A compare-and-set that never returned may have had no effect. The search covers this case by leaving the
             // compare-and-set out of the order.
-            Act::Swap { .. } => None,
-            Act::Opaque => self.states.borrow_mut().after(state, &self.calls[position as usize]),
+            RegisterEffect::Swap { .. } => None,
+            RegisterEffect::Opaque => {
+                self.states.borrow_mut().after(state, &self.originals[position as usize])
+            }
         }
     }
 
-    /// Returns the time at which a step was invoked.
-    pub(super) fn invoked(&self, step: usize) -> u64 {
-        self.calls[self.steps[step].position as usize].invoked
+    /// Returns the time at which a call was invoked.
+    pub(super) fn invoked(&self, call: usize) -> u64 {
+        self.originals[self.calls[call].position as usize].invoked
     }
 
     /// Returns the memory that the states of the model use, in bytes, without the memory of the calls.
@@ -198,9 +201,9 @@ impl<'a, M: Model> Dense<'a, M> {
         (self.states.borrow().all.len() * (2 * size_of::<M>() + 32)) as u64
     }
 
-    /// Converts each step to the position of its call in the caller's list of calls.
-    pub(super) fn positions(&self, steps: impl IntoIterator<Item = u32>) -> Vec<usize> {
-        steps.into_iter().map(|step| self.steps[step as usize].position as usize).collect()
+    /// Converts the index of each call to its position in the caller's list of calls.
+    pub(super) fn positions(&self, calls: impl IntoIterator<Item = u32>) -> Vec<usize> {
+        calls.into_iter().map(|call| self.calls[call as usize].position as usize).collect()
     }
 }
 
@@ -214,14 +217,16 @@ impl ValueNumbers {
         *self.ids.entry(held).or_insert(fresh)
     }
 
-    fn act(&mut self, view: RegisterView) -> Act {
+    fn effect(&mut self, view: RegisterView) -> RegisterEffect {
         match view {
-            RegisterView::Read(held) => Act::Read(self.id(held)),
-            RegisterView::Differs(held) => Act::Differs(self.id(held)),
-            RegisterView::Write(value) => Act::Write(self.id(Some(value))),
-            RegisterView::Clear => Act::Write(self.id(None)),
-            RegisterView::Swap { from, to } => Act::Swap { from: self.id(Some(from)), to: self.id(Some(to)) },
-            RegisterView::Opaque => Act::Opaque,
+            RegisterView::Read(held) => RegisterEffect::Read(self.id(held)),
+            RegisterView::Differs(held) => RegisterEffect::Differs(self.id(held)),
+            RegisterView::Write(value) => RegisterEffect::Write(self.id(Some(value))),
+            RegisterView::Clear => RegisterEffect::Write(self.id(None)),
+            RegisterView::Swap { from, to } => {
+                RegisterEffect::Swap { from: self.id(Some(from)), to: self.id(Some(to)) }
+            }
+            RegisterView::Opaque => RegisterEffect::Opaque,
         }
     }
 }

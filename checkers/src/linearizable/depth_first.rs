@@ -5,14 +5,14 @@
 //! The search keeps its own stack instead of using recursion. So long histories cannot overflow the thread's stack, and
 //! the search can be interrupted and resumed.
 //!
-//! A *step* is an operation in the search. A *configuration* consists of a state and the set of steps that are already
-//! in the order. A step is *enabled* if every step that returned before its invocation is already in the order. The
-//! linked list contains only the steps that are not in the order yet. So the enabled steps are the steps whose
+//! A *call* is an operation in the search. A *configuration* consists of a state and the set of calls that are already
+//! in the order. A call is *enabled* if every call that returned before its invocation is already in the order. The
+//! linked list contains only the calls that are not in the order yet. So the enabled calls are the calls whose
 //! invocations come before the first return in the linked list.
 
 use std::collections::{HashMap, HashSet};
 
-use super::dense::{Act, Dense, INITIAL};
+use super::dense::{Dense, INITIAL, RegisterEffect};
 use super::reductions::{Reduction, Reductions};
 use crate::finding::Budget;
 use crate::linearizable::hash::scatter;
@@ -24,7 +24,7 @@ use rustc_hash::FxBuildHasher;
 pub(super) enum TurnResult {
     /// The engine has no result yet.
     Searching,
-    /// The engine found this valid order of steps.
+    /// The engine found this valid order of calls.
     Found(Vec<u32>),
     /// The engine proved that no valid order exists.
     Refuted,
@@ -40,28 +40,28 @@ pub(super) struct DepthFirst<'d, 'a, M: Model> {
     budget: Budget,
     reductions: Reductions,
     /// The next entry for each entry of the linked list of invocations and returns. Entry `2 * i` is the invocation of
-    /// step `i`, and entry `2 * i + 1` is the return of step `i`. The last entry is the head of the list.
+    /// call `i`, and entry `2 * i + 1` is the return of call `i`. The last entry is the head of the list.
     next: Vec<u32>,
     prev: Vec<u32>,
     memo: Memo,
     pending_reads: Option<PendingReads>,
-    identical_steps: IdenticalSteps,
-    /// The steps in the current order.
+    identical_calls: IdenticalCalls,
+    /// The calls in the current order.
     stack: Vec<Ordered>,
     longest: Vec<u32>,
     state: u32,
-    /// The number of steps that returned and are not in the order yet.
+    /// The number of calls that returned and are not in the order yet.
     unordered: usize,
     /// The list entry that the search processes next.
     entry: u32,
 }
 
-/// A step in the order, with the data that the search needs to remove the step again.
+/// A call in the order, with the data that the search needs to remove the call again.
 #[derive(Clone, Copy)]
 struct Ordered {
-    step: u32,
+    call: u32,
     state_before: u32,
-    /// Whether the search skips all alternatives to this step.
+    /// Whether the search skips all alternatives to this call.
     eager: bool,
 }
 
@@ -74,19 +74,19 @@ impl<'d, 'a, M: Model> DepthFirst<'d, 'a, M> {
             reductions,
             next,
             prev,
-            memo: Memo::new(dense.steps.len(), reductions),
+            memo: Memo::new(dense.calls.len(), reductions),
             pending_reads: reductions
                 .has(Reduction::LastWriter)
                 .then(|| PendingReads::of(dense, reductions))
                 .flatten(),
-            identical_steps: IdenticalSteps::of(dense, reductions),
+            identical_calls: IdenticalCalls::of(dense, reductions),
             stack: Vec::new(),
             longest: Vec::new(),
             state: INITIAL,
-            unordered: dense.steps.iter().filter(|step| !step.never_returned()).count(),
+            unordered: dense.calls.iter().filter(|call| !call.never_returned()).count(),
             entry: NONE,
         };
-        search.order_pure_steps();
+        search.order_pure_calls();
         search.entry = search.first();
         search
     }
@@ -102,20 +102,20 @@ impl<'d, 'a, M: Model> DepthFirst<'d, 'a, M> {
                 return TurnResult::Found(self.order());
             }
             if self.entry != NONE && self.entry.is_multiple_of(2) {
-                if self.try_step(self.entry / 2) {
+                if self.try_call(self.entry / 2) {
                     if self.memo.len() >= self.budget.configurations || self.bytes() > self.budget.bytes {
                         self.remember_longest();
                         return TurnResult::OutOfBudget;
                     }
-                    self.order_pure_steps();
+                    self.order_pure_calls();
                     self.entry = self.first();
                 } else {
                     self.entry = self.next[self.entry as usize];
                 }
             } else {
-                // The entry is the return of a step that is not in the order yet. Every step that was invoked after
-                // this return must come after the returned step. The search has already tried all steps that were
-                // invoked before this return. So no step can come next, and the last choice of the search was wrong.
+                // The entry is the return of a call that is not in the order yet. Every call that was invoked after
+                // this return must come after the returned call. The search has already tried all calls that were
+                // invoked before this return. So no call can come next, and the last choice of the search was wrong.
                 self.remember_longest();
                 match self.backtrack() {
                     Some(tried) => self.entry = self.next[2 * tried as usize],
@@ -131,38 +131,38 @@ impl<'d, 'a, M: Model> DepthFirst<'d, 'a, M> {
         self.memo.len()
     }
 
-    /// Returns the longest valid order that the search has found for a part of the steps.
+    /// Returns the longest valid order that the search has found for a part of the calls.
     pub(super) fn longest(&self) -> &[u32] {
         &self.longest
     }
 
     fn order(&self) -> Vec<u32> {
-        self.stack.iter().map(|ordered| ordered.step).collect()
+        self.stack.iter().map(|ordered| ordered.call).collect()
     }
 
     fn first(&self) -> u32 {
-        self.next[2 * self.dense.steps.len()]
+        self.next[2 * self.dense.calls.len()]
     }
 
     fn bytes(&self) -> u64 {
         self.memo.bytes() + self.dense.state_bytes()
     }
 
-    /// Appends a step to the order if the model allows the step and the resulting configuration is new. Returns whether
-    /// the step was appended.
-    fn try_step(&mut self, step: u32) -> bool {
-        let index = step as usize;
+    /// Appends a call to the order if the model allows the call and the resulting configuration is new. Returns whether
+    /// the call was appended.
+    fn try_call(&mut self, call: u32) -> bool {
+        let index = call as usize;
         let dense = self.dense;
         let eager = self.reductions.has(Reduction::EagerPure);
-        if eager && dense.steps[index].is_pure || !self.identical_steps.is_oldest(index) {
-            // If the model allowed this pure step here, the step would already be in the order. Of several identical
-            // steps that never returned, the search tries only the oldest step.
+        if eager && dense.calls[index].is_pure || !self.identical_calls.is_oldest(index) {
+            // If the model allowed this pure call here, the call would already be in the order. Of several identical
+            // calls that never returned, the search tries only the oldest call.
             return false;
         }
         let Some(state) = dense.after(self.state, index) else { return false };
-        // Skip a step that never returned if it does not change the current state. The search can still append the step
+        // Skip a call that never returned if it does not change the current state. The search can still append the call
         // later.
-        if dense.steps[index].never_returned() && state == self.state {
+        if dense.calls[index].never_returned() && state == self.state {
             return false;
         }
         if let Some(pending_reads) = &self.pending_reads
@@ -171,83 +171,83 @@ impl<'d, 'a, M: Model> DepthFirst<'d, 'a, M> {
         {
             return false;
         }
-        if !self.memo.insert(step, state) {
+        if !self.memo.insert(call, state) {
             return false;
         }
-        self.push(step, state, false);
+        self.push(call, state, false);
         true
     }
 
-    /// Appends to the order every enabled pure step that the model allows in the current state. A *pure* step does not
+    /// Appends to the order every enabled pure call that the model allows in the current state. A *pure* call does not
     /// change the state, so the search does not try alternatives to it.
     ///
-    /// Appending pure steps early is sound, because in every valid order, such a step can be moved forward to this
-    /// position. The model allows the step here, and the step does not change the state. No remaining step has to come
-    /// before an enabled step.
-    fn order_pure_steps(&mut self) {
+    /// Appending pure calls early is sound, because in every valid order, such a call can be moved forward to this
+    /// position. The model allows the call here, and the call does not change the state. No remaining call has to come
+    /// before an enabled call.
+    fn order_pure_calls(&mut self) {
         if !self.reductions.has(Reduction::EagerPure) {
             return;
         }
         let mut entry = self.first();
         while entry != NONE && entry.is_multiple_of(2) {
-            let step = entry / 2;
+            let call = entry / 2;
             let mut following = self.next[entry as usize];
-            let index = step as usize;
+            let index = call as usize;
             let broken = self.reductions.breaks(Reduction::EagerPure);
-            if (self.dense.steps[index].is_pure || broken && !self.dense.steps[index].never_returned())
+            if (self.dense.calls[index].is_pure || broken && !self.dense.calls[index].never_returned())
                 && let Some(state) = self.dense.after(self.state, index)
             {
                 if following == entry + 1 {
                     following = self.next[following as usize];
                 }
-                self.push(step, state, true);
+                self.push(call, state, true);
             }
             entry = following;
         }
     }
 
-    fn push(&mut self, step: u32, state: u32, eager: bool) {
-        for entry in [2 * step, 2 * step + 1] {
+    fn push(&mut self, call: u32, state: u32, eager: bool) {
+        for entry in [2 * call, 2 * call + 1] {
             let (before, after) = (self.prev[entry as usize], self.next[entry as usize]);
             self.next[before as usize] = after;
             if after != NONE {
                 self.prev[after as usize] = before;
             }
         }
-        self.memo.flip(step);
-        let index = step as usize;
-        self.unordered -= usize::from(!self.dense.steps[index].never_returned());
-        self.identical_steps.mark_used(index);
+        self.memo.flip(call);
+        let index = call as usize;
+        self.unordered -= usize::from(!self.dense.calls[index].never_returned());
+        self.identical_calls.mark_used(index);
         if let Some(pending_reads) = &mut self.pending_reads {
             pending_reads.mark_ordered(index);
         }
-        self.stack.push(Ordered { step, state_before: self.state, eager });
+        self.stack.push(Ordered { call, state_before: self.state, eager });
         self.state = state;
     }
 
-    /// Undoes the last choice of the search: removes the chosen step and all pure steps after it from the order.
-    /// Returns the chosen step; `None` if the search has no choice left to undo.
+    /// Undoes the last choice of the search: removes the chosen call and all pure calls after it from the order.
+    /// Returns the chosen call; `None` if the search has no choice left to undo.
     fn backtrack(&mut self) -> Option<u32> {
-        while let Some(Ordered { step, state_before, eager }) = self.stack.pop() {
-            // Insert the two list entries of the step in the reverse order of their removal. Then both neighbors of an
+        while let Some(Ordered { call, state_before, eager }) = self.stack.pop() {
+            // Insert the two list entries of the call in the reverse order of their removal. Then both neighbors of an
             // entry are in the linked list when the entry is inserted.
-            for entry in [2 * step + 1, 2 * step] {
+            for entry in [2 * call + 1, 2 * call] {
                 let (before, after) = (self.prev[entry as usize], self.next[entry as usize]);
                 self.next[before as usize] = entry;
                 if after != NONE {
                     self.prev[after as usize] = entry;
                 }
             }
-            self.memo.flip(step);
-            let index = step as usize;
-            self.unordered += usize::from(!self.dense.steps[index].never_returned());
-            self.identical_steps.mark_unused(index);
+            self.memo.flip(call);
+            let index = call as usize;
+            self.unordered += usize::from(!self.dense.calls[index].never_returned());
+            self.identical_calls.mark_unused(index);
             if let Some(pending_reads) = &mut self.pending_reads {
                 pending_reads.mark_unordered(index);
             }
             self.state = state_before;
             if !eager {
-                return Some(step);
+                return Some(call);
             }
         }
         None
@@ -260,13 +260,13 @@ impl<'d, 'a, M: Model> DepthFirst<'d, 'a, M> {
     }
 }
 
-/// Creates the linked list of all invocations and returns, in time order. The return of a step that never returned is
+/// Creates the linked list of all invocations and returns, in time order. The return of a call that never returned is
 /// at the end of the list.
 fn link<M: Model>(dense: &Dense<'_, M>) -> (Vec<u32>, Vec<u32>) {
-    let head = u32::try_from(2 * dense.steps.len()).expect("the number of entries fits in 32 bits");
+    let head = u32::try_from(2 * dense.calls.len()).expect("the number of entries fits in 32 bits");
     let mut next = vec![NONE; head as usize + 1];
     let mut prev = vec![NONE; head as usize + 1];
-    let never = (0_u32..).zip(&dense.steps).filter(|(_, step)| step.never_returned());
+    let never = (0_u32..).zip(&dense.calls).filter(|(_, call)| call.never_returned());
     let mut last = head;
     for entry in dense.events.iter().copied().chain(never.map(|(index, _)| 2 * index + 1)) {
         next[last as usize] = entry;
@@ -278,7 +278,7 @@ fn link<M: Model>(dense: &Dense<'_, M>) -> (Vec<u32>, Vec<u32>) {
 
 /// The configurations that the search has tried.
 ///
-/// The short form of a configuration is a 128-bit hash. The hash is the XOR of one pseudo-random number for each step
+/// The short form of a configuration is a 128-bit hash. The hash is the XOR of one pseudo-random number for each call
 /// in the order and one for the state. Among k configurations, the probability that two configurations have the same
 /// hash is below k²/2¹²⁹. At the default budget, this probability is about 10⁻²⁵. After a hash collision, the search
 /// wrongly skips a configuration. A collision can turn a valid verdict into an invalid verdict, but never the reverse.
@@ -292,34 +292,34 @@ enum Memo {
 const TRIED_MIN: usize = 1_024;
 
 impl Memo {
-    fn new(steps: usize, reductions: Reductions) -> Memo {
+    fn new(calls: usize, reductions: Reductions) -> Memo {
         if reductions.has(Reduction::ShortKeys) {
             let ignore_state = reductions.breaks(Reduction::ShortKeys);
-            let tried = HashSet::with_capacity_and_hasher(steps.min(TRIED_MIN), FxBuildHasher);
+            let tried = HashSet::with_capacity_and_hasher(calls.min(TRIED_MIN), FxBuildHasher);
             Memo::Short { set: 0, tried, ignore_state }
         } else {
-            Memo::Exact { set: vec![0; steps.div_ceil(64)], tried: HashSet::new() }
+            Memo::Exact { set: vec![0; calls.div_ceil(64)], tried: HashSet::new() }
         }
     }
 
-    fn flip(&mut self, step: u32) {
+    fn flip(&mut self, call: u32) {
         match self {
-            Memo::Short { set, .. } => *set ^= scatter(u64::from(step) << 32),
-            Memo::Exact { set, .. } => set[step as usize / 64] ^= 1 << (step % 64),
+            Memo::Short { set, .. } => *set ^= scatter(u64::from(call) << 32),
+            Memo::Exact { set, .. } => set[call as usize / 64] ^= 1 << (call % 64),
         }
     }
 
-    /// Stores the configuration that results from appending `step`, with the new state `state`. Returns whether the
+    /// Stores the configuration that results from appending `call`, with the new state `state`. Returns whether the
     /// configuration is new.
-    fn insert(&mut self, step: u32, state: u32) -> bool {
+    fn insert(&mut self, call: u32, state: u32) -> bool {
         match self {
             Memo::Short { set, tried, ignore_state } => {
                 let state = if *ignore_state { 0 } else { scatter(u64::from(state) << 32 | 1) };
-                tried.insert(*set ^ scatter(u64::from(step) << 32) ^ state)
+                tried.insert(*set ^ scatter(u64::from(call) << 32) ^ state)
             }
             Memo::Exact { set, tried } => {
                 let mut with = set.clone().into_boxed_slice();
-                with[step as usize / 64] ^= 1 << (step % 64);
+                with[call as usize / 64] ^= 1 << (call % 64);
                 tried.insert((with, state))
             }
         }
@@ -340,32 +340,32 @@ impl Memo {
     }
 }
 
-/// Groups of steps that never returned. The steps of a group have the same effect and differ only in their invocation
+/// Groups of calls that never returned. The calls of a group have the same effect and differ only in their invocation
 /// times.
 ///
-/// Of the steps in a group that are not in the order yet, the search tries only the oldest step. Skipping the younger
-/// steps is sound: if a valid order contains a younger step here, that step and the oldest step can be exchanged. No
-/// other step has to come after a step that never returned. So only the number of steps of a group in the order
-/// matters. For a group of k steps, the search tries k + 1 cases instead of all 2ᵏ subsets.
-struct IdenticalSteps {
-    /// For each step that never returned, its group and its position in the group.
+/// Of the calls in a group that are not in the order yet, the search tries only the oldest call. Skipping the younger
+/// calls is sound: if a valid order contains a younger call here, that call and the oldest call can be exchanged. No
+/// other call has to come after a call that never returned. So only the number of calls of a group in the order
+/// matters. For a group of k calls, the search tries k + 1 cases instead of all 2ᵏ subsets.
+struct IdenticalCalls {
+    /// For each call that never returned, its group and its position in the group.
     positions: Vec<(u32, u32)>,
     used: Vec<u32>,
 }
 
-impl IdenticalSteps {
-    fn of<M: Model>(dense: &Dense<'_, M>, reductions: Reductions) -> IdenticalSteps {
+impl IdenticalCalls {
+    fn of<M: Model>(dense: &Dense<'_, M>, reductions: Reductions) -> IdenticalCalls {
         if dense.values == 0 || !reductions.has(Reduction::Identical) {
-            return IdenticalSteps { positions: Vec::new(), used: Vec::new() };
+            return IdenticalCalls { positions: Vec::new(), used: Vec::new() };
         }
         let mut groups: HashMap<_, u32, FxBuildHasher> = HashMap::default();
         let mut used = Vec::new();
         let mut counts: Vec<u32> = Vec::new();
-        let positions = dense.steps.iter().map(|step| {
-            let written = step.act.writes().filter(|_| step.never_returned());
+        let positions = dense.calls.iter().map(|call| {
+            let written = call.effect.writes().filter(|_| call.never_returned());
             let Some(written) = written else { return (NONE, 0) };
-            let from = match step.act {
-                Act::Swap { from, .. } => Some(from),
+            let from = match call.effect {
+                RegisterEffect::Swap { from, .. } => Some(from),
                 _ => None,
             };
             let fresh = u32::try_from(counts.len()).expect("the number of groups fits in 32 bits");
@@ -378,38 +378,38 @@ impl IdenticalSteps {
             counts[group as usize] += 1;
             (group, position)
         });
-        IdenticalSteps { positions: positions.collect(), used }
+        IdenticalCalls { positions: positions.collect(), used }
     }
 
-    fn is_oldest(&self, step: usize) -> bool {
-        self.position(step).is_none_or(|(group, position)| self.used[group] == position)
+    fn is_oldest(&self, call: usize) -> bool {
+        self.position(call).is_none_or(|(group, position)| self.used[group] == position)
     }
 
-    fn mark_used(&mut self, step: usize) {
-        if let Some((group, _)) = self.position(step) {
+    fn mark_used(&mut self, call: usize) {
+        if let Some((group, _)) = self.position(call) {
             self.used[group] += 1;
         }
     }
 
-    fn mark_unused(&mut self, step: usize) {
-        if let Some((group, _)) = self.position(step) {
+    fn mark_unused(&mut self, call: usize) {
+        if let Some((group, _)) = self.position(call) {
             self.used[group] -= 1;
         }
     }
 
-    fn position(&self, step: usize) -> Option<(usize, u32)> {
-        let &(group, position) = self.positions.get(step)?;
+    fn position(&self, call: usize) -> Option<(usize, u32)> {
+        let &(group, position) = self.positions.get(call)?;
         (group != NONE).then_some((group as usize, position))
     }
 }
 
-/// For each value of a register, the number of remaining steps that need the value and the number of remaining steps
-/// that can write the value. A step is *remaining* if it is not in the order yet.
+/// For each value of a register, the number of remaining calls that need the value and the number of remaining calls
+/// that can write the value. A call is *remaining* if it is not in the order yet.
 struct PendingReads {
     needed: Vec<u32>,
     writers: Vec<u32>,
-    /// For each step, the value that the step needs (only if the step returned) and the value that it can write.
-    acts: Vec<(u32, u32)>,
+    /// For each call, the value that the call needs (only if the call returned) and the value that it can write.
+    effects: Vec<(u32, u32)>,
 }
 
 impl PendingReads {
@@ -418,35 +418,35 @@ impl PendingReads {
             return None;
         }
         let broken = reductions.breaks(Reduction::LastWriter);
-        let acts = dense.steps.iter().map(|step| {
-            let need = step.act.needs().filter(|_| !step.never_returned());
-            let write = step.act.writes().filter(|_| !(broken && step.never_returned()));
+        let effects = dense.calls.iter().map(|call| {
+            let need = call.effect.needs().filter(|_| !call.never_returned());
+            let write = call.effect.writes().filter(|_| !(broken && call.never_returned()));
             (need.unwrap_or(NONE), write.unwrap_or(NONE))
         });
         let mut pending_reads = PendingReads {
             needed: vec![0; dense.values],
             writers: vec![0; dense.values],
-            acts: acts.collect(),
+            effects: effects.collect(),
         };
-        for step in 0..dense.steps.len() {
-            pending_reads.mark_unordered(step);
+        for call in 0..dense.calls.len() {
+            pending_reads.mark_unordered(call);
         }
         Some(pending_reads)
     }
 
-    /// Returns whether the step would overwrite a value that another step still needs and that no remaining step can
+    /// Returns whether the call would overwrite a value that another call still needs and that no remaining call can
     /// write.
     ///
-    /// It is sound to skip a step that would overwrite such a value. The remaining steps include all steps that are
-    /// invoked later and all steps that never returned, so no step could restore the value. The step that needs the
+    /// It is sound to skip a call that would overwrite such a value. The remaining calls include all calls that are
+    /// invoked later and all calls that never returned, so no call could restore the value. The call that needs the
     /// value could then never be appended to the order.
-    fn loses_needed_value(&self, current: u32, step: usize) -> bool {
-        let own = u32::from(self.acts[step].0 == current);
+    fn loses_needed_value(&self, current: u32, call: usize) -> bool {
+        let own = u32::from(self.effects[call].0 == current);
         self.needed[current as usize] > own && self.writers[current as usize] == 0
     }
 
-    fn mark_ordered(&mut self, step: usize) {
-        let (need, write) = self.acts[step];
+    fn mark_ordered(&mut self, call: usize) {
+        let (need, write) = self.effects[call];
         if let Some(needed) = self.needed.get_mut(need as usize) {
             *needed -= 1;
         }
@@ -455,8 +455,8 @@ impl PendingReads {
         }
     }
 
-    fn mark_unordered(&mut self, step: usize) {
-        let (need, write) = self.acts[step];
+    fn mark_unordered(&mut self, call: usize) {
+        let (need, write) = self.effects[call];
         if let Some(needed) = self.needed.get_mut(need as usize) {
             *needed += 1;
         }

@@ -11,9 +11,9 @@ use crate::finding::Budget;
 use crate::model::Register;
 
 /// The pseudo-random number generator SplitMix64.
-pub(crate) struct Dice(pub(crate) u64);
+pub(crate) struct SeededRng(pub(crate) u64);
 
-impl Dice {
+impl SeededRng {
     pub(crate) fn below(&mut self, limit: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -33,30 +33,30 @@ fn key_load(
     info_percent: u64,
     values: Option<u64>,
 ) -> Vec<Call<Register>> {
-    let mut dice = Dice(seed);
+    let mut rng = SeededRng(seed);
     let mut register = Register::default();
     // The time at which the last operation of each client returned.
     let mut free = vec![0; clients];
     let mut planned: Vec<(u64, u64, u64, bool)> = Vec::new();
     for _ in 0..operations {
         let client = (0..clients).min_by_key(|&client| free[client]).expect("there is at least one client");
-        let invoked = free[client] + 1 + dice.below(20);
-        let effect = invoked + 1 + dice.below(40);
-        let returned = effect + 1 + dice.below(40);
+        let invoked = free[client] + 1 + rng.below(20);
+        let effect = invoked + 1 + rng.below(40);
+        let returned = effect + 1 + rng.below(40);
         free[client] = returned;
-        planned.push((effect, invoked, returned, dice.below(100) < info_percent));
+        planned.push((effect, invoked, returned, rng.below(100) < info_percent));
     }
     planned.sort_unstable();
     let mut calls = Vec::new();
     for (id, (_, invoked, returned, lost)) in planned.into_iter().enumerate() {
         let key = String::new();
-        let value = values.map_or(id as u64, |values| dice.below(values)) + 1;
-        let op = match (dice.below(3), register.value) {
+        let value = values.map_or(id as u64, |values| rng.below(values)) + 1;
+        let op = match (rng.below(3), register.value) {
             (0, _) => Op::Read { key },
-            (1, Some(held)) => Op::Cas { key, from: held.saturating_sub(dice.below(2)), to: value },
+            (1, Some(held)) => Op::Cas { key, from: held.saturating_sub(rng.below(2)), to: value },
             _ => Op::Write { key, value },
         };
-        let takes_effect = !lost || dice.below(2) == 0;
+        let takes_effect = !lost || rng.below(2) == 0;
         let reply = if takes_effect { Some(register.invoke(&op)) } else { None };
         let (ret, returned) = if lost { (None, None) } else { (reply, Some(returned)) };
         calls.push(Call { id, op, ret, invoked, returned });

@@ -78,9 +78,9 @@ impl Model for Cell {
     }
 }
 
-pub(super) struct Dice(pub(super) u64);
+pub(super) struct SeededRng(pub(super) u64);
 
-impl Dice {
+impl SeededRng {
     pub(super) fn below(&mut self, limit: u64) -> u64 {
         self.0 += 1;
         (scatter(self.0) >> 64) as u64 % limit
@@ -90,14 +90,14 @@ impl Dice {
 /// Generates a random history of a few concurrent clients. The function first generates a linearizable history and then
 /// changes up to two replies.
 fn history(seed: u64, operations_max: u64) -> Vec<Call<Cell>> {
-    let mut dice = Dice(seed << 16);
-    let clients = 2 + dice.below(4) as usize;
-    let operations = 3 + dice.below(operations_max - 2) as usize;
-    let unique = dice.below(3) == 0;
-    let values = 2 + dice.below(3);
-    let info_percent = [0, 15, 40][dice.below(3) as usize];
-    let returns_value = dice.below(2) == 0;
-    let deletes = dice.below(4) == 0;
+    let mut rng = SeededRng(seed << 16);
+    let clients = 2 + rng.below(4) as usize;
+    let operations = 3 + rng.below(operations_max - 2) as usize;
+    let unique = rng.below(3) == 0;
+    let values = 2 + rng.below(3);
+    let info_percent = [0, 15, 40][rng.below(3) as usize];
+    let returns_value = rng.below(2) == 0;
+    let deletes = rng.below(4) == 0;
     let mut cell = Cell::default();
     let mut calls: Vec<Call<Cell>> = Vec::new();
     // For each client, its open call, and the reply if the call has taken effect.
@@ -105,34 +105,34 @@ fn history(seed: u64, operations_max: u64) -> Vec<Call<Cell>> {
     let mut lost: Vec<usize> = Vec::new();
     let (mut time, mut fresh) = (0, 0);
     while calls.len() < operations || open.iter().any(Option::is_some) {
-        time += u64::from(dice.below(4) > 0);
-        if !lost.is_empty() && dice.below(4) == 0 {
-            let late = lost.swap_remove(dice.below(lost.len() as u64) as usize);
+        time += u64::from(rng.below(4) > 0);
+        if !lost.is_empty() && rng.below(4) == 0 {
+            let late = lost.swap_remove(rng.below(lost.len() as u64) as usize);
             cell.apply_unknown(&calls[late].op.clone());
         }
-        let client = dice.below(clients as u64) as usize;
+        let client = rng.below(clients as u64) as usize;
         match open[client] {
             None if calls.len() < operations => {
                 let mut value = || {
                     fresh += 1;
-                    if unique { fresh } else { 1 + dice.below(values) }
+                    if unique { fresh } else { 1 + rng.below(values) }
                 };
                 let (first, second) = (value(), value());
-                let op = match dice.below(if deletes { 8 } else { 7 }) {
+                let op = match rng.below(if deletes { 8 } else { 7 }) {
                     0..=2 => CellOp::Read,
                     3 | 4 => CellOp::Write(first),
                     7 => CellOp::Clear,
                     // A compare-and-set with a random expected value rarely succeeds, so most compare-and-sets expect
                     // the current value.
-                    _ => CellOp::Swap(cell.0.filter(|_| dice.below(3) > 0).unwrap_or(first), second),
+                    _ => CellOp::Swap(cell.0.filter(|_| rng.below(3) > 0).unwrap_or(first), second),
                 };
                 open[client] = Some((calls.len(), None));
                 calls.push(Call { id: calls.len(), op, ret: None, invoked: time, returned: None });
             }
             None => {}
-            Some((call, None)) if dice.below(100) < info_percent => {
+            Some((call, None)) if rng.below(100) < info_percent => {
                 open[client] = None;
-                if dice.below(2) == 0 {
+                if rng.below(2) == 0 {
                     lost.push(call);
                 }
             }
@@ -151,18 +151,18 @@ fn history(seed: u64, operations_max: u64) -> Vec<Call<Cell>> {
             }
         }
     }
-    for _ in 0..dice.below(3) {
-        falsify(&mut calls, &mut dice, returns_value);
+    for _ in 0..rng.below(3) {
+        falsify(&mut calls, &mut rng, returns_value);
     }
     calls
 }
 
-fn falsify(calls: &mut [Call<Cell>], dice: &mut Dice, returns_value: bool) {
-    let other = match calls[dice.below(calls.len() as u64) as usize].op {
+fn falsify(calls: &mut [Call<Cell>], rng: &mut SeededRng, returns_value: bool) {
+    let other = match calls[rng.below(calls.len() as u64) as usize].op {
         CellOp::Write(value) | CellOp::Swap(_, value) => Some(value),
         CellOp::Read | CellOp::Clear => None,
     };
-    let call = &mut calls[dice.below(calls.len() as u64) as usize];
+    let call = &mut calls[rng.below(calls.len() as u64) as usize];
     call.ret = match (call.op, call.ret) {
         (_, None) => None,
         (CellOp::Read, _) => Some(CellReply::Saw(other)),

@@ -4,28 +4,28 @@ use std::hash::{BuildHasher, Hasher};
 
 use rustc_hash::FxBuildHasher;
 
-/// Builds [`Near`] hashers.
+/// Builds [`SequentialHasher`] hashers.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct BuildNear;
+pub(crate) struct BuildSequentialHasher;
 
 /// A hash function for the values of a workload. Most workloads write consecutive numbers, and this function keeps such
-/// numbers close to each other in the hash table. So if the table is larger than the processor caches, most memory
+/// numbers close to each other in the hash table. So if the table is larger than the CPU caches, most memory
 /// accesses are still sequential and not random.
 ///
 /// Each group of 64 consecutive numbers gets a pseudo-random place in the hash table. Within a group, the numbers keep
 /// their order.
 #[derive(Default)]
-pub(crate) struct Near(u64);
+pub(crate) struct SequentialHasher(u64);
 
-impl BuildHasher for BuildNear {
-    type Hasher = Near;
+impl BuildHasher for BuildSequentialHasher {
+    type Hasher = SequentialHasher;
 
-    fn build_hasher(&self) -> Near {
-        Near::default()
+    fn build_hasher(&self) -> SequentialHasher {
+        SequentialHasher::default()
     }
 }
 
-impl Hasher for Near {
+impl Hasher for SequentialHasher {
     fn finish(&self) -> u64 {
         self.0
     }

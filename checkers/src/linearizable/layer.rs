@@ -2,8 +2,8 @@
 //! it unnecessary (*subsumes* it).
 //!
 //! Each configuration is stored as a row of 64-bit words. The first word of a row contains the state of the object and
-//! the *trail*, which refers to the order of the steps. The other words of a row contain one bit for each open step.
-//! The bit is set if the step is already in the order. All rows of a set are in one vector. A small set is searched row
+//! the *trail*, which refers to the order of the calls. The other words of a row contain one bit for each open call.
+//! The bit is set if the call is already in the order. All rows of a set are in one vector. A small set is searched row
 //! by row, and a larger set has a hash index.
 
 use std::hash::Hasher;
@@ -15,13 +15,13 @@ use rustc_hash::FxHasher;
 pub(super) struct Masks {
     /// The bits that form the *key* of a row, together with its state. Only rows with equal keys are compared.
     pub(super) key: Vec<u64>,
-    /// The bits of pure steps (steps that do not change the state). Row A subsumes row B only if A contains all pure
-    /// steps of B.
+    /// The bits of pure calls (calls that do not change the state). Row A subsumes row B only if A contains all pure
+    /// calls of B.
     pub(super) pure: Vec<u64>,
-    /// The bits of steps that never returned. Row A subsumes row B only if B contains every step that never returned
-    /// and that A contains. Every such step that can still be added to B can then also be added to A.
+    /// The bits of calls that never returned. Row A subsumes row B only if B contains every call that never returned
+    /// and that A contains. Every such call that can still be added to B can then also be added to A.
     pub(super) unreturned: Vec<u64>,
-    /// Whether comparisons of rows ignore the pure steps, which is unsound. Only tests set this flag, to check that
+    /// Whether comparisons of rows ignore the pure calls, which is unsound. Only tests set this flag, to check that
     /// they detect an unsound reduction.
     pub(super) ignore_pure: bool,
 }
@@ -56,7 +56,7 @@ pub(super) fn trail_of(row: &[u64]) -> u32 {
 }
 
 impl Layer {
-    /// Removes all rows. `words` is the number of words that each new row has for the bits of steps.
+    /// Removes all rows. `words` is the number of words that each new row has for the bits of calls.
     pub(super) fn clear(&mut self, words: usize) {
         self.words = words;
         self.rows.clear();
@@ -95,7 +95,7 @@ impl Layer {
         self.rows.chunks_exact_mut(self.words + 1).filter(|row| state_of(row) != DEAD)
     }
 
-    /// Extends each row to `words` words for the bits of steps.
+    /// Extends each row to `words` words for the bits of calls.
     pub(super) fn widen(&mut self, words: usize) {
         let mut rows = Vec::with_capacity(self.rows.len() / (self.words + 1) * (words + 1));
         for row in self.rows.chunks_exact(self.words + 1) {
@@ -117,11 +117,11 @@ impl Layer {
     /// Row A subsumes row B if all these conditions hold:
     ///
     /// - both rows have the same state and contain the same completed updates,
-    /// - row A contains all pure steps of row B,
-    /// - row B contains all steps of row A that never returned.
+    /// - row A contains all pure calls of row B,
+    /// - row B contains all calls of row A that never returned.
     ///
     /// It is sound to drop a subsumed row B. Every order that continues from B can also continue from A, without the
-    /// pure steps that A already contains.
+    /// pure calls that A already contains.
     pub(super) fn insert(&mut self, row: &[u64], masks: &Masks) -> Option<u32> {
         let fresh = u32::try_from(self.next.len()).expect("the budget ends a search before 2³² rows");
         let mut slot = None;

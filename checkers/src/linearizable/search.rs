@@ -120,8 +120,8 @@ pub(crate) fn search_by<M: Model>(
             dense.positions(longer.iter().copied())
         };
         let refuted_at = || {
-            let step = sets.as_ref().filter(|_| sets_turn == TurnResult::Refuted)?.last_return()?;
-            Some(dense.steps[step as usize].returned)
+            let call = sets.as_ref().filter(|_| sets_turn == TurnResult::Refuted)?.last_return()?;
+            Some(dense.calls[call as usize].returned)
         };
         let turns = [&delayed_turn, &sets_turn, &depth_turn];
         let found = turns.iter().find_map(|turn| match turn {

@@ -35,7 +35,7 @@ use std::collections::HashMap;
 
 use super::overwritten::overwritten;
 use super::replay::replay;
-use crate::linearizable::hash::BuildNear;
+use crate::linearizable::hash::BuildSequentialHasher;
 use crate::model::{Call, Held, Model, RegisterView};
 
 /// The result of the fast check.
@@ -163,7 +163,7 @@ struct ZoneBlocks<'a, M: Model> {
     held: Held,
     calls: &'a [Call<M>],
     stages: Vec<ZoneStage>,
-    stage_of: HashMap<u64, u32, BuildNear>,
+    stage_of: HashMap<u64, u32, BuildSequentialHasher>,
     /// Reads, and failed compare-and-sets that returned the current value. Each entry is a pair of the stage and the
     /// position of the call.
     reads: Vec<(u32, u32)>,
@@ -204,7 +204,7 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
             held,
             calls,
             stages: Vec::with_capacity(half),
-            stage_of: HashMap::with_capacity_and_hasher(half, BuildNear),
+            stage_of: HashMap::with_capacity_and_hasher(half, BuildSequentialHasher),
             reads: Vec::with_capacity(half),
             failed_swaps: Vec::new(),
             nil_reads: Vec::new(),

@@ -1,37 +1,39 @@
 //! Availability: a connected majority serves its clients, whatever happens to the other nodes.
 //!
-//! In a connected majority of the voters, all nodes run, are connected with each other, and have no other fault. A
-//! connected majority can always elect a leader: the node that has the most up-to-date log (Raft paper, §5.4.1). So a
-//! connected majority must serve clients within a few election timeouts after each change of nodes, links or members. The
-//! same holds for a star, whose centre is connected with all nodes. A successful update on any node counts as service,
-//! because the update proves that a majority commits entries. [`super::exemption`] lists the reasons why a correct cluster may still
-//! fail to serve clients.
+//! A *connected majority* is a majority of the voters that all run, are connected with each other, and have no other fault. It
+//! can always elect a leader: its node with the most up-to-date log (Raft paper, §5.4.1). So it must serve clients within a few
+//! election timeouts after each change of nodes, links or members. The same holds for a *star*: a partial partition in which one
+//! node, the centre, is still connected with all voters. A successful update on any node counts as service, because it proves
+//! that a majority commits entries. [`super::exceptions`] lists the reasons why a correct cluster may still fail to serve.
 //!
-//! A fault that ends within the limit cannot cause a violation. So the nemesis keeps a fault that takes the leader away
-//! until a write succeeds. If a run has neither such a failover nor a longer fault, the promise is not checked.
+//! The time that the cluster gets for this is the *limit*. A fault that ends within it cannot cause a violation. So the nemesis
+//! keeps a fault that disables the leader in force until a write succeeds. If a run has neither such a failover nor a longer
+//! fault, the property is reported as not checked.
 //!
-//! The time for which a single node does not serve affects the verdict only if the run sets a limit, and only while the node
-//! is connected with every node that could lead. But a healthy cluster must [answer every request](super::unanswered).
+//! The time for which a single node does not serve affects the verdict only if the run sets a limit for it, and only while the
+//! node is connected with every node that could lead. But a healthy cluster must [answer every request](super::unanswered).
 
 use evidence::history::{Event, History, Source, is_update};
 use evidence::text::{count, seconds};
 use evidence::{Evidence, MajorityService, TimeLimit};
 
-use crate::finding::{Budget, Checker, Concern, Doubt, Finding, Opportunities, UnknownReason};
+use crate::finding::{Budget, Checker, Doubt, Finding, Opportunities, UnknownReason, ViolationForm};
 use crate::liveness::service::Service;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "availability",
     about: "a connected majority serves clients within a few election timeouts, whatever happens to the other nodes",
     promise: Some("a connected majority serves clients"),
-    concern: Concern::Outage,
+    violation_form: ViolationForm::Outage,
     ..Checker::new(check)
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if evidence.history.operations().is_empty() {
-        return Finding::unknown(UnknownReason::MissedAim, "not checked: there were no requests");
+        return Finding::unknown(UnknownReason::NotExercised, "not checked: there were no requests");
     }
+
+    // Find the violations: outages of a majority, outages of single nodes, and dropped requests.
     let expected = &evidence.expectations;
     let limit = match &expected.majority_service {
         MajorityService::NotJudged(reason) => Err(reason.as_str()),
@@ -43,17 +45,21 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if let Some(limit_ms) = expected.unavailable_max_ms {
         service.judge_nodes(limit_ms.saturating_mul(1_000_000));
     }
-    let Service { mut anomalies, overloaded, exempted, extended, .. } = service;
+    let Service { mut anomalies, overloaded, ignored, extended, .. } = service;
     anomalies.extend(super::unanswered::requests(evidence));
+
+    // Each exception could hide a bug, so the finding counts every outage that was ignored.
     let mut outages = Vec::new();
     let mut exceptions = Vec::from_iter(extended.into_iter().map(|exception| (exception, 1)));
-    for (exemption, lengths) in exempted {
-        let Some(exception) = exemption.exception() else { continue };
+    for (cause, lengths) in ignored {
+        let Some(exception) = cause.counted_as() else { continue };
         let longest = seconds(lengths.iter().copied().max().unwrap_or(0));
-        outages.push(format!("no update succeeded for {longest}: {}", exemption.reason(expected)));
+        outages.push(format!("no update succeeded for {longest}: {}", cause.reason(expected)));
         exceptions.push((exception, lengths.len()));
     }
 
+    // "No outage" means something only if the run could have had one. Without such an opportunity, the property is reported as
+    // not checked, and `missing` says why.
     let failovers = failovers(&evidence.history);
     let (opportunities, missing) = match limit {
         Err(reason) => (0, reason.to_owned()),
@@ -84,6 +90,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         .doubting(doubt)
         .with_checked("periods", periods)
         .with_checked("failovers", failovers);
+    // Even if other periods were checked, the report must show that the cluster did not serve under some faults.
     if opportunities > 0 {
         for outage in outages {
             finding = finding.without("service under every fault", &outage);
@@ -95,7 +102,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     finding
 }
 
-/// Returns how often faults would have outlasted the limit, had no write succeeded.
+/// Counts the failovers that the nemesis has waited for: it kept a fault on the leader in force until a write succeeded.
+///
+/// Such a fault may be shorter than the limit, and its period is then not checked. It is still an opportunity for a violation,
+/// because without the write, the nemesis would have kept it beyond the limit.
 fn failovers(history: &History) -> usize {
     let mut failovers = 0;
     for (_, event) in history.incidents() {

@@ -1,6 +1,13 @@
-//! Bounds: limits that a scenario sets on the counters of its runs. Example: with PreVote, a follower that returns
-//! after a partition must not raise the term. Without PreVote, a returning follower is expected to raise the term. If
-//! the term does not rise in a run without PreVote, the run proves nothing.
+//! Bounds: the limits that the `assert` and `expect` lines of a scenario set on the counters of a run.
+//!
+//! A *scenario* is a script of faults, waits and expectations. A *counter* is a named number about a run, such as
+//! `leader_changes`.
+//!
+//! An `assert` states a property of the system, so a run outside of its bound is invalid. An `expect` states what the scenario
+//! must provoke, so a run outside of its bound has tested too little, and is unknown.
+//!
+//! For example, with PreVote, a follower that returns after a partition must not raise the term: that is an assertion. Without
+//! PreVote, the same scenario is expected to raise the term. If it does not, it could not have shown a broken PreVote either.
 
 use evidence::history::{Event, FaultPhase, Outcome, Phase};
 use evidence::timeline::{Counter, Timeline};
@@ -9,20 +16,21 @@ use std::collections::BTreeMap;
 
 use crate::client::lost_writes;
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Concern, Doubt, Finding, Opportunities, UnknownReason,
+    Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, UnknownReason, ViolationForm,
 };
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "bounds",
     about: "the run stays within the limits of its scenario, such as the rise of the term or the number of leader changes",
     applies: |evidence| !evidence.expectations.bounds.is_empty(),
-    concern: Concern::OutOfBounds,
+    violation_form: ViolationForm::OutOfBounds,
     ..Checker::new(check)
 };
 
 /// Returns the counters of a run by name, without those that its evidence cannot show.
 pub fn counters(evidence: &Evidence) -> BTreeMap<String, u64> {
     let mut counted = Timeline::of(evidence).totals(evidence);
+    // The timeline cannot count lost writes: that needs a comparison of the acknowledged writes with the final reads.
     if (lost_writes::CHECKER.applies)(evidence) {
         let checked = lost_writes::CHECKER.check(evidence, Budget::default()).checked;
         for (counter, kind) in [("checked_writes", "acknowledged writes"), ("lost_writes", "lost writes")] {
@@ -34,10 +42,11 @@ pub fn counters(evidence: &Evidence) -> BTreeMap<String, u64> {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let counted = counters(evidence);
-    let is_carried_out = is_carried_out(evidence);
+    let was_scenario_completed = was_scenario_completed(evidence);
     let history = &evidence.history;
     let (from, until) = (history.phase_start(Phase::Drive).unwrap_or(0), history.last_time());
-    let speed = overload::counted_between(history, from, until) as f64 / (until - from).max(1) as f64;
+    // The share of the run that counts towards time limits: 1 without overload, and 1/5 if all of it was overloaded.
+    let counted_share = overload::counted_between(history, from, until) as f64 / (until - from).max(1) as f64;
     let mut broken = Vec::new();
     let mut missed = Vec::new();
     let mut kept = Vec::new();
@@ -63,24 +72,26 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         if !bound.because.is_empty() {
             text += &format!(": {}", bound.because);
         }
-        // An overload makes durations longer, and reduces the number of operations. It explains no other event.
+        // An overload makes durations longer and reduces the number of answers. If the bound holds once it is scaled by
+        // the overload, the machine may be the cause. Other counters, such as elections, get no such allowance.
         let is_late = if bound.is_upper {
-            name.ends_with("_ms") && value as f64 * speed <= bound.value as f64
+            name.ends_with("_ms") && value as f64 * counted_share <= bound.value as f64
         } else {
-            name == "answers" && value as f64 >= bound.value as f64 * speed
+            name == "answers" && value as f64 >= bound.value as f64 * counted_share
         };
         if is_late && from < until {
             let text =
                 format!("{name} was {value}, but the machine was overloaded; replay the run with less load");
             missed.push(Doubt::new(UnknownReason::Overload, text));
-        } else if bound.is_asserted && (bound.is_upper || is_carried_out) {
+        } else if bound.is_asserted && (bound.is_upper || was_scenario_completed) {
+            // An incomplete scenario can explain that something happened too rarely, but not that it happened too often.
             broken.push(Anomaly {
                 title: format!("{name} out of bounds"),
                 identity: name.clone(),
                 ..Anomaly::new(AnomalyKind::OutOfBounds, vec![text], Vec::new())
             });
         } else {
-            missed.push(Doubt::new(UnknownReason::MissedAim, text));
+            missed.push(Doubt::new(UnknownReason::NotExercised, text));
         }
     }
     let bounds = evidence.expectations.bounds.len();
@@ -94,9 +105,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     .with_checked("bounds", bounds)
 }
 
-/// Returns whether the scenario took place: every fault was installed, and the run lasted until the last fault was
-/// healed. In an incomplete scenario, the system had no opportunity to reach the required minimum.
-fn is_carried_out(evidence: &Evidence) -> bool {
+/// Returns whether the whole scenario took place: every planned fault was injected, every injection took effect, and the run
+/// reached its recovery phase.
+fn was_scenario_completed(evidence: &Evidence) -> bool {
     let history = &evidence.history;
     let injections = history.incidents().iter().filter_map(|(_, event)| match event {
         Event::Fault { phase: FaultPhase::Inject, fault, receipt, .. } => Some((fault, receipt.outcome)),

@@ -1,10 +1,11 @@
-//! Crashes: no node may exit on its own, lose a process to a crash, or spin.
+//! Crashes: no node may exit by itself, lose one of its processes to a crash, or spin in a busy loop.
 //!
 //! If a node panics, the run is invalid, even if its process keeps running. A node often panics because another violation
-//! has corrupted its state. If a node exits for another reason, for example because the machine has no memory left, the run
+//! has corrupted its state. If a node exits without a crash, for example because the machine has no memory left, the run
 //! proves nothing about the node, and the verdict is unknown.
 //!
-//! The history contains every end of a node, also a deliberate one. Only [`is_expected`] decides which of them do not count.
+//! Some exits are correct: a node may stop after a failed sync, or after its removal from the cluster. The harness records every
+//! exit that it did not cause as an [`Event::Death`], including these. Only [`is_expected`] decides which of them are ignored.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -15,19 +16,20 @@ use evidence::text::{identity, seconds};
 use evidence::{Evidence, Exception};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Concern, Doubt, Finding, Opportunities, Stall, UnknownReason,
-    listed,
+    Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, Stall, UnknownReason,
+    ViolationForm, listed,
 };
 
-/// The time that a node may need to stop after an error of its disk or a skew of its clock. It may print a backtrace first.
+/// The longest time between a cause, such as a disk error, a clock skew or a panic, and the exit that is attributed to it. A node
+/// may print a backtrace first.
 pub const STOP_LIMIT_NS: Time = 5_000_000_000;
-/// How often a node may fail to join while the nemesis changes nothing. The attempts are half a second apart.
+/// How often a node may exit because it cannot join the cluster yet, between two injections or heals.
 const RETRIES_MAX: usize = 10;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "crashes",
     about: "no node panics, crashes, spins or exits on its own",
-    concern: Concern::Crash,
+    violation_form: ViolationForm::Crash,
     needs_plan: false,
     ..Checker::new(check)
 };
@@ -42,8 +44,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut retries = BTreeMap::<NodeId, usize>::new();
     for &(index, ref event) in incidents {
         match event {
+            // Each injection or heal can be a new reason why a node cannot join, so the count starts again.
             Event::Fault { .. } => retries.clear(),
-            Event::NodeError { time, node, panic: true, text } if !is_fatal(evidence, *node, *time, text) => {
+            Event::NodeError { time, node, panic: true, text }
+                if !ended_in_crash(evidence, *node, *time, text) =>
+            {
                 crashes.push(survived_panic(evidence, index, *time, *node, text));
             }
             Event::ChildCrash { time, node, text } => {
@@ -54,13 +59,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                     ..Anomaly::new(AnomalyKind::NodeCrashed, vec![line], vec![evidence.history.locate(index)])
                 });
             }
-            // The node has had its processor time, so no overload excuses this.
+            // A spin is measured in CPU time, which a node does not use while it waits for a CPU. So overload is no exception.
             &Event::Spin { time, node, began, cpu_ms } => {
                 let line = format!(
-                    "{node} has computed without a pause or an answer since {}, for {} s of processor time; see nodes/{node}/stacks.txt",
+                    "{node} has computed without a pause or an answer since {}, for {} s of CPU time; see nodes/{node}/stacks.txt",
                     seconds(began),
                     cpu_ms / 1000
                 );
+                // A long computation is a violation only if both its CPU time and its duration reach the recovery limit.
                 if cpu_ms.min(time.saturating_sub(began) / 1_000_000)
                     < evidence.expectations.recovery_limit_ms
                 {
@@ -106,11 +112,12 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     let deaths = crashes.len() + exits.len();
-    // The nodes are supervised as long as the history is recorded.
+    // Nodes are supervised during the whole run, so any recorded event shows that a crash would have been noticed.
     let events =
         Opportunities::new(incidents.len() + evidence.history.operations().len(), "the history is empty");
     let mut finding =
         Finding::new(events, crashes, "no node crashed").with_checked("deaths", deaths).doubting(doubts);
+    // An exit without a crash is listed, but only makes the verdict unknown. Exits with the same cause give one reason.
     for exit in listed(exits, |exit| exit.identity.clone()) {
         if finding.doubts.iter().all(|doubt| doubt.identity != exit.identity) {
             finding = finding.doubting([Doubt {
@@ -124,33 +131,37 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     finding.excusing(Exception::ExpectedExit, excused)
 }
 
-/// What decides whether a death is excused.
+/// The facts about an exit that decide whether it was expected.
 struct NodeExit {
     node: NodeId,
     died: Time,
     crash: bool,
     intent: Option<ExitIntent>,
-    /// How often the node has asked for a retry since the last step of the nemesis.
+    /// How often the node has asked for a retry since the last injection or heal.
     retries: usize,
 }
 
-/// Returns whether the node has ended on purpose, and had a reason to.
+/// Returns whether the node has exited on purpose, and had a reason to.
+///
+/// The intent was recorded during the run, for example from the last log line. For a clock skew or a disk error, it does not
+/// suffice: a matching fault must have been in force, so that a node that stops without a cause is still reported.
 fn is_expected(evidence: &Evidence, faults: &[Disturbance], end: &NodeExit) -> bool {
     let recent =
         faults.iter().filter(|fault| fault.touches(end.died.saturating_sub(STOP_LIMIT_NS), end.died));
     let mut effects = recent.map(|fault| &fault.effect);
     match end.intent {
         Some(ExitIntent::ClockSkew) => {
-            // A node compares its clock with the others, so it also stops if most of those are wrong.
+            // A node compares its clock with the others, so it may also stop if at least half of all clocks are skewed.
             let is_skewed = |node: &&NodeId| effects.clone().any(|effect| effect.skewed.contains(node));
             let nodes = &evidence.expectations.nodes;
             let skewed = nodes.iter().filter(is_skewed).count();
             is_skewed(&&end.node) || (skewed > 0 && 2 * skewed >= nodes.len())
         }
+        // A declared stop on clock skew may take the form of a crash. In all other cases, a crash is a violation.
         _ if end.crash => false,
         Some(ExitIntent::Booting | ExitIntent::Removed) => true,
         Some(ExitIntent::Retry) => end.retries <= RETRIES_MAX,
-        // After a failed sync, a node cannot know what its disk contains.
+        // After a failed sync, a node cannot know what its disk contains. A disk that is only slow is no reason to stop.
         Some(ExitIntent::DiskError) => {
             effects.any(|effect| effect.faulty_disk.contains(&end.node) && effect.sync_delay_ms.is_none())
         }
@@ -176,8 +187,8 @@ fn survived_panic(evidence: &Evidence, index: EventIndex, time: Time, node: Node
     }
 }
 
-/// Returns whether the node crashed of this very panic. The crash is then reported instead of the panic.
-fn is_fatal(evidence: &Evidence, panicked: NodeId, at: Time, panic: &str) -> bool {
+/// Returns whether this panic was the cause of a crash. The crash is then reported instead, so that one bug is reported once.
+fn ended_in_crash(evidence: &Evidence, panicked: NodeId, at: Time, panic: &str) -> bool {
     evidence.history.incidents().iter().any(|(_, event)| match event {
         Event::Death { time, node, crash: true, cause, .. } => {
             *node == panicked && cause == panic && time.abs_diff(at) <= STOP_LIMIT_NS

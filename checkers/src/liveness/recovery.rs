@@ -1,10 +1,10 @@
 //! Recovery: after all faults are healed, every node serves clients again within a time limit.
 //!
-//! A cluster that does nothing violates no safety property, so this checker checks liveness separately. The time limit
-//! starts when the last fault has been healed, because a fault can prevent the cluster from serving clients.
+//! [`super::availability`] needs only a majority, so it does not notice a single node that never rejoins. After the last heal,
+//! no fault can explain an outage any more, so this checker requires service from every node. The limit starts at that heal.
 //!
-//! A node has recovered when it acknowledges a write and answers a read. Reads do not suffice, because a node that is cut off from its cluster
-//! for good may still answer them.
+//! A node has recovered when it acknowledges a write and answers a read. Reads do not suffice, because a node that is
+//! permanently cut off from its cluster may still answer them from its own state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,13 +16,13 @@ use evidence::timeline::leadership_intervals;
 use evidence::{Evidence, Exception};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Concern, Finding, Opportunities, Stall, UnknownReason,
+    Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, Stall, UnknownReason, ViolationForm,
 };
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "recovery",
     about: "within a time limit after the heal, every node acknowledges a write and answers a read",
-    concern: Concern::NoRecovery,
+    violation_form: ViolationForm::NoRecovery,
     ..Checker::new(check)
 };
 
@@ -39,12 +39,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         );
     }
     let limit = expected.recovery_limit_ms.saturating_mul(1_000_000);
-    // A run that a violation has stopped has final reads too, but no end.
+    // If the run was interrupted before the limit, a node that has not served yet might still have done so. Only the phase `End`
+    // shows a complete run: one that was stopped because of a violation also has final reads.
     let cut_short = history.phase_start(Phase::End).is_none()
         && counted_between(history, healed_at, history.last_time()) < limit;
     let deadline = Deadline { history, healed_at, limit, cut_short };
 
-    // An outage that a known death explains must not make a hang without a death look known.
+    // Anomalies that an exit explains get their own identity. Otherwise, a user who accepts a known crash and the outage that
+    // follows it would also accept a hang without a crash.
     let down = Vec::from_iter(expected.nodes.iter().copied().filter(|&node| stayed_dead(history, node, 0)));
     let identify = |anomalies: &mut [Anomaly], is_explained: bool| {
         if is_explained {
@@ -53,6 +55,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     };
     let lacks_majority = 2 * down.len() >= expected.nodes.len();
 
+    // 1. Each node must serve in time. A request that was sent before the heal counts if it completed afterwards.
     let only_writer = only_writer(evidence, healed_at);
     let (mut served, mut late, mut undecided) = (BTreeMap::new(), Vec::new(), Vec::new());
     for &node in &expected.nodes {
@@ -61,7 +64,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         });
         late.extend(deadline.without_reads(node, requests.clone()));
         let updates = requests.clone().filter(|operation| is_update(operation)).count();
-        // Workloads with locks have no updates that must succeed.
+        // Any successful request suffices if the node got no update that must succeed, as with locks, or if only the leader
+        // accepts writes.
         let must_write = updates > 0 && only_writer.is_none();
         let (what, requests) = match must_write {
             true => ("write", requests.filter(|operation| is_update(operation)).collect::<Vec<_>>()),
@@ -93,6 +97,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         identify(std::slice::from_mut(&mut anomaly), down.contains(&node));
         late.push(anomaly);
     }
+
+    // 2. Some node must acknowledge a write in time. This also covers the cases in which stage 1 accepted any request.
     let first_write = history.operations().iter().filter(|operation| is_write(operation));
     let first_write =
         first_write.filter_map(|operation| operation.completed_at).filter(|&at| at >= healed_at).min();
@@ -109,17 +115,22 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         Served::Undecided => undecided.push("writes".to_owned()),
     }
 
+    // If exits have left no majority, they explain the outage of the surviving nodes too.
     identify(&mut late, lacks_majority);
 
+    // Count the nodes that were in time only because overloaded time is discounted.
     let extended = served
         .values()
         .filter(|&&at| at - healed_at > limit && matches!(deadline.judge(Some(at)), Served::InTime))
         .count();
-    // The checker `crashes` judges such a death, but the node has not recovered.
+    // A node that served and then exited has not recovered for good. The checker `crashes` judges the exit; here, the node is
+    // only reported as not checked.
     let dead: Vec<NodeId> =
         served.keys().copied().filter(|&node| stayed_dead(history, node, healed_at)).collect();
     served.retain(|node, _| !dead.contains(node));
 
+    // 3. Lateness is a violation only if the limit was fair. It was not if a slow boot alone took over a third of it, or if
+    //    the machine was so slow that the timeouts of nodes and clients expired by themselves.
     let boot = history.phase_start(Phase::Drive).unwrap_or(0);
     let is_overloaded = was_severe(history, healed_at, history.last_time(), expected.speed.unwrap_or(1));
     let finding = if !late.is_empty() && boot > SLOW_BOOT && boot > limit / BOOTS_PER_RECOVERY {
@@ -169,7 +180,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     })
 }
 
-/// Returns whether the node died after the heal, and served no later request.
+/// Returns whether the node exited by itself after `healed_at`, and served no request that was sent after this exit.
 fn stayed_dead(history: &History, node: NodeId, healed_at: Time) -> bool {
     let served = history
         .operations()
@@ -179,8 +190,10 @@ fn stayed_dead(history: &History, node: NodeId, healed_at: Time) -> bool {
     history.incidents().iter().any(|(_, event)| matches!(*event, Event::Death { time, node: dead, .. } if dead == node && time >= alive_at))
 }
 
-/// Returns the only node that accepted writes before the first fault, if other nodes refused them. The followers of such a
-/// system do not forward writes.
+/// Detects a system whose followers do not forward writes, so that no write can be required of each node.
+///
+/// Returns the only node that accepted writes before the first fault, if updates on other nodes failed. Until then the cluster
+/// was healthy, so those failures show its normal behaviour.
 fn only_writer(evidence: &Evidence, healed_at: Time) -> Option<NodeId> {
     let first_fault = disturbances(evidence).first().map_or(healed_at, |fault| fault.began);
     let operations = evidence.history.operations().iter();
@@ -207,7 +220,7 @@ fn only_writer(evidence: &Evidence, healed_at: Time) -> Option<NodeId> {
 /// A boot that takes longer than these 30 s indicates a slow system or an overloaded machine.
 const SLOW_BOOT: Time = 30_000_000_000;
 /// After a slow boot, a late recovery is a violation only if the limit is at least this multiple of the boot. A
-/// restart takes longer than the boot, because the node competes with the clients and the other nodes for processors.
+/// restart takes longer than the boot, because the node competes with the clients and the other nodes for CPUs.
 const BOOTS_PER_RECOVERY: u64 = 3;
 
 /// The time limit for the recovery, with the data for the check.
@@ -230,6 +243,7 @@ enum Served {
 }
 
 impl Deadline<'_> {
+    /// Classifies the time of the first success, if there was one. Overloaded time counts only in part.
     fn judge(&self, at: Option<Time>) -> Served {
         match at {
             Some(at) if counted_between(self.history, self.healed_at, at) <= self.limit => Served::InTime,
@@ -249,11 +263,13 @@ impl Deadline<'_> {
         requests: impl Iterator<Item = &'a Operation>,
     ) -> Option<Anomaly> {
         let (reads, others): (Vec<_>, Vec<_>) = requests.partition(|request| request.op.is_read());
-        // A response that no pattern matches may be correct. It makes `coverage` unknown.
+        // A response that the description cannot decode may be correct, so it counts as an answer. The checker `coverage` makes
+        // such a run unknown.
         let is_answered = |request: &&Operation| {
             request.reply().is_some() || request.reason().is_some_and(|reason| reason.invalid_response)
         };
         let serves = |requests: &[&Operation]| requests.iter().any(is_answered);
+        // A node that serves nothing at all is reported by the caller. And reads must have been tried until the end of the limit.
         let last = reads.last().filter(|_| !serves(&reads) && serves(&others))?;
         (counted_between(self.history, self.healed_at, last.completed_at?) >= self.limit).then(|| {
             let (reads, healed) = (count(reads.len(), "read"), seconds(self.healed_at));
@@ -265,7 +281,7 @@ impl Deadline<'_> {
         })
     }
 
-    /// Returns the period from the last success of this kind until the end of the limit.
+    /// Returns the period from the last success of this kind before the heal until the end of the limit.
     fn stall(&self, node: Option<NodeId>, counts: fn(&Operation) -> bool) -> Stall {
         let own =
             self.history.operations().iter().filter(|operation| node.is_none() || operation.node == node);

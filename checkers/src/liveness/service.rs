@@ -1,4 +1,13 @@
-//! Service: whether the nodes that must serve clients did so, given the requests, the connectivity and the exemptions.
+//! Checks the service to clients, period by period.
+//!
+//! This is a part of [`super::availability`], which defines *service* and says when a cluster owes it. The *limit* is the
+//! longest time without service that is no violation.
+//!
+//! Which nodes must serve depends on the faults in force. So the run is cut into [`StablePeriod`]s, in which no fault, node or
+//! membership changes. In each, [`super::outage`] measures the longest gap in the service, and [`super::exceptions`] decides
+//! whether a correct cluster could have had it.
+//!
+//! A gap never spans two periods. Each change may force a new election, so the cluster gets the whole limit again.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +20,7 @@ use evidence::timeline::Health;
 use evidence::{Evidence, Exception, MajorityService, TimeLimit};
 
 use crate::finding::{Anomaly, AnomalyKind, Stall};
-use crate::liveness::exemption::{Exemption, Outage};
+use crate::liveness::exceptions::{Outage, OutageException};
 use crate::liveness::outage::{ClientTimes, ServiceGap};
 
 const MILLISECOND: Time = 1_000_000;
@@ -19,20 +28,20 @@ const MILLISECOND: Time = 1_000_000;
 /// The default timeouts of elections and clients, for plans without time limits.
 const USUAL_TIMES: ClientTimes = ClientTimes { answer: 1000 * MILLISECOND, timeout: 2000 * MILLISECOND };
 
-/// The data and the time limits for checking the service to clients.
+/// The inputs of the checks of majorities and of single nodes, and the results that they collect.
 pub(crate) struct Service<'a> {
     evidence: &'a Evidence,
     health: Health<'a>,
     times: ClientTimes,
     /// Requests that were not served promptly, in the order of their invocation.
     late: Vec<&'a Operation>,
-    /// The outages that violate the promise.
+    /// The outages that are violations.
     pub(crate) anomalies: Vec<Anomaly>,
-    /// An outage that is within the limit only because the machine was overloaded.
+    /// The description of an outage above the limit that an overloaded machine may have caused. It makes the verdict unknown.
     pub(crate) overloaded: Option<String>,
-    /// The lengths of the outages above the limit, for each exemption that applied.
-    pub(crate) exempted: BTreeMap<Exemption, Vec<Time>>,
-    /// The excuse of each outage that was within the limit only because it was extended.
+    /// The lengths of the outages above the limit, for each exception that applied.
+    pub(crate) ignored: BTreeMap<OutageException, Vec<Time>>,
+    /// For each outage that exceeded the planned limit but not the extended limit of its period: the reason for the extension.
     pub(crate) extended: Vec<Exception>,
 }
 
@@ -54,7 +63,7 @@ impl<'a> Service<'a> {
             late,
             anomalies: Vec::new(),
             overloaded: None,
-            exempted: BTreeMap::new(),
+            ignored: BTreeMap::new(),
             extended: Vec::new(),
         }
     }
@@ -77,11 +86,15 @@ impl<'a> Service<'a> {
         let served = self.served(|operation| is_update(operation) && is_write(operation));
         let faults = disturbances(evidence);
         let has_faults = !faults.is_empty();
+        // While a fault is being injected or healed, the state of nodes and links is uncertain, so such periods are skipped.
         let driven =
             |period: &&StablePeriod| period.settled && period.from >= began && period.until <= healed;
         let mut judged = 0;
         let usual = planned.total();
+        // A period that is no longer than the planned limit cannot contain a violation.
         for period in self.health.periods(usual).iter().filter(driven) {
+            // 1. Measure the longest gap. Only updates that were sent to a node that must serve can show one, but a success on
+            //    any node ends it. Without a majority, the gap is still measured, so that an exception can be counted.
             let majority = period.connected_majority().or_else(|| period.star());
             let must_serve = |node: NodeId| {
                 period.serves(node)
@@ -92,6 +105,9 @@ impl<'a> Service<'a> {
                 |operation: &&Operation| is_update(operation) && operation.node.is_some_and(must_serve);
             let updates = self.late.iter().copied().filter(is_due);
             let gap = self.times.longest_gap(updates, &served, (period.from, period.until));
+
+            // 2. Extend the planned limit by what this period adds, such as the boot of a restarted node. A gap that fits only
+            //    into the extension is no violation, but is counted.
             let terms = planned.in_period(period, majority.as_ref(), &faults, began, self.delay(period));
             let limit = terms.total();
             if let Some(gap) =
@@ -104,10 +120,13 @@ impl<'a> Service<'a> {
                     Exception::UnhealthyPeriod
                 });
             }
+
+            // 3. A longer gap is a violation unless an exception applies. Without a gap, the exceptions are tested for the whole
+            //    period: if one applies, an outage would have been ignored, so the period was no opportunity for a violation.
             let gap = gap.filter(|gap| gap.length() > limit);
             let mut requested = history.operations().iter().filter(is_due).map(|update| update.invoked_at);
             let is_requested = requested.any(|at| (period.from..period.until).contains(&at));
-            // If requests are rare, there may be neither a gap nor a success.
+            // If requests are rare, there may be neither a gap nor a success. Such a period shows nothing.
             let is_served = served.iter().any(|at| (period.from..=period.until).contains(at));
             let (from, until) = gap.map_or((period.from, period.until), |known| (known.from, known.until));
             let outage = Outage {
@@ -119,9 +138,9 @@ impl<'a> Service<'a> {
                 until,
                 election: self.times.answer,
             };
-            match (outage.exemption(), gap) {
-                (Some(exemption), Some(_)) => {
-                    self.exempted.entry(exemption).or_default().push(until - from);
+            match (outage.exception(), gap) {
+                (Some(exception), Some(_)) => {
+                    self.ignored.entry(exception).or_default().push(until - from);
                 }
                 (None, Some(gap)) => {
                     let majority = joined(&Vec::from_iter(outage.majority.iter().flatten()), ", ");
@@ -134,7 +153,7 @@ impl<'a> Service<'a> {
                     causes.push(format!("the limit consists of {terms}"));
                     self.add(AnomalyKind::NoServiceByAConnectedMajority, &what, causes, &gap, limit);
                 }
-                // Service between the faults shows nothing about service under faults.
+                // In a run with faults, only periods under a fault count: service between the faults shows no fault tolerance.
                 (None, None)
                     if is_requested
                         && is_served
@@ -149,11 +168,13 @@ impl<'a> Service<'a> {
         judged
     }
 
-    /// Reports a gap that is longer than `limit`, with its causes and the faults in force.
+    /// Reports a gap that is longer than `limit`, with its causes and the faults in force, unless an overload may explain it.
     fn add(&mut self, kind: AnomalyKind, what: &str, causes: Vec<String>, gap: &ServiceGap, limit: Time) {
         let (history, length) = (&self.evidence.history, gap.length());
         let headline = format!("{what} for {}, the limit is {}", seconds(length), seconds(limit));
-        // A fault cannot be extended like the recovery. So a short overload must not hide an outage that is barely too long.
+        // After the heal, the harness can wait longer for an overloaded cluster. A gap under a fault ends with the fault, so a
+        // real outage may be only slightly longer than the limit, and a short overload would hide it. Therefore an overload
+        // must both bring the gap within the limit and cover at least half of it, unless it is severe.
         if counted_between(history, gap.from, gap.until) <= limit.min(counted(length, length / 2))
             || was_severe(history, gap.from, gap.until, self.evidence.expectations.speed.unwrap_or(1))
         {
@@ -172,7 +193,8 @@ impl<'a> Service<'a> {
         self.anomalies.push(Anomaly { stall, ..Anomaly::new(kind, text, vec![history.locate(gap.event)]) });
     }
 
-    /// Returns the delay that a busy machine caused: the longest time from the timeout of a request until its client gave up.
+    /// Estimates how late timers fired on this machine during the period: the longest time by which a client gave up later than
+    /// its timeout. The nodes run on the same machine, so their timers may have been as late.
     fn delay(&self, period: &StablePeriod) -> Time {
         let delay = self.late.iter().filter_map(|operation| {
             let gave_up = matches!(operation.completion, Some(Completion::Info { .. }));
@@ -195,6 +217,7 @@ impl<'a> Service<'a> {
         let connectivity = self.health.periods(limit);
         for ((kind, node), requests) in groups {
             let served = self.served(|operation| operation.node == Some(node) && operation.op.kind() == kind);
+            // Unlike for a majority, only a success of the same kind on the same node ends a gap.
             let periods = connectivity.iter().filter(|period| period.must_serve(node));
             let longest = periods.filter_map(|period| {
                 let span = (period.from, period.until);

@@ -1,14 +1,16 @@
-//! Requests that a healthy cluster never answers.
+//! Finds requests that a healthy cluster never answers.
 //!
-//! A server that drops one request in a hundred is linearizable, and has no outage. Only its clients notice, as timeouts. But faults,
-//! elections and slow machines cause timeouts too. So a request counts as *overtaken* only if all of this holds:
+//! This is a part of [`super::availability`]. The cluster is *healthy* while no fault acts on it.
 //!
-//! - Its client waited for at least half an election timeout.
-//! - No fault acted and no leader changed around it, because Raft may lose the requests of an old leader.
-//! - Meanwhile its node answered a later request of the same kind, in a small part of that time. So the node was not just slow.
+//! A server that drops one request in a hundred is linearizable, and has no outage. Only its clients notice, as timeouts. But
+//! faults, elections and slow machines cause timeouts too. So a request counts as *overtaken* only if all of this holds:
 //!
-//! An impatient client cannot tell a dropped request from a late one. So a violation needs several overtaken requests, of which one has
-//! stayed without an answer for as long as a patient client waits.
+//! - Its client waited for at least half an election timeout, and got no successful reply.
+//! - No fault acted, the machine was not overloaded, and no leader changed around it: Raft may lose the requests of an old leader.
+//! - Meanwhile, the same node answered a later request of the same kind in a tenth of that time. So the node was not just slow.
+//!
+//! A client that gives up early cannot tell a dropped request from a late one. So a violation needs several overtaken requests,
+//! and one of them must have stayed without an answer for much longer; see [`PATIENT_TIMEOUTS`].
 
 use evidence::history::{Event, OpKind, Operation, Time};
 use evidence::text::log_lines::printable;
@@ -21,11 +23,11 @@ use crate::finding::{Anomaly, AnomalyKind, Stall};
 const MILLISECOND: Time = 1_000_000;
 /// The number of overtaken requests that a violation needs.
 const OVERTAKEN_MIN: usize = 3;
-/// A request that overtakes another one takes at most this part of the time for which the other one waits.
+/// A later request overtakes a waiting one only if it is answered this many times faster.
 const PROMPT_PART: Time = 10;
-/// A patient client waits for this number of election timeouts, unless its own timeout is shorter.
+/// A request counts as dropped after this number of election timeouts, or at the client's timeout if that is shorter.
 const PATIENT_TIMEOUTS: Time = 4;
-/// Fast clocks do not shorten a garbage collection.
+/// The minimum of that time. With `--speed`, timeouts shrink, but real pauses of a node, such as a garbage collection, do not.
 const PATIENT_MIN: Time = 1500 * MILLISECOND;
 
 /// Returns the violation, if the run has one.
@@ -33,34 +35,37 @@ pub(super) fn requests(evidence: &Evidence) -> Option<Anomaly> {
     let history = &evidence.history;
     let MajorityService::Required(times) = &evidence.expectations.majority_service else { return None };
     let election = times.answer_ms.saturating_mul(MILLISECOND);
-    // A client program gives up a tenth earlier.
+    // A user's client program is told to give up after nine tenths of the timeout.
     let timeout = times.operation_timeout_ms.saturating_mul(MILLISECOND / 10 * 9);
     let patient = timeout.min(election.saturating_mul(PATIENT_TIMEOUTS)).max(PATIENT_MIN);
     let leaders = leadership_intervals(evidence);
-    // Without logs, an election that no fault has caused cannot be ruled out.
+    // If no log shows a leader, elections cannot be seen, and any of them could explain a lost request.
     leaders.first()?;
     let health = Health::of(evidence);
     let operations = history.operations();
     let mut overtaken = Vec::new();
     for (position, operation) in operations.iter().enumerate() {
-        // Other operations wait for other clients, or repeat a guarded update until they win.
+        // Only these are single requests. Other operations may wait for other clients, or repeat a conditional update until it
+        // succeeds, so they can be slow in a correct cluster.
         let is_single = matches!(operation.op.kind(), OpKind::Read | OpKind::Write | OpKind::Cas);
         let (Some(reason), Some(ended), true) = (operation.reason(), operation.completed_at, is_single)
         else {
             continue;
         };
-        // A fault that comes later does not explain why there was no answer until then.
+        // Look only at the first `patient` of the wait. A fault that begins later does not explain the silence until then.
         let from = operation.invoked_at;
         let waited = ended.saturating_sub(from).min(patient);
         let until = from + waited;
         if waited < (election / 2).min(patient) {
             continue;
         }
+        // A leadership that lasts until the end of the history has not ended, so that is no change of the leader.
         let around = from.saturating_sub(election)..=until.saturating_add(election);
         let has_election = leaders.iter().any(|leader| {
             around.contains(&leader.from)
                 || (around.contains(&leader.until) && leader.until < history.last_time())
         });
+        // An overloaded machine can delay any single request.
         let is_overloaded = history.incidents().iter().any(
             |(_, event)| matches!(*event, Event::Overload { began, time, .. } if began <= until && from <= time),
         );
@@ -79,6 +84,7 @@ pub(super) fn requests(evidence: &Evidence) -> Option<Anomaly> {
             overtaken.push((operation, reason, ended));
         }
     }
+    // The shorter waits only show that it happens repeatedly. At least one request must have waited long enough to be dropped.
     let dropped = overtaken.iter().find(|(operation, _, ended)| ended - operation.invoked_at >= patient);
     let &(example, reason, ended) = dropped.filter(|_| overtaken.len() >= OVERTAKEN_MIN)?;
     let text = vec![

@@ -2,7 +2,7 @@
 //!
 //! A specification implements the trait [`SequentialSpec`] of the crate stateright. [`Model`] adds optional methods
 //! that make the search faster and counterexamples clearer. The default of each optional method is always correct, so
-//! any stateright specification works unchanged if it is wrapped in [`Plain`].
+//! any stateright specification works unchanged if it is wrapped in [`SpecModel`].
 
 mod call;
 mod counter;
@@ -143,18 +143,18 @@ fn unsupported(op: &Op, object: &str) -> ! {
 
 /// Any stateright specification as a [`Model`] with the default methods.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Plain<S>(pub S);
+pub struct SpecModel<S>(pub S);
 
 /// If a state is not equal to itself, the search remains correct, but explores this state more than once.
-impl<S: PartialEq> Eq for Plain<S> {}
+impl<S: PartialEq> Eq for SpecModel<S> {}
 
-impl<S: Hash> Hash for Plain<S> {
+impl<S: Hash> Hash for SpecModel<S> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.0.hash(state);
     }
 }
 
-impl<S: SequentialSpec> SequentialSpec for Plain<S> {
+impl<S: SequentialSpec> SequentialSpec for SpecModel<S> {
     type Op = S::Op;
     type Ret = S::Ret;
 
@@ -167,7 +167,7 @@ impl<S: SequentialSpec> SequentialSpec for Plain<S> {
     }
 }
 
-impl<S> Model for Plain<S> where
+impl<S> Model for SpecModel<S> where
     S: SequentialSpec<Op: Clone + Debug + Sync, Ret: Clone + Debug + Sync> + Clone + PartialEq + Hash
 {
 }

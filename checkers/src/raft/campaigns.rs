@@ -3,7 +3,7 @@
 
 use super::voters::booted_at;
 use crate::raft::conditions::{Conditions, SECOND};
-use crate::raft::steps::{NodeStep, Reason, StepKind};
+use crate::raft::events::{ElectionEvent, NodeEvent, Reason};
 use evidence::disturbance::disturbances;
 use evidence::history::trace::{Place, Role, Term, TraceEvent};
 use evidence::history::{NodeId, Time};
@@ -26,17 +26,17 @@ impl Campaigns {
     pub(super) fn of(run: &Conditions<'_>) -> Self {
         let mut transfers = BTreeSet::new();
         let mut requests = Vec::new();
-        for step in run.steps().all() {
-            let StepKind::TransferSent { to } = step.kind else { continue };
-            transfers.insert((step.term, to));
+        for event in run.events().all() {
+            let ElectionEvent::TransferSent { to } = event.kind else { continue };
+            transfers.insert((event.term, to));
             // This line of a leader does not name the successor.
-            if to == step.place.node() && step.role == Role::Leader {
-                requests.push((step.term, step.at.saturating_sub(SECOND)));
+            if to == event.place.node() && event.role == Role::Leader {
+                requests.push((event.term, event.at.saturating_sub(SECOND)));
             }
         }
         // A transfer is the only fault without a lasting effect.
         for fault in disturbances(run.evidence).iter().filter(|fault| fault.effect.is_empty()) {
-            for tenure in &run.steps().tenures {
+            for tenure in &run.events().tenures {
                 if fault.nodes.contains(&tenure.leader()) && fault.touches(tenure.elected.at, tenure.until())
                 {
                     requests.push((tenure.elected.term, fault.began));
@@ -47,20 +47,20 @@ impl Campaigns {
         Self { booted_at: booted_at(run.evidence), has_late_founders, transfers, requests }
     }
 
-    /// Whether the step is a campaign after the boot, for which no log shows a transfer to this node.
-    pub(super) fn contains(&self, step: &NodeStep<'_>) -> bool {
-        matches!(step.kind, StepKind::Term { reason: Reason::Campaign, .. })
-            && step.at >= self.booted_at
-            && !step.voters.is_empty()
-            && !self.transfers.contains(&(step.term.saturating_sub(1), step.place.node()))
+    /// Whether the event is a campaign after the boot, for which no log shows a transfer to this node.
+    pub(super) fn contains(&self, event: &NodeEvent<'_>) -> bool {
+        matches!(event.kind, ElectionEvent::Term { reason: Reason::Campaign, .. })
+            && event.at >= self.booted_at
+            && !event.voters.is_empty()
+            && !self.transfers.contains(&(event.term.saturating_sub(1), event.place.node()))
     }
 
     /// Returns why such a campaign is not judged.
-    pub(super) fn exception(&self, step: &NodeStep<'_>) -> Option<Exception> {
-        if step.term <= 1 && self.has_late_founders {
+    pub(super) fn exception(&self, event: &NodeEvent<'_>) -> Option<Exception> {
+        if event.term <= 1 && self.has_late_founders {
             return Some(Exception::Quirk);
         }
-        let is_requested = self.requests.iter().any(|&(term, at)| term + 1 == step.term && at <= step.at);
+        let is_requested = self.requests.iter().any(|&(term, at)| term + 1 == event.term && at <= event.at);
         is_requested.then_some(Exception::UnhealthyPeriod)
     }
 }

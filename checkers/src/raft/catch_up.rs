@@ -62,7 +62,7 @@ pub(super) fn judge<'a>(evidence: &'a Evidence, anomalies: &mut Anomalies<'a>) -
             if committer(&all, period.from, period.until).is_some() {
                 judged += 1;
             }
-            for (last, from, until) in standstills(evidence, own, period) {
+            for (last, from, until) in stalled_periods(evidence, own, period) {
                 if counted_between(history, from, until) <= limit {
                     continue;
                 }
@@ -130,12 +130,12 @@ fn reports<'a>(evidence: &Evidence, trace: &'a Trace) -> Vec<Report<'a>> {
 }
 
 /// Returns the last report of each index, and the part of the period in which the node was certainly at this index.
-fn standstills<'a>(
+fn stalled_periods<'a>(
     evidence: &Evidence,
     reports: &[Report<'a>],
     period: &StablePeriod,
 ) -> Vec<(Report<'a>, Time, Time)> {
-    let mut standstills = Vec::new();
+    let mut stalled_periods = Vec::new();
     let mut groups = reports.chunk_by(|one, next| one.index == next.index).peekable();
     while let Some(same) = groups.next() {
         let last = same[same.len() - 1];
@@ -145,10 +145,10 @@ fn standstills<'a>(
             until = groups.peek().map_or(Time::MAX, |next| next[0].at);
         }
         if same[0].at < period.until && until > period.from {
-            standstills.push((last, same[0].at.max(period.from), until.min(period.until)));
+            stalled_periods.push((last, same[0].at.max(period.from), until.min(period.until)));
         }
     }
-    standstills
+    stalled_periods
 }
 
 /// Of the nodes that still advanced in the second half of this time, returns the highest report from before its start.

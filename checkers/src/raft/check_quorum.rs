@@ -13,7 +13,7 @@ use evidence::timeline::Window;
 use evidence::{Evidence, Exception, TraceCoverage};
 
 use super::conditions::Conditions;
-use super::steps::{NodeSteps, StepKind, Tenure};
+use super::events::{ElectionEvent, NodeEvents, Tenure};
 use super::voters::{NOT_FIXED, fixed_voters};
 use super::{Anomalies, when, without_settings};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
@@ -39,8 +39,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
     let mut anomalies = Anomalies::new(evidence);
-    for tenure in &run.steps().tenures {
-        let Some((period, silent)) = overstay(run, tenure) else { continue };
+    for tenure in &run.events().tenures {
+        let Some((period, silent)) = late_step_down(run, tenure) else { continue };
         let leader = tenure.leader();
         let term = tenure.elected.term;
         let elected = tenure.elected.place;
@@ -53,14 +53,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             ),
             format!("{} became leader", when(evidence, elected)),
         ];
-        let ended = tenure.ended.map(|step| step.place);
+        let ended = tenure.ended.map(|event| event.place);
         text.extend(ended.map(|ended| format!("{} no longer led", when(evidence, ended))));
         let places: Vec<_> = [elected].into_iter().chain(ended).collect();
         anomalies.add_text(AnomalyKind::LeaderWithoutAQuorum, Some(period.until), &places, text);
     }
     let excused = run.leaders_that_stay(limit(run) + run.election).saturating_sub(anomalies.found);
     anomalies.excuse(Exception::UnhealthyPeriod, excused);
-    let leaders = run.steps().tenures.len();
+    let leaders = run.events().tenures.len();
     let valid = format!("{}, none for too long without a majority", count(leaders, "leader"));
     let missing = format!("no leader without another fault was cut off for {}", seconds(limit(run)));
     anomalies
@@ -77,8 +77,8 @@ fn limit(run: &Conditions<'_>) -> Time {
 
 /// Returns the first period in which the leader should have stepped down, and the voters that it lacked. A leader that
 /// commits has a majority, so only the gaps between its commits are searched.
-fn overstay(run: &Conditions<'_>, tenure: &Tenure<'_>) -> Option<(Window, Vec<NodeId>)> {
-    let leader = run.steps().node(tenure.leader())?;
+fn late_step_down(run: &Conditions<'_>, tenure: &Tenure<'_>) -> Option<(Window, Vec<NodeId>)> {
+    let leader = run.events().node(tenure.leader())?;
     let limit = limit(run);
     let mut from = tenure.elected.at;
     let until = tenure.until().min(run.evidence.history.last_time());
@@ -100,17 +100,17 @@ fn overstay(run: &Conditions<'_>, tenure: &Tenure<'_>) -> Option<(Window, Vec<No
 /// Returns the voters from which a steady leader received nothing, unless the other voters are a majority.
 pub(super) fn lacking_voters(
     run: &Conditions<'_>,
-    leader: &NodeSteps<'_>,
+    leader: &NodeEvents<'_>,
     period: Window,
 ) -> Option<Vec<NodeId>> {
     let state = leader.before(period.from)?;
     let is_silent = |voter: NodeId| voter != leader.id && run.is_silenced(voter, leader.id, period);
     if !run.is_steady(leader.id, period)
-        || leader.between(period.from, period.until).iter().any(|step| step.kind == StepKind::Members)
+        || leader.between(period.from, period.until).iter().any(|event| event.kind == ElectionEvent::Members)
     {
         return None;
     }
-    let configurations = match run.steps().voters_until {
+    let configurations = match run.events().voters_until {
         // The system changes its voters by itself.
         0 => return None,
         until if period.until < until => Configurations::from([state.voters.iter().copied().collect()]),

@@ -11,7 +11,7 @@ use evidence::history::{Event, FaultPhase, NodeId, Operation, Phase, Time};
 use evidence::timeline::{Episode, Health, Window};
 use evidence::{Evidence, RaftSettings, gaps};
 
-use super::steps::{ClusterSteps, NodeStep, StepKind, Tenure};
+use super::events::{ClusterEvents, ElectionEvent, NodeEvent, Tenure};
 
 pub(super) const MILLISECOND: Time = 1_000_000;
 pub(super) const SECOND: Time = 1000 * MILLISECOND;
@@ -29,7 +29,7 @@ pub(super) fn has_all_faults(evidence: &Evidence) -> bool {
         || evidence.history.incidents().iter().any(|(_, event)| is_final_heal(event))
 }
 
-/// The timing and the faults of a run. The steps are computed when they are first needed.
+/// The timing and the faults of a run. The events are computed when they are first needed.
 pub(super) struct Conditions<'a> {
     pub(super) evidence: &'a Evidence,
     pub(super) settings: RaftSettings,
@@ -40,7 +40,7 @@ pub(super) struct Conditions<'a> {
     pub(super) slack: Time,
     /// How many times faster than real time the timers of the nodes run.
     pub(super) speed: Time,
-    steps: OnceCell<ClusterSteps<'a>>,
+    events: OnceCell<ClusterEvents<'a>>,
     pub(super) health: Health<'a>,
 }
 
@@ -64,7 +64,7 @@ impl<'a> Conditions<'a> {
             RaftSettings { approximate: false, .. } if settings.simulated || settings.stepped => election / 2,
             // Another library may look at a timer only once per election timeout, which can be twice the minimum.
             RaftSettings { stepped: true, .. } => 2 * election,
-            // Many libraries count ticks, and a node that waits for a processor misses some.
+            // Many libraries count ticks, and a node that waits for a CPU misses some.
             _ => evidence::overload::extended(
                 &evidence.history,
                 (REAL_SLACK_MIN / speed).max(10 * election).max(2 * SECOND),
@@ -77,7 +77,7 @@ impl<'a> Conditions<'a> {
             election,
             speed,
             slack,
-            steps: OnceCell::new(),
+            events: OnceCell::new(),
             health: Health::of(evidence),
         })
     }
@@ -104,7 +104,7 @@ impl<'a> Conditions<'a> {
             let from = period.from.saturating_sub(self.election);
             let until = period.from;
             let led =
-                self.steps().tenures.iter().filter(|led| led.elected.at <= until && led.until() >= from);
+                self.events().tenures.iter().filter(|led| led.elected.at <= until && led.until() >= from);
             // The aftermath of an earlier fault must not cover the time in which a violation would show.
             let end = Window::ending(period.until - 1, length);
             let mut running = led.map(Tenure::leader).filter(|&leader| {
@@ -130,11 +130,11 @@ impl<'a> Conditions<'a> {
                     && period.could_lead().all(|node| node != leader)
             })
         };
-        self.steps().tenures.iter().filter(stays).count()
+        self.events().tenures.iter().filter(stays).count()
     }
 
-    pub(super) fn steps(&self) -> &ClusterSteps<'a> {
-        self.steps.get_or_init(|| ClusterSteps::new(self.evidence))
+    pub(super) fn events(&self) -> &ClusterEvents<'a> {
+        self.events.get_or_init(|| ClusterEvents::new(self.evidence))
     }
 
     /// Returns the time of a trace line on the clock of the history.
@@ -162,11 +162,12 @@ impl<'a> Conditions<'a> {
 
     /// Returns whether the node ran during the whole period, with timers and a disk that were on time.
     pub(super) fn is_steady(&self, node: NodeId, period: Window) -> bool {
-        let Some(steps) = self.steps().node(node) else { return false };
+        let Some(events) = self.events().node(node) else { return false };
         let from = period.from.saturating_sub(self.health.settling);
-        let restarts = |step: &NodeStep<'_>| matches!(step.kind, StepKind::Boot { .. } | StepKind::Exit);
-        steps.before(from).is_some_and(|step| step.kind != StepKind::Exit)
-            && !steps.between(from, period.until).iter().any(restarts)
+        let restarts =
+            |event: &NodeEvent<'_>| matches!(event.kind, ElectionEvent::Boot { .. } | ElectionEvent::Exit);
+        events.before(from).is_some_and(|event| event.kind != ElectionEvent::Exit)
+            && !events.between(from, period.until).iter().any(restarts)
             && self.health.is_node_healthy(node, period)
             && !self.may_have_stalled(period)
     }
@@ -184,10 +185,10 @@ impl<'a> Conditions<'a> {
     /// its voters, because a node may lack the address of a node that is not a member.
     pub(super) fn are_connected(&self, one: NodeId, other: NodeId, period: Window) -> bool {
         let knows = |node: NodeId, peer: NodeId| {
-            self.steps().node(node).is_some_and(|node| {
-                let mut steps =
+            self.events().node(node).is_some_and(|node| {
+                let mut events =
                     node.before(period.from).into_iter().chain(node.between(period.from, period.until));
-                steps.all(|step| step.voters.contains(&peer))
+                events.all(|event| event.voters.contains(&peer))
             })
         };
         self.health.is_link_healthy(one, other, period)
@@ -228,20 +229,23 @@ impl<'a> Conditions<'a> {
 
     /// Returns whether the node was certainly down or paused during the whole period.
     fn is_halted(&self, node: NodeId, period: Window) -> bool {
-        let Some(steps) = self.steps().node(node) else { return false };
+        let Some(events) = self.events().node(node) else { return false };
         // Another fault may have restarted the node, so its trace must agree.
         let is_idle_after = |since: Time| {
-            let lines = self.lines(steps.trace, Window { from: since + 1, ..period });
+            let lines = self.lines(events.trace, Window { from: since + 1, ..period });
             lines.iter().all(|line| matches!(line.event, TraceEvent::Exit))
         };
         let halts = |fault: &&Disturbance| {
             (fault.effect.down.contains(&node) || fault.effect.stopped.contains(&node))
-                && !steps
+                && !events
                     .between(fault.began, period.until)
                     .iter()
-                    .any(|step| matches!(step.kind, StepKind::Boot { .. }))
+                    .any(|event| matches!(event.kind, ElectionEvent::Boot { .. }))
         };
-        let exit = steps.before(period.from).filter(|step| step.kind == StepKind::Exit).map(|step| step.at);
+        let exit = events
+            .before(period.from)
+            .filter(|event| event.kind == ElectionEvent::Exit)
+            .map(|event| event.at);
         let faults = self.faults(period).filter(halts).filter_map(|fault| self.certain_since(fault, period));
         faults.chain(exit).any(is_idle_after)
     }

@@ -11,7 +11,7 @@ use evidence::{Evidence, Exception, Observable, Quirk, TraceCoverage, gaps};
 use std::collections::BTreeSet;
 
 use super::campaigns::{Campaign, received_votes, shows_votes};
-use super::steps::{ClusterSteps, LogEnd, NodeStep, Reason, StepKind};
+use super::events::{ClusterEvents, ElectionEvent, LogEnd, NodeEvent, Reason};
 use super::voters::{NOT_FIXED, booted_at, electorates, fixed_voters};
 use super::{Anomalies, NO_ENTRIES, NO_VOTES};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
@@ -35,7 +35,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let (mut leaders, unjudged) = received_majorities(evidence, &mut anomalies);
     let mut missing = "no leader was elected after the boot";
     if evidence.is_traced() {
-        leaders = traced_steps(evidence, &mut anomalies);
+        leaders = traced_events(evidence, &mut anomalies);
     } else if fixed_voters(evidence).0.is_empty() || unjudged > 0 {
         missing = NOT_FIXED;
     } else if !shows_votes(evidence) {
@@ -58,121 +58,121 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 }
 
 /// Follows every term, vote and transfer in complete traces. Returns the number of leaders.
-fn traced_steps(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
-    let steps = &ClusterSteps::new(evidence);
-    let mut campaigns: Vec<_> = steps.all().filter(|step| may_campaign(step)).collect();
-    campaigns.sort_by_key(|step| step.term);
-    let mut judge = ElectionRules { steps, campaigns, anomalies };
-    for node in &steps.nodes {
+fn traced_events(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
+    let events = &ClusterEvents::new(evidence);
+    let mut campaigns: Vec<_> = events.all().filter(|event| may_campaign(event)).collect();
+    campaigns.sort_by_key(|event| event.term);
+    let mut judge = ElectionRules { events, campaigns, anomalies };
+    for node in &events.nodes {
         let mut log_at_term_start = None;
-        for step in &node.steps {
-            match step.kind {
-                StepKind::Boot { vote } => {
-                    log_at_term_start = step.log;
-                    judge.boot(step, vote);
+        for event in &node.events {
+            match event.kind {
+                ElectionEvent::Boot { vote } => {
+                    log_at_term_start = event.log;
+                    judge.boot(event, vote);
                 }
-                StepKind::Term { .. } => {
-                    log_at_term_start = step.log;
-                    judge.term(step);
+                ElectionEvent::Term { .. } => {
+                    log_at_term_start = event.log;
+                    judge.term(event);
                 }
                 // A vote is traced when it is durable. If the log has changed in this term, the trace does not show
                 // which log the node compared.
-                StepKind::Vote { term, candidate } if step.log == log_at_term_start => {
-                    judge.vote(step, term, candidate);
+                ElectionEvent::Vote { term, candidate } if event.log == log_at_term_start => {
+                    judge.vote(event, term, candidate);
                 }
-                StepKind::Role if step.role == Role::Leader => judge.leader(step),
-                StepKind::TransferSent { to } => judge.transfer(step, to),
+                ElectionEvent::Role if event.role == Role::Leader => judge.leader(event),
+                ElectionEvent::TransferSent { to } => judge.transfer(event, to),
                 _ => {}
             }
         }
     }
-    steps.tenures.len()
+    events.tenures.len()
 }
 
-fn may_campaign(step: &NodeStep<'_>) -> bool {
-    match step.kind {
-        StepKind::Term { reason, .. } => reason != Reason::Message,
-        StepKind::Role => step.role == Role::Candidate,
+fn may_campaign(event: &NodeEvent<'_>) -> bool {
+    match event.kind {
+        ElectionEvent::Term { reason, .. } => reason != Reason::Message,
+        ElectionEvent::Role => event.role == Role::Candidate,
         _ => false,
     }
 }
 
 struct ElectionRules<'a, 'e> {
-    steps: &'a ClusterSteps<'a>,
-    /// The steps that may have begun a campaign, ordered by term.
-    campaigns: Vec<&'a NodeStep<'a>>,
+    events: &'a ClusterEvents<'a>,
+    /// The events that may have begun a campaign, ordered by term.
+    campaigns: Vec<&'a NodeEvent<'a>>,
     anomalies: &'a mut Anomalies<'e>,
 }
 
 impl<'a> ElectionRules<'a, '_> {
-    /// Returns the campaigns in `term` that did not begin after `step`. A node can campaign twice in a term if it
+    /// Returns the campaigns in `term` that did not begin after `event`. A node can campaign twice in a term if it
     /// crashes before the term is durable.
-    fn campaigns(&self, term: Term, step: &NodeStep<'_>) -> impl Iterator<Item = &'a NodeStep<'a>> {
+    fn campaigns(&self, term: Term, event: &NodeEvent<'_>) -> impl Iterator<Item = &'a NodeEvent<'a>> {
         let from = self.campaigns.partition_point(|campaign| campaign.term < term);
         let of_term =
             self.campaigns[from..].iter().copied().take_while(move |campaign| campaign.term == term);
-        of_term.filter(|campaign| campaign.at <= step.at)
+        of_term.filter(|campaign| campaign.at <= event.at)
     }
 
-    fn boot(&mut self, step: &NodeStep<'_>, vote: Option<NodeId>) {
+    fn boot(&mut self, event: &NodeEvent<'_>, vote: Option<NodeId>) {
         let Some(candidate) = vote else { return };
-        if !self.campaigns(step.term, step).any(|campaign| campaign.place.node() == candidate) {
+        if !self.campaigns(event.term, event).any(|campaign| campaign.place.node() == candidate) {
             let what = format!(
                 "restarted with a vote for {candidate} in term {}, in which {candidate} had not campaigned",
-                step.term
+                event.term
             );
-            self.anomalies.add(AnomalyKind::VoteWithoutACandidate, step.place, &what, &[]);
+            self.anomalies.add(AnomalyKind::VoteWithoutACandidate, event.place, &what, &[]);
         }
     }
 
-    fn term(&mut self, step: &NodeStep<'_>) {
+    fn term(&mut self, event: &NodeEvent<'_>) {
         // Some implementations start a new cluster in term 1.
-        if step.term > 1 && self.campaigns(step.term, step).next().is_none() {
-            let what = format!("entered term {}, in which no node had campaigned", step.term);
-            self.anomalies.add(AnomalyKind::TermWithoutACandidate, step.place, &what, &[]);
+        if event.term > 1 && self.campaigns(event.term, event).next().is_none() {
+            let what = format!("entered term {}, in which no node had campaigned", event.term);
+            self.anomalies.add(AnomalyKind::TermWithoutACandidate, event.place, &what, &[]);
         }
     }
 
-    fn vote(&mut self, step: &NodeStep<'_>, term: Term, candidate: NodeId) {
-        let campaigns = self.campaigns(term, step).filter(|campaign| campaign.place.node() == candidate);
+    fn vote(&mut self, event: &NodeEvent<'_>, term: Term, candidate: NodeId) {
+        let campaigns = self.campaigns(term, event).filter(|campaign| campaign.place.node() == candidate);
         if let Some(campaign) = campaigns.max_by_key(|campaign| (campaign.log.is_none(), campaign.log))
-            && let (Some(theirs), Some(own)) = (campaign.log, step.log)
+            && let (Some(theirs), Some(own)) = (campaign.log, event.log)
             && theirs < own
         {
             let what = format!(
                 "voted in term {term} for {candidate}, whose log ended at {theirs}, although its own log ended at {own}"
             );
             let campaign = (campaign.place, format!("campaigned in term {term}"));
-            self.anomalies.add(AnomalyKind::VoteForAnOutdatedLog, step.place, &what, &[campaign]);
+            self.anomalies.add(AnomalyKind::VoteForAnOutdatedLog, event.place, &what, &[campaign]);
         }
     }
 
-    fn leader(&mut self, step: &NodeStep<'_>) {
-        let term = step.term;
-        let candidate = step.place.node();
-        let steps = self.steps;
-        let vote = |voter| steps.latest(voter, StepKind::Vote { term, candidate }, step.at);
-        if step.voters.is_empty() || step.has_majority(|voter| vote(voter).is_some()) {
+    fn leader(&mut self, event: &NodeEvent<'_>) {
+        let term = event.term;
+        let candidate = event.place.node();
+        let events = self.events;
+        let vote = |voter| events.latest(voter, ElectionEvent::Vote { term, candidate }, event.at);
+        if event.voters.is_empty() || event.has_majority(|voter| vote(voter).is_some()) {
             return;
         }
-        let votes = step.voters.iter().filter_map(|&voter| vote(voter));
+        let votes = event.voters.iter().filter_map(|&voter| vote(voter));
         let votes: Vec<_> = votes.map(|vote| (vote.place, format!("voted for {candidate}"))).collect();
         let what = format!(
             "became leader of term {term} with {} from the voters {}",
             count(votes.len(), "vote"),
-            names(step.voters)
+            names(event.voters)
         );
-        self.anomalies.add(AnomalyKind::LeaderWithoutAMajority, step.place, &what, &votes);
+        self.anomalies.add(AnomalyKind::LeaderWithoutAMajority, event.place, &what, &votes);
     }
 
     /// The target may have lost the entry without the leader's knowledge, so it is enough that it once held the entry.
-    fn transfer(&mut self, step: &NodeStep<'_>, to: NodeId) {
-        let (Some(last), Some(target)) = (step.log, self.steps.node(to)) else { return };
+    fn transfer(&mut self, event: &NodeEvent<'_>, to: NodeId) {
+        let (Some(last), Some(target)) = (event.log, self.events.node(to)) else { return };
         let lines = target.trace.lines();
-        let earlier = &lines[..lines.partition_point(|line| line.at_ns <= step.place.at_ns())];
+        let earlier = &lines[..lines.partition_point(|line| line.at_ns <= event.place.at_ns())];
         if last.index > 0 && !earlier.iter().rev().any(|line| shows_entry(&line.event, last)) {
             let what = format!("sent TimeoutNow to {to}, which lacked the leader's last entry {last}");
-            self.anomalies.add(AnomalyKind::TransferToANodeThatIsBehind, step.place, &what, &[]);
+            self.anomalies.add(AnomalyKind::TransferToANodeThatIsBehind, event.place, &what, &[]);
         }
     }
 }

@@ -11,7 +11,7 @@ use evidence::history::trace::{Place, Role, Term, TraceEvent};
 use evidence::text::count;
 use evidence::{Evidence, Exception, Observable, Quirk, TraceCoverage};
 
-use super::log_view::{Attachment, LogView};
+use super::log_view::{AppendPosition, LogView};
 use super::{Anomalies, NO_TRUNCATION};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
 
@@ -81,7 +81,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 fn change(log: &LogView, event: &TraceEvent) -> Option<String> {
     match *event {
         TraceEvent::Append { first_index: from, .. } => {
-            matches!(log.attachment(from), Attachment::Apart { last } if from <= last)
+            matches!(log.append_position(from), AppendPosition::Apart { last } if from <= last)
                 .then(|| format!("overwrote the entries of its log from index {from}"))
         }
         TraceEvent::Truncate { from_index } => {

@@ -6,7 +6,7 @@ use evidence::restorations::clusters;
 use evidence::text::count;
 use evidence::{Evidence, Observable, TraceCoverage};
 
-use super::log_view::{Holding, LogView};
+use super::log_view::{EntryAtIndex, LogView};
 use super::{Anomalies, NO_ENTRIES, entry_map};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
 
@@ -110,12 +110,12 @@ fn check_leader(
     anomalies: &mut Anomalies<'_>,
 ) {
     for (index, entry) in committed.iter().filter(|(_, entry)| entry.term < term) {
-        let problem = match log.holding(*index) {
-            Holding::Term(held) if held != entry.entry_term => {
+        let problem = match log.entry_at(*index) {
+            EntryAtIndex::Term(held) if held != entry.entry_term => {
                 format!("its log had an entry of term {held} in this place")
             }
-            Holding::Missing { last } => format!("its log ended at {last}"),
-            Holding::Term(_) | Holding::Unknown => continue,
+            EntryAtIndex::Missing { last } => format!("its log ended at {last}"),
+            EntryAtIndex::Term(_) | EntryAtIndex::Unknown => continue,
         };
         let votes = wrong_votes(anomalies.evidence, log, place, term);
         let entry_term = entry.entry_term;

@@ -17,9 +17,10 @@ pub(crate) mod durable_commit;
 pub(crate) mod durable_votes;
 pub mod election_safety;
 pub(crate) mod elections;
+mod events;
 pub(crate) mod leader_append_only;
 pub(crate) mod leader_completeness;
-mod lineage;
+mod leader_logs;
 pub mod log_matching;
 pub(crate) mod log_view;
 pub(crate) mod membership;
@@ -34,7 +35,6 @@ pub(crate) mod same_states;
 pub(crate) mod snapshot_matches_log;
 pub(crate) mod stable_leader;
 pub(crate) mod state_machine_safety;
-mod steps;
 mod voters;
 
 use crate::finding::{
@@ -120,7 +120,7 @@ impl<'a> Anomalies<'a> {
         self.excused.push((exception, times));
     }
 
-    /// Adds an anomaly with one line for the wrong step of a node, and one for each event that proves it wrong. Each
+    /// Adds an anomaly with one line for the wrong action of a node, and one for each event that proves it wrong. Each
     /// text continues a sentence that [`when`] begins.
     #[cold]
     fn add(&mut self, kind: AnomalyKind, wrong: Place<'_>, what: &str, proof: &[(Place<'_>, String)]) {

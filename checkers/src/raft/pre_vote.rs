@@ -13,13 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::campaigns::Campaigns;
 use super::check_quorum::lacking_voters;
 use super::conditions::{Conditions, MILLISECOND};
-use super::repeated::Repeated;
-use super::steps::{NodeStep, Reason, StepKind};
+use super::events::{ElectionEvent, NodeEvent, Reason};
+use super::repeated::RepeatedViolations;
 use super::voters::{booted_at, while_fixed};
 use super::{Anomalies, time, without_settings};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 use crate::raft::conditions::SECOND;
-use crate::raft::steps::{NodeSteps, Tenure};
+use crate::raft::events::{NodeEvents, Tenure};
 
 /// The number of rounds for a passed term that is reported. The first may find a broken connection, the second opens a new one,
 /// and the refusal of the third must arrive before the fourth.
@@ -48,38 +48,38 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         anomalies: Anomalies::new(evidence),
         has_all_answers: evidence.is_traced() && !run.settings.approximate,
         unrequested: Campaigns::of(run),
-        seeking: Repeated { is_proven: !run.is_in_real_time(), ..Repeated::default() },
-        former: Repeated::default(),
+        seeking: RepeatedViolations { is_proven: !run.is_in_real_time(), ..RepeatedViolations::default() },
+        former: RepeatedViolations::default(),
     };
     // The clauses about answers are those of libraries that log their grants, and whose followers log their terms.
     let shows_answers = evidence.expectations.shows(Observable::PreVoteGranted);
     let mut campaigns = 0;
     let mut others = 0;
     let mut occasions = BTreeMap::new();
-    for node in &run.steps().nodes {
-        for (index, step) in node.steps.iter().enumerate() {
-            let earlier = &node.steps[..index];
-            for (name, _) in judge.occasions(step, earlier).into_iter().filter(|(_, is_one)| *is_one) {
+    for node in &run.events().nodes {
+        for (index, event) in node.events.iter().enumerate() {
+            let earlier = &node.events[..index];
+            for (name, _) in judge.occasions(event, earlier).into_iter().filter(|(_, is_one)| *is_one) {
                 *occasions.entry(name).or_default() += 1;
             }
-            match step.kind {
-                StepKind::Term { previous, reason: Reason::Campaign } => {
-                    campaigns += usize::from(judge.campaign(node, step, previous, earlier));
+            match event.kind {
+                ElectionEvent::Term { previous, reason: Reason::Campaign } => {
+                    campaigns += usize::from(judge.campaign(node, event, previous, earlier));
                 }
-                StepKind::Answer { candidate, answer, .. } if shows_answers => {
+                ElectionEvent::Answer { candidate, answer, .. } if shows_answers => {
                     others += usize::from(judge.has_all_answers);
-                    judge.former_leader(step, candidate, answer);
+                    judge.former_leader(event, candidate, answer);
                     if answer == PreVoteAnswer::Granted {
-                        judge.grant(step, candidate);
-                        judge.timer(step, earlier);
+                        judge.grant(event, candidate);
+                        judge.timer(event, earlier);
                     } else if answer == PreVoteAnswer::LeaderAlive {
-                        judge.refusal(step, candidate);
+                        judge.refusal(event, candidate);
                     }
                 }
-                StepKind::PreVote => {
-                    others += usize::from(step.at >= booted_at(evidence));
+                ElectionEvent::PreVote => {
+                    others += usize::from(event.at >= booted_at(evidence));
                     if shows_answers {
-                        judge.round(node, step, earlier);
+                        judge.round(node, event, earlier);
                     }
                 }
                 _ => {}
@@ -122,52 +122,58 @@ struct PreVoteRules<'r, 'a> {
     has_all_answers: bool,
     unrequested: Campaigns,
     /// Refusals by nodes that sought election themselves, and by followers of a leader that had given up.
-    seeking: Repeated<'a, (NodeId, u64)>,
-    former: Repeated<'a, (NodeId, u64)>,
+    seeking: RepeatedViolations<'a, (NodeId, u64)>,
+    former: RepeatedViolations<'a, (NodeId, u64)>,
 }
 
 impl<'a> PreVoteRules<'_, 'a> {
-    /// Says for which rules a step is an occasion: a situation in which a node with the bug would have acted differently.
+    /// Says for which rules an event is an occasion: a situation in which a node with the bug would have acted differently.
     /// Without one, the absence of a violation says nothing about that rule.
-    fn occasions(&self, step: &NodeStep<'_>, earlier: &[NodeStep<'_>]) -> Vec<(&'static str, bool)> {
-        let steps = self.run.steps();
-        let node = step.place.node();
-        let leader = || steps.tenures.iter().find(|led| led.elected.term == step.term).map(Tenure::leader);
-        let recent = Window::ending(step.at, self.run.election / 2);
-        match step.kind {
-            _ if step.at < booted_at(self.run.evidence) => Vec::new(),
-            StepKind::Answer { term, candidate, answer: PreVoteAnswer::Granted } => {
-                let asker = steps.node(candidate).and_then(|asker| asker.before(step.at));
+    fn occasions(&self, event: &NodeEvent<'_>, earlier: &[NodeEvent<'_>]) -> Vec<(&'static str, bool)> {
+        let events = self.run.events();
+        let node = event.place.node();
+        let leader = || events.tenures.iter().find(|led| led.elected.term == event.term).map(Tenure::leader);
+        let recent = Window::ending(event.at, self.run.election / 2);
+        match event.kind {
+            _ if event.at < booted_at(self.run.evidence) => Vec::new(),
+            ElectionEvent::Answer { term, candidate, answer: PreVoteAnswer::Granted } => {
+                let asker = events.node(candidate).and_then(|asker| asker.before(event.at));
                 vec![
-                    ("grants by pre-candidates", step.role == Role::PreCandidate),
-                    ("grants to former leaders", step.role == Role::Follower && leader() == Some(candidate)),
+                    ("grants by pre-candidates", event.role == Role::PreCandidate),
+                    ("grants to former leaders", event.role == Role::Follower && leader() == Some(candidate)),
                     ("late grants", asker.is_some_and(|asker| asker.term >= term)),
                 ]
             }
-            StepKind::PreVote => {
+            ElectionEvent::PreVote => {
                 let mut last = earlier.iter().rev().take_while(|other| other.at >= recent.from);
                 let has_granted = last.any(|other| {
-                    matches!(other.kind, StepKind::Answer { answer: PreVoteAnswer::Granted, .. })
+                    matches!(other.kind, ElectionEvent::Answer { answer: PreVoteAnswer::Granted, .. })
                 });
-                let grant =
-                    StepKind::Answer { term: step.term + 1, candidate: node, answer: PreVoteAnswer::Granted };
-                let began = earlier.iter().rfind(|other| matches!(other.kind, StepKind::Term { .. }));
+                let grant = ElectionEvent::Answer {
+                    term: event.term + 1,
+                    candidate: node,
+                    answer: PreVoteAnswer::Granted,
+                };
+                let began = earlier.iter().rfind(|other| matches!(other.kind, ElectionEvent::Term { .. }));
                 let has_campaigned = began.is_some_and(|began| {
-                    matches!(began.kind, StepKind::Term { reason: Reason::Campaign, .. })
+                    matches!(began.kind, ElectionEvent::Term { reason: Reason::Campaign, .. })
                 });
                 vec![
                     ("timeouts just after a grant", has_granted),
                     (
                         "rounds after a majority of old grants",
-                        step.has_majority(|voter| {
-                            voter == node || steps.latest(voter, grant, step.at).is_some()
+                        event.has_majority(|voter| {
+                            voter == node || events.latest(voter, grant, event.at).is_some()
                         }),
                     ),
                     ("rounds after a lost campaign", has_campaigned && leader().is_none()),
                 ]
             }
-            StepKind::Term { reason: Reason::Message, .. } if step.role == Role::PreCandidate => {
-                vec![("terms learned without a leader", self.is_leaderless(node, Window::ending(step.at, 0)))]
+            ElectionEvent::Term { reason: Reason::Message, .. } if event.role == Role::PreCandidate => {
+                vec![(
+                    "terms learned without a leader",
+                    self.is_leaderless(node, Window::ending(event.at, 0)),
+                )]
             }
             _ => Vec::new(),
         }
@@ -176,34 +182,34 @@ impl<'a> PreVoteRules<'_, 'a> {
     /// A campaign follows a transfer, or a round in which a majority has granted its PreVote. Returns whether it was judged.
     fn campaign(
         &mut self,
-        node: &NodeSteps<'_>,
-        step: &NodeStep<'_>,
+        node: &NodeEvents<'_>,
+        event: &NodeEvent<'_>,
         previous: Term,
-        earlier: &[NodeStep<'_>],
+        earlier: &[NodeEvent<'_>],
     ) -> bool {
         let run = self.run;
-        if run.steps().is_transferred(node.id, previous, step.at)
-            || !(self.has_all_answers || self.unrequested.contains(step))
+        if run.events().is_transferred(node.id, previous, event.at)
+            || !(self.has_all_answers || self.unrequested.contains(event))
         {
             return self.has_all_answers;
         }
         if !self.has_all_answers
-            && let Some(exception) = self.unrequested.exception(step)
+            && let Some(exception) = self.unrequested.exception(event)
         {
             self.anomalies.excuse(exception, 1);
             return false;
         }
-        let lead = Window::ending(step.at, HANDLED_WITHIN / run.speed.min(2));
-        let round = earlier.iter().rfind(|round| round.kind == StepKind::PreVote);
-        match (step.role, round) {
+        let lead = Window::ending(event.at, HANDLED_WITHIN / run.speed.min(2));
+        let round = earlier.iter().rfind(|round| round.kind == ElectionEvent::PreVote);
+        match (event.role, round) {
             (Role::PreCandidate, Some(round)) if self.has_all_answers => {
-                self.sent_grants(step, previous, round);
+                self.sent_grants(event, previous, round);
             }
-            (Role::PreCandidate, _) if !self.has_all_answers => self.received_grants(node, step, lead),
-            _ if step.voters.len() == 1 => {}
+            (Role::PreCandidate, _) if !self.has_all_answers => self.received_grants(node, event, lead),
+            _ if event.voters.len() == 1 => {}
             _ => {
                 // No leader can have handed over to a node that was cut off from all others.
-                let is_alone = step
+                let is_alone = event
                     .voters
                     .iter()
                     .all(|&voter| voter == node.id || run.is_silenced(voter, node.id, lead));
@@ -211,8 +217,8 @@ impl<'a> PreVoteRules<'_, 'a> {
                     || (is_alone && run.is_steady(node.id, lead))
                 {
                     let what =
-                        format!("campaigned in term {} without a PreVote round or a transfer", step.term);
-                    self.anomalies.add(AnomalyKind::CampaignWithoutPreVote, step.place, &what, &[]);
+                        format!("campaigned in term {} without a PreVote round or a transfer", event.term);
+                    self.anomalies.add(AnomalyKind::CampaignWithoutPreVote, event.place, &what, &[]);
                 } else {
                     self.anomalies.excuse(Exception::Quirk, 1);
                 }
@@ -222,18 +228,19 @@ impl<'a> PreVoteRules<'_, 'a> {
     }
 
     /// The grants that a candidate has logged are a majority, and a majority could reach it in the period `lead`.
-    fn received_grants(&mut self, node: &NodeSteps<'_>, step: &NodeStep<'_>, lead: Window) {
+    fn received_grants(&mut self, node: &NodeEvents<'_>, event: &NodeEvent<'_>, lead: Window) {
         let Self { run, anomalies, .. } = self;
-        let term = step.term;
-        let round = step.place.preceding().take_while(|event| !matches!(event, TraceEvent::PreVote { .. }));
-        let granted = BTreeSet::from_iter(round.filter_map(|event| match *event {
+        let term = event.term;
+        let round =
+            event.place.preceding().take_while(|traced| !matches!(traced, TraceEvent::PreVote { .. }));
+        let granted = BTreeSet::from_iter(round.filter_map(|traced| match *traced {
             TraceEvent::PreVoteReceived { from } if from != node.id => Some(from),
             _ => None,
         }));
-        if !granted.is_empty() && !step.has_majority(|voter| voter == node.id || granted.contains(&voter)) {
+        if !granted.is_empty() && !event.has_majority(|voter| voter == node.id || granted.contains(&voter)) {
             // Under a `hold`, many rounds fall into one second of the logger.
             if run.evidence.expectations.declares(Quirk::SampledLog)
-                && run.faults(Window::ending(step.at, run.election)).any(|fault| fault.fault == "hold")
+                && run.faults(Window::ending(event.at, run.election)).any(|fault| fault.fault == "hold")
             {
                 return anomalies.excuse(Exception::Quirk, 1);
             }
@@ -241,87 +248,89 @@ impl<'a> PreVoteRules<'_, 'a> {
             let what = format!(
                 "campaigned in term {term}, although only {granted} had granted a PreVote in its last round"
             );
-            anomalies.add(AnomalyKind::CampaignWithStalePreVotes, step.place, &what, &[]);
+            anomalies.add(AnomalyKind::CampaignWithStalePreVotes, event.place, &what, &[]);
         } else if let Some(silent) = lacking_voters(run, node, lead) {
             let silent = names(&silent);
             let since = seconds(lead.from);
             let what = format!(
                 "campaigned in term {term}, although it could not receive from {silent} since {since}"
             );
-            anomalies.add(AnomalyKind::CampaignWithoutAPreVoteMajority, step.place, &what, &[]);
+            anomalies.add(AnomalyKind::CampaignWithoutAPreVoteMajority, event.place, &what, &[]);
         }
     }
 
     /// A majority has sent grants that can have arrived in the last round.
-    fn sent_grants(&mut self, step: &NodeStep<'_>, previous: Term, round: &NodeStep<'_>) {
+    fn sent_grants(&mut self, event: &NodeEvent<'_>, previous: Term, round: &NodeEvent<'_>) {
         let run = self.run;
-        let candidate = step.place.node();
-        let term = step.term;
-        let granted = StepKind::Answer { term: previous + 1, candidate, answer: PreVoteAnswer::Granted };
-        let latest = |voter| run.steps().latest(voter, granted, step.at);
-        let is_recent = |grant: &NodeStep<'_>| grant.at + run.slack >= round.at;
-        let may_be_delayed = |grant: &NodeStep<'_>| {
+        let candidate = event.place.node();
+        let term = event.term;
+        let granted = ElectionEvent::Answer { term: previous + 1, candidate, answer: PreVoteAnswer::Granted };
+        let latest = |voter| run.events().latest(voter, granted, event.at);
+        let is_recent = |grant: &NodeEvent<'_>| grant.at + run.slack >= round.at;
+        let may_be_delayed = |grant: &NodeEvent<'_>| {
             let flight = Window { from: grant.at, until: grant.at + run.slack };
             !run.health.is_link_healthy(grant.place.node(), candidate, flight)
         };
         let has_recent = |voter| voter == candidate || latest(voter).is_some_and(is_recent);
         let has_delayed = |voter| {
-            let steps = run.steps().node(voter).map_or(&[][..], |voter| voter.between(0, step.at));
-            steps.iter().any(|grant| grant.kind == granted && may_be_delayed(grant))
+            let events = run.events().node(voter).map_or(&[][..], |voter| voter.between(0, event.at));
+            events.iter().any(|grant| grant.kind == granted && may_be_delayed(grant))
         };
-        if step.voters.is_empty() || step.has_majority(has_recent) {
+        if event.voters.is_empty() || event.has_majority(has_recent) {
             return;
         }
-        if step.has_majority(|voter| has_recent(voter) || has_delayed(voter)) {
+        if event.has_majority(|voter| has_recent(voter) || has_delayed(voter)) {
             return self.anomalies.excuse(Exception::UnhealthyPeriod, 1);
         }
-        let (kind, flaw) = if step.has_majority(|voter| voter == candidate || latest(voter).is_some()) {
+        let (kind, flaw) = if event.has_majority(|voter| voter == candidate || latest(voter).is_some()) {
             (AnomalyKind::CampaignWithStalePreVotes, "with PreVotes of earlier rounds".to_owned())
         } else {
             (
                 AnomalyKind::CampaignWithoutAPreVoteMajority,
-                format!("without PreVotes from a majority of {}", names(step.voters)),
+                format!("without PreVotes from a majority of {}", names(event.voters)),
             )
         };
-        let grants = step.voters.iter().filter_map(|&voter| latest(voter));
+        let grants = event.voters.iter().filter_map(|&voter| latest(voter));
         let grants = grants.map(|grant| (grant.place, "granted its last PreVote".to_owned()));
         let proof = Vec::from_iter(grants.chain([(round.place, "began its last round".to_owned())]));
-        self.anomalies.add(kind, step.place, &format!("campaigned in term {term} {flaw}"), &proof);
+        self.anomalies.add(kind, event.place, &format!("campaigned in term {term} {flaw}"), &proof);
     }
 
     /// A node with a live leader grants nothing. Load makes timers late but never early, so no slack is needed.
-    fn grant(&mut self, step: &NodeStep<'_>, candidate: NodeId) {
+    fn grant(&mut self, event: &NodeEvent<'_>, candidate: NodeId) {
         const KIND: AnomalyKind = AnomalyKind::PreVoteGrantedDespiteALeader;
         let run = self.run;
-        if step.role == Role::Leader && (self.has_all_answers || run.settings.check_quorum) {
-            let what = format!("granted a PreVote to {candidate} while it led term {}", step.term);
-            self.anomalies.add(KIND, step.place, &what, &[]);
+        if event.role == Role::Leader && (self.has_all_answers || run.settings.check_quorum) {
+            let what = format!("granted a PreVote to {candidate} while it led term {}", event.term);
+            self.anomalies.add(KIND, event.place, &what, &[]);
         } else if self.has_all_answers
-            && let (Role::Follower, Some(contact)) = (step.role, step.progress)
-            && let age = step.place.at_ns().saturating_sub(contact.at_ns())
+            && let (Role::Follower, Some(contact)) = (event.role, event.progress)
+            && let age = event.place.at_ns().saturating_sub(contact.at_ns())
             && age < run.election / 2
-            && !run.health.is_skewed(contact.node(), Window::ending(step.at, age))
+            && !run.health.is_skewed(contact.node(), Window::ending(event.at, age))
         {
             let what = format!(
                 "granted a PreVote to {candidate} only {} ms after a message from its leader",
                 age / MILLISECOND
             );
-            let contact = (contact, format!("followed the leader of term {}", step.term));
-            self.anomalies.add(KIND, step.place, &what, &[contact]);
+            let contact = (contact, format!("followed the leader of term {}", event.term));
+            self.anomalies.add(KIND, event.place, &what, &[contact]);
         }
     }
 
     /// A node refuses because of a leader only if it can have one.
-    fn refusal(&mut self, step: &NodeStep<'a>, candidate: NodeId) {
+    fn refusal(&mut self, event: &NodeEvent<'a>, candidate: NodeId) {
         let run = self.run;
-        let node = step.place.node();
+        let node = event.place.node();
         let length = run.election + run.slack;
-        let period = Window::ending(step.at, length);
-        let flaw = match step.role {
+        let period = Window::ending(event.at, length);
+        let flaw = match event.role {
             Role::PreCandidate | Role::Candidate => "it was seeking election itself".to_owned(),
             Role::Follower
                 if run.is_punctual()
-                    && step.progress.is_none_or(|contact| contact.at_ns() + length < step.place.at_ns())
+                    && event
+                        .progress
+                        .is_none_or(|contact| contact.at_ns() + length < event.place.at_ns())
                     && self.is_leaderless(node, period)
                     && run.is_steady(node, period) =>
             {
@@ -330,31 +339,31 @@ impl<'a> PreVoteRules<'_, 'a> {
             Role::Follower | Role::Leader => return,
         };
         let what = format!("refused a PreVote to {candidate} because of a live leader, although {flaw}");
-        if self.has_all_answers || step.role == Role::Follower {
-            self.anomalies.add(AnomalyKind::PreVoteRefusedWithoutALeader, step.place, &what, &[]);
-        } else if step.role == Role::PreCandidate {
-            self.seeking.wrong.insert((node, step.at / run.election), (step.place, what));
+        if self.has_all_answers || event.role == Role::Follower {
+            self.anomalies.add(AnomalyKind::PreVoteRefusedWithoutALeader, event.place, &what, &[]);
+        } else if event.role == Role::PreCandidate {
+            self.seeking.wrong.insert((node, event.at / run.election), (event.place, what));
         }
     }
 
     /// A follower stops trusting its leader an election timeout after that node has given up. A timer may take two ticks of a tenth more.
-    fn former_leader(&mut self, step: &NodeStep<'a>, candidate: NodeId, answer: PreVoteAnswer) {
+    fn former_leader(&mut self, event: &NodeEvent<'a>, candidate: NodeId, answer: PreVoteAnswer) {
         let run = self.run;
         let led = run
-            .steps()
+            .events()
             .tenures
             .iter()
-            .find(|tenure| tenure.leader() == candidate && tenure.elected.term == step.term);
+            .find(|tenure| tenure.leader() == candidate && tenure.elected.term == event.term);
         let Some(since) = led.map(Tenure::until) else { return };
-        let node = step.place.node();
-        let period = Window { from: since, until: step.at };
+        let node = event.place.node();
+        let period = Window { from: since, until: event.at };
         // A leader that was killed sends nothing late. Any other fault between the two may have held back a heartbeat.
         let may_delay = |Episode { fault, impact, .. }: &Episode| {
             impact.affects_link(candidate, node)
                 && (impact.affects_node(node) || !fault.effect.down.contains(&candidate))
         };
-        if step.role != Role::Follower
-            || step.at.saturating_sub(since) < run.election * 12 / 10
+        if event.role != Role::Follower
+            || event.at.saturating_sub(since) < run.election * 12 / 10
             || run.health.acting(period).any(may_delay)
         {
             return;
@@ -366,7 +375,7 @@ impl<'a> PreVoteRules<'_, 'a> {
             );
             self.former.is_proven |=
                 !run.is_in_real_time() && !run.health.acting_on_connections(period).any(may_delay);
-            self.former.wrong.insert((node, step.term), (step.place, what));
+            self.former.wrong.insert((node, event.term), (event.place, what));
         } else {
             self.former.right += 1;
         }
@@ -375,7 +384,7 @@ impl<'a> PreVoteRules<'_, 'a> {
     /// Returns whether a steady node certainly neither led nor received a message from a leader of any term.
     fn is_leaderless(&self, node: NodeId, period: Window) -> bool {
         let run = self.run;
-        run.steps().tenures.iter().filter(|tenure| tenure.elected.at <= period.until).all(|tenure| {
+        run.events().tenures.iter().filter(|tenure| tenure.elected.at <= period.until).all(|tenure| {
             let leader = tenure.leader();
             let is_over = tenure.until() < period.from;
             if leader == node {
@@ -386,27 +395,29 @@ impl<'a> PreVoteRules<'_, 'a> {
     }
 
     /// A voter that does nothing but grant PreVotes begins its own round within the maximum election timeout.
-    fn timer(&mut self, step: &NodeStep<'_>, earlier: &[NodeStep<'_>]) {
+    fn timer(&mut self, event: &NodeEvent<'_>, earlier: &[NodeEvent<'_>]) {
         let run = self.run;
-        let node = step.place.node();
+        let node = event.place.node();
         // A node with an empty log may be waiting to join.
-        if step.role == Role::Leader
-            || !step.voters.contains(&node)
-            || (run.evidence.is_traced() && step.log.is_none_or(|end| end.index == 0))
+        if event.role == Role::Leader
+            || !event.voters.contains(&node)
+            || (run.evidence.is_traced() && event.log.is_none_or(|end| end.index == 0))
         {
             return;
         }
-        let answers = earlier.iter().rev().take_while(|step| matches!(step.kind, StepKind::Answer { .. }));
-        let mut grants = answers
-            .filter(|step| matches!(step.kind, StepKind::Answer { answer: PreVoteAnswer::Granted, .. }));
-        let mut next = step.at;
+        let answers =
+            earlier.iter().rev().take_while(|event| matches!(event.kind, ElectionEvent::Answer { .. }));
+        let mut grants = answers.filter(|event| {
+            matches!(event.kind, ElectionEvent::Answer { answer: PreVoteAnswer::Granted, .. })
+        });
+        let mut next = event.at;
         let mut gap_max = 0;
         let first = grants.find(|grant| {
             gap_max = gap_max.max(std::mem::replace(&mut next, grant.at).saturating_sub(grant.at));
-            grant.at + 2 * run.election + run.slack < step.at
+            grant.at + 2 * run.election + run.slack < event.at
         });
         let Some(first) = first else { return };
-        let period = Window { from: first.at, until: step.at };
+        let period = Window { from: first.at, until: event.at };
         // A heartbeat resets the timer, too, but then the node grants nothing for an election timeout.
         if (gap_max < run.election / 2 || self.is_leaderless(node, period)) && run.is_steady(node, period) {
             let what = format!(
@@ -414,39 +425,38 @@ impl<'a> PreVoteRules<'_, 'a> {
                 time(run.evidence, first.place)
             );
             let first = (first.place, "granted a PreVote, so it had no leader".to_owned());
-            self.anomalies.add(AnomalyKind::PreVoteResetsTheElectionTimer, step.place, &what, &[first]);
+            self.anomalies.add(AnomalyKind::PreVoteResetsTheElectionTimer, event.place, &what, &[first]);
         }
     }
 
     /// A pre-candidate adopts a newer term from the refusal of any voter that it reaches.
-    fn round(&mut self, node: &NodeSteps<'_>, step: &NodeStep<'_>, earlier: &[NodeStep<'_>]) {
+    fn round(&mut self, node: &NodeEvents<'_>, event: &NodeEvent<'_>, earlier: &[NodeEvent<'_>]) {
         let run = self.run;
         let same =
-            earlier.iter().rev().take_while(|other| other.role == step.role && other.term == step.term);
-        let rounds: Vec<_> = same.filter(|other| other.kind == StepKind::PreVote).collect();
+            earlier.iter().rev().take_while(|other| other.role == event.role && other.term == event.term);
+        let rounds: Vec<_> = same.filter(|other| other.kind == ElectionEvent::PreVote).collect();
         let Some(&[second, first]) = rounds.get(STALE_ROUNDS - 3..STALE_ROUNDS - 1) else { return };
-        let is_ahead = |voter: &&NodeStep<'_>| {
+        let is_ahead = |voter: &&NodeEvent<'_>| {
             let id = voter.place.node();
-            let period = Window { from: first.at, until: step.at };
+            let period = Window { from: first.at, until: event.at };
             // A request of the voter shows that it runs, and has a connection. Some libraries grant a PreVote if they are one term ahead.
-            let has_asked = node
-                .between(first.at, second.at)
-                .iter()
-                .any(|step| matches!(step.kind, StepKind::Answer { candidate, .. } if candidate == id));
+            let has_asked = node.between(first.at, second.at).iter().any(
+                |event| matches!(event.kind, ElectionEvent::Answer { candidate, .. } if candidate == id),
+            );
             if run.is_exact() {
-                voter.term > step.term && run.are_connected(node.id, id, period)
+                voter.term > event.term && run.are_connected(node.id, id, period)
             } else {
-                voter.term > step.term + u64::from(!self.has_all_answers)
+                voter.term > event.term + u64::from(!self.has_all_answers)
                     && has_asked
                     && run.seem_connected(node.id, id, period)
             }
         };
         if let Some(ahead) =
-            step.voters.iter().filter_map(|&voter| run.steps().node(voter)?.before(first.at)).find(is_ahead)
+            event.voters.iter().filter_map(|&voter| run.events().node(voter)?.before(first.at)).find(is_ahead)
         {
             let what = format!(
                 "still requested PreVotes for term {}, although it was connected to {}, which had reached term {}",
-                step.term + 1,
+                event.term + 1,
                 ahead.place.node(),
                 ahead.term
             );
@@ -454,36 +464,38 @@ impl<'a> PreVoteRules<'_, 'a> {
                 (ahead.place, format!("was in term {}", ahead.term)),
                 (first.place, "began an earlier round".to_owned()),
             ];
-            self.anomalies.add(AnomalyKind::PreCandidateMissesANewerTerm, step.place, &what, &proof);
+            self.anomalies.add(AnomalyKind::PreCandidateMissesANewerTerm, event.place, &what, &proof);
         }
     }
 }
 
 /// Only a campaign begins a term. A log may lack the line of a campaign.
 fn terms(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
-    let steps = run.steps();
-    let mut entered = Repeated::default();
+    let events = run.events();
+    let mut entered = RepeatedViolations::default();
     let mut begun: BTreeSet<_> =
-        steps.all().filter(|step| step.role == Role::Candidate).map(|step| step.term).collect();
+        events.all().filter(|event| event.role == Role::Candidate).map(|event| event.term).collect();
     if run.evidence.expectations.declares(Quirk::TermAfterResignation) {
         let next: BTreeSet<_> =
-            steps.tenures.iter().map(|led| (led.leader(), led.elected.term + 1)).collect();
-        for step in steps.all() {
-            let has_resigned = step.role == Role::Follower && next.contains(&(step.place.node(), step.term));
-            if has_resigned && matches!(step.kind, StepKind::Term { .. }) && begun.insert(step.term) {
+            events.tenures.iter().map(|led| (led.leader(), led.elected.term + 1)).collect();
+        for event in events.all() {
+            let has_resigned =
+                event.role == Role::Follower && next.contains(&(event.place.node(), event.term));
+            if has_resigned && matches!(event.kind, ElectionEvent::Term { .. }) && begun.insert(event.term) {
                 anomalies.excuse(Exception::Quirk, 1);
             }
         }
     }
-    for step in steps.all().filter(|step| step.term > 1 && !begun.contains(&step.term)) {
-        if matches!(step.kind, StepKind::Term { reason: Reason::Message, .. }) {
-            let what = format!("entered term {}, in which no node had campaigned", step.term);
-            entered.wrong.insert(step.term, (step.place, what));
+    for event in events.all().filter(|event| event.term > 1 && !begun.contains(&event.term)) {
+        if matches!(event.kind, ElectionEvent::Term { reason: Reason::Message, .. }) {
+            let what = format!("entered term {}, in which no node had campaigned", event.term);
+            entered.wrong.insert(event.term, (event.place, what));
         }
     }
-    entered.right = steps.tenures.iter().filter(|tenure| !begun.contains(&tenure.elected.term)).count();
+    entered.right = events.tenures.iter().filter(|tenure| !begun.contains(&tenure.elected.term)).count();
     // A node can end after it has stored its term, and before it has logged its campaign.
-    let first_exit = steps.all().filter(|step| step.kind == StepKind::Exit).map(|step| step.at).min();
+    let first_exit =
+        events.all().filter(|event| event.kind == ElectionEvent::Exit).map(|event| event.at).min();
     entered.is_proven = !run.is_in_real_time()
         && entered.right == 0
         && entered.wrong.values().any(|(place, _)| {

@@ -10,7 +10,7 @@ use evidence::{Evidence, TraceCoverage};
 
 use super::check_quorum::lacking_voters;
 use super::conditions::Conditions;
-use super::steps::{NodeSteps, StepKind};
+use super::events::{ElectionEvent, NodeEvents};
 use super::{Anomalies, without_settings};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 
@@ -27,7 +27,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut anomalies = Anomalies::new(evidence);
     let mut reads = 0;
     let mut has_leases = false;
-    for node in &run.steps().nodes {
+    for node in &run.events().nodes {
         // A commit shows that the leader has a majority, so most reads need no closer look.
         let mut committed_at = 0;
         for ((place, event), line) in node.trace.events().zip(node.trace.lines()) {
@@ -56,7 +56,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     if has_leases {
-        for node in &run.steps().nodes {
+        for node in &run.events().nodes {
             restarts(run, node, &mut anomalies);
         }
     }
@@ -71,13 +71,15 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 }
 
 /// A node may have extended a lease just before it restarted, so it supports no other node for an election timeout.
-fn restarts(run: &Conditions<'_>, node: &NodeSteps<'_>, anomalies: &mut Anomalies<'_>) {
-    for boot in node.steps.iter().filter(|step| matches!(step.kind, StepKind::Boot { .. }) && step.term > 0) {
+fn restarts(run: &Conditions<'_>, node: &NodeEvents<'_>, anomalies: &mut Anomalies<'_>) {
+    for boot in
+        node.events.iter().filter(|event| matches!(event.kind, ElectionEvent::Boot { .. }) && event.term > 0)
+    {
         let period = Window { from: boot.at, until: boot.at + run.election / 2 };
-        let mut steps =
-            node.between(period.from, period.until).iter().filter(|step| step.role == Role::Follower);
-        if let Some(grant) =
-            steps.find(|step| matches!(step.kind, StepKind::Answer { answer: PreVoteAnswer::Granted, .. }))
+        let mut events =
+            node.between(period.from, period.until).iter().filter(|event| event.role == Role::Follower);
+        if let Some(grant) = events
+            .find(|event| matches!(event.kind, ElectionEvent::Answer { answer: PreVoteAnswer::Granted, .. }))
             && !run.health.is_skewed(node.id, period)
         {
             let what = "granted a PreVote, although a lease that it had extended before its restart could still be valid";

@@ -13,21 +13,21 @@ use std::collections::BTreeMap;
 const REPETITIONS: usize = 3;
 
 /// The violations of a rule, one per occasion, and the number of events that speak for the system or for a busy machine.
-pub(super) struct Repeated<'a, K> {
+pub(super) struct RepeatedViolations<'a, K> {
     pub(super) wrong: BTreeMap<K, (Place<'a>, String)>,
     pub(super) right: usize,
     /// Whether one of the violations has no other explanation.
     pub(super) is_proven: bool,
 }
 
-impl<K> Default for Repeated<'_, K> {
+impl<K> Default for RepeatedViolations<'_, K> {
     fn default() -> Self {
         Self { wrong: BTreeMap::new(), right: 0, is_proven: false }
     }
 }
 
-impl<K> Repeated<'_, K> {
-    /// The number of violations from which they are reported. Load hits correct steps too, so they must be two thirds of all events.
+impl<K> RepeatedViolations<'_, K> {
+    /// The number of violations from which they are reported. Load delays correct events too, so they must be two thirds of all events.
     pub(super) fn threshold(&self) -> usize {
         if self.is_proven { 1 } else { REPETITIONS.max(2 * self.right + 1) }
     }

@@ -14,7 +14,7 @@ use evidence::{Evidence, Observable, receipts};
 use std::collections::BTreeMap;
 
 use super::conditions::Conditions;
-use super::steps::{NodeSteps, Tenure};
+use super::events::{NodeEvents, Tenure};
 use super::{Anomalies, catch_up, when};
 use crate::UnknownReason;
 use crate::finding::{Budget, Checker, Finding, Opportunities, Stall};
@@ -43,9 +43,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return anomalies
             .finding(Opportunities::new(periods, &missing), format!("no member stalled for {limit}"));
     };
-    let steps = run.steps();
-    for tenure in &steps.tenures {
-        for follower in steps.nodes.iter().filter(|node| node.id != tenure.leader()) {
+    let events = run.events();
+    for tenure in &events.tenures {
+        for follower in events.nodes.iter().filter(|node| node.id != tenure.leader()) {
             let Some((period, index)) = stall(run, tenure, follower) else { continue };
             let from = seconds(period.from);
             let until = seconds(period.until);
@@ -64,19 +64,19 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             );
         }
     }
-    let valid = format!("{}, no follower stalled", count(steps.tenures.len(), "leader"));
+    let valid = format!("{}, no follower stalled", count(events.tenures.len(), "leader"));
     anomalies
-        .finding(Opportunities::new(steps.tenures.len(), "no node became leader"), valid)
-        .with_checked("leaders", steps.tenures.len())
+        .finding(Opportunities::new(events.tenures.len(), "no node became leader"), valid)
+        .with_checked("leaders", events.tenures.len())
 }
 
 /// Returns the first period in which the follower should have made progress, and the leader's commit index before it.
 fn stall<'a>(
     run: &Conditions<'a>,
     tenure: &Tenure<'_>,
-    follower: &NodeSteps<'a>,
+    follower: &NodeEvents<'a>,
 ) -> Option<(Window, LogIndex)> {
-    let leader = run.steps().node(tenure.leader())?;
+    let leader = run.events().node(tenure.leader())?;
     let mut from = tenure.elected.at;
     let until = tenure.until().min(run.evidence.history.last_time());
     let is_progress = |line: &&TraceLine| {
@@ -111,7 +111,7 @@ fn is_chunk(line: &TraceLine) -> bool {
     matches!(line.event, TraceEvent::SnapshotChunk { .. })
 }
 
-fn commit_index<'a>(run: &Conditions<'a>, node: &NodeSteps<'a>, until: Time) -> LogIndex {
+fn commit_index<'a>(run: &Conditions<'a>, node: &NodeEvents<'a>, until: Time) -> LogIndex {
     let index = |line: &TraceLine| match line.event {
         TraceEvent::Commit { index, .. } | TraceEvent::Boot { snapshot_index: index, .. } => Some(index),
         _ => None,

@@ -12,7 +12,7 @@ use evidence::history::trace::{Members, Place, ReportedSettings, TraceEvent};
 use evidence::text::{count, names};
 use evidence::{Evidence, receipts};
 
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Concern, Finding};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, ViolationForm};
 use crate::finding::{Opportunities, UnknownReason};
 
 type NodeReport<'a> = (Place<'a>, &'a ReportedSettings);
@@ -24,7 +24,7 @@ pub(crate) const CHECKER: Checker = Checker {
     applies: |evidence| {
         !evidence.expectations.trace_coverage.is_everything() || reports(evidence).next().is_some()
     },
-    concern: Concern::DifferenceAtTheEnd,
+    violation_form: ViolationForm::DifferenceAtTheEnd,
     observables: &[Observable::Members],
     ..Checker::new(check)
 };

@@ -11,7 +11,7 @@ use evidence::history::NodeId;
 use evidence::history::trace::{Digest, LogIndex, Place, TraceEvent};
 use evidence::text::{count, joined, names};
 
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Concern, Finding};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, ViolationForm};
 use crate::finding::{Opportunities, UnknownReason};
 
 pub(crate) const CHECKER: Checker = Checker {
@@ -22,7 +22,7 @@ pub(crate) const CHECKER: Checker = Checker {
     applies: |evidence| {
         !evidence.expectations.trace_coverage.is_everything() || reported_states(evidence).next().is_some()
     },
-    concern: Concern::DifferenceAtTheEnd,
+    violation_form: ViolationForm::DifferenceAtTheEnd,
     observables: &[Observable::Digest],
     ..Checker::new(check)
 };

@@ -8,7 +8,7 @@
 
 use std::cell::OnceCell;
 
-use super::lineage::{KnownMembers, Lineage};
+use super::leader_logs::{KnownMembers, LeaderLogs};
 use super::{Anomalies, entry_map};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 use evidence::history::trace::{Digest, LogIndex, Members, Place, SnapshotOrigin, Term, TraceEvent};
@@ -30,7 +30,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         applied: applied(evidence),
         anomalies: Anomalies::new(evidence),
         encodings: entry_map(),
-        lineage: OnceCell::new(),
+        leader_logs: OnceCell::new(),
         reached: None,
         snapshots: 0,
         restores: 0,
@@ -87,7 +87,7 @@ struct SnapshotRules<'a> {
     encodings: FxHashMap<LogIndex, (Digest, Place<'a>)>,
     /// The last index that the node whose trace is being checked has applied since its last boot.
     reached: Option<LogIndex>,
-    lineage: OnceCell<Lineage<'a>>,
+    leader_logs: OnceCell<LeaderLogs<'a>>,
     snapshots: usize,
     restores: usize,
 }
@@ -137,8 +137,8 @@ impl<'a> SnapshotRules<'a> {
 
     fn members(&mut self, place: Place<'a>, index: LogIndex, term: Term, members: &Members) {
         let found = KnownMembers { index, voters: &members.voters, learners: &members.learners, place };
-        let lineage = self.lineage.get_or_init(|| Lineage::of(self.evidence));
-        let Some(latest) = lineage.contradiction((index, term), &found) else { return };
+        let leader_logs = self.leader_logs.get_or_init(|| LeaderLogs::of(self.evidence));
+        let Some(latest) = leader_logs.contradiction((index, term), &found) else { return };
         let what = format!("stored a snapshot up to index {index} with {found} instead of {latest}");
         let proof = [(latest.place, format!("used {}, which applies at index {index}", latest.source()))];
         self.anomalies.add(AnomalyKind::SnapshotWithAWrongMembership, place, &what, &proof);

@@ -11,20 +11,20 @@ use evidence::{Evidence, Exception, Observable, TraceCoverage};
 
 use super::campaigns::Campaigns;
 use super::conditions::Conditions;
-use super::repeated::Repeated;
-use super::steps::{NodeStep, Reason, StepKind, Tenure};
+use super::events::{ElectionEvent, NodeEvent, Reason, Tenure};
+use super::repeated::RepeatedViolations;
 use super::{Anomalies, NO_EXACT_TIMES, without_settings};
 use crate::Verdict;
-use crate::finding::{AnomalyKind, Budget, Checker, Concern, Finding, Opportunities};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, ViolationForm};
 
 /// A fault explains an event for this number of election timeouts.
 const EXPLAINED_TIMEOUTS: u64 = 2;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "stable-leader",
-    about: "a working leader is not deposed; unless time is real, each election has a fault, a transfer or a removal as its cause",
+    about: "a working leader is not deposed; in a stepped or simulated run, each election has a fault, a transfer or a removal as its cause",
     promise: Some("no needless elections"),
-    concern: Concern::NeedlessElection,
+    violation_form: ViolationForm::NeedlessElection,
     needs: TraceCoverage::Leadership,
     observables: &[Observable::Candidate],
     needs_times: true,
@@ -51,92 +51,92 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return Finding::skipped("with so few heartbeats, normal latency can cause an election");
     }
     let mut anomalies = Anomalies::new(evidence);
-    for tenure in &run.steps().tenures {
+    for tenure in &run.events().tenures {
         step_down(run, tenure, &mut anomalies);
     }
     let mut campaigns = 0;
     let unrequested = Campaigns::of(run);
-    for step in run.steps().all() {
-        if let StepKind::Term { previous, reason: Reason::Campaign } = step.kind {
-            if !run.is_exact() && (!unrequested.contains(step) || unrequested.exception(step).is_some()) {
+    for event in run.events().all() {
+        if let ElectionEvent::Term { previous, reason: Reason::Campaign } = event.kind {
+            if !run.is_exact() && (!unrequested.contains(event) || unrequested.exception(event).is_some()) {
                 continue;
             }
             campaigns += 1;
             // A log may lack a term.
-            if step.term != previous + 1 && run.is_exact() {
-                let what = format!("raised its term from {previous} to {} for one campaign", step.term);
-                anomalies.add(AnomalyKind::TermJump, step.place, &what, &[]);
+            if event.term != previous + 1 && run.is_exact() {
+                let what = format!("raised its term from {previous} to {} for one campaign", event.term);
+                anomalies.add(AnomalyKind::TermJump, event.place, &what, &[]);
             }
-            challenge(run, step, previous, &mut anomalies);
-        } else if step.kind == StepKind::PreVote {
-            challenge(run, step, step.term, &mut anomalies);
+            challenge(run, event, previous, &mut anomalies);
+        } else if event.kind == ElectionEvent::PreVote {
+            challenge(run, event, event.term, &mut anomalies);
         }
     }
     let valid = format!("{}, no leader disturbed without a cause", count(campaigns, "campaign"));
     anomalies
-        .finding(Opportunities::new(campaigns + run.steps().tenures.len(), "no node sought election"), valid)
+        .finding(Opportunities::new(campaigns + run.events().tenures.len(), "no node sought election"), valid)
         .with_checked("campaigns", campaigns)
 }
 
-/// The period in which a fault can have caused a step.
-fn explaining(run: &Conditions<'_>, step: &NodeStep<'_>) -> Window {
-    Window::ending(step.at, EXPLAINED_TIMEOUTS * run.election + if run.is_exact() { 0 } else { run.slack })
+/// The period in which a fault can have caused an event.
+fn explaining(run: &Conditions<'_>, event: &NodeEvent<'_>) -> Window {
+    Window::ending(event.at, EXPLAINED_TIMEOUTS * run.election + if run.is_exact() { 0 } else { run.slack })
 }
 
 /// Judges a leader that gives up its role within its term.
 fn step_down(run: &Conditions<'_>, tenure: &Tenure<'_>, anomalies: &mut Anomalies<'_>) {
-    let Some(step) =
-        tenure.ended.filter(|step| step.kind == StepKind::Role && step.term == tenure.elected.term)
+    let Some(event) =
+        tenure.ended.filter(|event| event.kind == ElectionEvent::Role && event.term == tenure.elected.term)
     else {
         return;
     };
     let leader = tenure.leader();
-    let period = explaining(run, &step);
+    let period = explaining(run, &event);
     // A log may not show that a leader has met a newer term.
     let may_know_more = !run.evidence.is_traced()
-        && run.steps().all().any(|other| other.term > step.term && other.at <= step.at);
+        && run.events().all().any(|other| other.term > event.term && other.at <= event.at);
     if !may_know_more
-        && step.voters.contains(&leader)
-        && step.has_majority(|voter| run.are_connected(leader, voter, period))
+        && event.voters.contains(&leader)
+        && event.has_majority(|voter| run.are_connected(leader, voter, period))
     {
         let what =
-            format!("stepped down in term {}, although no fault separated it from a majority", step.term);
-        anomalies.add(AnomalyKind::StepDownWithoutACause, step.place, &what, &[election(tenure)]);
+            format!("stepped down in term {}, although no fault separated it from a majority", event.term);
+        anomalies.add(AnomalyKind::StepDownWithoutACause, event.place, &what, &[election(tenure)]);
     }
 }
 
 /// Judges a campaign or a PreVote round of a node that was in `term`.
-fn challenge(run: &Conditions<'_>, step: &NodeStep<'_>, term: Term, anomalies: &mut Anomalies<'_>) {
-    let steps = run.steps();
-    let Some(tenure) = steps.tenures.iter().find(|tenure| tenure.elected.term == term) else { return };
+fn challenge(run: &Conditions<'_>, event: &NodeEvent<'_>, term: Term, anomalies: &mut Anomalies<'_>) {
+    let events = run.events();
+    let Some(tenure) = events.tenures.iter().find(|tenure| tenure.elected.term == term) else { return };
     let leader = tenure.leader();
-    let candidate = step.place.node();
-    let period = explaining(run, step);
+    let candidate = event.place.node();
+    let period = explaining(run, event);
     // From this time on, every node that is connected to the leader follows it.
     let established = tenure.elected.at.max(period.from) + run.heartbeat + run.slack;
-    if candidate == leader || !(established..=tenure.until()).contains(&step.at) {
+    if candidate == leader || !(established..=tenure.until()).contains(&event.at) {
         return;
     }
     // A PreVote that was granted before the leader was established may arrive at any later time.
-    let granted = StepKind::Answer { term: term + 1, candidate, answer: PreVoteAnswer::Granted };
+    let granted = ElectionEvent::Answer { term: term + 1, candidate, answer: PreVoteAnswer::Granted };
     let refuses = |voter| {
-        run.are_connected(leader, voter, period) && steps.latest(voter, granted, established).is_none()
+        run.are_connected(leader, voter, period) && events.latest(voter, granted, established).is_none()
     };
-    let is_campaign = step.kind != StepKind::PreVote;
+    let is_campaign = event.kind != ElectionEvent::PreVote;
     let (kind, connected) = if run.are_connected(leader, candidate, period) {
         (AnomalyKind::ElectionTimeoutWithoutACause, "it")
-    } else if is_campaign && run.settings.pre_vote && run.settings.check_quorum && step.has_majority(refuses)
+    } else if is_campaign && run.settings.pre_vote && run.settings.check_quorum && event.has_majority(refuses)
     {
         (AnomalyKind::CampaignAgainstAWorkingLeader, "a majority")
     } else {
         return;
     };
-    if !steps.is_transferred(candidate, term, step.at) {
+    if !events.is_transferred(candidate, term, event.at) {
         let action = if is_campaign { "campaigned" } else { "requested PreVotes" };
         let what = format!(
             "{action}, although no fault separated {connected} from {leader}, the leader of term {term}"
         );
-        anomalies.add(kind, step.place, &what, &[election(tenure)]);
+        anomalies.add(kind, event.place, &what, &[election(tenure)]);
     }
 }
 
@@ -153,14 +153,16 @@ fn repeated_challenges(run: &Conditions<'_>) -> Finding {
             "it needs `settings.pre_vote = true` or `leader.pre_vote_refused` in a description",
         );
     }
-    let steps = run.steps();
+    let events = run.events();
     let campaigns = Campaigns::of(run);
     let mut anomalies = Anomalies::new(evidence);
-    let mut deposed = Repeated::default();
+    let mut deposed = RepeatedViolations::default();
     let mut challenges = 0;
-    for step in steps.all().filter(|step| step.kind == StepKind::PreVote || campaigns.contains(step)) {
-        if step.kind != StepKind::PreVote
-            && let Some(exception) = campaigns.exception(step)
+    for event in
+        events.all().filter(|event| event.kind == ElectionEvent::PreVote || campaigns.contains(event))
+    {
+        if event.kind != ElectionEvent::PreVote
+            && let Some(exception) = campaigns.exception(event)
         {
             // With PreVote, the checker `pre-vote` counts this campaign.
             if !run.settings.pre_vote {
@@ -168,27 +170,27 @@ fn repeated_challenges(run: &Conditions<'_>) -> Finding {
             }
             continue;
         }
-        let node = step.place.node();
-        let before = Window::ending(step.at, run.election);
+        let node = event.place.node();
+        let before = Window::ending(event.at, run.election);
         let is_working = |tenure: &&Tenure<'_>| {
             let follows = |voter| voter != node && run.seem_connected(tenure.leader(), voter, before);
             // The end of a leader can be read before the campaign that has caused it.
             let period = tenure.elected.at + run.election..tenure.until().saturating_add(run.election / 10);
-            tenure.leader() != node && period.contains(&step.at) && step.has_majority(follows)
+            tenure.leader() != node && period.contains(&event.at) && event.has_majority(follows)
         };
-        let Some(tenure) = steps.tenures.iter().rfind(is_working) else { continue };
+        let Some(tenure) = events.tenures.iter().rfind(is_working) else { continue };
         let leader = tenure.leader();
-        if run.seem_connected(leader, node, Window::ending(step.at, 2 * run.election)) {
+        if run.seem_connected(leader, node, Window::ending(event.at, 2 * run.election)) {
             deposed.right += 1;
             continue;
         }
         challenges += 1;
         let mut won =
-            steps.tenures.iter().filter(|won| (won.leader(), won.elected.term) == (node, step.term));
+            events.tenures.iter().filter(|won| (won.leader(), won.elected.term) == (node, event.term));
         let is_supported = run.settings.pre_vote
             || won.any(|won| run.is_silenced(node, leader, Window { until: won.elected.at, ..before }));
-        if step.kind != StepKind::PreVote && is_supported {
-            let term = step.term;
+        if event.kind != ElectionEvent::PreVote && is_supported {
+            let term = event.term;
             let led = tenure.elected.term;
             let what = format!(
                 "found support for term {term}, although {leader} led term {led} and reached a majority"
@@ -196,8 +198,8 @@ fn repeated_challenges(run: &Conditions<'_>) -> Finding {
             // With PreVote, the support may be an old grant. `challenge` rules that out, and reports a single such campaign.
             deposed.is_proven |= run.is_punctual()
                 && !run.settings.pre_vote
-                && step.has_majority(|voter| run.are_connected(leader, voter, explaining(run, step)));
-            deposed.wrong.insert(led, (step.place, what));
+                && event.has_majority(|voter| run.are_connected(leader, voter, explaining(run, event)));
+            deposed.wrong.insert(led, (event.place, what));
         }
     }
     let can_fail = challenges >= deposed.threshold();

@@ -12,7 +12,7 @@ use history_checker::{
     Verdict,
 };
 
-use crate::histories::dice::Dice;
+use crate::histories::rng::SeededRng;
 use crate::random::cases;
 
 fn history(events: Vec<Event>) -> History {
@@ -36,11 +36,11 @@ fn judge(checker: &Checker, history: &History, consistency: Consistency) -> Find
 /// Generates the events of concurrent clients. The clients take turns in random order. Each client invokes an
 /// operation, applies it with `apply`, and completes it.
 fn drive(
-    dice: &mut Dice,
+    rng: &mut SeededRng,
     clients: usize,
     operations: usize,
-    mut draw: impl FnMut(&mut Dice) -> Op,
-    mut apply: impl FnMut(&mut Dice, &Op, u64) -> Reply,
+    mut draw: impl FnMut(&mut SeededRng) -> Op,
+    mut apply: impl FnMut(&mut SeededRng, &Op, u64) -> Reply,
 ) -> Vec<Event> {
     struct Client {
         process: ProcessId,
@@ -51,19 +51,19 @@ fn drive(
     let mut all: Vec<Client> = (0..clients).map(|_| client()).collect();
     let (mut events, mut time, mut invoked) = (Vec::new(), 0, 0);
     while invoked < operations || all.iter().any(|client| client.open.is_some()) {
-        time += u64::from(!dice.one_in(4));
-        let chosen = dice.index(clients);
+        time += u64::from(!rng.one_in(4));
+        let chosen = rng.index(clients);
         let process = all[chosen].process;
         match all[chosen].open.take() {
             None if invoked < operations => {
                 invoked += 1;
-                let op = draw(dice);
+                let op = draw(rng);
                 events.push(Event::Invoke { time, process, node: None, op: op.clone() });
                 all[chosen].open = Some((op, None));
             }
             None => {}
-            Some((op, None)) if dice.one_in(12) => {
-                let completion = if dice.one_in(2) {
+            Some((op, None)) if rng.one_in(12) => {
+                let completion = if rng.one_in(2) {
                     Completion::Fail { reason: "no leader".into() }
                 } else {
                     all[chosen] = client();
@@ -73,10 +73,10 @@ fn drive(
                 events.push(Event::Complete { time, process, completion });
             }
             Some((op, None)) => {
-                let reply = apply(dice, &op, time);
+                let reply = apply(rng, &op, time);
                 all[chosen].open = Some((op, Some(reply)));
             }
-            Some((_, Some(_))) if dice.one_in(12) => {
+            Some((_, Some(_))) if rng.one_in(12) => {
                 all[chosen] = client();
                 let completion = Completion::Info { reason: "timeout".into() };
                 events.push(Event::Complete { time, process, completion });
@@ -143,26 +143,26 @@ fn run_transaction(lists: &mut Lists, operation: &Operation) -> bool {
 /// Generates a few transactions over two lists. Some reads are stale or wrong. With `final_read`, the last transaction
 /// reads the final state of both lists.
 fn transactions(seed: u64, final_read: bool) -> History {
-    let mut dice = Dice::new(seed);
+    let mut rng = SeededRng::new(seed);
     let mut values = 1..;
     let mut lists = Lists::new();
     let mut versions: Vec<Lists> = vec![Lists::new()];
-    let draw = |dice: &mut Dice| {
-        let micro_op = |dice: &mut Dice| {
-            let key = ["x", "y"][dice.index(2)].to_owned();
-            if dice.one_in(2) {
+    let draw = |rng: &mut SeededRng| {
+        let micro_op = |rng: &mut SeededRng| {
+            let key = ["x", "y"][rng.index(2)].to_owned();
+            if rng.one_in(2) {
                 MicroOp::Append { key, value: values.next().expect("endless") }
             } else {
                 MicroOp::Read { key, values: None }
             }
         };
         let mut micro_op = micro_op;
-        Op::Txn { ops: (0..=dice.index(3)).map(|_| micro_op(dice)).collect() }
+        Op::Txn { ops: (0..=rng.index(3)).map(|_| micro_op(rng)).collect() }
     };
-    let apply = |dice: &mut Dice, op: &Op, _| {
+    let apply = |rng: &mut SeededRng, op: &Op, _| {
         let Op::Txn { ops } = op else { unreachable!("there are only transactions") };
-        let is_stale = dice.one_in(4);
-        let stale = versions[dice.index(versions.len())].clone();
+        let is_stale = rng.one_in(4);
+        let stale = versions[rng.index(versions.len())].clone();
         let mut ops = ops.clone();
         let own = ops.clone();
         for op in &mut ops {
@@ -171,14 +171,14 @@ fn transactions(seed: u64, final_read: bool) -> History {
                 MicroOp::Read { key, values } => {
                     let source = if is_stale { &stale } else { &lists };
                     let mut seen = source.get(key).cloned().unwrap_or_default();
-                    if dice.one_in(25) && seen.len() > 1 {
+                    if rng.one_in(25) && seen.len() > 1 {
                         seen.swap(0, 1);
                     }
                     // Add to the result of the read an element that the same transaction appends. The result is wrong
                     // if the append comes after the read.
-                    if let MicroOp::Append { key: appended_to, value } = &own[dice.index(own.len())]
+                    if let MicroOp::Append { key: appended_to, value } = &own[rng.index(own.len())]
                         && appended_to == key
-                        && dice.one_in(10)
+                        && rng.one_in(10)
                     {
                         seen.push(*value);
                     }
@@ -189,7 +189,7 @@ fn transactions(seed: u64, final_read: bool) -> History {
         versions.push(lists.clone());
         Reply::Txn { ops }
     };
-    let mut events = drive(&mut dice, 3, 5, draw, apply);
+    let mut events = drive(&mut rng, 3, 5, draw, apply);
     if final_read {
         let time = events.last().map_or(0, Event::time) + 1;
         let process = ProcessId(1_000);
@@ -250,32 +250,32 @@ fn transactions_agree_with_brute_force_if_some_appends_were_never_read() {
 
 /// Generates a few operations on registers. Some reads are stale.
 fn registers(seed: u64, keys: usize, unique: bool) -> History {
-    let mut dice = Dice::new(seed);
+    let mut rng = SeededRng::new(seed);
     let mut fresh = 1..;
     let mut versions: BTreeMap<String, Vec<Register>> = BTreeMap::new();
-    let draw = |dice: &mut Dice| {
-        let key = ["x", "y"][dice.index(keys)].to_owned();
-        let mut value = |dice: &mut Dice| {
-            if unique { fresh.next().expect("endless") } else { dice.below(3) }
+    let draw = |rng: &mut SeededRng| {
+        let key = ["x", "y"][rng.index(keys)].to_owned();
+        let mut value = |rng: &mut SeededRng| {
+            if unique { fresh.next().expect("endless") } else { rng.below(3) }
         };
-        match dice.index(6) {
+        match rng.index(6) {
             0..3 => Op::Read { key },
-            3 => Op::Cas { key, from: dice.below(4), to: value(dice) },
-            _ => Op::Write { key, value: value(dice) },
+            3 => Op::Cas { key, from: rng.below(4), to: value(rng) },
+            _ => Op::Write { key, value: value(rng) },
         }
     };
-    let apply = |dice: &mut Dice, op: &Op, _| {
+    let apply = |rng: &mut SeededRng, op: &Op, _| {
         let key = op.key().expect("operations of registers have a key").to_owned();
         let versions = versions.entry(key).or_insert_with(|| vec![Register::default()]);
         let mut now = versions.last().expect("the initial one").clone();
-        if dice.one_in(3) && matches!(op, Op::Read { .. }) {
-            return versions[dice.index(versions.len())].clone().invoke(op);
+        if rng.one_in(3) && matches!(op, Op::Read { .. }) {
+            return versions[rng.index(versions.len())].clone().invoke(op);
         }
         let reply = now.invoke(op);
         versions.push(now);
         reply
     };
-    history(drive(&mut dice, 3, 8, draw, apply))
+    history(drive(&mut rng, 3, 8, draw, apply))
 }
 
 fn step_registers(state: &mut BTreeMap<String, Register>, operation: &Operation) -> bool {
@@ -320,22 +320,22 @@ fn two_registers_agree_with_brute_force() {
 /// The run has a typical size, with many operations and processes and several keys.
 #[test]
 fn a_run_of_typical_size_is_decided() {
-    let mut dice = Dice::new(1);
+    let mut rng = SeededRng::new(1);
     let mut fresh = 1..;
     let mut registers: BTreeMap<String, Register> = BTreeMap::new();
-    let draw = |dice: &mut Dice| {
-        let key = format!("r{}", dice.index(6));
-        match dice.index(4) {
+    let draw = |rng: &mut SeededRng| {
+        let key = format!("r{}", rng.index(6));
+        match rng.index(4) {
             0 | 1 => Op::Read { key },
-            2 => Op::Cas { key, from: dice.below(50), to: fresh.next().expect("endless") },
+            2 => Op::Cas { key, from: rng.below(50), to: fresh.next().expect("endless") },
             _ => Op::Write { key, value: fresh.next().expect("endless") },
         }
     };
-    let apply = |_: &mut Dice, op: &Op, _| {
+    let apply = |_: &mut SeededRng, op: &Op, _| {
         let key = op.key().expect("operations of registers have a key").to_owned();
         registers.entry(key).or_default().invoke(op)
     };
-    let mut history = history(drive(&mut dice, 10, 3_000, draw, apply));
+    let mut history = history(drive(&mut rng, 10, 3_000, draw, apply));
     let finding = judge(&SEQUENTIAL, &history, Consistency::Sequential);
     assert_eq!(finding.verdict(), Verdict::Valid, "{}", finding.summary);
 
@@ -362,22 +362,22 @@ fn a_run_of_typical_size_is_decided() {
 fn the_reported_age_of_a_read_never_exceeds_the_lag_of_the_store() {
     let mut stale = 0;
     for seed in 0..2_000 {
-        let mut dice = Dice::new(seed);
-        let lag = dice.below(30);
+        let mut rng = SeededRng::new(seed);
+        let lag = rng.below(30);
         let mut fresh = 1..;
         let mut versions: Vec<(u64, Register)> = vec![(0, Register::default())];
-        let draw = |dice: &mut Dice| {
+        let draw = |rng: &mut SeededRng| {
             let key = "x".to_owned();
-            if dice.one_in(2) {
+            if rng.one_in(2) {
                 Op::Read { key }
             } else {
                 Op::Write { key, value: fresh.next().expect("endless") }
             }
         };
-        let apply = |dice: &mut Dice, op: &Op, time: u64| {
+        let apply = |rng: &mut SeededRng, op: &Op, time: u64| {
             let (_, mut now) = versions.last().expect("the initial one").clone();
             if let Op::Read { .. } = op {
-                let at = time.saturating_sub(dice.below(lag + 1));
+                let at = time.saturating_sub(rng.below(lag + 1));
                 let (_, mut then) = versions
                     .iter()
                     .rfind(|(since, _)| *since <= at)
@@ -398,7 +398,7 @@ fn the_reported_age_of_a_read_never_exceeds_the_lag_of_the_store() {
             }
             other => other,
         };
-        let events = drive(&mut dice, 4, 40, draw, apply);
+        let events = drive(&mut rng, 4, 40, draw, apply);
         let history = history(events.into_iter().map(slow).collect());
         let finding = judge(&STALENESS, &history, Consistency::StaleWithinMs(lag));
         assert_eq!(finding.verdict(), Verdict::Valid, "seed {seed}: {finding:#?}");

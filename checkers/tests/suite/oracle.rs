@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use history_checker::history::{Completion, Event, Header, History, Op, ProcessId, Reply};
 use history_checker::linearizable::{Call, ObjectJudgement, judge};
-use history_checker::model::{Plain, Register};
+use history_checker::model::{Register, SpecModel};
 use history_checker::{Budget, Evidence, Expectations, LINEARIZABLE, Verdict};
 use stateright::semantics::register::{Register as PlainRegister, RegisterOp, RegisterRet};
 
@@ -213,12 +213,12 @@ fn any_stateright_specification_works_unchanged() {
         returned,
     };
     let write = RegisterOp::Write('B');
-    let mut calls: Vec<Call<Plain<PlainRegister<char>>>> = vec![
+    let mut calls: Vec<Call<SpecModel<PlainRegister<char>>>> = vec![
         call(0, &write, None, 0, None),
         call(1, &read, Some(RegisterRet::ReadOk('A')), 1, Some(2)),
         call(2, &read, Some(RegisterRet::ReadOk('B')), 3, Some(4)),
     ];
-    let initial = Plain(PlainRegister('A'));
+    let initial = SpecModel(PlainRegister('A'));
     assert!(matches!(judge(&initial, &calls, Budget::default()), ObjectJudgement::Linearizable));
     calls.push(call(3, &read, Some(RegisterRet::ReadOk('A')), 5, Some(6)));
     assert!(matches!(judge(&initial, &calls, Budget::default()), ObjectJudgement::NotLinearizable(_)));

@@ -34,7 +34,7 @@
 //! fault demote inject installed n3    (makes it a learner; `remove-stale` leaves a request at a former leader)
 //! panic n1 assertion failed           (or: error n1 …, a line of its log)
 //! death n1 crash signal 6 (SIGABRT)   (or: death n1 machine …)
-//! spin n1 2.5 20000                   (since this time in seconds, with these milliseconds of a processor)
+//! spin n1 2.5 20000                   (since this time in seconds, with these milliseconds of a CPU)
 //! overload 2.5 12                     (since this time in seconds, with this slowdown)
 //! n1: boot term=1 vote=n2 snapshot=0 last=3@1
 //! n1: term 2 | role leader 2 | vote 2 n1 | truncate 3 | durable 3@1 | commit 3@1 in 2
@@ -361,7 +361,7 @@ impl<'a> StoryLine<'a> {
                 if !self.accept("invoke") {
                     return Event::Complete { time, process, completion: self.completion(Self::rest) };
                 }
-                // The steps of a transaction fill the rest of the line, so remove the node at its end first.
+                // The micro-operations of a transaction fill the rest of the line, so remove the node at its end first.
                 let node = self.words.back().and_then(|word| word.parse().ok());
                 self.words.truncate(self.words.len() - usize::from(node.is_some()));
                 Event::Invoke { time, process, node, op: self.op() }

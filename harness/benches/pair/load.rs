@@ -1,7 +1,7 @@
 //! Load generator for etcd's JSON gateway. Each client has one connection and sends one request at a time.
 //!
 //! The client does as little work as possible: requests are prepared as bytes, and only the status and the length of a response
-//! are parsed. The nodes run on the same processors, so an expensive client would slow down both systems and hide the difference
+//! are parsed. The nodes run on the same CPUs, so an expensive client would slow down both systems and hide the difference
 //! between them.
 
 use std::net::SocketAddr;

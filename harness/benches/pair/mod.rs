@@ -31,7 +31,7 @@ pub(crate) fn compare(
     [first, second]: [&str; 2],
     clients: &[usize],
 ) -> Result<(), Failure> {
-    // Use one thread, so that the other processors are free for the nodes.
+    // Use one thread, so that the other CPUs are free for the nodes.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         for cluster in clusters {

@@ -6,9 +6,9 @@
 
 use checkers::{MajorityService, Quirk};
 use harness::plan::Plan;
-use harness::plan::stage::{ChosenBy, Stage, same_nodes};
+use harness::plan::context::{ChosenBy, ScheduleContext, same_nodes};
 use nemesis::faults::{self, FAULTS, Fault, Needs, Params};
-use nemesis::script::{Condition, Schedule, Script, Step};
+use nemesis::script::{Condition, Instruction, Schedule, Script};
 use nemesis::target::Target;
 use raft_kv::failpoint::FAILPOINTS;
 use rand::RngExt;
@@ -53,7 +53,7 @@ const FREQUENT: &[&str] = &[
     "transfer-leadership",
 ];
 
-/// Values of parameters that real runs do not draw. Each is used in half of the steps of its fault.
+/// Values of parameters that real runs do not draw. Each is used in half of the injections of its fault.
 const HARSH: &[(&str, &str, &[&str])] = &[
     ("delay", "delay_ms", &["200", "400", "900", "1800", "5000"]),
     ("delay", "jitter_ms", &["100", "300"]),
@@ -92,51 +92,53 @@ pub(crate) fn apply(plan: &mut Plan, schedule: Schedule) {
 }
 
 /// Draws one script for the whole time limit.
-pub(crate) fn schedule(stage: &mut Stage<'_>) -> Schedule {
-    let kinds = dense_kinds(stage);
+pub(crate) fn schedule(context: &mut ScheduleContext<'_>) -> Schedule {
+    let kinds = dense_kinds(context);
     let mut script = Script { name: "dense".to_owned(), ..Script::default() };
-    // The rest of the time limit is for steps that wait.
-    let end_ms = stage.plan.time_limit_ms * 9 / 10;
-    let gap_max = stage.pick(&[2.0, 4.0, 4.0, 8.0]);
+    // The rest of the time limit is for instructions that wait.
+    let end_ms = context.plan.time_limit_ms * 9 / 10;
+    let gap_max = context.pick(&[2.0, 4.0, 4.0, 8.0]);
     // What is due, by its time: the heal of the fault with a number, or the next injection.
     const INJECTION: usize = usize::MAX;
-    let mut agenda = BTreeSet::from([(stage.timeouts(0.0, 1.0), INJECTION)]);
+    let mut agenda = BTreeSet::from([(context.timeouts(0.0, 1.0), INJECTION)]);
     let mut now_ms = 0;
     let mut hits_returning_nodes = false;
     while let Some((at_ms, number)) = agenda.pop_first().filter(|(at_ms, _)| *at_ms < end_ms) {
-        script.steps.push(Step::Wait(at_ms - now_ms));
+        script.steps.push(Instruction::Wait(at_ms - now_ms));
         now_ms = at_ms;
         if number != INJECTION {
-            script.steps.push(Step::Heal([number].into()));
+            script.steps.push(Instruction::Heal([number].into()));
             continue;
         }
-        add_dense_fault(stage, &mut script, &kinds, hits_returning_nodes);
-        let longest = stage.pick(&[1.0, 3.0, 3.0, 4.0, 7.0]);
-        let heal_ms = now_ms + 1 + stage.timeouts(longest / 8.0, longest);
+        add_dense_fault(context, &mut script, &kinds, hits_returning_nodes);
+        let longest = context.pick(&[1.0, 3.0, 3.0, 4.0, 7.0]);
+        let heal_ms = now_ms + 1 + context.timeouts(longest / 8.0, longest);
         agenda.insert((heal_ms, script.injections().count()));
         // Nodes that return from a fault truncate logs and install snapshots, so some faults hit them at this moment.
-        hits_returning_nodes = stage.rng.random_ratio(1, 4);
-        let gap = if stage.rng.random_ratio(1, 4) { 0.2 } else { gap_max };
+        hits_returning_nodes = context.rng.random_ratio(1, 4);
+        let gap = if context.rng.random_ratio(1, 4) { 0.2 } else { gap_max };
         agenda.insert((
-            if hits_returning_nodes { heal_ms } else { now_ms + stage.timeouts(0.0, gap) },
+            if hits_returning_nodes { heal_ms } else { now_ms + context.timeouts(0.0, gap) },
             INJECTION,
         ));
     }
-    script.steps.extend([Step::Wait(end_ms - now_ms), Step::Heal(BTreeSet::new())]);
+    script.steps.extend([Instruction::Wait(end_ms - now_ms), Instruction::Heal(BTreeSet::new())]);
     // Many bugs only damage a disk. They show when the node must recover from what is really durable.
-    if stage.rng.random_ratio(1, 3) {
-        script.steps.extend([inject_harshly(stage, find("power-loss"), Target::All), Step::Wait(10)]);
+    if context.rng.random_ratio(1, 3) {
+        script
+            .steps
+            .extend([inject_harshly(context, find("power-loss"), Target::All), Instruction::Wait(10)]);
     }
     Schedule(vec![script])
 }
 
-fn dense_kinds(stage: &mut Stage<'_>) -> Vec<&'static Fault> {
-    let count = stage.rng.random_range(2..=5);
+fn dense_kinds(context: &mut ScheduleContext<'_>) -> Vec<&'static Fault> {
+    let count = context.rng.random_range(2..=5);
     let mut kinds = Vec::new();
     while kinds.len() < count {
-        let fault = if stage.rng.random() { find(stage.pick(FREQUENT)) } else { stage.pick(FAULTS) };
-        let params = harsh_params(stage, fault);
-        if stage.allows(fault, &params, ChosenBy::Seed).is_ok() && !stage.targets(fault).is_empty() {
+        let fault = if context.rng.random() { find(context.pick(FREQUENT)) } else { context.pick(FAULTS) };
+        let params = harsh_params(context, fault);
+        if context.allows(fault, &params, ChosenBy::Seed).is_ok() && !context.targets(fault).is_empty() {
             kinds.push(fault);
         }
     }
@@ -144,47 +146,47 @@ fn dense_kinds(stage: &mut Stage<'_>) -> Vec<&'static Fault> {
 }
 
 fn add_dense_fault(
-    stage: &mut Stage<'_>,
+    context: &mut ScheduleContext<'_>,
     script: &mut Script,
     kinds: &[&'static Fault],
     hits_returning_nodes: bool,
 ) {
-    let fault = if hits_returning_nodes && stage.rng.random_ratio(1, 4) {
+    let fault = if hits_returning_nodes && context.rng.random_ratio(1, 4) {
         find("crash-at")
     } else {
-        stage.pick(kinds)
+        context.pick(kinds)
     };
-    let targets = stage.targets(fault);
-    let mut target = if stage.rng.random_ratio(1, 5) { targets[0].clone() } else { stage.pick(&targets) };
-    if targets.contains(&Target::One) && (hits_returning_nodes || stage.rng.random_ratio(1, 6)) {
+    let targets = context.targets(fault);
+    let mut target = if context.rng.random_ratio(1, 5) { targets[0].clone() } else { context.pick(&targets) };
+    if targets.contains(&Target::One) && (hits_returning_nodes || context.rng.random_ratio(1, 6)) {
         target = same_nodes(script).unwrap_or(target);
     }
-    if stage.rng.random_ratio(1, 6) {
-        let event = Condition::Counted { counter: stage.pick(EVENTS), times: 1, by: None };
-        script.steps.push(Step::Until(event, 2 * stage.plan.settings.election_ms));
+    if context.rng.random_ratio(1, 6) {
+        let event = Condition::Counted { counter: context.pick(EVENTS), times: 1, by: None };
+        script.steps.push(Instruction::Until(event, 2 * context.plan.settings.election_ms));
     }
-    script.steps.push(inject_harshly(stage, fault, target));
+    script.steps.push(inject_harshly(context, fault, target));
 }
 
-fn inject_harshly(stage: &mut Stage<'_>, fault: &'static Fault, target: Target) -> Step {
-    let params = harsh_params(stage, fault);
-    stage.inject(fault, &params, target)
+fn inject_harshly(context: &mut ScheduleContext<'_>, fault: &'static Fault, target: Target) -> Instruction {
+    let params = harsh_params(context, fault);
+    context.inject(fault, &params, target)
 }
 
-fn harsh_params(stage: &mut Stage<'_>, fault: &Fault) -> Params {
+fn harsh_params(context: &mut ScheduleContext<'_>, fault: &Fault) -> Params {
     let mut params = Params::default();
     let mut set =
         |name, value| params.set(fault.params, name, value).expect("this file has only valid values");
     for (_, name, values) in HARSH.iter().filter(|(harsh, ..)| *harsh == fault.name) {
-        if stage.rng.random() {
-            set(name, stage.pick(values));
+        if context.rng.random() {
+            set(name, context.pick(values));
         }
     }
-    if fault.needs == Needs::Failpoints && stage.rng.random_ratio(1, 3) {
-        set("point", stage.pick(FAILPOINTS).name);
+    if fault.needs == Needs::Failpoints && context.rng.random_ratio(1, 3) {
+        set("point", context.pick(FAILPOINTS).name);
     }
     // A lease relies on the monotonic clock.
-    if stage.plan.settings.reads == Reads::Lease && fault.params.iter().any(|param| param.name == "clock") {
+    if context.plan.settings.reads == Reads::Lease && fault.params.iter().any(|param| param.name == "clock") {
         set("clock", "realtime");
     }
     params

@@ -1,4 +1,4 @@
-//! The command line of the self-tests. `docs/self-test.md` describes their use.
+//! The command line of the self-tests. `CONTRIBUTING.md` describes their use.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

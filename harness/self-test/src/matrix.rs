@@ -23,7 +23,7 @@ const COMPARED: [&str; 3] = ["leader_changes", "term_rise", "packets_per_s"];
 pub enum Search {
     /// The faults are chosen for the bug, and the checkers get the trace. Every bug must be found
     Exposing,
-    /// The faults are drawn without knowledge of the bug, and the checkers get the trace
+    /// The faults are random, without knowledge of the bug, and the checkers get the trace
     AllFaults,
     /// The default search of any described system, with only the log and the status. Any violation counts
     BlackBox,
@@ -61,10 +61,11 @@ pub enum Outcome {
     },
 }
 
-/// Whether a finding would turn a search red. Drawn faults may miss their aim, but every other doubt counts.
+/// Whether a finding would fail a search. Random faults may leave a run unexercised, but every other reason for an unknown
+/// verdict counts.
 pub fn is_alarm(finding: &Finding) -> bool {
     finding.verdict() == Verdict::Invalid
-        || finding.doubts.iter().any(|doubt| doubt.reason != UnknownReason::MissedAim)
+        || finding.doubts.iter().any(|doubt| doubt.reason != UnknownReason::NotExercised)
 }
 
 impl Row {

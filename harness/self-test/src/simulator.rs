@@ -2,7 +2,7 @@
 
 use harness::error::{Error, Result};
 use harness::plan::consent::Admitted;
-use harness::plan::stage::Stage;
+use harness::plan::context::ScheduleContext;
 use harness::plan::{Plan, Planner};
 use harness::search::Batch;
 use harness::spec::{Mode, RunSpec, Span};
@@ -144,11 +144,11 @@ impl Simulator {
         // The drawn options may not suit the given ones, as a long heartbeat does not suit a short election timeout.
         let planner = planner(given.over(&drawn), self.faults).or_else(|_| planner(given, self.faults))?;
         let mut plan = planner.plan(seed)?;
-        let mut stage = Stage::new(std::slice::from_ref(&plan), check_fault);
+        let mut context = ScheduleContext::new(std::slice::from_ref(&plan), check_fault);
         let schedule = if seed.is_multiple_of(SEEDS_PER_SCENARIO) && plan.nodes >= 3 {
-            stage.sample_all()?
+            context.sample_all()?
         } else {
-            dense::schedule(&mut stage)
+            dense::schedule(&mut context)
         };
         dense::apply(&mut plan, schedule);
         Ok(plan)

@@ -12,7 +12,7 @@ use harness::report::files::judge_run;
 use harness::results::evidence::read_evidence;
 use harness::search::Coverage;
 use nemesis::faults::FAULTS;
-use nemesis::script::{Injection, Step};
+use nemesis::script::{Injection, Instruction};
 use raft_kv::bugs::{self, BUGS, Bug};
 use self_test::matrix::{self, Row, Search, is_alarm};
 use self_test::{Environment, Simulation, Simulator};
@@ -75,7 +75,7 @@ fn every_fault_can_be_simulated() {
     for fault in FAULTS.iter().filter(|fault| fault.is_simulated()) {
         let findings = findings(&draw(&format!("--faults {} --time-limit 12 --rate 40", fault.name), 1));
         let is_expected =
-            |finding: &Finding| fault.opt_in_reason.is_some() && !finding.summary.contains("installed");
+            |finding: &Finding| fault.opt_in_reason.is_some() && !finding.summary.contains("took effect");
         assert!(findings.iter().all(is_expected), "{}: {findings:?}", fault.name);
     }
 }
@@ -86,7 +86,7 @@ fn ramps_and_single_links_are_simulated() {
         let delay = format!("delay:followers->leader:delay_ms=2500:jitter_ms=0:ramp_ms={ramp_ms}");
         let mut simulation = draw(&format!("--faults {delay} --nodes 3 --time-limit 12 --rate 10"), 1);
         simulation.plan.schedule.0.truncate(1);
-        simulation.plan.schedule.0[0].steps.push(Step::Wait(5000));
+        simulation.plan.schedule.0[0].steps.push(Instruction::Wait(5000));
         let files = simulation.run_with_files().expect("a valid plan").files;
         files.iter().map(|(_, text)| text.matches(r#""role":"leader""#).count()).sum::<usize>()
     };
@@ -220,7 +220,7 @@ fn the_search_causes_no_alarm_and_covers_every_phase_and_aim() {
     });
     // A row is there as soon as one of its scripts has begun.
     let rows = reached.values().flat_map(|times| times.keys()).filter(|name| Counter::find(name).is_none());
-    let aims = COUNTERS.iter().filter(|counter| counter.is_aim).map(|counter| counter.name);
+    let aims = COUNTERS.iter().filter(|counter| counter.phrase.is_some()).map(|counter| counter.name);
     for name in rows.map(String::as_str).chain(aims) {
         assert!(reached.values().any(|times| times.get(name) > Some(&0)), "{name} was never reached");
     }

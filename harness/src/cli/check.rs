@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use checkers::history::Phase;
 use checkers::transactions::Level;
 use checkers::{Budget, Finding, History, UnknownReason, Verdict, plain};
-use history_import::{InitialValue, ModelName, Question};
+use history_import::{CheckOptions, InitialValue, ModelName};
 
 use crate::cli::limits::{self, CheckLimits};
 use crate::error::{Error, Result};
@@ -82,7 +82,7 @@ impl Args {
     }
 
     /// Returns the options that say how to judge the history of another tool.
-    fn question_options(&self) -> impl Iterator<Item = String> {
+    fn history_options(&self) -> impl Iterator<Item = String> {
         let options = [
             self.model.map(|model| format!("--model={model}")),
             self.initial.as_ref().map(|initial| format!("--initial={initial}")),
@@ -91,8 +91,8 @@ impl Args {
     }
 
     /// Fails if an option was given that has no effect on the runs and histories of the harness.
-    fn refuse_question(&self, path: &Path) -> Result<()> {
-        let Some(option) = self.question_options().next() else { return Ok(()) };
+    fn refuse_history_options(&self, path: &Path) -> Result<()> {
+        let Some(option) = self.history_options().next() else { return Ok(()) };
         let message = format!(
             "{option} has no effect on {}, because its workload determines the checks",
             path.display()
@@ -164,7 +164,7 @@ fn judge_in_child(path: &Path, args: &Args) -> Result<Verdict> {
         args.verbose.then(|| "--verbose".to_owned()),
         args.json.then(|| "--json".to_owned()),
     ];
-    let options = args.question_options().chain(options.into_iter().flatten());
+    let options = args.history_options().chain(options.into_iter().flatten());
     let status = crate::run::child::this_program().arg("check").args(options).arg("--").arg(path).status();
     let unjudged = format!("{} was not judged", path.display());
     match status.map_err(|error| Error::harness(format!("{unjudged}: {error}")))?.code() {
@@ -265,16 +265,20 @@ fn judge_within(path: &Path, args: &Args, budget: Budget) -> Result<Judged> {
         && !is_run
         && let Some(source) = HistorySource::find(path)
     {
-        let question =
-            Question { model: args.model, level: args.consistency, initial: args.initial.clone(), budget };
-        let (judgement, history) = judge_history(&source, &question)?;
+        let options = CheckOptions {
+            model: args.model,
+            level: args.consistency,
+            initial: args.initial.clone(),
+            budget,
+        };
+        let (judgement, history) = judge_history(&source, &options)?;
         if !history.is_imported() {
-            args.refuse_question(path)?;
+            args.refuse_history_options(path)?;
         }
         return Ok(Judged { judgement, origin: Origin::History(Box::new(history)) });
     }
     let run = RunDir::open(path)?;
-    args.refuse_question(path)?;
+    args.refuse_history_options(path)?;
     let plan = Box::new(run.read_plan()?);
     if plan.workload == CUSTOM.name {
         let (_, history, _) = read_plan_and_history(&run)?;

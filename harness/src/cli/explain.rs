@@ -16,7 +16,7 @@ pub(super) struct ExplainArgs {
     /// Run directory, such as results/latest
     #[arg(value_name = "RUN")]
     run: PathBuf,
-    /// Explain this symptom, by its number in the list of failures [default: the first, or the one that an example stands for]
+    /// Explain this symptom, by its number in the list of failures [default: the first, or the one for which a series kept this run]
     #[arg(long, value_name = "NUMBER")]
     symptom: Option<NonZeroUsize>,
 }

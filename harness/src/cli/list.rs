@@ -73,7 +73,7 @@ pub(super) fn run(args: &ListArgs) -> Result<ExitCode> {
 }
 
 const FAULTS_HELP: &str = "Select faults with --faults NAME[:TARGET][:SETTING=VALUE],…, for example --faults kill,delay:leader:delay_ms=100.\n\
-    Without a target or setting, each injection draws one of those listed here.\n\n";
+    Without a target or setting, each injection chooses one of those listed here at random.\n\n";
 
 /// Formats names and their descriptions as two columns.
 fn table(rows: &[(String, String)]) -> String {

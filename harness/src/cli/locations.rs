@@ -32,11 +32,20 @@ impl Locations {
         let request = Request { tun: crate::spec::faults::tun(), host_listeners };
         let refused = |error: net::SandboxError| Error::harness(&error).help(error.help());
         let enter_sandbox = net::prepare(&request).map_err(refused)?;
+        let level = std::env::var("RUST_LOG")
+            .ok()
+            .and_then(|level| level.parse().ok())
+            .unwrap_or(tracing::Level::INFO);
+        let logger = || tracing_subscriber::fmt().with_max_level(level).with_ansi(false);
         if plan.stepped {
-            stepped::enter(plan.nodes.into(), plan.seed, plan.date, plan.schedule.needs(Needs::Disks))
-                .map_err(|error| {
-                    Error::harness(format!("failed to step the run: {error}")).help("use --mode real-time")
-                })?;
+            // This process becomes the stepper, and never returns from the call. The run directory does not exist yet, so the
+            // stepper logs to stderr. The run continues in a child, which gets its own subscriber below.
+            tracing::subscriber::with_default(logger().with_writer(std::io::stderr).finish(), || {
+                stepped::enter(plan.nodes.into(), plan.seed, plan.date, plan.schedule.needs(Needs::Disks))
+            })
+            .map_err(|error| {
+                Error::harness(format!("failed to step the run: {error}")).help("use --mode real-time")
+            })?;
         }
         if plan.schedule.needs(Needs::Threads) {
             stepped::allow_thread_pauses();
@@ -44,12 +53,7 @@ impl Locations {
         let sandbox = enter_sandbox().map_err(refused)?;
         let run = RunDir::create(&self.results, plan, purpose)?;
         let file = File::create(run.log()).map_err(|error| Error::io("create", &run.log(), &error))?;
-        let level = std::env::var("RUST_LOG").ok().and_then(|level| level.parse().ok());
-        tracing_subscriber::fmt()
-            .with_max_level(level.unwrap_or(tracing::Level::INFO))
-            .with_ansi(false)
-            .with_writer(Arc::new(file))
-            .init();
+        logger().with_writer(Arc::new(file)).init();
         Ok((sandbox, run))
     }
 }

@@ -19,7 +19,7 @@ use crate::reproduce::record::FailureRecord;
 use crate::reproduce::replay::{REPLAYS, Replay, ReplayOutcome, Replays, in_normal_time, varied};
 use crate::results::evidence::read_evidence;
 use crate::results::run_dir::{Purpose, RunDir};
-use crate::results::steps::{self, Agreement};
+use crate::results::steps::{self, ReplayMatch};
 use crate::run::RunOptions;
 use crate::run::child::Runner;
 use crate::spec::Mode;
@@ -44,7 +44,7 @@ pub(super) struct ReplayArgs {
     /// Run the plan in this mode [default: as recorded]
     #[arg(long)]
     mode: Option<Mode>,
-    /// Stop the time of a stepped run after this step, and leave the cluster standing until Ctrl-C
+    /// Stop the time of a stepped run after this step, and keep the cluster frozen until Ctrl-C
     #[arg(long, value_name = "STEP", conflicts_with_all = ["runs", "jobs", "speed", "mode", "json", "keep_going"])]
     until: Option<usize>,
     /// Continue until the time limit when a violation has been found
@@ -91,7 +91,7 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     };
     // This refuses a directory whose files are from different runs.
     run.iter().try_for_each(|run| read_evidence(run).map(drop))?;
-    let aimed = failure.map_or(Ok(recorded.clone()), |failure| failure.plan.read())?;
+    let targeted = failure.map_or(Ok(recorded.clone()), |failure| failure.plan.read())?;
     super::refuse_unused(
         "unless the run was stepped",
         &[("--until", args.until.is_some() && !recorded.stepped)],
@@ -101,16 +101,16 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     recorded.check_machine()?;
     recorded.commands().iter().for_each(|command| print_progress(command));
     if let Some(step) = args.until {
-        return stand(&run?, &recorded, step, &args.locations);
+        return freeze_time(&run?, &recorded, step, &args.locations);
     }
-    let aimed = with_programs(&args.adapted(aimed)?, &recorded)?;
+    let targeted = with_programs(&args.adapted(targeted)?, &recorded)?;
     let recorded_steps = run.map_or(Ok(Vec::new()), |run| steps::read(&run))?;
     let mut runner = Runner::new(args.locations.results.join("replay"), args.jobs);
     runner.keep_going = args.keep_going || !failure.is_some_and(|failure| failure.ends_early);
 
     let needed = failure.map_or(0, |failure| failure.rate.passes_for_fix().unwrap_or(REPLAYS));
     let runs = args.runs.unwrap_or(if failure.is_some() { u32::MAX } else { 1 });
-    let plans = (0..runs).map(|nth| (nth > 0, varied(if nth > 0 { &aimed } else { &recorded }, nth)));
+    let plans = (0..runs).map(|nth| (nth > 0, varied(if nth > 0 { &targeted } else { &recorded }, nth)));
     let mut replays = Replays::default();
     let mut verdict = Verdict::Valid;
     let mut has_failed = false;
@@ -127,17 +127,18 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
             && recorded.stepped
             && !recorded_steps.is_empty()
         {
-            agreement = Some(Agreement::of(&recorded_steps, &steps::read(&ran.run)?));
+            agreement = Some(ReplayMatch::of(&recorded_steps, &steps::read(&ran.run)?));
         }
-        let is_answered = replays.has_recurred() || replays.rate().runs >= needed || replays.are_futile();
+        let is_answered =
+            replays.has_recurred() || replays.rate().runs >= needed || replays.are_mostly_inconclusive();
         Ok(args.runs.is_some() || !is_answered)
     })?;
     let mut normal = None;
     if let Some(plan) =
-        failure.filter(|_| replays.has_recurred()).and_then(|failure| in_normal_time(failure, &aimed))
+        failure.filter(|_| replays.has_recurred()).and_then(|failure| in_normal_time(failure, &targeted))
     {
         print_progress("once more, in real time at normal speed");
-        normal = Some(Replay::of(failure, false, &runner.run(&aimed.admit(plan)?)));
+        normal = Some(Replay::of(failure, false, &runner.run(&targeted.admit(plan)?)));
     }
 
     let is_exact = agreement.as_ref().is_some_and(|steps| steps.difference.is_none());
@@ -149,7 +150,9 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     let (status, word, answer) = match (failure, verdict) {
         (Some(failure), _) => answer(failure, &replays, has_failed, args.runs.is_none().then_some(needed)),
         (None, Verdict::Valid) => (0, "VALID", "no replay has failed".to_owned()),
-        (None, Verdict::Invalid) => (1, "INVALID", "unlike the recorded run".to_owned()),
+        (None, Verdict::Invalid) => {
+            (1, "INVALID", "a replay has failed, although the recorded run had not".to_owned())
+        }
         (None, Verdict::Unknown) => (2, "UNKNOWN", "a replay could not be judged".to_owned()),
     };
     let sections = [
@@ -202,22 +205,29 @@ fn answer(
         return (
             INCONCLUSIVE,
             "UNKNOWN",
-            "it has not recurred, but some replays could not show it".to_owned(),
+            "it has not recurred, but some replays were inconclusive".to_owned(),
         );
     }
     let rate = failure.rate;
     let proof = match rate.passes_for_fix() {
-        Some(enough) if passes >= enough => format!("in enough replays for its rate of {rate}"),
+        Some(enough) if passes >= enough => format!("in enough replays for its failure rate of {rate}"),
         Some(enough) => {
-            format!("but at its rate of {rate}, a fix needs {enough} replays with new randomness")
+            format!("but at its failure rate of {rate}, a fix needs {enough} replays with new randomness")
         }
-        None => "but its rate is not known; `harness shrink` measures it on a build that fails".to_owned(),
+        None => {
+            "but its failure rate is not known; `harness shrink` measures it on a build that fails".to_owned()
+        }
     };
     (0, "VALID", format!("it has not recurred, {proof}"))
 }
 
 /// Repeats a stepped run in this process, up to a step.
-fn stand(recorded: &RunDir, plan: &Admitted<Plan>, step: usize, locations: &Locations) -> Result<ExitCode> {
+fn freeze_time(
+    recorded: &RunDir,
+    plan: &Admitted<Plan>,
+    step: usize,
+    locations: &Locations,
+) -> Result<ExitCode> {
     let steps = steps::read(recorded)?;
     let Some(until) = steps.get(..step).filter(|_| step > 0) else {
         return Err(Error::usage(format!("--until {step}: the run has the steps 1 to {}", steps.len())));
@@ -239,7 +249,7 @@ fn stand(recorded: &RunDir, plan: &Admitted<Plan>, step: usize, locations: &Loca
         &run,
         &sandbox,
         options,
-        &ProgressView::new("drive", 0),
+        &ProgressView::new("running", 0),
         &stop,
     ))?;
     if !stop.requested() {

@@ -11,7 +11,7 @@ use crate::report::{index, labelled};
 use crate::reproduce::record::Status;
 use crate::reproduce::saved;
 use crate::results::run_dir::RunDir;
-use crate::series::{self, JOURNAL, Judging};
+use crate::series::{self, HistoryOptions, JOURNAL};
 
 #[derive(clap::Args)]
 pub(super) struct ReportArgs {
@@ -22,17 +22,17 @@ pub(super) struct ReportArgs {
     /// Save the failed run under this name in RESULTS/saved; with --accept or --close, as one small file to commit
     #[arg(long, value_name = "NAME")]
     save: Option<String>,
-    /// Accept the failure: nights are green although it occurs, until it is fixed or its rate jumps
+    /// Accept the failure: nightly series pass although it occurs, until it is fixed or becomes much more frequent
     #[arg(long, value_name = "REASON", requires = "save")]
     accept: Option<String>,
-    /// Close the failure: nights still replay it, and are red only if it occurs again
+    /// Close the failure: nightly series still replay it, and fail only if it occurs again
     #[arg(long, value_name = "REASON", requires = "save", conflicts_with = "accept")]
     close: Option<String>,
     /// Directory for merged series and saved failures [default: results]
     #[arg(long, value_name = "DIR", value_parser = super::directory)]
     results: Option<PathBuf>,
     #[command(flatten)]
-    judging: Judging,
+    history_options: HistoryOptions,
     /// Print the result of merged shards as one JSON object
     #[arg(long)]
     json: bool,
@@ -42,7 +42,7 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
     let results = &args.results.clone().unwrap_or_else(|| "results".into());
     let is_series = args.directories.iter().any(|path| path.join(JOURNAL).exists());
     if is_series && args.save.is_none() {
-        let merged = series::write_report(&args.directories, None, results, &args.judging)?;
+        let merged = series::write_report(&args.directories, None, results, &args.history_options)?;
         return super::series::print(&merged, args.json);
     }
     // A pattern that matches nothing stays as it is. That is no mistake in the command, but a night that has not taken place.
@@ -53,7 +53,7 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
             .help("all shards have failed before their first run, or have not uploaded their results; read their logs"));
     }
     let unused = [
-        ("--history", args.judging.history.is_some()),
+        ("--history", args.history_options.history.is_some()),
         ("--json", args.json),
         ("--results", args.results.is_some() && args.save.is_none()),
     ];

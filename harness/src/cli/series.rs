@@ -7,7 +7,7 @@ use super::locations::Locations;
 use crate::error::Result;
 use crate::results::run_dir::date;
 use crate::series::suite::{Suite, cases};
-use crate::series::{self, Finished, Judging, SeriesOptions, Shard};
+use crate::series::{self, HistoryOptions, SeriesOptions, SeriesOutput, Shard};
 use crate::spec::Span;
 
 /// Heading of options in `--help`.
@@ -25,14 +25,14 @@ pub(super) struct SeriesArgs {
     pub seed: Option<u64>,
     /// Number of runs of each configuration
     ///
-    /// Without this option, a series ends as soon as it has its answer
+    /// Without this option, a series ends as soon as it has found the expected violation or difference
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     pub runs: Option<u64>,
     /// Time for the whole series, such as 90m or 2h; a higher budget continues a series that has used up its budget
     #[arg(long, value_name = "TIME", help_heading = HEADING)]
     pub budget: Option<Span>,
 
-    /// Number of runs at the same time [default: as many as fit on the processors]
+    /// Number of runs at the same time [default: as many as fit on the CPUs]
     #[arg(long, value_name = "N", value_parser = super::jobs(), help_heading = HEADING)]
     pub jobs: Option<u32>,
     /// Keep the captured packets and long logs of valid runs too, and in a series the directories of all runs
@@ -61,7 +61,7 @@ impl SeriesArgs {
             keeps_runs: self.keep_files,
             allows_programs: true,
             results: self.locations.results.clone(),
-            judging: Judging::default(),
+            history_options: HistoryOptions::default(),
         }
     }
 
@@ -72,6 +72,16 @@ impl SeriesArgs {
         }
         let cases = cases(&suite.entries)?;
         if !self.print_spec {
+            // Each run logs into its own directory. This process has only the decisions of the series, which appear on request.
+            if let Some(level) =
+                std::env::var("RUST_LOG").ok().and_then(|text| text.parse::<tracing::Level>().ok())
+            {
+                tracing_subscriber::fmt()
+                    .with_max_level(level)
+                    .with_ansi(false)
+                    .with_writer(std::io::stderr)
+                    .init();
+            }
             return print(&series::run(&suite, options)?, self.json);
         }
         super::refuse_unused(
@@ -83,7 +93,7 @@ impl SeriesArgs {
 }
 
 /// Prints the result. An error of the output does not hide a violation.
-pub(super) fn print(finished: &Finished, is_json: bool) -> Result<ExitCode> {
+pub(super) fn print(finished: &SeriesOutput, is_json: bool) -> Result<ExitCode> {
     let printed = if is_json { super::print(&finished.json) } else { super::print_wrapped(&finished.text) };
     match printed {
         Err(error) if finished.status != 1 => Err(error),

@@ -8,7 +8,7 @@ use crate::error::Result;
 use crate::report::{labelled, print_progress};
 use crate::reproduce::local::{Replacements, build_of, localize};
 use crate::reproduce::record::{self, FailureRecord};
-use crate::reproduce::shrink::{self, Shrinking};
+use crate::reproduce::shrink::{self, ShrinkOptions};
 use crate::spec::Span;
 
 #[derive(clap::Args)]
@@ -19,7 +19,7 @@ pub(super) struct ShrinkArgs {
     /// Number of runs at the same time [default: number of cores]
     #[arg(long, value_name = "N", value_parser = super::jobs())]
     jobs: Option<u32>,
-    /// Time for the search; the same command continues it
+    /// Time for shrinking; the same command continues it
     #[arg(long, default_value = "10m", value_name = "TIME")]
     budget: Span,
     #[command(flatten)]
@@ -41,7 +41,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     // What an earlier search has learned holds only for its build.
     let directory = args.locations.results.join(format!("shrink/{}-{:.6}", failure.name, build_of(&plan)));
     print_progress(&format!("shrinking {}", failure.signature));
-    let shrinking = Shrinking {
+    let shrinking = ShrinkOptions {
         failure,
         plan: &plan,
         directory: &directory,

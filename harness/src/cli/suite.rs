@@ -9,7 +9,7 @@ use clap::builder::NonEmptyStringValueParser;
 
 use crate::error::{Error, Result};
 use crate::series::suite::{FILES, Suite, cases};
-use crate::series::{Judging, Shard};
+use crate::series::{HistoryOptions, Shard};
 use crate::spec::{ClusterSpec, Mode, RunSpec, Span};
 
 /// The file that is used if none is named.
@@ -35,7 +35,7 @@ pub(super) struct SuiteArgs {
     /// Allow the file to start programs that you have not run before
     #[arg(long)]
     allow_programs: bool,
-    /// Date of the night, from which the seeds come [default: today, UTC]
+    /// Date of this nightly series, from which the seeds come [default: today, UTC]
     #[arg(long, value_name = "DATE")]
     night: Option<String>,
     /// Part of the series for this machine, such as 2/8; `harness report` merges the shards
@@ -47,7 +47,7 @@ pub(super) struct SuiteArgs {
     #[command(flatten)]
     cluster: ClusterSpec,
     #[command(flatten)]
-    judging: Judging,
+    history_options: HistoryOptions,
     #[command(flatten)]
     series: super::series::SeriesArgs,
 }
@@ -95,13 +95,13 @@ pub(super) fn run(args: &SuiteArgs) -> Result<ExitCode> {
     }
     let has_seeds = args.series.seed.is_some() || suite.entries.iter().all(|entry| entry.seed.is_some());
     super::refuse_unused("with fixed seeds", &[("--night", has_seeds && args.night.is_some())])?;
-    args.judging.check("with fixed seeds, or for a part of a suite", suite.is_night())?;
+    args.history_options.check("with fixed seeds, or for a part of a suite", suite.is_night())?;
     let mut options = args.series.options();
     options.night = args.night.clone().unwrap_or(options.night);
     options.allows_programs = args.allow_programs || suite.is_built_in;
     options.shard = args.shard.unwrap_or(Shard::WHOLE);
     options.shrink_budget = args.shrink_budget.map(Into::into);
-    options.judging = args.judging.clone();
+    options.history_options = args.history_options.clone();
     args.series.run(suite, &options)
 }
 

@@ -119,7 +119,7 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
             let calibrated = calibrator.calibrate(&planner, &planner.open_trials())?;
             if let Some(failed) = calibrated.failures.into_iter().next() {
                 let run = failed?.run;
-                report::print_progress("the system has failed in that trial, without any fault");
+                report::print_progress("the system failed in that calibration run, which has no faults");
                 let _is_linked = run.make_latest(&locations.results);
                 return args.conclude(&report::files::judge_run(&run)?, &run, &run.read_plan()?);
             }
@@ -149,7 +149,7 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
         plan.check_machine()?;
     }
     let (sandbox, directory) = locations.enter(&plan, Purpose::Test, Vec::new())?;
-    let progress = ProgressView::new("drive", 0);
+    let progress = ProgressView::new("running", 0);
     directory.make_latest(&locations.results).unwrap_or_else(|error| progress.warn(&error.message));
     progress.phase("plan", &describe(&plan));
     if plan.scenario.is_none() {
@@ -162,7 +162,7 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
         plan.commands().iter().for_each(|command| progress.phase("program", command));
     }
     if rebuilt {
-        progress.warn("the program file has changed since this plan was drawn");
+        progress.warn("the program file has changed since this plan was made");
     }
 
     progress.phase("sandbox", &sandbox.kind().to_string());
@@ -188,10 +188,10 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
 }
 
 fn describe(plan: &Plan) -> String {
-    let bug = plan.settings.bug.as_ref().map(|bug| format!(" · bug {bug}")).unwrap_or_default();
+    let bug = plan.settings.bug.as_ref().map(|bug| format!(" · planted bug {bug}")).unwrap_or_default();
     let speed = match plan.expectations.speed {
-        Some(speed) => format!(" at speed {speed}"),
-        None if plan.stepped => ", stepped".to_owned(),
+        Some(speed) => format!(" with clocks {speed}× faster"),
+        None if plan.stepped => " in stepped time".to_owned(),
         None => String::new(),
     };
     let reads = match plan.settings.reads {
@@ -204,8 +204,8 @@ fn describe(plan: &Plan) -> String {
         other => format!(" · consistency {other}"),
     };
     format!(
-        "{} × {} · {}{reads}{consistency} · {} clients · {} s{speed} · {} · seed {}{bug}",
-        plan.nodes,
+        "{} of {} · workload {}{reads}{consistency} · {} clients · {} s{speed} · {} · seed {}{bug}",
+        count(plan.node_ids().len(), "node"),
         plan.system_label(),
         plan.workload,
         plan.concurrency,

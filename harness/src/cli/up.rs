@@ -77,7 +77,7 @@ pub(super) fn run(args: &UpArgs) -> Result<ExitCode> {
     let runtime = crate::os::runtime()?;
     let stop = StopRequest::on_signals(&runtime)?;
     runtime.block_on(async {
-        let progress = ProgressView::new("drive", 0);
+        let progress = ProgressView::new("running", 0);
         let network = run::network(&plan, &sandbox, None)?;
         let cluster = RunningCluster::new(&plan, &directory, network)?;
         boot(&plan, &cluster, &progress, &stop).await?;

@@ -16,7 +16,12 @@ use crate::error::{Error, Result};
 /// # Errors
 ///
 /// Returns a usage error if the file exists and is not an earlier result. The existing file is then unchanged.
-pub fn write_named(option: &str, path: &Path, text: &str, is_older: impl Fn(&[u8]) -> bool) -> Result<()> {
+pub(crate) fn write_named(
+    option: &str,
+    path: &Path,
+    text: &str,
+    is_older: impl Fn(&[u8]) -> bool,
+) -> Result<()> {
     let failed = |error: io::Error| Error::io("write", path, &error);
     if is_stream(path) {
         return OpenOptions::new()

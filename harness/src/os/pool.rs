@@ -20,12 +20,12 @@ pub(crate) fn work_on<T>(items: impl Iterator<Item = T> + Send, jobs: usize, wor
     });
 }
 
-/// The number of processors that this process may use.
+/// The number of CPUs that this process may use.
 pub(crate) fn cores() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Runs each seed once, on all processors, and returns the results by seed.
+/// Runs each seed once, on all CPUs, and returns the results by seed.
 pub fn sweep<T: Send>(seeds: Range<u64>, run: impl Fn(u64) -> T + Sync) -> BTreeMap<u64, T> {
     let results = Mutex::new(BTreeMap::new());
     work_on(seeds, cores(), |seed| {

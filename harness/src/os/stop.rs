@@ -50,7 +50,7 @@ impl StopRequest {
     }
 
     /// Returns a request that SIGINT and SIGTERM make, as long as the runtime exists.
-    pub fn on_signals(runtime: &Runtime) -> Result<Self> {
+    pub(crate) fn on_signals(runtime: &Runtime) -> Result<Self> {
         let _entered = runtime.enter();
         let failed = |error| Error::harness(format!("failed to watch for signals: {error}"));
         let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;

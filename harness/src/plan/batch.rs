@@ -1,35 +1,48 @@
 //! Turns the visits that a [search](crate::search) wants into plans, as far as the system, the machine and the options allow.
+//!
+//! The search knows nothing about the system under test. This module answers its three questions:
+//!
+//! 1. Which combinations are possible? [`Planner::space`] tries to plan the first visit of each, and records why the others are
+//!    left out. It uses the code that plans real runs, so there is no second list of rules that could disagree.
+//! 2. Which visits can share a run? Booting a cluster is expensive, so a run executes several scripts. They must agree on the
+//!    size of the cluster, the mode and the other options, which together are their [`Setup`].
+//! 3. What is the plan of a batch? [`Planner::plan_batch`] draws the options that the setup leaves open, and the scripts.
+//!
+//! All answers are functions of the options, the calibration, the visits and the seed. The caches only save time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use checkers::timeline::Counter;
 use nemesis::faults::Needs;
-use nemesis::script::{Move, Schedule, Script, Step};
+use nemesis::script::{Instruction, Schedule, Script, StepCommand};
 use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
+use super::context::{ChosenBy, ScheduleContext};
 use super::options::FaultSource;
 use super::planner::SEARCH_TIMEOUTS;
-use super::stage::{ChosenBy, Stage};
 use super::{Plan, Planner};
 use crate::error::{Error, Result};
-use crate::search::{self, Attempt, Batch, Combination, Coverage, Demand, Grid, Queue, Visit, options};
+use crate::search::{
+    self, Batch, Combination, Coverage, CoverageGoal, Grid, Queue, RunRequirements, Visit, options,
+};
 use crate::spec::left_out::{LeftOut, Omitted};
 use crate::spec::scenario::Scenario;
 use crate::spec::{Mode, RunSpec};
 
-/// One in this number of the runs that could be stepped uses real time, which costs two to four times as much.
+/// Of the runs that could be stepped, one in this many uses real time. That costs two to four times as much, but exposes races
+/// between threads and the behaviour of TCP.
 const REAL_TIME_PERIOD: u64 = 7;
 
-/// A run with a time limit takes visits from up to this many rounds, so that few scenarios can fill it too.
+/// With `--time-limit`, a run takes visits from up to this many rounds of the queue, so that a few scenarios can fill it too.
 const ROUNDS_MAX: f64 = 100.0;
 
 /// The combinations that are possible with one planner.
 #[derive(Default)]
 pub(crate) struct Space {
-    /// Each with what the description must add, so that the logs show its phase.
+    /// Each comes with the fields that the description must add before the logs can show its phase, if any.
     pub possible: Vec<(Combination, Option<String>)>,
     /// The rows and the faults that are in no possible combination.
     pub left_out: LeftOut,
@@ -40,28 +53,29 @@ pub(crate) struct Space {
 struct Setup {
     /// `None` if the seed draws the size.
     nodes: Option<u16>,
-    /// The options that they prefer, as far as the system allows them.
+    /// The options that the scripts prefer, as far as the system allows them.
     wanted: RunSpec,
     /// Whether the run must be stepped or must not; `None` if both modes are possible.
     is_stepped: Option<bool>,
-    /// The parts of the cluster that make a whole run slower, so that scripts which do without them get their own runs.
+    /// The mechanisms that slow down a whole run, such as faulty disks. Scripts that do not need them get separate, faster
+    /// runs.
     costly: Vec<Needs>,
 }
 
-/// Results that a search needs again and again.
+/// Memoized results. The queue asks for the requirements of many visits for each run, and each answer needs a trial plan.
 #[derive(Default)]
 pub(super) struct Cache {
-    /// For some preferred options with a size, the [`Candidates`].
+    /// The [`Candidates`] for each set of preferred options, including the size of the cluster.
     candidates: Mutex<Vec<(RunSpec, Arc<Candidates>)>>,
-    demands: Mutex<BTreeMap<VisitKey, Option<Demand<Setup>>>>,
+    requirements: Mutex<BTreeMap<VisitKey, Option<RunRequirements<Setup>>>>,
 }
 
-/// The name of the combination, the number of the visit, its effort, and whether it is a basic one.
+/// The name of the combination, the number of the visit, its load level, and whether it is one of the basics.
 type VisitKey = (String, u64, Option<usize>, bool);
 
-/// The plans without faults for some preferred options.
+/// The plans, still without faults, that one set of preferred options permits.
 struct Candidates {
-    /// The part of these options that is possible, without the size and the mode.
+    /// Those of the preferred options that are possible, without the size and the mode.
     wanted: RunSpec,
     /// The plan in each mode that is possible, the stepped one first.
     plans: Vec<Plan>,
@@ -86,32 +100,40 @@ impl Planner {
         self.is_search && matches!(self.source, FaultSource::Drawn(_))
     }
 
+    /// Finds the possible combinations by planning the first visit of each.
     fn explore(&self) -> Space {
         let FaultSource::Drawn(combinations) = &self.source else { return Space::default() };
         let mut space = Space::default();
         let mut refused = Vec::new();
+        // If the user has fixed the workload or its consistency level, the rows of workloads do not apply.
         let chooses_workload = self.given.workload.is_none() && self.given.consistency.is_none();
         for combination in combinations.iter().filter(|own| chooses_workload || own.workload().is_none()) {
             if space.possible.iter().any(|(known, _)| known.name == combination.name) {
                 continue;
             }
-            let visit = Visit { combination: combination.clone(), number: 0, effort: None, is_basic: false };
-            match (self.demand(&visit), combination.workload()) {
+            let visit =
+                Visit { combination: combination.clone(), number: 0, load_level: None, is_basic: false };
+            let requirements = self.requirements(&visit).inspect_err(|error| {
+                tracing::debug!(combination = %combination.name, reason = %error.message, "left out of the search");
+            });
+            match (requirements, combination.workload()) {
                 (Ok(_), _) => space.possible.push((combination.clone(), self.lacks(combination))),
                 (Err(error), None) => refused.push((combination, error)),
                 (Err(_), Some(_)) => {}
             }
         }
+        // A workload that the clients do not support needs no mention. One that only lacks a declaration gets a hint.
         for workload in search::workloads()
             .filter(|_| chooses_workload && combinations.iter().any(|own| own.workload().is_some()))
         {
             let option = RunSpec::with(|spec| spec.workload = Some(workload.name.to_owned()));
-            if !self.is_promised(&option) && self.attempt(&option).is_ok() {
+            if !self.is_promised(&option) && self.try_options(&option).is_ok() {
                 let reason = "if the system supports such a workload, add `workload=NAME` to `defaults.vary` in its description";
                 space.left_out.add(Omitted::Preference, workload.name, reason);
             }
         }
-        // A report names a whole row or column once. The reason for a row is best taken from a fault that works elsewhere.
+        // Hundreds of cells may be impossible, so report a missing row or column once, with the reason of its first cell.
+        // Faults that work in other rows are sorted first: their error is about the row, and not about the fault.
         let has_fault = |combination: &Combination| {
             space.possible.iter().any(|(other, _)| other.fault() == combination.fault())
         };
@@ -132,7 +154,7 @@ impl Planner {
         space
     }
 
-    /// What the description must add, so that a run can prove the phase of a combination.
+    /// The fields that the description must add before a run can show the phase of a combination; `None` if nothing is missing.
     fn lacks(&self, combination: &Combination) -> Option<String> {
         let mut counters = combination.counters();
         counters.extend(combination.needs_leader().then(|| "leader_changes".to_owned()));
@@ -144,7 +166,7 @@ impl Planner {
         Ok(Grid::of(&self.space()?.possible))
     }
 
-    /// Begins a search that continues `earlier` nights, in the part `shard` of `shards`, counted from 0.
+    /// Creates the queue of a search that continues the `earlier` nights. `shard` counts from 0.
     pub(crate) fn queue(&self, earlier: &Coverage, shard: usize, shards: usize) -> Result<Queue> {
         let possible =
             self.space()?.possible.iter().map(|(combination, lacks)| (combination.clone(), lacks.is_none()));
@@ -154,15 +176,15 @@ impl Planner {
 
     /// Returns the visits of the next run of a queue.
     pub(crate) fn next_batch(&self, queue: &Queue) -> Batch {
-        let demand = |visit: &Visit| {
-            let key = (visit.combination.name.clone(), visit.number, visit.effort, visit.is_basic);
-            self.cache.demands.lock().entry(key).or_insert_with(|| self.demand(visit).ok()).clone()
+        let requirements = |visit: &Visit| {
+            let key = (visit.combination.name.clone(), visit.number, visit.load_level, visit.is_basic);
+            self.cache.requirements.lock().entry(key).or_insert_with(|| self.requirements(visit).ok()).clone()
         };
-        queue.next(if self.given.time_limit.is_some() { ROUNDS_MAX } else { 1.0 }, &demand)
+        queue.next(if self.given.time_limit.is_some() { ROUNDS_MAX } else { 1.0 }, &requirements)
     }
 
-    /// Returns the visits of the first runs of a search in which every script begins. It needs no results, so the runs can be
-    /// performed in any order.
+    /// Returns the batches of the first runs of a search, assuming that every script begins. They do not depend on results, so
+    /// the runs can be performed in any order.
     ///
     /// # Errors
     ///
@@ -171,43 +193,43 @@ impl Planner {
         let mut queue = self.queue(&Coverage::default(), 0, 1)?;
         let next = |_| {
             let batch = self.next_batch(&queue);
-            queue.start(&Vec::from_iter(
-                batch.0.iter().map(|visit| self.attempt_of(visit, &Script::default())),
-            ));
+            queue.start(&Vec::from_iter(batch.0.iter().map(|visit| self.goal_of(visit, &Script::default()))));
             batch
         };
         Ok((0..runs).map(next).collect())
     }
 
     /// Returns what a visit needs of its run, or why it is not possible.
-    fn demand(&self, visit: &Visit) -> Result<Demand<Setup>> {
+    fn requirements(&self, visit: &Visit) -> Result<RunRequirements<Setup>> {
         let scenario = visit.scenario();
-        // The sizes take turns. The first one that is possible counts.
+        // Successive visits rotate through the sizes of the scenario. If one is not possible, the next is tried.
         let mut sizes = Vec::from_iter(scenario.nodes.iter().copied().map(Some));
         if sizes.is_empty() || self.given.cluster.nodes.is_some() {
             sizes = vec![self.given.cluster.nodes];
         }
         let first = visit.combination.repetition(visit.number) as usize % sizes.len();
         sizes.rotate_left(first);
-        // Under some settings of Raft, a correct system may not tolerate the fault. The visit then keeps the usual ones.
+        // With PreVote or CheckQuorum off, or with lease reads, a correct system may not tolerate the fault (see `risk` in
+        // `context.rs`). The visit then falls back to the system's default Raft settings.
         let mut usual = scenario.prefers.clone();
         (usual.cluster.pre_vote, usual.cluster.check_quorum, usual.cluster.reads) = (None, None, None);
-        let mut result = Err(Error::usage("it has no size"));
+        let mut result = Err(Error::usage("no cluster size suits it"));
         for nodes in sizes {
             for prefers in [&scenario.prefers, &usual] {
-                result = result.or_else(|_| self.demand_with(visit, &scenario, prefers, nodes));
+                result = result.or_else(|_| self.requirements_with(visit, &scenario, prefers, nodes));
             }
         }
         result
     }
 
-    fn demand_with(
+    /// Like [`requirements`](Self::requirements), for one size of the cluster and one set of preferred options.
+    fn requirements_with(
         &self,
         visit: &Visit,
         scenario: &Scenario,
         prefers: &RunSpec,
         nodes: Option<u16>,
-    ) -> Result<Demand<Setup>> {
+    ) -> Result<RunRequirements<Setup>> {
         if let Some(nodes @ ..3) = nodes.filter(|_| self.given.cluster.nodes.is_none()) {
             self.check_small_cluster()?;
             self.base
@@ -216,39 +238,48 @@ impl Planner {
                 .map_or(Ok(()), |reason| Err(Error::usage(reason)))?;
         }
         let candidates = self.candidates(prefers, nodes.unwrap_or(3));
-        // Other options are only preferred, but a row for a workload or for large values is pointless without them.
+        // Most preferences may be dropped. But the row of a workload, or that of large values, would test nothing without its
+        // option.
         let Candidates { wanted, plans, refusal } = &*candidates;
         let is_missing = |plan: &Plan| {
             visit.combination.workload().is_some_and(|workload| workload.name != plan.workload)
                 || plan.value_bytes < prefers.value_bytes
         };
+        // Draw the script in each mode. The scripts are discarded: they only show which modes work, and what the run needs.
         let mut drawn = Vec::new();
         let mut error = Error::usage(refusal.as_deref().unwrap_or("the options do not allow it"));
         for plan in plans.iter().filter(|plan| !is_missing(plan)) {
-            match self.draw_visit(&mut Stage::new(std::slice::from_ref(plan), self.support), visit, scenario)
-            {
+            match self.draw_visit(
+                &mut ScheduleContext::new(std::slice::from_ref(plan), self.support),
+                visit,
+                scenario,
+            ) {
                 Ok(script) => drawn.push((plan.stepped, script)),
                 Err(reason) => error = reason,
             }
         }
         let Some((is_stepped, script)) = drawn.first() else { return Err(error) };
         let is_burst = visit.combination.fault().is_some()
-            && script.steps.iter().any(|step| matches!(step, Step::Move(Move::Write(..))));
+            && script
+                .steps
+                .iter()
+                .any(|step| matches!(step, Instruction::StepCommand(StepCommand::Write(..))));
         if is_burst && self.base.system().client.is_program() {
             return Err(Error::usage("each write of a burst would need its own client program"));
         }
         let needs = |needs: &Needs| script.injections().any(|injection| injection.fault.needs == *needs);
-        // Scripts with special options are few, and the basics want few boots. Both take a slow disk rather than a run of their own.
+        // Faulty disks separate runs only among the many scripts with default options. Scripts with other options are too few
+        // to fill two kinds of runs, and the basics should need few boots.
         let is_usual = *wanted == RunSpec::default() && !visit.is_basic;
         let costly =
             [Needs::Threads, Needs::Steps].into_iter().chain(is_usual.then_some(Needs::Disks)).filter(needs);
-        // A change of version restricts all later faults, and assertions are about a whole run.
-        let is_alone = needs(&Needs::Versions) || scenario.has_assertions() || visit.effort > Some(0);
+        // A change of version restricts all later faults, assertions are about a whole run, and a raised load takes long.
+        let is_alone = needs(&Needs::Versions) || scenario.has_assertions() || visit.load_level > Some(0);
         let run_ms = self
             .given
             .time_limit
             .map_or(SEARCH_TIMEOUTS * self.base.settings.election_ms, |_| self.base.time_limit_ms);
-        Ok(Demand {
+        Ok(RunRequirements {
             setup: Setup {
                 nodes,
                 wanted: wanted.clone(),
@@ -263,6 +294,7 @@ impl Planner {
         })
     }
 
+    /// Resolves preferred options for a cluster of this size, in each mode.
     fn candidates(&self, prefers: &RunSpec, nodes: u16) -> Arc<Candidates> {
         let mut key = prefers.clone();
         key.cluster.nodes = Some(nodes);
@@ -280,7 +312,7 @@ impl Planner {
         for mode in
             [Mode::Stepped, Mode::RealTime].into_iter().filter(|mode| only.is_none_or(|only| only == *mode))
         {
-            match self.attempt(&RunSpec { mode: Some(mode), ..wanted.clone() }) {
+            match self.try_options(&RunSpec { mode: Some(mode), ..wanted.clone() }) {
                 Ok(plan) => plans.push(plan),
                 Err(error) => refusal = refusal.or(Some(error.message)),
             }
@@ -291,9 +323,14 @@ impl Planner {
         candidates
     }
 
-    fn draw_visit(&self, stage: &mut Stage<'_>, visit: &Visit, scenario: &Scenario) -> Result<Script> {
-        let script = stage.script(scenario, ChosenBy::Seed, visit.combination.repetition(visit.number))?;
-        stage.check_alone(script)
+    fn draw_visit(
+        &self,
+        context: &mut ScheduleContext<'_>,
+        visit: &Visit,
+        scenario: &Scenario,
+    ) -> Result<Script> {
+        let script = context.script(scenario, ChosenBy::Seed, visit.combination.repetition(visit.number))?;
+        context.check_alone(script)
     }
 
     /// Draws the plan of a run of the search. The same options, calibration, date, visits and seed give the same plan.
@@ -305,62 +342,74 @@ impl Planner {
         let first = visits.first().ok_or_else(|| Error::usage("no scenario is possible in this shard"))?;
         let scenarios = Vec::from_iter(visits.iter().map(Visit::scenario));
         if scenarios[0].has_assertions() {
-            // These options are meant for the other scripts.
+            // Such a scenario is alone in its batch, and runs as if the user had named it. `--time-limit` and `--other-version`
+            // are meant for the other runs of the search, and could make this plan invalid.
             let given = RunSpec { time_limit: None, other_version: None, ..self.given.clone() };
             let mut plan =
                 Self::with_programs(&self.base, &given, FaultSource::Named(scenarios))?.plan(seed)?;
-            plan.search = plan.schedule.0.iter().map(|script| self.attempt_of(first, script)).collect();
+            plan.search = plan.schedule.0.iter().map(|script| self.goal_of(first, script)).collect();
             return Ok(plan);
         }
-        let draw_all = |stage: &mut Stage<'_>| -> Result<Vec<Script>> {
+        let draw_all = |context: &mut ScheduleContext<'_>| -> Result<Vec<Script>> {
             visits
                 .iter()
                 .zip(&scenarios)
-                .map(|(visit, scenario)| self.draw_visit(stage, visit, scenario))
+                .map(|(visit, scenario)| self.draw_visit(context, visit, scenario))
                 .collect()
         };
-        let can_draw =
-            |plan: &Plan| draw_all(&mut Stage::new(std::slice::from_ref(plan), self.support)).map(drop);
-        let (needed, drawn) = self.draw_search_options(first, &self.demand(first)?.setup, seed);
-        let mut plan = self.attempt(&self.allowed(needed, &drawn, &can_draw).0)?.with_raft_settings();
+        let can_draw = |plan: &Plan| {
+            draw_all(&mut ScheduleContext::new(std::slice::from_ref(plan), self.support)).map(drop)
+        };
+        // First fix the options. A random option is kept only if all scripts of the batch can still be drawn with it.
+        let (needed, drawn) = self.draw_search_options(first, &self.requirements(first)?.setup, seed);
+        let (chosen, refused) = self.allowed(needed, &drawn, &can_draw);
+        tracing::debug!(seed, options = ?chosen.to_settings(), refused = ?refused.lines(), "options of the batch");
+        let mut plan = self.try_options(&chosen)?.with_raft_settings();
         plan.seed = seed;
 
         let plans = [plan.clone()];
-        let mut stage = Stage::new(&plans, self.support);
-        let mut scripts = Vec::from_iter(visits.iter().zip(draw_all(&mut stage)?));
-        // Some rules cannot be checked after a change of members, so these scripts come last.
+        let mut context = ScheduleContext::new(&plans, self.support);
+        let mut scripts = Vec::from_iter(visits.iter().zip(draw_all(&mut context)?));
+        // A script that needs a fresh cluster comes first. Those that remove members come last, because some properties cannot
+        // be checked after a membership change.
         let changes_members =
             |script: &Script| script.injections().any(|injection| injection.fault.removes_members());
         scripts.sort_by_key(|(visit, script)| (!visit.combination.is_first(), changes_members(script)));
         let mut schedule = Schedule::default();
         for (visit, mut script) in scripts {
-            plan.search.push(self.attempt_of(visit, &script));
-            stage.need_victim(&mut script, visit.combination.repetition(visit.number).is_multiple_of(2));
+            plan.search.push(self.goal_of(visit, &script));
+            context.end_with_bare_majority(
+                &mut script,
+                visit.combination.repetition(visit.number).is_multiple_of(2),
+            );
             schedule.0.push(script);
         }
-        // Both endings together would take a third of a run.
+        // The two endings of a run alternate by seed, because both together would take a third of its time.
         let ending = if seed.is_multiple_of(2) {
-            stage.each_node_leads()
+            context.each_node_leads()
         } else {
-            stage.final_crash(schedule.needs(Needs::Disks))
+            context.final_crash(schedule.needs(Needs::Disks))
         };
         schedule.0.extend(Some(ending).filter(|script| script.injections().next().is_some()));
-        stage.left_out.extend(&self.space()?.left_out);
-        self.complete(plan, schedule, &stage.left_out)
+        context.left_out.extend(&self.space()?.left_out);
+        self.complete(plan, schedule, &context.left_out)
     }
 
-    /// Says what must happen in the script of a visit, before it gets its ending.
-    fn attempt_of(&self, visit: &Visit, script: &Script) -> Attempt {
+    /// Returns what must happen in the script of a visit to cover its combination. Call it before the ending is appended, whose
+    /// faults are not required.
+    fn goal_of(&self, visit: &Visit, script: &Script) -> CoverageGoal {
         let combination = &visit.combination;
         let counters = combination.counters();
-        // A phase without a counter is made of its other faults. In a named scenario, many faults are allowed to find no occasion.
+        // The fault of the combination must take effect. In a phase without a counter, so must all others, since they
+        // constitute the phase. A named scenario requires no particular fault, because many of its faults may find nothing to
+        // act on.
         let is_required = |fault| combination.fault().is_some_and(|own| own == fault || counters.is_empty());
         let injections =
             script.injections().enumerate().filter(|(_, injection)| is_required(injection.fault));
-        Attempt {
+        CoverageGoal {
             combination: combination.name.clone(),
             visit: visit.number,
-            effort: visit.effort,
+            effort: visit.load_level,
             fault: combination.fault().map(|fault| fault.name.to_owned()),
             injections: injections.map(|(nth, _)| nth).collect(),
             is_provable: self.lacks(combination).is_none(),
@@ -368,7 +417,7 @@ impl Planner {
         }
     }
 
-    /// Returns the options that a run needs, and those that it draws, in rising order of their precedence.
+    /// Returns the options that a run must have, and a list of random ones, in which later elements override earlier ones.
     fn draw_search_options(&self, first: &Visit, setup: &Setup, seed: u64) -> (RunSpec, Vec<RunSpec>) {
         let rng = &mut Pcg64Mcg::seed_from_u64(seed);
         let is_stepped = setup.is_stepped.unwrap_or(first.is_basic || !seed.is_multiple_of(REAL_TIME_PERIOD));
@@ -383,18 +432,20 @@ impl Planner {
         if is_stepped {
             drawn.cluster.heartbeat = self.stepping().cluster.heartbeat;
         } else if self.given.cluster.nodes.is_none() {
-            // The speed was calibrated with three nodes.
+            // The speed was calibrated with three nodes. More nodes need more CPU, so they get a proportionally lower speed.
             drawn.speed = Some((self.base.speed() * 3 / u32::from(size.max(3))).max(1));
         }
         let mut options = drawn.split();
         options.extend(options::draw(rng));
-        // The user's own workload gets at least half of the runs, beside the built-in ones that their client supports.
+        // The user's own workload gets at least half of the runs. The others may use a built-in workload that the client
+        // supports.
         if self.base.system().workload.is_some() && rng.random() {
             options.push(RunSpec::with(|spec| spec.workload = Some(crate::workload::CUSTOM.name.to_owned())));
         }
         for option in &self.variations {
-            // Reads under a lease would hide the bugs of the usual reads, so only the phases that ask for them get them.
-            // The special workloads have their own rows, and show less about the log.
+            // Each variation of the description applies to half of the runs, with two exceptions. Lease reads would hide the
+            // bugs of the default reads, so only phases that prefer them get them. Special workloads have their own rows, and
+            // reveal less about the Raft log.
             let is_special = option.workload.as_deref().is_some_and(search::is_special);
             if rng.random() && option.cluster.reads.is_none() && !is_special {
                 options.push(option.clone());
@@ -408,6 +459,6 @@ impl Planner {
 
 impl Visit {
     fn scenario(&self) -> Arc<Scenario> {
-        self.combination.scenario(self.number, self.effort.unwrap_or(0))
+        self.combination.scenario(self.number, self.load_level.unwrap_or(0))
     }
 }

@@ -1,21 +1,21 @@
-//! What short trials have shown about one system on one machine. `run::calibrate` performs them.
+//! What short calibration runs have shown about one system on one machine. `run::calibrate` performs them.
 //!
 //! The planner must choose a mode, a speed and a number of nodes, and only running the system shows which of them work. If it
-//! learned that from the runs of a search, a seed would mean another experiment after each other history. So the trials come
-//! first, and their result is an input of every plan, like the options.
+//! learned that from the runs of a search, the plan of a seed would depend on the runs before it. So the calibration comes
+//! first, and its result is an input of every plan, like the options.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// A short run without faults, which answers one question of the planner.
+/// A calibration run: a short run without faults, which answers one question of the planner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::Display)]
 #[serde(rename_all = "kebab-case")]
 pub enum Trial {
-    /// How fast can the clocks of the nodes run, and how many processors does the cluster then need?
+    /// How fast can the clocks of the nodes run, and how many CPUs does the cluster then need?
     #[strum(to_string = "fast clocks")]
     Speed,
-    /// Does the system work in stepped time, at a bearable cost?
+    /// Does the system work in stepped time, at an acceptable cost?
     #[strum(to_string = "stepped time")]
     Stepping,
     /// Does a cluster of one node serve?
@@ -43,7 +43,7 @@ impl Trial {
 /// The limits within which the planner chooses. They never apply to an option that the user has given.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Calibration {
-    /// The highest speed of the clocks, from 1. Without a trial, they keep their normal speed.
+    /// The highest factor by which the clocks may be accelerated. Without it, they keep their normal speed.
     pub speed_max: Option<u32>,
     /// What each trial has shown: `None` if the system works that way, or else why it does not.
     pub obstacles: BTreeMap<Trial, Option<String>>,

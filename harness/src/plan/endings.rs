@@ -1,50 +1,68 @@
-//! The steps with which a search ends its scripts and runs, so that damage becomes visible.
+//! The lines that a search appends to its scripts and runs, so that damage becomes visible.
 //!
-//! Raft hides a damaged node: a majority does without it, and its leader soon repairs it. These steps make the cluster depend on
-//! the vote of each node, on its state machine, and on its disk. They are ordinary steps, which the shrinker removes if it can.
+//! Raft hides a damaged node: a majority works without it, and the leader soon repairs it. A fault could thus break a node
+//! without any client noticing. The endings make the cluster depend on each part of a node:
+//!
+//! - Its vote and its log: after each script, the healthiest nodes are cut off. That leaves a *bare majority*, which can serve
+//!   only if every node in it works, including the victim of the fault.
+//! - Its state machine: at the end of a run, each node becomes the leader and answers clients.
+//! - Its disk: alternatively, all nodes crash at the end of a run, and the final reads see only what was stored.
+//!
+//! The endings are ordinary script lines, so the shrinker removes those that a failure does not need.
 
-use nemesis::script::{Condition, Script, Step};
+use nemesis::script::{Condition, Instruction, Script};
 use nemesis::target::Target;
 
-use super::stage::Stage;
+use super::context::ScheduleContext;
 
-/// The limit of a wait, in election timeouts, unless the system has its own for a failover.
+/// The limit of a wait, in election timeouts. `until served` uses the system's limit for a failover instead, if it has one.
 const WAIT_TIMEOUTS: u64 = 12;
 
-impl Stage<'_> {
-    /// Cuts off the healthiest nodes before it heals the others, and requires service.
+impl ScheduleContext<'_> {
+    /// Cuts off the healthiest minority, then heals all earlier faults, and waits for a write of the remaining bare majority.
     pub(super) fn leave_bare_majority(&mut self, script: &mut Script) {
         let faults = script.injections().count();
         script.steps.extend(self.step("partition healthiest"));
-        script.steps.extend((faults > 0).then(|| Step::Heal((1..=faults).collect())));
-        // The checker `availability` judges a missing write, and knows when an unfinished change of members explains it.
+        script.steps.extend((faults > 0).then(|| Instruction::Heal((1..=faults).collect())));
+        // The wait is optional because the checker `availability` judges a missing write. Unlike the script, it knows when an
+        // unfinished membership change explains one.
         script.steps.push(self.until(Condition::Served).optional());
     }
 
-    /// Ends a script with a bare majority, which needs its victim. With `is_early`, that comes before the heal, so that no leader
-    /// can repair the victim first. Many phases aim at the moment of their heal, so only every second visit does this.
-    pub(super) fn need_victim(&mut self, script: &mut Script, is_early: bool) {
+    /// Ends a script with a bare majority that includes its victim. With `is_early`, the healthy nodes are cut off before the
+    /// fault is healed, so that no leader can repair the victim first. But many phases test the moment of an ordinary heal, so
+    /// only every second visit does this.
+    pub(super) fn end_with_bare_majority(&mut self, script: &mut Script, is_early: bool) {
+        // If the last fault takes down all nodes, none is healthier. If the script ends with `until served`, it has its own
+        // ending.
         let hits_all = script
             .injections()
             .last()
             .is_some_and(|last| last.target == Target::All && last.fault.takes_down);
         if hits_all
-            || matches!(script.steps.last().map(Step::unmarked), Some(Step::Until(Condition::Served, _)))
+            || matches!(
+                script.steps.last().map(Instruction::unmarked),
+                Some(Instruction::Until(Condition::Served, _))
+            )
         {
             return;
         }
-        // A removal that was requested only once needs the end of its script to be decided. If it were committed after
-        // its heal, nothing would add the node again.
+        // A removal with `ask=once` may still be pending, and needs the script's own final heal and wait to be committed or
+        // lost. If it were committed only after its own heal, nothing would add the node again.
         let is_undecided = script.injections().any(|fault| fault.params.has_word("ask", "once"));
         if !is_early || is_undecided {
-            script.steps.extend([Step::Heal([].into()), Step::Wait(self.timeouts(0.3, 1.0))]);
-        } else if script.conducts() && matches!(script.steps[..], [.., Step::Heal(_), Step::Wait(_)]) {
+            script.steps.extend([Instruction::Heal([].into()), Instruction::Wait(self.timeouts(0.3, 1.0))]);
+        } else if script.has_hold()
+            && matches!(script.steps[..], [.., Instruction::Heal(_), Instruction::Wait(_)])
+        {
+            // Drop the script's own final heal and wait, during which the leader would repair the victim.
             script.steps.truncate(script.steps.len() - 2);
         }
         self.leave_bare_majority(script);
     }
 
-    /// Lets each node lead and serve: by a conducted election, or else by a transfer. Without either, each is needed in turn.
+    /// Makes each node the leader in turn, and waits until it serves. Uses the step command `elect` if possible, or else a
+    /// leadership transfer. Without either, it leaves a bare majority once per node, so that each node is needed for a quorum.
     pub(super) fn each_node_leads(&mut self) -> Script {
         let mut script = Script { name: "each-node-leads".to_owned(), ..Script::default() };
         for node in self.plan.node_ids() {
@@ -56,7 +74,7 @@ impl Stage<'_> {
                 .step(&format!("transfer-leadership leader->@next{}", node.0))
                 .filter(|_| self.shows_leader)
             {
-                // Each role gets a node that has none yet.
+                // A random target avoids the nodes of other roles, so each transfer goes to another node.
                 script.roles.insert(format!("next{}", node.0), Target::Follower);
                 script.steps.extend([transfer, self.until(Condition::Injected)]);
             } else {
@@ -64,23 +82,23 @@ impl Stage<'_> {
                 continue;
             }
             script.steps.extend([
-                Step::Heal([].into()),
+                Instruction::Heal([].into()),
                 self.until(Condition::Served),
-                Step::Wait(self.timeouts(0.4, 0.4)),
+                Instruction::Wait(self.timeouts(0.4, 0.4)),
             ]);
         }
         script
     }
 
-    /// Restarts all nodes from what they have stored. The final reads follow. A power loss alone is not worth the
-    /// cost of faulty disks, so only a run that `has_disks` gets one.
+    /// Crashes all nodes, so that the final reads see only what they have stored. A power loss needs faulty disks, which slow
+    /// down the whole run, so it is used only if the run `has_disks` anyway.
     pub(super) fn final_crash(&mut self, has_disks: bool) -> Script {
         let crash = self.step("power-loss all").filter(|_| has_disks).or_else(|| self.step("kill all"));
         let steps = crash.into_iter().chain([self.until(Condition::Injected)]).collect();
         Script { name: "final-crash".to_owned(), steps, ..Script::default() }
     }
 
-    fn until(&self, condition: Condition) -> Step {
-        Step::Until(condition, WAIT_TIMEOUTS * self.plan.settings.election_ms)
+    fn until(&self, condition: Condition) -> Instruction {
+        Instruction::Until(condition, WAIT_TIMEOUTS * self.plan.settings.election_ms)
     }
 }

@@ -1,4 +1,8 @@
 //! Derives what the checkers require of a run from its options and its schedule.
+//!
+//! A run in which no fault took effect would pass every safety checker without testing anything. So the plan states a minimum
+//! of faults, successful operations and events, below which the verdict is unknown. The minimum is strict for scenarios that
+//! the user has named, and lenient for those that the harness has chosen. The plan also states how soon a majority must serve.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,14 +11,14 @@ use crate::spec::left_out::Omitted;
 use crate::spec::scenario::Scenario;
 use checkers::{Bound, Counter, ExpectedFault, MajorityService, Quirk, ServiceTimes, TimeLimit};
 use nemesis::faults::BASIC_FAULTS;
-use nemesis::script::{Expectation, Line, Move, Schedule, Script, Step, Switch};
+use nemesis::script::{ConditionSetting, Expectation, Instruction, Line, Schedule, Script, StepCommand};
 use systems::Reads;
 
 use super::Plan;
 use super::options::FaultSource;
 
 impl Plan {
-    /// Gives a plan with resolved options its schedule and its expectations.
+    /// Stores the schedule in a plan whose options are resolved, and derives the expectations.
     pub(super) fn set_schedule(&mut self, schedule: Schedule, source: &FaultSource) {
         self.schedule = schedule;
         self.expectations.nodes = self.node_ids();
@@ -25,7 +29,8 @@ impl Plan {
         match source {
             FaultSource::Named(scenarios) => {
                 self.time_limit_ms = self.time_limit_ms.max(self.schedule.length_ms(0));
-                // Each change of version depends on the earlier ones.
+                // Every kill, pause and partition must take effect, and so must every change of version, since each builds on
+                // the earlier ones. For other faults, once is enough.
                 self.expect_scripts(|name, times| {
                     if BASIC_FAULTS.contains(&name) || name == "change-version" { times } else { 1 }
                 });
@@ -41,7 +46,7 @@ impl Plan {
                 if self.expectations.bounds.iter().any(|bound| bound.is_asserted) {
                     self.expect_faults(|_, times| times);
                 }
-                // A scenario that keeps clients from being served states its own minimum.
+                // A scenario with its own `expect answers` replaces the default minimum of successful operations.
                 if self.expectations.bounds.iter().any(|bound| bound.counter == "answers" && !bound.is_upper)
                 {
                     self.expectations.ok_operations_min = 1;
@@ -62,20 +67,21 @@ impl Plan {
         self.expect_service(source);
     }
 
-    /// Whether the promises of the system hold only while its clocks run at similar rates.
+    /// Whether the system is correct only while the clocks of its nodes run at similar rates.
     pub(super) fn relies_on_clocks(&self) -> bool {
         let mut restricted = self.system().excluded_faults.keys().chain(self.system().opt_in_faults.keys());
         self.settings.reads == Reads::Lease || restricted.any(|fault| fault.starts_with("clock-"))
     }
 
-    /// Drawn scripts must install half of their kills, pauses and partitions. Any other fault may find no occasion.
+    /// Sets the expectations for scripts that the harness has chosen: half of their kills, pauses and partitions must take
+    /// effect. Any other fault may find nothing to act on.
     pub(crate) fn expect_drawn_scripts(&mut self) {
         self.time_limit_ms = self.schedule.length_ms(0).max(1);
         self.deadline_ms = None;
         self.expect_scripts(|name, times| if BASIC_FAULTS.contains(&name) { times / 2 } else { 0 });
     }
 
-    /// The faults between drawn moves often find no occasion. Such a run aims at elections instead.
+    /// Requires a change of leader instead of faults and operations. Between random step commands, faults often have no effect.
     fn expect_elections(&mut self) {
         self.expectations.faults.clear();
         self.expectations.operation_kinds.clear();
@@ -84,7 +90,7 @@ impl Plan {
             value: 1,
             is_upper: false,
             is_asserted: false,
-            because: "the run conducts elections".to_owned(),
+            because: "the scenario controls elections with step commands".to_owned(),
         });
     }
 
@@ -96,7 +102,7 @@ impl Plan {
         self.expectations.last_scenario = (of_last > 0).then(|| self.schedule.injections().count() - of_last);
     }
 
-    /// `required` returns how many of the planned injections of a fault must be installed.
+    /// `required` receives the name of a fault and its planned injections, and returns how many of them must take effect.
     fn expect_faults(&mut self, required: fn(&str, u64) -> u64) {
         let mut planned = BTreeMap::new();
         for injection in self.schedule.injections() {
@@ -108,6 +114,8 @@ impl Plan {
         self.expectations.faults = faults.collect();
     }
 
+    /// Adds the `expect` and `assert` lines of the scenarios whose `if` matches the settings. An `expect` of a counter that the
+    /// system does not report is left out. An `assert` never is, so that the verdict becomes unknown.
     fn expect_bounds(&mut self, scenarios: &[Arc<Scenario>]) {
         let mut unseen = Vec::new();
         'expectations: for Expectation { bound, when } in
@@ -115,8 +123,8 @@ impl Plan {
         {
             for &(switch, wanted) in when {
                 let (field, value) = match switch {
-                    Switch::PreVote => ("pre_vote", self.settings.pre_vote),
-                    Switch::CheckQuorum => ("check_quorum", self.settings.check_quorum),
+                    ConditionSetting::PreVote => ("pre_vote", self.settings.pre_vote),
+                    ConditionSetting::CheckQuorum => ("check_quorum", self.settings.check_quorum),
                 };
                 if value.is_none() {
                     self.left_out.add(
@@ -155,7 +163,8 @@ impl Plan {
         let has_leases = self.client_options().lease.is_some();
         let Self { settings, expectations: expected, .. } = self;
         expected.exceptions.extend(system.quirks());
-        // A named scenario exists to show the effect of these settings. Drawn faults meet it by chance.
+        // Without PreVote or CheckQuorum, even correct Raft can be unavailable in a partial partition. A named scenario is
+        // meant to demonstrate that, so it gets no exception. Faults that the harness has chosen would only meet it by chance.
         let is_weakened = [settings.pre_vote, settings.check_quorum].contains(&Some(false))
             && !matches!(source, FaultSource::Named(_));
         if is_weakened {
@@ -189,5 +198,8 @@ impl Plan {
 }
 
 fn elects(script: &Script) -> bool {
-    script.steps.iter().any(|step| matches!(step.unmarked(), Step::Move(Move::Elect { .. })))
+    script
+        .steps
+        .iter()
+        .any(|step| matches!(step.unmarked(), Instruction::StepCommand(StepCommand::Elect { .. })))
 }

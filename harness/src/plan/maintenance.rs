@@ -1,12 +1,12 @@
-//! Refuses plans whose maintenance faults ask for something that the system does not promise. A correct system could fail
-//! in such a run.
+//! Refuses plans whose changes of version or restorations from a backup ask for something that the system does not promise,
+//! such as an unsupported downgrade. A correct system could fail in such a run, which would be a false alarm.
 
 use std::collections::BTreeSet;
 
 use checkers::Consistency;
 use checkers::model::Object;
 use nemesis::faults::Needs;
-use nemesis::script::{Injection, Schedule, Step};
+use nemesis::script::{Injection, Instruction, Schedule};
 use nemesis::target::Target;
 use systems::System;
 
@@ -50,7 +50,8 @@ fn check_versions(config: &Plan, schedule: &Schedule, system: &System) -> Result
         return Err(error.help("choose other versions with --system and --other-version"));
     }
     let Some(no_way_back) = refusal(&other.version, &first.version) else { return Ok(()) };
-    // The nemesis skips a random target that is already upgraded. But a step that names such a node wants a downgrade.
+    // The upgrade is one-way, so the schedule must never imply a downgrade. The nemesis skips a random target that is already
+    // upgraded, but a line that names such a node would change it back.
     let mut upgraded = BTreeSet::new();
     let mut is_mixed = false;
     for script in &schedule.0 {
@@ -58,7 +59,7 @@ fn check_versions(config: &Plan, schedule: &Schedule, system: &System) -> Result
         let mut replacing = None;
         for step in &script.steps {
             match step {
-                Step::Inject(Injection { fault, target, .. }) if fault.needs == Needs::Versions => {
+                Instruction::Inject(Injection { fault, target, .. }) if fault.needs == Needs::Versions => {
                     is_mixed = true;
                     if let Target::Nodes(nodes) = target
                         && !nodes.iter().all(|node| upgraded.insert(node))
@@ -68,12 +69,12 @@ fn check_versions(config: &Plan, schedule: &Schedule, system: &System) -> Result
                         ));
                     }
                 }
-                Step::Inject(Injection { fault, .. })
+                Instruction::Inject(Injection { fault, .. })
                     if fault.removes_members() || fault.needs == Needs::Backups =>
                 {
                     replacing = Some(fault.name);
                 }
-                Step::Heal(numbers) if numbers.is_empty() => replacing = None,
+                Instruction::Heal(numbers) if numbers.is_empty() => replacing = None,
                 _ => {}
             }
             if is_mixed && let Some(fault) = replacing {

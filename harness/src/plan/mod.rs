@@ -1,4 +1,8 @@
-//! The plan of a run: all random choices, drawn from the seed before the nodes start.
+//! The plan of a run: its options, its fault schedule and what the checkers expect, all fixed before the nodes start.
+//!
+//! A failure is useful only if it can be replayed and shrunk. So a run makes no decisions about what to test: the [`Planner`]
+//! makes them beforehand, from the seed, and records them as data in a [`Plan`]. A replay executes the same plan again, and the
+//! shrinker executes edited copies.
 //!
 //! ```text
 //! options ─ consent ─▶ Planner ─ seed ─▶ options: layers of defaults, and those that a search draws
@@ -6,11 +10,16 @@
 //!                                        expectations of the checkers
 //! ```
 //!
-//! A plan from a file passes the same checks as the command line.
+//! A *scenario* is a template with ranges and alternatives. Drawing it, that is, choosing these at random, gives a *script*,
+//! and the scripts of a run are its *schedule*. They come from named scenarios (`scenarios.rs`), from a search (`batch.rs`), or
+//! from a list of faults (`random.rs`).
+//!
+//! Users may edit a plan, so one that is read from a file passes the same checks as the command line (`validate.rs`).
 
 mod batch;
 mod calibration;
 pub mod consent;
+pub mod context;
 mod endings;
 mod expectations;
 mod machine;
@@ -20,7 +29,6 @@ mod planner;
 mod random;
 mod rounds;
 mod scenarios;
-pub mod stage;
 #[cfg(test)]
 mod tests;
 mod validate;
@@ -46,7 +54,7 @@ use systems::program::Program;
 use systems::{ClientOptions, DescriptionFile, Padding, Settings, System, file, shell};
 
 use crate::error::{Error, Result};
-use crate::search::Attempt;
+use crate::search::CoverageGoal;
 use crate::spec::left_out::LeftOut;
 use crate::spec::{Mode, RunSpec};
 use crate::workload::{self};
@@ -54,10 +62,10 @@ use crate::workload::{self};
 /// The version of the format of plans.
 pub const FORMAT: u32 = 2;
 
-/// About the real time for which a script waits until a fault is injected and healed.
+/// An estimate of the real time that injecting and healing one fault takes.
 const INJECTION_TIME: Duration = Duration::from_millis(100);
 
-/// The rate at which clients write large values.
+/// The approximate limit for the bytes per second that clients write as large values.
 const LARGE_BYTES_PER_S: u64 = 1_000_000;
 
 /// The plan of a run. Saved as `plan.json` in the run directory.
@@ -105,14 +113,15 @@ pub struct Plan {
     /// The size of the large values of registers, if there are any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_bytes: Option<u32>,
-    /// The least duration of the drive phase, in which clients send requests. It lasts until the schedule has ended.
+    /// The minimum duration of the drive phase, in which clients send requests. The phase also lasts until the schedule has
+    /// ended.
     pub time_limit_ms: u64,
     /// The time after which no further script begins. Only random faults have one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
     /// Time after which a client stops waiting for a response.
     pub operation_timeout_ms: u64,
-    /// The timeout of the impatient clients, if there are any: see [`Patience`](crate::workload::Patience).
+    /// The shorter timeout that some clients use, if any do: see [`TimeoutPolicy`](crate::workload::TimeoutPolicy).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub short_timeout_ms: Option<u64>,
     /// Maximum time from the end of the last fault until every node serves requests again.
@@ -124,7 +133,7 @@ pub struct Plan {
     pub schedule: Schedule,
     /// In a search, what each script is meant to cover. These visits are inputs of the plan, like its seed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub search: Vec<Attempt>,
+    pub search: Vec<CoverageGoal>,
     /// What the checkers require of the run.
     pub expectations: Expectations,
     /// What was requested, but is not part of this run.
@@ -135,7 +144,8 @@ pub struct Plan {
     pub stepped: bool,
 }
 
-/// The purposes of random numbers. Each has its own stream, so that a further fault does not change the operations.
+/// The purposes of random numbers. Each has its own stream, so that adding a fault does not change the operations of the
+/// clients.
 #[derive(Clone, Copy, Debug)]
 pub enum RandomStream {
     /// The operations of the clients.
@@ -153,6 +163,7 @@ pub enum RandomStream {
 impl Plan {
     /// The seed of a stream of random numbers.
     pub fn seed_of(&self, stream: RandomStream) -> u64 {
+        // The multiplier (2^64 divided by the golden ratio) spreads the small stream numbers over all bits.
         Pcg64Mcg::seed_from_u64(self.seed ^ (stream as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)).next_u64()
     }
 
@@ -192,7 +203,7 @@ impl Plan {
         Ok(plan)
     }
 
-    /// The same plan, whose checkers of timers get its current settings and mode.
+    /// Copies the current Raft settings and the mode into the expectations, from which the checkers of timers read them.
     #[must_use]
     pub(crate) fn with_raft_settings(mut self) -> Self {
         self.expectations.raft = Some(RaftSettings {
@@ -215,7 +226,7 @@ impl Plan {
 
     /// The same plan in another mode, which may not [allow](Self::check_system) its faults.
     #[must_use]
-    pub fn in_mode(mut self, mode: Mode) -> Self {
+    pub(crate) fn in_mode(mut self, mode: Mode) -> Self {
         self.stepped = mode == Mode::Stepped;
         if self.stepped {
             self.rate = self.rate.div_ceil(self.speed());
@@ -244,7 +255,8 @@ impl Plan {
         self
     }
 
-    /// The plan with the times of the harness and its clients in real time. The nemesis converts the schedule itself.
+    /// Converts the times that the harness and its clients use from the accelerated time of the nodes to real time. The
+    /// schedule is unchanged, because the nemesis converts it itself.
     #[must_use]
     pub fn in_real_time(&self) -> Self {
         let speed = self.speed().max(1);
@@ -253,7 +265,7 @@ impl Plan {
         Self {
             time_limit_ms: real(self.time_limit_ms),
 
-            // A faster clock does not make a program answer sooner.
+            // A faster clock does not make a node compute faster, so the conversion never takes the timeout below one second.
             operation_timeout_ms: real(self.operation_timeout_ms).max(self.operation_timeout_ms.min(1000)),
             short_timeout_ms: self.short_timeout_ms.map(real),
             recovery_limit_ms: Expectations {
@@ -278,7 +290,8 @@ impl Plan {
             + INJECTION_TIME * self.schedule.injections().count() as u32
     }
 
-    /// What the nemesis needs of a plan in real time whose boot took `boot`.
+    /// The inputs of the nemesis. The plan must be [in real time](Self::in_real_time), and `boot` is how long the cluster took
+    /// to boot.
     pub fn execution(&self, boot: Duration) -> Execution<'_> {
         Execution {
             schedule: &self.schedule,
@@ -293,14 +306,16 @@ impl Plan {
         }
     }
 
-    /// How long faults wait for a failover.
+    /// How long the nemesis keeps a fault on the leader in force while it waits for a new leader to serve; `None` if it does
+    /// not wait.
     fn failover(&self, boot: Duration) -> Option<Failover> {
         let MajorityService::Required(times) = &self.expectations.majority_service else { return None };
         // A client of the old leader may hold the lock that all others need.
         if matches!(self.client_options().object, Object::Lock | Object::Election) {
             return None;
         }
-        // The checker extends its limit for delays and for a node that boots. The last request shows nothing until its timeout.
+        // The wait must outlast the limit of the checker `availability`, or the heal would hide an outage. The checker extends
+        // that limit for delays and for a booting node, and the last request proves nothing until it has timed out.
         let limit = 2 * Duration::from_nanos(times.limit.total())
             + boot
             + Duration::from_millis(self.operation_timeout_ms);
@@ -336,7 +351,7 @@ impl Plan {
             lease: workload.lease,
             padding: self.value_bytes.map_or_else(Padding::default, |bytes| Padding {
                 bytes: bytes as usize,
-                // About half of the operations write.
+                // Pad only as many values as the byte rate allows, given that about half of the operations are writes.
                 one_in: (u64::from(bytes) * u64::from(self.rate) / (2 * LARGE_BYTES_PER_S))
                     .clamp(1, self.ok_operations_min().max(1)),
             }),

@@ -34,14 +34,14 @@ pub(crate) const OPERATION_TIMEOUT_MS: u64 = 2000;
 const RECOVERY_LIMIT_S: u64 = 20;
 /// The time limit, in seconds or in election timeouts, whichever is longer. That is enough for about eight faults.
 const TIME_LIMIT: u64 = 30;
-/// Drawn scenarios run at the speed at which an election timeout takes this real time.
+/// If the harness chooses the scenarios, it accelerates the clocks until an election timeout takes this much real time.
 const FAST_ELECTION_MS: u64 = 200;
 const DEFAULT_SPEED_MAX: u64 = 10;
-/// The requests per election timeout under drawn scenarios.
+/// The requests per election timeout if the harness chooses the scenarios.
 pub(super) const RATE_PER_ELECTION: u64 = 35;
 const STEPPED_RATE_PER_ELECTION: u64 = 20;
 
-/// From where the scripts of a run come.
+/// The source of the scripts of a run.
 #[derive(Clone, Debug)]
 pub(crate) enum FaultSource {
     /// These scenarios, in order.
@@ -71,7 +71,8 @@ impl FaultSource {
 }
 
 impl RunSpec {
-    /// Selects the scenario `tour` for a run of raft-kv, unless an option shapes its faults, its clients or its timing.
+    /// Selects the scenario `tour` for a plain run of raft-kv. Any option that changes the faults, the clients or the timing
+    /// disables it.
     pub(crate) fn or_tour(mut self) -> Self {
         let mut rest = Self { mode: None, ..self.clone() };
         rest.cluster = ClusterSpec { bug: None, pre_vote: None, check_quorum: None, ..rest.cluster };
@@ -83,7 +84,8 @@ impl RunSpec {
         self
     }
 
-    /// Whether the options ask for `--scenario all`, or leave the faults open and suit it.
+    /// Whether the harness chooses the scenarios: with `--scenario all`, or by default if no faults are named and the workload
+    /// is plain.
     pub(crate) fn draws_scenarios(&self, system: &System) -> bool {
         if let Some(list) = &self.scenario {
             return list.split(',').any(|name| name.trim() == "all");
@@ -153,7 +155,7 @@ pub(super) fn resolve(
     let factor = if given.speed.is_none() { u64::from(plan.speed()) } else { 1 };
     plan.time_limit_ms = match (spec.time_limit, source, stated_s) {
         (Some(limit), ..) => limit.0.saturating_mul(factor),
-        // The scripts will extend it.
+        // `set_schedule` extends it to the length of the scripts.
         (None, FaultSource::Named(_), _) => 1,
         (None, _, Some(limit_s)) => limit_s.saturating_mul(1000 * factor),
         (None, _, None) => TIME_LIMIT * election_ms.max(1000 * factor),
@@ -181,7 +183,7 @@ fn speed(plan: &Plan, spec: &RunSpec, source: &FaultSource) -> Result<u32> {
     })
 }
 
-/// The speed of drawn scenarios on a machine that is fast enough.
+/// The clock speed for scenarios that the harness chooses, before the calibration limits it.
 pub(super) fn wanted_speed(system: &System, election_ms: u64) -> u32 {
     system.defaults.speed.unwrap_or((election_ms / FAST_ELECTION_MS).clamp(1, DEFAULT_SPEED_MAX) as u32)
 }
@@ -191,7 +193,8 @@ fn set_clients(plan: &mut Plan, spec: &RunSpec, workload: &Workload, source: &Fa
     let system = plan.system();
     let election_ms = plan.settings.election_ms;
     let speed = u64::from(plan.speed());
-    // Impatient clients leave a node that is stuck before its successor is elected. A client program needs time to restart.
+    // A client with the short timeout gives up on a stuck leader before its successor is elected, and so is free to use the
+    // successor at once. A client program gets more time, because it must be restarted after a timeout.
     let short_ms = if system.client.is_program() {
         (2 * election_ms).max(1000 * speed)
     } else {
@@ -208,7 +211,7 @@ fn set_clients(plan: &mut Plan, spec: &RunSpec, workload: &Workload, source: &Fa
             per_node = if system.client.is_program() { 3 } else { 5 };
             rate = (RATE_PER_ELECTION * speed * 1000 / election_ms).clamp(RATE_PER_ELECTION, rate_max.into())
                 as u32;
-            // The patient clients see what a node answers after its own timeout.
+            // Clients with the long timeout wait long enough to see what a node answers after its own internal timeout.
             timeouts = ClientTimeouts((8 * election_ms).min(systems::TIMEOUT_MAX_MS), short_ms);
         }
         FaultSource::Random(_)
@@ -219,7 +222,7 @@ fn set_clients(plan: &mut Plan, spec: &RunSpec, workload: &Workload, source: &Fa
         }
         _ => {}
     }
-    // Requests are most of the cost of a stepped run, and none has to catch a short moment.
+    // Requests are expensive in a stepped run, and a high rate is not needed to hit short windows of time.
     if plan.stepped {
         rate = (STEPPED_RATE_PER_ELECTION * 1000).div_ceil(election_ms) as u32;
     }

@@ -1,5 +1,12 @@
-//! Draws the plan of a seed. The same options, calibration, date and seed give the same plan, byte for byte, whatever has run
-//! before it, and whatever bug is planted. The plans of a search have their visits as a further input (see `batch.rs`).
+//! Draws the plan of a seed.
+//!
+//! The [`Planner`] resolves the user's options once, into a base plan without faults. For each seed, it copies that plan and
+//! draws a schedule. Options that the user has set are binding, and an impossible one is an error. Options that a scenario or
+//! the search only prefers are dropped if they are impossible.
+//!
+//! The same options, calibration, date and seed give the same plan, byte for byte, whatever has run before. A planted bug does
+//! not change the schedule, so a run and its control get the same faults. The plans of a search have their visits as a further
+//! input (see `batch.rs`).
 
 use std::sync::OnceLock;
 
@@ -11,8 +18,8 @@ use systems::{Action, Settings};
 
 use super::batch::{Cache, Space};
 use super::consent::Admitted;
+use super::context::{FaultSupport, ScheduleContext};
 use super::options::{FaultSource, RATE_PER_ELECTION, resolve, wanted_speed};
-use super::stage::{FaultSupport, Stage};
 use super::validate::check_script;
 use super::{Calibration, Plan, Trial, maintenance};
 use crate::error::{Error, Result};
@@ -24,25 +31,27 @@ use crate::spec::{Mode, RunSpec, Span};
 /// The length of a run in a search, in election timeouts. Short runs have more combinations of settings, and shrink sooner.
 pub(super) const SEARCH_TIMEOUTS: u64 = 60;
 
-/// The length of a trial, in milliseconds of real time. A stepped trial has a quarter of the length of a run in a search.
+/// The length of a calibration run, in milliseconds of real time. A stepped one has a quarter of [`SEARCH_TIMEOUTS`] instead.
 const TRIAL_MS: u64 = 2000;
 
-/// The heartbeats per election timeout in the stepped runs of a search, which is the least that etcd allows. They are most of the
-/// messages of such a run, and no load delays them.
+/// The heartbeats per election timeout in the stepped runs of a search; etcd allows no fewer. Heartbeats are most of the
+/// messages, and so most of the cost, of such a run. Few are enough, because machine load cannot delay them in stepped time.
 const STEPPED_HEARTBEATS: u64 = 5;
 
 /// Draws the plans for one set of options.
 pub struct Planner {
-    /// The plan that has only the user's options and their defaults, and no faults. It admits the drawn plans.
+    /// The plan with only the user's options and their defaults, and no faults. Drawn plans have its programs, so they are
+    /// [admitted](Admitted::admit) through it.
     pub base: Admitted<Plan>,
     pub(crate) source: FaultSource,
     pub(super) given: RunSpec,
     /// See [`prefer`](Self::prefer).
     preferred: RunSpec,
     pub(super) is_search: bool,
-    /// The options with which the description says that it keeps its promises (`defaults.vary`).
+    /// The non-default options under which the system is still expected to be correct (`defaults.vary` in its description).
     pub(super) variations: Vec<RunSpec>,
-    /// It takes up to a second to make, and a calibration changes it.
+    /// The possible combinations of a search. Computed on first use, since that takes up to a second, and reset by a
+    /// calibration.
     pub(super) space: OnceLock<Space>,
     pub(super) cache: Cache,
     pub(super) support: FaultSupport,
@@ -146,7 +155,7 @@ impl Planner {
         self.prefer(&RunSpec::default())
     }
 
-    /// The trials that answer what the options leave to the planner.
+    /// The calibration runs that are needed to choose the options that the user has not set.
     pub(crate) fn open_trials(&self) -> Vec<Trial> {
         let FaultSource::Drawn(combinations) = &self.source else { return Vec::new() };
         let is_open = |trial: &Trial| match trial.nodes() {
@@ -161,8 +170,9 @@ impl Planner {
         Trial::ALL.into_iter().filter(is_open).collect()
     }
 
-    /// Returns the plan of a trial, or why it is not possible. It has the defaults of the description, so that its result serves all
-    /// commands. The user's options only say what the system is, and what it promises.
+    /// Returns the plan of a calibration run, or why it is not possible. It uses the defaults of the description, so that one
+    /// stored result serves all commands. It takes only those of the user's options that identify the system and its
+    /// guarantees.
     pub(crate) fn trial(&self, trial: Trial) -> Result<Admitted<Plan>> {
         let system = self.base.system();
         let election_ms = system.default_settings.election_ms;
@@ -176,7 +186,7 @@ impl Planner {
                 self.base.nodes
             }));
             spec.recovery_limit = self.given.recovery_limit;
-            // One client cannot see the stale reads that some systems allow.
+            // With a single client, the stale reads that some systems allow do not fail the calibration.
             spec.concurrency = Some(1);
             spec.rate = Some(RATE_PER_ELECTION as u32);
             spec.time_limit = Some(Span(TRIAL_MS));
@@ -212,6 +222,7 @@ impl Planner {
         self.base.admit(plan)
     }
 
+    /// Fails unless the logs show Raft elections. Other protocols may not support a cluster of one or two nodes.
     pub(super) fn check_small_cluster(&self) -> Result<()> {
         if self.base.expectations.trace_coverage.covers(TraceCoverage::Leadership) {
             return Ok(());
@@ -265,16 +276,16 @@ impl Planner {
         if sides.len() > 1 {
             plans = sides.iter().map(|side| side.without_faults(seed)).collect();
         }
-        let mut stage = Stage::new(&plans, self.support);
+        let mut context = ScheduleContext::new(&plans, self.support);
         let schedule = match &self.source {
-            FaultSource::Named(scenarios) => stage.in_order(scenarios)?,
-            FaultSource::Drawn(combinations) => stage.sample(combinations)?,
-            FaultSource::Random(choices) => stage.random(choices)?,
+            FaultSource::Named(scenarios) => context.in_order(scenarios)?,
+            FaultSource::Drawn(combinations) => context.sample(combinations)?,
+            FaultSource::Random(choices) => context.random(choices)?,
         };
-        self.complete(plan, schedule, &stage.left_out)
+        self.complete(plan, schedule, &context.left_out)
     }
 
-    /// Checks a schedule, gives it to a plan, and records all that the run leaves out.
+    /// Validates a schedule, stores it in the plan, and records everything that the run leaves out.
     pub(super) fn complete(&self, mut plan: Plan, schedule: Schedule, left_out: &LeftOut) -> Result<Plan> {
         self.check(&plan, &schedule)?;
         plan.left_out.extend(left_out);
@@ -309,7 +320,8 @@ impl Planner {
         for script in &schedule.0 {
             check_script(script, plan.nodes)?;
         }
-        // Among drawn scenarios, such a fault is only skipped.
+        // `kill:before=boot` works only in the first script. That is an error if the user has named the scenarios; otherwise
+        // the fault is skipped.
         if let FaultSource::Named(_) = self.source
             && let Some(script) = schedule.0.iter().skip(1).find(|script| script.late_founder().is_some())
         {
@@ -337,7 +349,7 @@ impl Planner {
                     return Err(Error::usage(message).help("run it alone"));
                 }
             }
-            // Other runs draw a change of version.
+            // Even if this schedule has no change of version, that of another seed may.
             FaultSource::Drawn(_) => changes_version = true,
             FaultSource::Named(_) => {}
         }
@@ -357,7 +369,7 @@ impl Planner {
         plan.with_raft_settings()
     }
 
-    /// The options with which the harness steps a run by its own choice.
+    /// The options that the harness adds when it chooses the stepped mode itself.
     pub(crate) fn stepping(&self) -> RunSpec {
         let Settings { heartbeat_ms, election_ms, .. } = self.base.settings;
         let heartbeat = Span(heartbeat_ms.max(election_ms / STEPPED_HEARTBEATS));
@@ -367,8 +379,10 @@ impl Planner {
         })
     }
 
-    /// Whether the system keeps its promises under an option. One with its own workload may not keep those that others check, and
-    /// only its description knows whether a server has the leases or the watches that its clients could ask for.
+    /// Whether the system is expected to be correct under an option, so that the harness may choose it. Another kind of reads,
+    /// a special workload, or any workload other than the description's default must be listed in `defaults.vary`: a system
+    /// with its own workload may not offer the guarantees that others check, and a client protocol may have leases or watches
+    /// that the server lacks.
     pub(super) fn is_promised(&self, option: &RunSpec) -> bool {
         let own = self.base.system().defaults.workload.as_deref();
         let is_other = |name: &str| own.map_or(search::is_special(name), |own| own != name);
@@ -377,17 +391,17 @@ impl Planner {
         !needs_promise || self.variations.contains(option)
     }
 
-    /// Adds to `chosen` those options that the user's options, the system, the machine and `check` allow. Later ones
-    /// replace earlier ones. Also returns the others, each with its reason.
+    /// Adds to `chosen` those `options` that the user's options, the system, the machine and `check` allow. Later ones override
+    /// earlier ones. Also returns the refused options, each with its reason.
     pub(super) fn allowed(
         &self,
         mut chosen: RunSpec,
         options: &[RunSpec],
         check: &dyn Fn(&Plan) -> Result<()>,
     ) -> (RunSpec, LeftOut) {
-        let attempt = |options: &RunSpec| check(&self.attempt(options)?);
+        let attempt = |options: &RunSpec| check(&self.try_options(options)?);
         let mut refused = LeftOut::default();
-        // Some options are possible only together, such as a heartbeat and an election timeout.
+        // Try all at once first: some options are possible only together, such as a heartbeat and an election timeout.
         let all = options.iter().fold(chosen.clone(), |all, option| option.over(&all));
         if options.is_empty() || attempt(&all).is_ok() {
             return (all, refused);
@@ -405,7 +419,7 @@ impl Planner {
     }
 
     /// Resolves the user's options over `chosen`, or fails with the reason why no run can have them.
-    pub(super) fn attempt(&self, chosen: &RunSpec) -> Result<Plan> {
+    pub(super) fn try_options(&self, chosen: &RunSpec) -> Result<Plan> {
         let plan = resolve(&self.base, &self.given, chosen, &self.source)?;
         if chosen.tcp.is_some() {
             self.supports(Needs::Packets)?;

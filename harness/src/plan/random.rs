@@ -1,24 +1,26 @@
-//! Draws the scripts of `--faults`. Each has a quiet time and a fault, and later ones often have a second fault:
+//! Draws the scripts of `--faults`. Each has a quiet period and a fault, and later ones often have a second, overlapping fault:
 //!
 //! ```text
 //! |-quiet-|---kill---|-quiet-|--partition--|-quiet-|------pause------|- … -| time limit
 //!                                                     |--clock-rate--|
 //! ```
 //!
-//! Each named fault, and one of each named group, first comes alone and hits its most effective target. `all` is a random half
-//! of the faults, because runs that leave out some reach states that runs with all never reach (Groce and others, "Swarm
-//! Testing", 2012). A single fault may affect a majority; two together never do.
+//! Each named fault, and one of each named group, is first injected alone on its most effective target, so that even a short
+//! run tests everything that the user has asked for. `all` stands for the basic faults and a random half of the others, because
+//! runs that omit some faults reach states that runs with all of them never reach (Groce and others, "Swarm Testing", 2012).
+//!
+//! A single fault may affect a majority. Two overlapping faults never do.
 
 use std::collections::VecDeque;
 
 use nemesis::faults::selection::Choice;
 use nemesis::faults::{BASIC_FAULTS, Fault, Needs};
-use nemesis::script::{Condition, Schedule, Script, Step};
+use nemesis::script::{Condition, Instruction, Schedule, Script};
 use nemesis::target::Target;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
-use super::stage::{ChosenBy, Stage, same_nodes};
+use super::context::{ChosenBy, ScheduleContext, same_nodes};
 use crate::error::{Error, Result};
 use crate::spec::left_out::Omitted;
 
@@ -26,14 +28,14 @@ use crate::spec::left_out::Omitted;
 /// with a slow clock serves stale reads only if it is also cut off.
 const OVERLAP: f64 = 0.8;
 
-/// On the leader, these faults last until it has a successor.
+/// These faults silence a node. On the leader, they stay in force until a new leader has taken over.
 const SILENCING: [&str; 6] =
     ["kill", "pause", "partition", "partition-one-way", "partition-island", "partition-refuse"];
 
-/// A named fault, or the faults of a group, which take turns.
+/// One item of `--faults`: a named fault, or the faults of a group, which are used round-robin.
 type Pool<'a> = VecDeque<&'a Choice>;
 
-impl Stage<'_> {
+impl ScheduleContext<'_> {
     /// Fills the time limit with these faults.
     pub(super) fn random(&mut self, choices: &[Choice]) -> Result<Schedule> {
         // A fault outlasts the longest election timeout, which is twice the minimum, and the quiet time allows another election.
@@ -46,6 +48,7 @@ impl Stage<'_> {
         while left_ms >= round_ms && !pools.is_empty() {
             let round = schedule.0.len();
             let is_first = round < pools.len();
+            // Reserve the minimum time for each pool that has not had a script yet. Only the rest may lengthen this script.
             let spare_ms = left_ms - round_ms * pools.len().saturating_sub(round).max(1) as u64;
             let quiet_ms = quiet_min_ms + self.timeouts(0.0, 0.6).min(spare_ms / 3);
             let fault_ms = fault_min_ms + self.timeouts(0.1, 1.1).min(spare_ms * 2 / 3);
@@ -53,7 +56,7 @@ impl Stage<'_> {
             let position = if is_first { round } else { self.rng.random_range(0..pools.len()) };
             pools[position].rotate_left(1);
             let choice = pools[position][0];
-            // `all` rarely has time for a second injection of a fault.
+            // The first injection of a fault is alone, except under `all`, which rarely has time for a second one.
             let overlaps = (!is_first || choice.group == Some("all")) && self.rng.random_bool(OVERLAP);
             let targets = self.targets_of(choice);
             let is_best = is_first || self.rng.random_bool(if overlaps { OVERLAP } else { 0.5 });
@@ -68,7 +71,7 @@ impl Stage<'_> {
                 self.left_out.add(
                     Omitted::Fault,
                     choice.fault.name,
-                    "not drawn; other seeds draw other faults",
+                    "not chosen by this seed; other seeds choose other faults",
                 );
             }
         }
@@ -83,6 +86,7 @@ impl Stage<'_> {
                 possible.push(choice);
                 continue;
             };
+            // A named fault must be possible. Of a group, one possible fault is enough, and the others are left out.
             let works = |other: &Choice| other.group == choice.group && self.check_choice(other).is_ok();
             if choice.group.is_none() || !choices.iter().any(works) {
                 return Err(error.within(format!("{} cannot be injected", choice.fault.name)));
@@ -147,7 +151,8 @@ impl Stage<'_> {
         quiet_ms: u64,
         mut fault_ms: u64,
     ) -> Script {
-        let steps = vec![Step::Wait(quiet_ms), self.inject(first.fault, &first.params, target.clone())];
+        let steps =
+            vec![Instruction::Wait(quiet_ms), self.inject(first.fault, &first.params, target.clone())];
         let mut script = Script { name: first.fault.name.to_owned(), steps, ..Script::default() };
         let mut has_successor =
             *target == Target::Leader && SILENCING.contains(&first.fault.name) && self.plan.nodes >= 3;
@@ -159,21 +164,22 @@ impl Stage<'_> {
             has_successor &= other_nodes.is_none();
             let target =
                 other_nodes.or_else(|| same_nodes(&mut script)).expect("the script has an injection");
-            script.steps.push(Step::Wait(offset_ms));
+            script.steps.push(Instruction::Wait(offset_ms));
             if first.fault.waits_for_writes {
-                script.steps.push(Step::Until(Condition::Injected, fault_ms));
+                script.steps.push(Instruction::Until(Condition::Injected, fault_ms));
             }
             script.steps.push(self.inject(second.fault, &second.params, target));
         }
-        script.steps.push(Step::Wait(fault_ms));
+        script.steps.push(Instruction::Wait(fault_ms));
         if has_successor {
             let successor = Condition::Counted { counter: "successors", times: 1, by: None };
-            script.steps.push(Step::Until(successor, self.plan.time_limit_ms / 2));
+            script.steps.push(Instruction::Until(successor, self.plan.time_limit_ms / 2));
         }
         script
     }
 
-    /// Draws a fault that leaves a quorum beside the first one. Returns its target too, unless it hits the same nodes.
+    /// Draws a second fault that, together with the first, leaves a quorum unaffected. Also returns its target, or `None` if it
+    /// hits the same nodes as the first.
     fn second<'c>(
         &mut self,
         first: &Fault,
@@ -182,6 +188,7 @@ impl Stage<'_> {
     ) -> Option<(&'c Choice, Option<Target>)> {
         let size = usize::from(self.plan.nodes);
         let hit = target.count(size);
+        // The number of further nodes that may be affected before the majority is lost.
         let spare = ((size - 1) / 2).checked_sub(first.max_affected_nodes(size, hit))?;
         let mut on_same = Vec::new();
         let mut on_others = Vec::new();

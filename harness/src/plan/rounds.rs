@@ -1,21 +1,27 @@
-//! Draws the moves for which the line `rounds` stands.
+//! Expands the scenario line `rounds` into random step commands (`elect`, `deliver`, `lose`, `write`, `read`).
 //!
-//! A round is one term: a winner, its voters, its requests, how far these get, and who crashes. Most deep bugs of Raft need
-//! a few short terms that leave different logs behind. Single random deliveries almost never get there (Bano and others,
-//! "Twins", 2021). Each script first draws a style, so that its rare events meet.
+//! Most deep bugs in Raft need a few short terms that leave different logs behind, as in Figure 8 of the paper. Delivering
+//! single messages in random order almost never gets there. So the unit of choice is a whole *round*, one term (compare Bano
+//! and others, "Twins", 2021): its winner, its voters, its requests, how far these are replicated, and which node crashes.
+//!
+//! Each script first draws its own probabilities, often 0 or high. With one fixed set of low probabilities, several rare events
+//! would hardly ever meet in one script.
+//!
+//! The commands are drawn without knowing the logs, so a chosen candidate may be unable to win. Therefore all are optional.
 
-use super::stage::Stage;
+use super::context::ScheduleContext;
 use checkers::history::NodeId;
 
-use nemesis::script::{Move, Script, Step};
+use nemesis::script::{Instruction, Script, StepCommand};
 use nemesis::target::Target;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
-/// The time in which a fault acts or a node restarts, in milliseconds. It is far below any election timeout.
+/// The time allowed for a fault to take effect or a node to restart, in milliseconds. It is far below any election timeout.
 const FAULT_MS: u64 = 30;
-/// The faults that hit a node in a round, each with whether it begins before the deliveries. A paused node gets all of them at
-/// once. While a sync hangs, the other threads of its node go on with them.
+/// The faults that can hit a node in a round, each with whether it is injected before the messages of the round are delivered.
+/// A paused node then receives all of them at once when it resumes. While a sync hangs, the other threads of the node process
+/// them.
 const FAULTS: [(&str, bool); 7] = [
     ("kill", false),
     ("power-loss", false),
@@ -25,26 +31,28 @@ const FAULTS: [(&str, bool); 7] = [
     ("pause", true),
     ("disk-hang", true),
 ];
-/// The proof that a disk hangs takes longer.
+/// The wait before a fault is healed. Confirming that a disk hangs takes longer than [`FAULT_MS`].
 const HANG_MS: u64 = 80;
 
 struct Rounds<'s, 'a> {
-    stage: &'s mut Stage<'a>,
+    context: &'s mut ScheduleContext<'a>,
     script: &'s mut Script,
 
     /// The nodes that win elections.
     rivals: Vec<NodeId>,
-    /// The probabilities that messages outlive their round, that a fault hits a node in it, and that a connection is overtaken.
+    /// The probability that undelivered messages survive their round, and arrive in a later term.
     late: f64,
+    /// The probability that a fault hits a node in a round.
     fault: f64,
+    /// The probability that one connection of the new leader is held, so that its later messages overtake earlier ones.
     overtaken: f64,
     /// The nodes that leaders may still be asked to remove.
     removable: Vec<NodeId>,
-    /// The nodes that have sent entries to only some others since all were last level.
+    /// The leaders that have replicated entries to only some nodes since all logs were last equal.
     ahead: Vec<NodeId>,
 }
 
-impl Stage<'_> {
+impl ScheduleContext<'_> {
     /// Adds rounds to a script.
     pub(super) fn rounds(&mut self, script: &mut Script, number: u64) {
         let all = self.plan.node_ids();
@@ -57,13 +65,13 @@ impl Stage<'_> {
             fault: self.pick(&[0.0, 0.2, 0.6]),
             overtaken: self.pick(&[0.0, 0.0, 0.7]),
             ahead: Vec::new(),
-            stage: self,
+            context: self,
             script,
         };
         let mut last = Vec::new();
         for _ in 0..number {
             let candidates = without(&rounds.rivals, &last);
-            let winner = rounds.stage.pick(&candidates);
+            let winner = rounds.context.pick(&candidates);
             rounds.round(winner, last.pop());
             last.push(winner);
         }
@@ -79,67 +87,75 @@ impl Stage<'_> {
 
 impl Rounds<'_, '_> {
     fn round(&mut self, winner: NodeId, predecessor: Option<NodeId>) {
-        let all = self.stage.plan.node_ids();
+        let all = self.context.plan.node_ids();
         let others = without(&all, &[winner]);
         let needed = all.len() / 2;
+        // Prefer voters that never lead. If they are too few, draw either just a quorum or all other nodes.
         let mut voters = without(&all, &self.rivals);
         if voters.len() < needed {
-            let size = self.stage.pick(&[needed, others.len()]);
-            voters = self.stage.some_of(&others, size);
+            let size = self.context.pick(&[needed, others.len()]);
+            voters = self.context.some_of(&others, size);
         }
-        self.add(Move::Elect { candidate: target(&[winner]), voters: Some(target(&voters)) });
-        // Neither a new leader nor a deposed one can be sure of the last commit.
-        self.add(Move::Read(target(&[winner])));
-        if self.stage.rng.random()
+        self.add(StepCommand::Elect { candidate: target(&[winner]), voters: Some(target(&voters)) });
+        // Read at the new leader now, and at the deposed one below. Neither is sure to know the latest commit, so an answer
+        // from its local state could be stale (Raft paper, §8).
+        self.add(StepCommand::Read(target(&[winner])));
+        if self.context.rng.random()
             && let Some(member) = self.removable.pop()
         {
             self.inject(&format!("remove-member:ask=once {member}"));
         }
-        if self.stage.rng.random_bool(self.overtaken) {
-            let receiver = predecessor.unwrap_or_else(|| self.stage.pick(&others));
+        if self.context.rng.random_bool(self.overtaken) {
+            let receiver = predecessor.unwrap_or_else(|| self.context.pick(&others));
             self.overtake(winner, receiver);
         }
 
-        let is_hit = self.stage.rng.random_bool(self.fault);
-        let (fault, is_early) = self.stage.pick(&FAULTS);
-        let line = format!("{fault} {}", self.stage.pick(&[&all[..], &voters].concat()));
+        let is_hit = self.context.rng.random_bool(self.fault);
+        let (fault, is_early) = self.context.pick(&FAULTS);
+        let line = format!("{fault} {}", self.context.pick(&[&all[..], &voters].concat()));
         let mut is_injected = is_hit && is_early && self.inject(&line);
         self.write(winner);
         self.replicate(winner, &others, &voters[..needed]);
         if let Some(deposed) = predecessor {
-            self.add(Move::Read(target(&[deposed])));
+            self.add(StepCommand::Read(target(&[deposed])));
         }
         self.write(winner);
         is_injected |= is_hit && !is_early && self.inject(&line);
-        if !self.stage.rng.random_bool(self.late) {
-            self.add(Move::Lose(Target::All));
+        if !self.context.rng.random_bool(self.late) {
+            self.add(StepCommand::Lose(Target::All));
         }
         if is_injected {
-            self.script.steps.push(Step::Wait(HANG_MS));
+            self.script.steps.push(Instruction::Wait(HANG_MS));
             self.heal_last();
-            self.script.steps.push(Step::Wait(FAULT_MS));
+            self.script.steps.push(Instruction::Wait(FAULT_MS));
         }
     }
 
-    /// What the leader sends next on other connections arrives before what it has sent so far, and so do requests of clients.
+    /// Holds the leader's busy connections to `receiver`. Its messages on other connections, and a client's write, then arrive
+    /// before the messages that it sent earlier.
     fn overtake(&mut self, leader: NodeId, receiver: NodeId) {
-        let Some(stall) = self.stage.step(&format!("hold:connections=busy {leader}->{receiver}")) else {
+        let Some(stall) = self.context.step(&format!("hold:connections=busy {leader}->{receiver}")) else {
             return;
         };
         self.script.steps.push(stall);
-        self.add(Move::Deliver { links: target(&[leader, receiver]), trips: None, until_commit: false });
+        self.add(StepCommand::Deliver {
+            links: target(&[leader, receiver]),
+            trips: None,
+            until_commit: false,
+        });
         self.write(receiver);
         self.heal_last();
     }
 
     fn heal_last(&mut self) {
-        self.script.steps.push(Step::Heal([self.script.injections().count()].into()));
+        self.script.steps.push(Instruction::Heal([self.script.injections().count()].into()));
     }
 
-    /// The term ends at once, after a few round trips, at a commit that only the leader knows of, or when all nodes are level.
+    /// Draws how far the entries of a term are replicated: not at all (0), for a few round trips to some followers (1), until a
+    /// commit that only the leader knows of (2), or to all nodes (3).
     fn replicate(&mut self, leader: NodeId, others: &[NodeId], quorum: &[NodeId]) {
-        // Rivals that stay behind could not win any later round.
-        let end = if self.ahead.contains(&leader) { 3 } else { self.stage.rng.random_range(0..4) };
+        // If a leader got ahead twice in a row, its rivals could never win again. So its second term replicates to all nodes.
+        let end = if self.ahead.contains(&leader) { 3 } else { self.context.rng.random_range(0..4) };
         match end {
             0 => {}
             3 => self.ahead.clear(),
@@ -149,9 +165,9 @@ impl Rounds<'_, '_> {
             0 => {}
             1 => {
                 for &other in others {
-                    if self.stage.rng.random() {
-                        let trips = Some(self.stage.rng.random_range(1..=4));
-                        self.add(Move::Deliver {
+                    if self.context.rng.random() {
+                        let trips = Some(self.context.rng.random_range(1..=4));
+                        self.add(StepCommand::Deliver {
                             links: target(&[leader, other]),
                             trips,
                             until_commit: false,
@@ -161,30 +177,30 @@ impl Rounds<'_, '_> {
             }
             2 => {
                 let links = target(&[quorum, &[leader]].concat());
-                if self.stage.rng.random() {
-                    self.add(Move::Deliver { links: links.clone(), trips: None, until_commit: false });
-                    self.add(Move::Write(1, target(&[leader])));
+                if self.context.rng.random() {
+                    self.add(StepCommand::Deliver { links: links.clone(), trips: None, until_commit: false });
+                    self.add(StepCommand::Write(1, target(&[leader])));
                 }
-                self.add(Move::Deliver { links, trips: None, until_commit: true });
+                self.add(StepCommand::Deliver { links, trips: None, until_commit: true });
             }
-            _ => self.add(Move::Deliver { links: Target::All, trips: None, until_commit: false }),
+            _ => self.add(StepCommand::Deliver { links: Target::All, trips: None, until_commit: false }),
         }
     }
 
     fn write(&mut self, node: NodeId) {
-        if let times @ 1.. = self.stage.pick(&[0, 0, 1, 3]) {
-            self.add(Move::Write(times, target(&[node])));
+        if let times @ 1.. = self.context.pick(&[0, 0, 1, 3]) {
+            self.add(StepCommand::Write(times, target(&[node])));
         }
     }
 
-    fn add(&mut self, step: Move) {
-        self.script.steps.push(Step::Move(step).optional());
+    fn add(&mut self, step: StepCommand) {
+        self.script.steps.push(Instruction::StepCommand(step).optional());
     }
 
-    /// Returns whether the system allows the fault.
+    /// Adds a fault if the system allows it, and returns whether it does.
     fn inject(&mut self, line: &str) -> bool {
-        let Some(step) = self.stage.step(line) else { return false };
-        self.script.steps.extend([step, Step::Wait(FAULT_MS)]);
+        let Some(step) = self.context.step(line) else { return false };
+        self.script.steps.extend([step, Instruction::Wait(FAULT_MS)]);
         true
     }
 }

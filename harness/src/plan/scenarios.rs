@@ -1,38 +1,44 @@
-//! Draws scripts from scenarios: one alternative of each line that the run allows, and a value from each range.
+//! Draws scripts from scenarios: one alternative of each line, and a value from each range.
+//!
+//! A scenario is written for any system, so some of its alternatives may be impossible in a given run. These are skipped, and a
+//! scenario fails to draw only if a required line has no possible alternative. Ranges are random, but alternatives rotate with
+//! the *repetition*, the number of scripts drawn from the scenario before, so that a few repetitions try them all.
 
 use std::sync::Arc;
 
 use checkers::TraceCoverage;
 use checkers::timeline::Counter;
 use nemesis::faults::{FAULTS, Needs, Params};
-use nemesis::script::{Condition, Injection, Line, Move, Schedule, Script, Step};
+use nemesis::script::{Condition, Injection, Instruction, Line, Schedule, Script, StepCommand};
 use nemesis::target::Target;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
-use super::stage::{ChosenBy, Stage};
+use super::context::{ChosenBy, ScheduleContext};
 use super::validate::check_script;
 use crate::error::{Error, Result};
 use crate::search::{self, Combination, RowKind, crash_points};
 use crate::spec::left_out::Omitted;
 use crate::spec::scenario::Scenario;
 
-/// The wait for an event that the system does not show, in election timeouts: the longest timeout, and an election.
-const BLIND_WAIT: u64 = 3;
+/// The fixed wait that replaces a wait for an event which the system does not report, in election timeouts. It covers the
+/// longest randomized timeout and an election.
+const FALLBACK_WAIT_TIMEOUTS: u64 = 3;
 
-/// Each concurrent write of a client program needs a process.
+/// The limit of a burst of writes if the client is an external program, since each concurrent write then needs a process.
 const PROGRAM_WRITES_MAX: u64 = 8;
-/// A day of scripts that take a second each.
+/// The limit of a schedule: about a day of scripts that take a second each.
 const SCRIPTS_MAX: usize = 100_000;
 
-/// A single run draws one of the first visits of a combination, which have the most different points.
+/// A single run uses one of this many first visits of a combination, because their crash points and settings differ most.
 const VISITS_DRAWN: u64 = 6;
 
-/// The turns begin anew after this number, so that no product overflows.
+/// The count of passes wraps around at this number, so that its product with the repetitions cannot overflow.
 const TURNS: u64 = 1 << 40;
 
-impl Stage<'_> {
-    /// Runs the scenarios in order, and again as often as they fit into the time limit. An assertion is written for one round.
+impl ScheduleContext<'_> {
+    /// Draws the scenarios in order, and repeats that pass while it fits into the time limit. The first pass need not fit.
+    /// Scenarios with assertions are not repeated, since counters add up over the run.
     pub(super) fn in_order(&mut self, scenarios: &[Arc<Scenario>]) -> Result<Schedule> {
         let mut is_repeated = !scenarios.iter().any(|scenario| scenario.has_assertions());
         let mut schedule = Schedule::default();
@@ -63,8 +69,8 @@ impl Stage<'_> {
         self.sample(&search::select("all", self.plan.system())?)
     }
 
-    /// Fills the time limit with random combinations, for a single run, which has no queue. The user's own scenarios come first,
-    /// and then a basic one. The first script need not fit.
+    /// Fills the time limit with random combinations, for a single run, which has no queue. The user's own scenarios come
+    /// first, then one of the basics. The first script need not fit.
     pub(super) fn sample(&mut self, combinations: &[Combination]) -> Result<Schedule> {
         let mut order = Vec::from_iter(combinations.iter().filter(|own| own.kind() != RowKind::Workload));
         order.shuffle(&mut self.rng);
@@ -107,7 +113,8 @@ impl Stage<'_> {
                 Error::usage("--scenario: no scenario is possible").help(Vec::from_iter(reasons).join("\n"))
             );
         }
-        // Some rules cannot be checked after a change of members, and no member can be replaced after a change of version.
+        // Membership changes come late, because some properties cannot be checked after one. Changes of version come last,
+        // because no member can be replaced after one.
         schedule.0.sort_by_key(|script| {
             let has = |needs| script.injections().any(|injection| injection.fault.needs == needs);
             (has(Needs::Versions), has(Needs::Membership))
@@ -115,7 +122,7 @@ impl Stage<'_> {
         Ok(schedule)
     }
 
-    /// Checks the procedures of an operator in a script.
+    /// Checks the changes of version and the restorations of one script, as if it were the whole schedule.
     pub(super) fn check_alone(&self, script: Script) -> Result<Script> {
         let mut schedule = Schedule(vec![script]);
         super::maintenance::check(self.plan, &schedule, self.plan.system())?;
@@ -147,9 +154,11 @@ impl Stage<'_> {
         for (name, choice) in &scenario.roles {
             script.roles.insert(name.clone(), self.pick(&choice.0));
         }
-        // The numbers of the faults that are not injected.
+        // Heals refer to faults by their number in the scenario. These are the numbers of the faults that were left out, for
+        // which the heals must be renumbered.
         let mut missing = Vec::new();
         for (position, lines) in scenario.lines.iter().enumerate() {
+            // These lines generate heals with the numbers of the script, so renumber the earlier heals first.
             if matches!(lines[0], Line::Rounds(_) | Line::BareMajority) {
                 while let Some(number) = missing.pop() {
                     script.forget_fault(number);
@@ -167,10 +176,10 @@ impl Stage<'_> {
                 }
                 _ => lines.clone(),
             };
-            take_turn(&mut lines, repetition, position);
+            rotate_alternatives(&mut lines, repetition, position);
             if let Line::Any(target) = &lines[0] {
                 lines = self.any_faults(target.as_ref());
-                take_turn(&mut lines, repetition, position);
+                rotate_alternatives(&mut lines, repetition, position);
             }
             let mut is_optional = false;
             let mut plain = Vec::new();
@@ -201,29 +210,31 @@ impl Stage<'_> {
             script.forget_fault(number);
         }
         if !self.shows_leader {
-            self.make_blind(&mut script, chosen)?;
+            self.adapt_to_unknown_leader(&mut script, chosen)?;
         }
         check_script(&script, self.plan.nodes)?;
         Ok(script)
     }
 
     /// Draws the first of the alternatives of a line that the run allows. Returns `None` for `-`.
-    fn choose(&mut self, lines: &[Line], mut chosen: ChosenBy) -> Result<Option<Step>> {
+    fn choose(&mut self, lines: &[Line], mut chosen: ChosenBy) -> Result<Option<Instruction>> {
         let fault_of =
             |line: &Line| if let Line::Inject(injection, _) = line { Some(injection.fault) } else { None };
+        // If the line offers different faults, the user has not asked for any one of them, so the stricter rules apply.
         if lines.iter().any(|line| fault_of(line) != fault_of(&lines[0])) {
             chosen = ChosenBy::Seed;
         }
         let mut refusal = Error::usage("no fault is possible");
         for line in lines {
             let mut step = line.draw(self.plan.settings.election_ms, &mut self.rng);
-            if let Some(Step::Move(Move::Write(times, _))) = &mut step
+            if let Some(Instruction::StepCommand(StepCommand::Write(times, _))) = &mut step
                 && self.plan.system().client.is_program()
             {
                 *times = PROGRAM_WRITES_MAX.min(*times);
             }
-            // Without a status, only an acknowledged write shows a commit, and that of an old entry has no client any more.
-            if let Some(Step::Move(Move::Deliver { until_commit: true, .. })) = step
+            // Without `actions.status`, only an acknowledged write shows a commit. No client waits for an entry of an old term
+            // any more, so its commit may go unnoticed.
+            if let Some(Instruction::StepCommand(StepCommand::Deliver { until_commit: true, .. })) = step
                 && !self.plan.system().file.has(systems::Action::Status)
             {
                 self.left_out.add(
@@ -231,9 +242,11 @@ impl Stage<'_> {
                     "until commit",
                     "it needs `actions.status` in a description",
                 );
-                step = step.map(Step::optional);
+                step = step.map(Instruction::optional);
             }
-            let Some(Step::Inject(Injection { fault, params, target })) = step else { return Ok(step) };
+            let Some(Instruction::Inject(Injection { fault, params, target })) = step else {
+                return Ok(step);
+            };
             match self.allows(fault, &params, chosen) {
                 Ok(()) => return Ok(Some(self.inject(fault, &params, target))),
                 Err(error) => refusal = error.within(format!("{} cannot be injected", fault.name)),
@@ -252,7 +265,8 @@ impl Stage<'_> {
                 fault.needs,
                 Needs::Membership | Needs::Versions | Needs::Backups | Needs::Steps | Needs::Threads
             );
-            // A fault that is refused would give its turn to its neighbour, which would then come twice.
+            // Filter out impossible faults here. Otherwise each would fall back to its neighbour in the rotation, which would
+            // then be chosen twice as often.
             let is_allowed = self.allows(fault, &Params::default(), ChosenBy::Seed).is_ok();
             let fits = match target {
                 Some(target) => {
@@ -268,12 +282,13 @@ impl Stage<'_> {
         lines
     }
 
-    /// Adapts a script to a system that does not show its leader: random nodes take the roles, and times replace the events.
-    fn make_blind(&self, script: &mut Script, chosen: ChosenBy) -> Result<()> {
+    /// Adapts a script to a system that does not report its leader: targets such as `leader` become random nodes, and waits for
+    /// Raft events become fixed waits. A scenario that the user has named is refused instead, if it targets the leader.
+    fn adapt_to_unknown_leader(&self, script: &mut Script, chosen: ChosenBy) -> Result<()> {
         for target in script.targets_mut().into_iter().filter(|target| target.needs_leader()) {
             if chosen == ChosenBy::Name {
                 return Err(Error::usage(format!(
-                    "a step targets the leader, which {} does not report",
+                    "a line of the scenario targets the leader, which {} does not report",
                     self.plan.system
                 ))
                 .help("add `library` or a [leader] section to the description of the system"));
@@ -285,18 +300,20 @@ impl Stage<'_> {
             };
         }
         for step in &mut script.steps {
-            if let Step::Until(Condition::Counted { counter, .. }, _) = step.unmarked()
+            if let Instruction::Until(Condition::Counted { counter, .. }, _) = step.unmarked()
                 && Counter::find(counter).is_some_and(|counter| counter.needs != TraceCoverage::Nothing)
             {
-                *step = Step::Wait(BLIND_WAIT * self.plan.settings.election_ms);
+                *step = Instruction::Wait(FALLBACK_WAIT_TIMEOUTS * self.plan.settings.election_ms);
             }
         }
         Ok(())
     }
 }
 
-/// Orders the alternatives of the line at this position, so that successive repetitions begin with each one before any comes again.
-fn take_turn(lines: &mut [Line], repetition: u64, position: usize) {
+/// Orders the alternatives of a line, so that in each block of `lines.len()` repetitions every alternative comes first once.
+/// Each block and each `position` in the scenario has its own shuffle; otherwise two lines would always make the same pair of
+/// choices.
+fn rotate_alternatives(lines: &mut [Line], repetition: u64, position: usize) {
     let length = lines.len().max(1) as u64;
     lines.shuffle(&mut nemesis::Rng::new(repetition / length, position as u64));
     lines.rotate_left((repetition % length) as usize);

@@ -1,6 +1,6 @@
 //! Tests of the layers of options, and of the schedules that plans draw.
 
-use nemesis::script::Step;
+use nemesis::script::Instruction;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use systems::program::Program;
@@ -109,7 +109,7 @@ fn each_named_fault_comes_alone_first_and_the_schedule_fits_the_time_limit() {
         first.sort();
         assert_eq!(first, ["delay", "kill", "pause"]);
         assert!((26_500..=30_000).contains(&plan.schedule.length_ms(0)));
-        for line in plan.schedule.0.iter().flat_map(|script| &script.steps).map(Step::to_string) {
+        for line in plan.schedule.0.iter().flat_map(|script| &script.steps).map(Instruction::to_string) {
             assert!(!line.starts_with("pause") || line.ends_with(" n2") || line.contains('@'), "{line}");
             assert!(!line.starts_with("delay") || line.contains("delay_ms=77"), "{line}");
         }

@@ -1,4 +1,6 @@
-//! Checks the values of plans. An error names the option of the command line that sets the value.
+//! Validates plans, whether they come from the command line or from a file that a user may have edited.
+//!
+//! An error names the option of the command line that sets the invalid value.
 
 use std::path::Path;
 
@@ -6,7 +8,7 @@ use checkers::Consistency;
 use checkers::history::OpKind;
 use checkers::model::Object;
 use nemesis::faults::{BEFORE, Fault, NAMED_PROCESS, Needs, Params};
-use nemesis::script::{Injection, Script, Step};
+use nemesis::script::{Injection, Instruction, Script};
 use systems::names::is_plain_name;
 use systems::{Action, Guard, MAIN_PROCESS, TIMEOUT_MAX_MS};
 
@@ -142,7 +144,7 @@ impl Plan {
         Ok(())
     }
 
-    /// The reason why fast clocks would make a check more lenient than the user has asked for, or wrong.
+    /// Why this plan cannot use accelerated clocks: they would make a check wrong, or more lenient than the user has asked for.
     pub(super) fn needs_real_time(&self) -> Option<&'static str> {
         let clients = self.client_options();
         if clients.lease.is_some() || clients.object == Object::Lease {
@@ -290,16 +292,18 @@ impl Plan {
     }
 }
 
-/// Checks each step of a script for a cluster of this size.
+/// Checks each line of a script for a cluster of this size.
 pub(super) fn check_script(script: &Script, nodes: u16) -> Result<()> {
-    if let Some(step) = script.move_without_hold() {
+    if let Some(step) = script.step_command_without_hold() {
         return Err(
             Error::usage(format!("`{step}`: no `hold` is in force")).help("write `hold all` before it")
         );
     }
     let is_late = |injection: &&Injection| is_before_boot(&injection.params);
     if script.injections().filter(is_late).count() > usize::from(script.late_founder().is_some()) {
-        return Err(Error::usage("`kill:before=boot` must be the first step, and name one node, such as n3"));
+        return Err(Error::usage(
+            "`kill:before=boot` must be the first line of the first scenario, and name one node, such as n3",
+        ));
     }
     if script.late_founder().is_some() && nodes < 3 {
         return Err(
@@ -309,7 +313,7 @@ pub(super) fn check_script(script: &Script, nodes: u16) -> Result<()> {
     let mut faults = 0;
     for step in &script.steps {
         script.check(step, faults, nodes).map_err(|error| Error::usage(format!("`{step}`: {error}")))?;
-        faults += usize::from(matches!(step, Step::Inject(_)));
+        faults += usize::from(matches!(step, Instruction::Inject(_)));
     }
     Ok(())
 }

@@ -34,7 +34,7 @@ pub fn judge_run(run: &RunDir) -> Result<Judgement> {
 /// # Errors
 ///
 /// Fails for the same reasons as [`judge_run`].
-pub fn judge_run_within(run: &RunDir, level: Option<Level>, budget: Budget) -> Result<Judgement> {
+pub(crate) fn judge_run_within(run: &RunDir, level: Option<Level>, budget: Budget) -> Result<Judgement> {
     if budget.stop.is_none() && level.is_none() {
         return judge_run(run);
     }
@@ -52,7 +52,7 @@ pub fn judge_run_within(run: &RunDir, level: Option<Level>, budget: Budget) -> R
 /// # Errors
 ///
 /// Fails for the same reasons as [`judge_run`].
-pub fn judge_and_report(run: &RunDir, always: bool) -> Result<Judgement> {
+pub(crate) fn judge_and_report(run: &RunDir, always: bool) -> Result<Judgement> {
     report(run, read_evidence(run)?, always)
 }
 

@@ -90,7 +90,7 @@ impl ProgressView {
     }
 
     /// Repeats the last phase whenever nothing has been shown for a while. Never returns.
-    pub async fn remind<T>(&self) -> T {
+    pub(crate) async fn remind<T>(&self) -> T {
         let began = SystemTime::now();
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -138,7 +138,7 @@ impl ProgressView {
             let names = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
             let faults = state.in_force.iter().map(|(fault, nodes)| format!(" · {fault} {}", names(nodes)));
             let text = format!("{text} · {leader} · {changes}{}", faults.collect::<String>());
-            self.phase("drive", &text);
+            self.phase("running", &text);
         }
     }
 

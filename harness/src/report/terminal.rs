@@ -19,8 +19,8 @@ const MAIN_PROMISES: [(&str, &str, &str); 5] = [
     ("election-safety", "one leader per term", "term"),
     ("linearizable", "linearizable", "successful operation"),
     ("lost-writes", "no lost write", "acknowledged write"),
-    ("durable-commit", "no lost write", "durable commit"),
-    ("recovery", "recovery after the heal", "node"),
+    ("durable-commit", "commits are on a majority of disks", "commit"),
+    ("recovery", "service resumes after the faults", "node"),
 ];
 /// If more promises than this were not checked, the verdict only counts them.
 const NOT_CHECKED_SHOWN: usize = 2;
@@ -55,18 +55,14 @@ pub fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) -> String
         line(&mut text, "model", &format!("{judged_as}{see}"));
     }
     line(&mut text, "ran", &run_summary(judgement));
-    let mut aims = Vec::new();
-    for counter in
-        COUNTERS.iter().filter(|counter| verbose || (counter.is_aim && !judgement.summary.faults.is_empty()))
-    {
-        aims.extend(judgement.counters.get(counter.name).map(|times| format!("{} {times}", counter.name)));
-    }
-    if !aims.is_empty() {
-        line(&mut text, "covered", &aims.join(" · "));
+    for (label, items) in [("injected", injected(judgement)), ("observed", observed(judgement, verbose))] {
+        if !items.is_empty() {
+            line(&mut text, label, &items.join(" · "));
+        }
     }
     text.push_str(&next.left_out.to_text());
     if let Some(excused) = excused(&judgement.findings) {
-        line(&mut text, "excused", &excused);
+        line(&mut text, "ignored", &excused);
     }
     // A valid run can have lost updates, which the user must see.
     let is_restoration =
@@ -150,7 +146,7 @@ fn commands(text: &mut String, judgement: &Judgement, next: &NextSteps) {
 pub(super) fn excused(findings: &[Finding]) -> Option<String> {
     let counts = checkers::finding::exceptions(findings)
         .into_iter()
-        .map(|(exception, times)| format!("{exception} {times}"));
+        .map(|(exception, times)| format!("{} ×{times}", exception.phrase()));
     counts.reduce(|all, next| format!("{all} · {next}"))
 }
 
@@ -183,7 +179,7 @@ fn held(text: &mut String, findings: &[Finding]) {
         } else {
             promises.join(", ")
         };
-        lines.push(format!("Not checked: {what}; --verbose says why"));
+        lines.push(format!("Not checked: {what}; --verbose says what this run lacked"));
     }
     for (at, rest) in lines.iter().enumerate() {
         line(text, if at == 0 { "VALID" } else { "" }, rest);
@@ -238,7 +234,7 @@ fn run_summary(judgement: &Judgement) -> String {
     if summary.terms > 0 {
         write!(
             text,
-            " · {} · term {}",
+            " · {} · highest term {}",
             count(summary.leader_changes as usize, "leader change"),
             summary.terms
         )
@@ -247,22 +243,42 @@ fn run_summary(judgement: &Judgement) -> String {
     if summary.terms == 0 && summary.leader_changes > 0 {
         text += &format!(" · {}", count(summary.leader_changes as usize, "leader change"));
     }
-    text.extend(summary.speed.map(|speed| format!(" · speed {speed}")));
+    text.extend(summary.speed.map(|speed| format!(" · clocks {speed}× faster")));
+    text
+}
+
+/// Says for each fault how often it took effect, and how often it did not.
+fn injected(judgement: &Judgement) -> Vec<String> {
     // A violation ends the run, so the faults that were planned for later do not matter.
     let is_invalid = judgement.verdict == Verdict::Invalid;
-    for fault in summary.faults.iter().filter(|fault| !is_invalid || fault.installed > 0) {
-        text += &format!(" · {} {}", fault.name, fault.installed);
-        let others = [
-            (if is_invalid { 0 } else { fault.skipped }, "not injected"),
-            (fault.indeterminate, "uncertain"),
-        ];
+    let mut items = Vec::new();
+    for fault in judgement.summary.faults.iter().filter(|fault| !is_invalid || fault.installed > 0) {
+        let mut text = format!("{} ×{}", fault.name, fault.installed);
+        let others =
+            [(if is_invalid { 0 } else { fault.skipped }, "skipped"), (fault.indeterminate, "unconfirmed")];
         let others = others.into_iter().filter(|(count, _)| *count > 0);
         let others = others.map(|(count, what)| format!("{count} {what}")).collect::<Vec<_>>().join(", ");
         if !others.is_empty() {
             text += &format!(" ({others})");
         }
+        items.push(text);
     }
-    text
+    items
+}
+
+/// Lists the notable events that occurred in a run with faults. With `verbose`, lists all counters by their identifiers.
+fn observed(judgement: &Judgement, verbose: bool) -> Vec<String> {
+    let has_faults = !judgement.summary.faults.is_empty();
+    let mut items = Vec::new();
+    for counter in COUNTERS {
+        let Some(&times) = judgement.counters.get(counter.name) else { continue };
+        if verbose {
+            items.push(format!("{} {times}", counter.name));
+        } else if has_faults && times > 0 {
+            items.extend(counter.phrase.map(|phrase| format!("{phrase} ×{times}")));
+        }
+    }
+    items
 }
 
 fn mark(finding: &Finding) -> String {

@@ -1,7 +1,10 @@
-//! Gives a recorded plan the programs of this checkout, and says how they differ from the recorded ones.
+//! Adapts a recorded plan to the programs of this checkout, and says how they differ from the recorded ones.
 //!
-//! The paths in a plan are those of the machine that recorded it. They may not exist here, or belong to another checkout.
-//! The faults of scenarios are part of the plan, so their files are not needed.
+//! The paths in a plan are those of the machine that recorded it. They may not exist here, or may belong to another checkout,
+//! in which case a replay would silently test the wrong build. So each file is first looked up in the current checkout, by the
+//! end of its path. The faults of scenarios are part of the plan, so their files are not needed.
+//!
+//! A record may come from anyone, so none of its programs starts before the plan is admitted (`plan/consent.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -75,6 +78,7 @@ pub(crate) fn localize(
     let own = |path: PathBuf| Program { path, ..Program::default() };
     let absolute = |path: &String| std::path::absolute(path).map_err(Error::usage);
     let keeps_version = version.is_none() && plan.system == recorded.system;
+    // Naming a program on the command line is consent to start it. That lapses below if any path comes from the record.
     let mut is_named = named.system.is_some()
         || (named.binary.is_some() && system.recorded().is_none_or(DescriptionFile::is_bundled));
     plan.program = match (&named.binary, &recorded.program, system.recorded()) {
@@ -111,6 +115,7 @@ pub(crate) fn localize(
     }
     let admitted = Admitted::plan(plan, allows_programs || is_named)?;
 
+    // The programs may start now, so fill in their versions and digests.
     let mut plan = Plan::clone(&admitted);
     for program in plan.program.iter_mut().chain(&mut plan.other_program) {
         if program.package.is_none() {
@@ -118,7 +123,7 @@ pub(crate) fn localize(
         }
     }
     if let Some(spec) = &mut plan.spec {
-        // The new run is a record too.
+        // The new run can be replayed in turn, so its plan must name the replacements.
         spec.cluster.system = named.system.clone().or(spec.cluster.system.take());
         spec.cluster.binary = named.binary.clone().or(spec.cluster.binary.take());
     }
@@ -173,7 +178,7 @@ pub(crate) fn with_programs(recorded: &Plan, programs: &Admitted<Plan>) -> Resul
     programs.admit(plan)
 }
 
-/// How the user has named the description and the program of a plan. A suite may test two branches of one system.
+/// The values of `--system` and `--binary` in a plan. They tell apart two branches of one system that a suite tests.
 pub(crate) fn selector_of(plan: &Plan) -> Vec<String> {
     let names = plan.spec.iter().flat_map(|spec| spec.cluster.system.iter().chain(&spec.cluster.binary));
     names.filter(|name| **name != plan.system).map(|name| name.trim_start_matches("./").to_owned()).collect()
@@ -182,6 +187,7 @@ pub(crate) fn selector_of(plan: &Plan) -> Vec<String> {
 /// A digest of the description and the programs of a plan, which is the same in every checkout.
 pub(crate) fn build_of(plan: &Plan) -> String {
     static HARNESS: LazyLock<Option<String>> = LazyLock::new(|| sha256(Path::new("/proc/self/exe")).ok());
+    // A built-in system has no program of its own, because it is part of the harness.
     let built_in = plan.program.is_none().then(|| &*HARNESS);
     let files = BTreeSet::from_iter(digests(plan).into_values());
     sha256_of(json!([plan.system().file.description, files, built_in]).to_string().as_bytes())
@@ -197,6 +203,8 @@ pub(super) fn was_given(plan: &Plan, program: &Program) -> bool {
     program.package.is_none() && (has_option || !is_described)
 }
 
+/// Finds the description of a recorded plan: at the relative path that the user typed, at one of the [`places`] of its recorded
+/// path, or else as the copy in the plan.
 fn find_system(recorded: &Plan, record: &Path) -> Result<&'static System> {
     let Some(file) = recorded.described.as_ref().filter(|file| file.path.is_absolute()) else {
         return systems::find(&recorded.system);
@@ -204,7 +212,7 @@ fn find_system(recorded: &Plan, record: &Path) -> Result<&'static System> {
     let typed = recorded.spec.as_ref().and_then(|spec| spec.cluster.system.as_ref()).map(PathBuf::from);
     let typed = typed.filter(|path| path.is_relative() && path.is_file());
     for path in typed.into_iter().chain(places(&file.path, record)) {
-        // A damaged description in this checkout must not lead to that of another checkout.
+        // Fail if a description cannot be parsed. Skipping it could select that of another checkout.
         let (system, _) = systems::find_version(&path.to_string_lossy())?;
         if system.name == recorded.system {
             return Ok(system);
@@ -228,8 +236,8 @@ fn find_program(recorded: &Path, record: &Path) -> Result<PathBuf> {
     places(recorded, record).into_iter().next().ok_or_else(|| Error::usage(message).help(HELP))
 }
 
-/// Returns the files whose paths end like the recorded one: first those in the current checkout, then those in the
-/// directories around the record. The last of these is the root, which gives the recorded path itself.
+/// Returns the existing files whose paths end like the recorded one, the best first: those in the current checkout, then those
+/// below the ancestors of the record. The last ancestor is the root, which gives the recorded path itself.
 fn places(recorded: &Path, record: &Path) -> Vec<PathBuf> {
     let current = std::env::current_dir().unwrap_or_default();
     let depth = current.ancestors().position(|directory| directory.join(".git").exists()).unwrap_or(0);

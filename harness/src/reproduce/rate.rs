@@ -1,4 +1,8 @@
-//! How often a failure occurs, and what follows from that: when it is fixed, and when it has become worse.
+//! The statistics of a failure that occurs only in some runs: how many passes prove its fix, and when it has become more
+//! frequent.
+//!
+//! A bug that fails one run in ten passes five replays in a row more often than not, so no fixed number of passes would do.
+//! Both tests take runs as independent, and allow for the uncertainty of a rate that was measured in few runs.
 
 use std::fmt;
 
@@ -6,10 +10,11 @@ use serde::{Deserialize, Serialize};
 
 /// The accepted probability that chance alone makes a failure look fixed, or more frequent.
 const RISK: f64 = 0.01;
-/// However reliable a failure was, a change may only have made it rarer.
+/// The minimum number of passes that prove a fix. Even if a failure occurred in every run, a change may only have made it
+/// rarer.
 const PASSES_MIN: u32 = 4;
 
-/// The number of independent runs that have shown a failure, and of all.
+/// A failure has occurred in `hits` of `runs` independent runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Rate {
     pub hits: u32,
@@ -26,15 +31,15 @@ impl Rate {
         self.runs = self.runs.saturating_add(other.runs);
     }
 
-    /// The number of passed runs that prove a fix. `None` for a failure that was never hit, whose rate may be as low as any.
+    /// The number of passed runs that prove a fix. `None` without any hit, because the rate may then be arbitrarily low.
     pub(crate) fn passes_for_fix(self) -> Option<u32> {
         Some(self.passes_needed(RISK)?.max(PASSES_MIN))
     }
 
-    /// The least number of successive runs that an unchanged failure misses with a probability of at most `risk`.
+    /// The smallest number of successive passes that has a probability of at most `risk` if the bug is still there.
     ///
-    /// The measured rate is uncertain itself. Laplace's rule of succession allows for that: after `h` hits in `n` runs, the next
-    /// run hits with the probability `(h + 1) / (n + 2)`.
+    /// The measured rate is uncertain itself. Laplace's rule of succession allows for that: after `h` hits in `n` runs, the
+    /// next run hits with the probability `(h + 1) / (n + 2)`. Each pass increments `n`.
     pub(crate) fn passes_needed(self, risk: f64) -> Option<u32> {
         let mut all_miss = 1.0;
         (1..1_000_000).take_while(|_| self.hits > 0).find(|&passes| {
@@ -56,7 +61,8 @@ impl Rate {
         };
         let mut both = self;
         both.add(earlier);
-        // If the rate is the same, each way to spread all hits over all runs is equally likely.
+        // If the rate is unchanged, each way to distribute all hits over all runs is equally likely. The p-value is then the
+        // tail of the hypergeometric distribution: the probability that at least this many hits fall into the new runs.
         let probabilities = (self.hits..=both.hits.min(self.runs)).map(|own| {
             let ways = ln_choose(self.runs, own) + ln_choose(earlier.runs, both.hits - own);
             (ways - ln_choose(both.runs, both.hits)).exp()

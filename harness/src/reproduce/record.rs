@@ -1,6 +1,8 @@
-//! The file of a failure. The history of nights has one for each failure, and so has each example of a series.
+//! The TOML file that records a failure across nights. The state directory has one per failure, and so has each example.
 //!
-//! A person accepts or closes a failure by committing this file with a [`Decision`]. Only `harness report --save` writes one.
+//! A person accepts or closes a failure by committing a copy of this file with a [`Decision`], which only
+//! `harness report --save` adds. The decision holds only for the current *episode* of the failure. An episode ends when the
+//! failure is fixed, returns or becomes much more frequent, so an old acceptance cannot hide a regression.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -34,15 +36,15 @@ pub(crate) struct FailureRecord {
     pub similar: Vec<SimilarRun>,
 }
 
-/// A run that was counted as this failure because its symptoms were similar, although it had other faults, or began
-/// with another symptom.
+/// A run that was counted as this failure because its symptoms were similar, although it had other faults or another first
+/// symptom.
 ///
-/// It may show a second bug, which the fix or the acceptance of the first must not hide. So its plan is kept, and runs again as
-/// soon as the failure passes its replays or is no longer red. That ends when it fails, which is an occurrence like any other, or
-/// after as many passes as a failure with an unknown rate needs.
+/// It may show a second bug, which the fix or the acceptance of the first must not hide. So its plan is kept, and is repeated
+/// as soon as the failure passes its replays or is resolved. It is dropped when it fails, which is an occurrence like any
+/// other, or after `REPLAYS` passes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct SimilarRun {
-    /// The name, the case, the symptoms and the faults of its own failure. The first symptom leads.
+    /// The name, the case, the symptoms and the faults of its occurrence. `symptoms` begins with the first symptom.
     pub name: String,
     pub case: String,
     pub symptoms: Vec<Problem>,
@@ -54,7 +56,7 @@ pub(crate) struct SimilarRun {
 }
 
 impl SimilarRun {
-    /// Whether it still needs its first passes: one with the recorded randomness, and one with new. Until then, no night is green.
+    /// Whether it still needs its first two passes, for the recorded randomness and for new. Until then, no night passes.
     pub(crate) fn is_pending(&self) -> bool {
         self.passes < 2
     }
@@ -73,22 +75,22 @@ pub(crate) struct Nights {
     pub cases: Vec<String>,
     /// How often the ordinary runs of these cases have shown it.
     pub search: Rate,
-    /// The number of all replays, by which each gets its own randomness.
+    /// The number of all replays so far. It offsets their seeds, so that no night repeats the randomness of an earlier one.
     pub replays: u32,
     /// The replays that changed builds have passed since it has last occurred.
     pub passes: u32,
-    /// Rises when it is fixed, returns, or becomes much more frequent. A decision holds only in the episode of its file.
+    /// Incremented when it is fixed, returns, or becomes much more frequent. A decision holds only in the episode of its file.
     pub episode: u32,
 }
 
-/// What a person has decided, and what they knew. They may edit it.
+/// The decision of a person about a failure, with its scope. They may edit it in the file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Decision {
     pub status: Status,
     pub reason: String,
-    /// An acceptance covers the failures that one of these symptoms leads, that have no other crash, and that need
-    /// these faults. The name of a checker stands for all its symptoms.
+    /// An acceptance covers an occurrence that begins with one of these symptoms, has no crash that is not listed, and needs
+    /// these `faults`. The name of a checker stands for all its symptoms.
     pub symptoms: BTreeSet<String>,
     pub faults: FaultNames,
     /// It holds in these cases of a suite; without any, in all.
@@ -103,7 +105,7 @@ pub(crate) struct Decision {
 pub(crate) enum Status {
     /// The failure may occur.
     Accepted,
-    /// It is taken to be gone, and is red if it occurs again.
+    /// It is taken to be gone, and fails the series if it occurs again.
     Closed,
 }
 
@@ -114,7 +116,8 @@ impl FailureRecord {
         Self { format: FORMAT, decision: None, nights, failure, similar: Vec::new() }
     }
 
-    /// Returns the failures that the user means by a path: that of a file or an example, or all of a run, violations first.
+    /// Returns the failures at a path from the command line: the one of a record or an example, or all of a run, violations
+    /// first.
     pub(crate) fn named(path: &Path) -> Result<Vec<Self>> {
         if is_toml(path) || path.join(FILE).exists() {
             return Ok(vec![Self::read(&if path.is_dir() { path.join(FILE) } else { path.to_owned() })?]);
@@ -125,9 +128,9 @@ impl FailureRecord {
         let meant = meant.and_then(|text| serde_json::from_str::<Signature>(&text).ok());
         let counts = |problem: &Problem| meant.as_ref().is_none_or(|meant| meant.problem == *problem);
         let mut failures = Failure::all(&run, &read_findings(path)?.findings, &counts)?;
-        // A broken rule can be shrunk, but an assertion cannot.
+        // Among violations, a failed `assert` of a scenario comes last, because it cannot be shrunk.
         failures.sort_by_key(|failure| {
-            (failure.lead().verdict() != Verdict::Invalid, failure.lead().is_assertion())
+            (failure.first_symptom().verdict() != Verdict::Invalid, failure.first_symptom().is_assertion())
         });
         Ok(failures.into_iter().map(|failure| Self::new(failure, &date(SystemTime::now()))).collect())
     }
@@ -173,12 +176,14 @@ impl FailureRecord {
     /// Adds the decision of a person, and drops what a committed file does not need.
     pub(crate) fn decide(&mut self, status: Status, reason: &str) {
         let Self { failure, nights, .. } = self;
-        // Any symptom of a damaged state may be the first that a run shows. A crash always comes before its outage.
+        // List the symptoms with which an accepted occurrence may begin. After corrupted state, any of them can come first. A
+        // crash always precedes the outage that it causes, so an outage alone is not accepted with it.
         let is_listed =
-            |symptom: &&Problem| failure.lead().identity.is_empty() || !symptom.identity.is_empty();
+            |symptom: &&Problem| failure.first_symptom().identity.is_empty() || !symptom.identity.is_empty();
         let keys = failure.symptoms().filter(is_listed).flat_map(Problem::forms).map(|form| form.key());
         let mut symptoms = BTreeSet::from_iter(keys);
-        if failure.lead().identity.is_empty() && failure.symptoms().any(Problem::is_divergence) {
+        // Replicas that have diverged can give any wrong answer, so accept all symptoms of the linearizability checker.
+        if failure.first_symptom().identity.is_empty() && failure.symptoms().any(Problem::is_divergence) {
             symptoms.retain(|key| !key.starts_with(LINEARIZABLE.name));
             symptoms.insert(LINEARIZABLE.name.to_owned());
         }
@@ -194,7 +199,7 @@ impl FailureRecord {
         if failure.shrunk.is_some() {
             failure.recorded = None;
         }
-        // The history keeps these until they have run.
+        // The state directory keeps the similar runs until they have been repeated.
         self.similar.clear();
     }
 }

@@ -20,16 +20,16 @@ use crate::results::signature::{ProblemKind, problems};
 use crate::run::child::RunResult;
 use crate::spec::Mode;
 
-/// The number of replays with new randomness that look for a failure whose rate is not known.
+/// The number of replays with new randomness for a failure whose rate is not known.
 pub(crate) const REPLAYS: u32 = 10;
-/// A rate counts as measured after this number of hits.
+/// A rate counts as measured once the failure has recurred this many times.
 pub(crate) const HITS_FOR_RATE: u32 = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum ReplayOutcome {
     Recurred,
-    /// The run was valid, and has installed the faults of the failure.
+    /// The run was valid, and the faults of the failure took effect in it.
     Passed,
     /// The run says nothing about the failure, for this reason.
     Inconclusive(String),
@@ -69,18 +69,19 @@ fn judge(sought: Option<&Failure>, RunResult { found, run, .. }: &RunResult) -> 
     {
         return Ok(ReplayOutcome::Recurred);
     }
-    // Another failure may hide this one.
+    // A run that is not valid is no pass, because another failure may have hidden this one.
     if found.verdict != Verdict::Valid {
         let first = problems(&found.findings).into_iter().next();
         let reason =
             first.map(|(problem, text)| format!(": {}: {text}", problem.checker)).unwrap_or_default();
         return Ok(ReplayOutcome::Inconclusive(format!("the run was {}{reason}", found.verdict)));
     }
+    // A valid run is evidence of a fix only if the faults of the failure, or stronger variants, took effect.
     let injected = injected(&read_evidence(run)?.0);
     let is_missing =
         |name: &&String| !injected.iter().any(|fault| fault.is_installed && includes(&fault.name, name));
     Ok(match sought.iter().flat_map(|sought| &sought.faults).find(is_missing) {
-        Some(name) => ReplayOutcome::Inconclusive(format!("{name} was not installed")),
+        Some(name) => ReplayOutcome::Inconclusive(format!("{name} did not take effect")),
         None => ReplayOutcome::Passed,
     })
 }
@@ -94,7 +95,7 @@ impl Replays {
         self.0.iter().any(|replay| replay.outcome == ReplayOutcome::Recurred)
     }
 
-    /// Whether the recorded plan has run, and one with new randomness has shown something.
+    /// Whether the recorded plan has been replayed, and at least one replay with new randomness was conclusive.
     pub(crate) fn have_both_kinds(&self) -> bool {
         self.0.iter().any(|replay| !replay.is_varied) && self.rate().runs > 0
     }
@@ -110,8 +111,9 @@ impl Replays {
         Rate { hits, runs: hits + number(ReplayOutcome::Passed) }
     }
 
-    /// Whether more than two thirds of at least three replays are inconclusive, so that further ones would waste time.
-    pub(crate) fn are_futile(&self) -> bool {
+    /// Whether fewer than about a third of the replays with new randomness were conclusive, so that further ones would waste
+    /// time. It takes at least three replays.
+    pub(crate) fn are_mostly_inconclusive(&self) -> bool {
         self.varied().count() as u32 >= 3 * (self.rate().runs + 1)
     }
 
@@ -134,14 +136,16 @@ impl Replays {
 /// Returns the plan with its `nth` new randomness; with 0, as it is. The faults stay, because they are part of the plan. The
 /// operations, the choices among nodes, and in a stepped run the random bytes of the nodes change.
 pub(crate) fn varied(plan: &Plan, nth: u32) -> Plan {
-    // Runs with successive seeds do not share their variations.
+    // The large stride keeps the variations of neighboring seeds apart.
     Plan { seed: plan.seed.wrapping_add(u64::from(nth) * 1_000_003), ..plan.clone() }
 }
 
-/// Returns the plan in real time at normal speed, if its own time may have caused the failure. Fast clocks make everything
-/// else slow, and in stepped time a node may wait for a timer that the stepper does not see.
+/// Returns the plan in real time at normal speed, if its fast or stepped clocks may have caused the failure. Fast clocks make
+/// disks and CPUs look slow to the nodes. In stepped time, a node may hang on a timer that the stepper does not see, which can
+/// only explain a lack of progress.
 pub(crate) fn in_normal_time(failure: &Failure, plan: &Plan) -> Option<Plan> {
-    let is_outage = matches!(failure.lead().kind, ProblemKind::Violation(kind) if kind.is_lack_of_progress());
+    let is_outage =
+        matches!(failure.first_symptom().kind, ProblemKind::Violation(kind) if kind.is_lack_of_progress());
     let is_doubtful = plan.speed() > 1 || (plan.stepped && is_outage && !plan.schedule.needs(Needs::Steps));
     is_doubtful.then(|| plan.clone().in_mode(Mode::RealTime).at_speed(1))
 }

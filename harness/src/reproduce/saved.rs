@@ -1,8 +1,8 @@
-//! Saved runs: the files of a failed run that are needed to judge it again, in a small permanent directory.
+//! Permanent copies of failed runs, and the files of accepted or closed failures.
 //!
-//! They test the harness itself: every later build of harness must find the same failure. The directory of a
-//! saved failure contains the plan, the history, the traces and the findings. For each saved failure, `harness check`
-//! must report the saved findings again. Logs, packets and data directories are not saved.
+//! A saved run is a regression test of the checkers: `harness check` in every later build must report the saved findings again.
+//! It has only the files that are needed for that, such as the plan, the history and the traces. Logs, packets and data
+//! directories are not saved.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -44,14 +44,17 @@ impl From<Vec<Finding>> for SavedFindings {
 }
 
 impl SavedFindings {
-    /// Whether something went wrong that neither an early end nor a missed aim explains. Such a record is never pruned.
+    /// Whether something went wrong that neither an early end nor an unexercised scenario explains. Such a record is never
+    /// pruned.
     pub(crate) fn has_failure(&self) -> bool {
         problems(&self.findings).iter().any(|(problem, _)| problem.is_of_system() || problem.always_counts())
     }
 
-    /// Whether a failure could have shown: nothing but a missed aim has kept the run from being judged.
+    /// Whether a failure could have shown: nothing but an unexercised scenario has kept the run from being judged.
     pub(crate) fn is_judged(&self) -> bool {
-        problems(&self.findings).iter().all(|(problem, _)| problem.is_of_system() || problem.is_missed_aim())
+        problems(&self.findings)
+            .iter()
+            .all(|(problem, _)| problem.is_of_system() || problem.is_not_exercised())
     }
 
     /// Whether the run has a violation of one of these kinds; see [`super::signature::Problem::is_of_kind`].

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use checkers::history::{Header, Phase};
 use checkers::{Budget, CHECKERS, Evidence, Finding, History, NotChecked, Verdict, Warning};
-use history_import::{Assessment, Format, Question, Recording};
+use history_import::{CheckOptions, CheckOutcome, Format, Recording};
 
 use super::evidence::{damaged, read_history};
 use super::judgement::{Judgement, judgement};
@@ -26,13 +26,13 @@ enum HistoryContent {
 /// # Errors
 ///
 /// Fails if no file of the source contains a history. The error reports the file, line and field.
-pub fn judge_history(source: &HistorySource, question: &Question) -> Result<(Judgement, History)> {
+pub(crate) fn judge_history(source: &HistorySource, options: &CheckOptions) -> Result<(Judgement, History)> {
     match read_first(&source.files)? {
         (HistoryContent::Own(history), warnings) => {
             let mut evidence = Evidence::from(*history);
-            evidence.expectations.consistency = question.level.map(Into::into).unwrap_or_default();
+            evidence.expectations.consistency = options.level.map(Into::into).unwrap_or_default();
             let checkers: Vec<_> = CHECKERS.iter().copied().filter(|checker| !checker.needs_plan).collect();
-            let mut findings = checkers::check(&checkers, &evidence, question.budget);
+            let mut findings = checkers::check(&checkers, &evidence, options.budget);
             // The history of another program need not record crashes.
             findings.retain(|finding| finding.checker != "crashes" || finding.verdict() != Verdict::Valid);
             if let Some(last) =
@@ -44,7 +44,7 @@ pub fn judge_history(source: &HistorySource, question: &Question) -> Result<(Jud
                     missing: "they need the directory of the finished run, not only its history".to_owned(),
                 });
             }
-            Ok((judgement(&evidence, findings, question.budget, warnings), evidence.history))
+            Ok((judgement(&evidence, findings, options.budget, warnings), evidence.history))
         }
         (HistoryContent::Other(mut recording), earlier) => {
             let results = source
@@ -52,9 +52,9 @@ pub fn judge_history(source: &HistorySource, question: &Question) -> Result<(Jud
                 .as_deref()
                 .and_then(|path| io::read_to_string(HistoryInput::open(path).ok()?).ok());
             results.inspect(|text| recording.add_results(text));
-            let Assessment { evidence, findings, judged_as, open_options, reported, warnings, .. } =
-                history_import::judge(*recording, question).map_err(Error::usage)?;
-            let judgement = judgement(&evidence, findings, question.budget, [earlier, warnings].concat());
+            let CheckOutcome { evidence, findings, judged_as, open_options, reported, warnings, .. } =
+                history_import::judge(*recording, options).map_err(Error::usage)?;
+            let judgement = judgement(&evidence, findings, options.budget, [earlier, warnings].concat());
             Ok((
                 Judgement { judged_as: Some((judged_as, open_options)), reported, ..judgement },
                 evidence.history,

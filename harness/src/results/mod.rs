@@ -3,7 +3,7 @@
 pub(crate) mod earlier;
 pub mod evidence;
 pub mod findings;
-pub mod history_file;
+pub(crate) mod history_file;
 pub mod judgement;
 pub(crate) mod recorded;
 pub mod run_dir;

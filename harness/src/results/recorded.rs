@@ -15,7 +15,7 @@ pub(crate) const STDIN: &str = "-";
 const OF_JEPSEN: [&str; 3] = ["history.edn", "history.txt", "jepsen.log"];
 
 /// A history to judge.
-pub struct HistorySource {
+pub(crate) struct HistorySource {
     /// The files that contain the history. A later one is used only if the earlier ones cannot be read.
     pub files: Vec<PathBuf>,
     /// The results that Jepsen's own checkers reported.
@@ -24,7 +24,7 @@ pub struct HistorySource {
 
 impl HistorySource {
     /// Finds the history in a file or directory. Returns `None` if the directory contains no history of another tool.
-    pub fn find(path: &Path) -> Option<HistorySource> {
+    pub(crate) fn find(path: &Path) -> Option<HistorySource> {
         if !path.is_dir() {
             return Some(HistorySource { files: vec![path.to_owned()], results: None });
         }
@@ -44,7 +44,7 @@ impl HistorySource {
     }
 
     /// Returns the size of the first file, in bytes.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.files[0].metadata().map_or(0, |metadata| metadata.len())
     }
 }

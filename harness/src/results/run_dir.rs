@@ -8,7 +8,7 @@
 //!     steps.jsonl      the steps of a stepped run
 //!     findings.json    findings of the checkers
 //!     report.html      the report for people (if the run is not valid, or on request)
-//!     traffic.json     number of packets that the nodes sent to each other until the last heal, and their processor time
+//!     traffic.json     number of packets that the nodes sent to each other until the last heal, and their CPU time
 //!     harness.log      log of the harness
 //!     network.pcap     packet capture (kept on failure or on request)
 //!     nodes/n1/        stdout.log  stderr.log  trace.jsonl  data/ (kept on failure, as sparse files)
@@ -118,7 +118,7 @@ impl RunDir {
     }
 
     /// Frees the space that the nodes have allocated but not used. Call this function only after the nodes have ended.
-    pub fn free_space(&self, plan: &Plan) {
+    pub(crate) fn free_space(&self, plan: &Plan) {
         for node in plan.node_ids() {
             crate::os::sparse::punch_holes(&self.node(node));
         }
@@ -248,12 +248,12 @@ impl RunDir {
     }
 
     /// The mount point of a node's disk during a run with disk faults.
-    pub fn mount_point(&self, node: NodeId) -> PathBuf {
+    pub(crate) fn mount_point(&self, node: NodeId) -> PathBuf {
         self.node(node).join("disk")
     }
 
     /// The path of a node's `disk.log`.
-    pub fn disk_journal(&self, node: NodeId) -> PathBuf {
+    pub(crate) fn disk_journal(&self, node: NodeId) -> PathBuf {
         self.node(node).join("disk.log")
     }
 
@@ -288,7 +288,7 @@ pub fn dated_directory(parent: &Path, seed: u64) -> Result<PathBuf> {
 /// # Errors
 ///
 /// Fails if the directory cannot be created.
-pub fn fresh_directory(parent: &Path, name: &str) -> Result<PathBuf> {
+pub(crate) fn fresh_directory(parent: &Path, name: &str) -> Result<PathBuf> {
     fs::create_dir_all(parent).map_err(|error| Error::io("create", parent, &error))?;
     for attempt in 1.. {
         let path = parent.join(if attempt == 1 { name.to_owned() } else { format!("{name}-{attempt}") });

@@ -129,8 +129,8 @@ impl Problem {
         }
     }
 
-    pub(crate) fn is_missed_aim(&self) -> bool {
-        self.kind == ProblemKind::Unknown(UnknownReason::MissedAim)
+    pub(crate) fn is_not_exercised(&self) -> bool {
+        self.kind == ProblemKind::Unknown(UnknownReason::NotExercised)
     }
 
     pub(crate) fn is_overload(&self) -> bool {
@@ -174,7 +174,7 @@ impl Problem {
             UnknownReason::UnprovenHeal | UnknownReason::Overload | UnknownReason::MissingEvidence => {
                 ended_early || leaves_node_down
             }
-            UnknownReason::Incomplete | UnknownReason::MissedAim => true,
+            UnknownReason::Incomplete | UnknownReason::NotExercised => true,
         }
     }
 

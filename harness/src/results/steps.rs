@@ -1,4 +1,7 @@
-//! The record of a stepped run, `steps.jsonl`, and the comparison of two records. The number of a step is that of its line.
+//! The record of a stepped run, `steps.jsonl`, and the comparison of two records.
+//!
+//! Each line is one step, and the number of a step is that of its line. Stepped runs are not fully deterministic, so a replay compares
+//! its steps with the record, and reports the first one that differs.
 
 use crate::error::{Error, Result};
 use crate::os::record;
@@ -20,14 +23,14 @@ pub struct StepRecord {
     /// The input.
     #[serde(flatten)]
     pub cause: Cause,
-    /// The line of a script that begins with this step.
+    /// The line of the script whose first step this is, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub line: Option<String>,
-    /// The role of the node afterwards, if it shows one.
+    /// The role of the node after the step, if its trace or log has reported one.
     pub role: Option<Role>,
     /// Its term afterwards.
     pub term: u64,
-    /// The number of its syncs, which are seen only on a disk of the harness.
+    /// The number of its syncs during the step. They are counted only on a faulty disk of the harness.
     pub syncs: u64,
     /// The first lines that it has logged, without repetitions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -66,7 +69,7 @@ pub enum Cause {
 ///
 /// # Errors
 ///
-/// The file is damaged before its end.
+/// The file is damaged. A last line that an interruption has cut off is ignored.
 pub fn read(run: &RunDir) -> Result<Vec<StepRecord>> {
     let path = run.steps();
     if !path.exists() {
@@ -81,14 +84,14 @@ pub fn read(run: &RunDir) -> Result<Vec<StepRecord>> {
 }
 
 impl StepRecord {
-    /// The state afterwards, such as `leader in term 3`. A log may not have shown the term yet.
+    /// The state afterwards, such as `leader in term 3`. The term is left out while it is unknown, which is recorded as 0.
     pub(crate) fn state(&self) -> Option<String> {
         let role = serde_json::json!(self.role?).as_str()?.replace('_', "-");
         Some(if self.term == 0 { role } else { format!("{role} in term {}", self.term) })
     }
 
-    /// What a replay must repeat. Lengths and logs may contain ports, pids and paths.
-    pub(crate) fn essence(&self) -> impl PartialEq {
+    /// The part of a step that a replay must repeat. It omits lengths and log lines, which depend on ports, pids and paths.
+    pub(crate) fn comparison_key(&self) -> impl PartialEq {
         let mut cause = self.cause;
         if let Cause::Delivery { bytes, .. } | Cause::Loss { bytes, .. } = &mut cause {
             *bytes = 0;
@@ -115,7 +118,7 @@ impl fmt::Display for StepRecord {
 
 /// How far a replay has repeated the recorded steps.
 #[derive(Debug, Serialize)]
-pub struct Agreement {
+pub struct ReplayMatch {
     /// The number of equal steps at the beginning.
     pub equal: usize,
     /// The next step of the record and of the replay, unless one of them ends there.
@@ -124,11 +127,14 @@ pub struct Agreement {
     pub has_same_leaders: bool,
 }
 
-impl Agreement {
-    /// Compares two runs. One may end earlier, at a violation.
+impl ReplayMatch {
+    /// Compares two runs up to the end of the shorter one, because a run may end early at a violation.
     pub fn of(recorded: &[StepRecord], replayed: &[StepRecord]) -> Self {
-        let equal =
-            recorded.iter().zip(replayed).take_while(|(one, other)| one.essence() == other.essence()).count();
+        let equal = recorded
+            .iter()
+            .zip(replayed)
+            .take_while(|(one, other)| one.comparison_key() == other.comparison_key())
+            .count();
         let leaders = |steps: &[StepRecord]| {
             BTreeMap::from_iter(
                 steps
@@ -149,7 +155,7 @@ impl Agreement {
     }
 }
 
-impl fmt::Display for Agreement {
+impl fmt::Display for ReplayMatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some([recorded, replayed]) = &self.difference else {
             return write!(f, "all {} steps matched", self.equal);

@@ -25,9 +25,9 @@ use crate::workload::{self, Workload};
 
 /// Maximum time for which [`boot`] waits for the observer to find a leader, after all nodes serve requests.
 const OBSERVER_LIMIT: Duration = Duration::from_secs(2);
-/// The number of times that a restarted node may end during the boot.
+/// A node that has exited this often during the boot is in a crash loop.
 const CRASH_LOOP: usize = 10;
-/// The other nodes get this part of the boot limit to serve without a founder that is to start late.
+/// With `kill:before=boot`, the boot limit divided by this is the time for the other nodes to serve without the withheld one.
 const LATE_FOUNDER_PART: u32 = 3;
 /// Time between two attempts to complete an operation through a starting node.
 const RETRY_PERIOD: Duration = Duration::from_millis(25);
@@ -79,7 +79,8 @@ pub async fn boot(
             let limit = Duration::from_secs(cluster.system().node.boot_limit_s) / LATE_FOUNDER_PART;
             match timeout(limit, serve(&nodes)).await {
                 Ok(served) => served?,
-                // Some systems wait for all founders. The fault is then skipped.
+                // Some systems do not serve until all initial members have started. Start the last one too; its fault is
+                // skipped.
                 Err(_) => {
                     cluster.start_first(late)?;
                     nodes = cluster.node_ids();
@@ -123,7 +124,7 @@ fn check_client_port(cluster: &RunningCluster) -> Result<()> {
     })
 }
 
-/// The last node of a boot must also report all nodes as voters.
+/// Waits until a node completes an operation. The last node must also report all nodes as voters.
 async fn wait_until_serving(
     plan: &Plan,
     cluster: &RunningCluster,
@@ -154,7 +155,8 @@ async fn wait_until_serving(
             *deaths.entry(death.node).or_default() += 1;
             last_death = Some(death);
         }
-        // Another node may be waiting for this one, but this one cannot serve without a majority.
+        // A crash loop of another node is not fatal yet, because that node may be waiting for this one. It is fatal once the
+        // looping nodes leave no majority.
         let looping = deaths
             .iter()
             .filter(|(_, times)| **times >= CRASH_LOOP)
@@ -200,7 +202,8 @@ async fn wait_until_serving(
     Ok(())
 }
 
-/// Whether another node serves, although the description does not say how a follower refuses.
+/// Whether another node serves while the description has no `not_leader` pattern. This node is then probably a follower that
+/// refuses requests.
 async fn serves_elsewhere(plan: &Plan, cluster: &RunningCluster, probe: &Probe, node: NodeId) -> bool {
     let system = cluster.system();
     if system.client.store().is_none_or(|store| store.not_leader.is_some()) {

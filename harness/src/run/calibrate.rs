@@ -1,8 +1,9 @@
-//! Performs the trials of a [`Calibration`], once for each description, program and machine.
+//! Performs the runs of a [`Calibration`] (each a [`Trial`]), once for each description, program and machine.
 //!
-//! A trial is an ordinary run, so its record is kept and judged. It can end in three ways:
+//! A calibration run is an ordinary run, so its record is kept and checked. A bug that it reveals must not be stored as a mere
+//! limitation of the system, which would hide it from later commands. So it can end in three ways:
 //!
-//! - The system works, or merely does not work that way: it refuses to start alone, or never becomes idle. The result is stored.
+//! - The system works, or has a limitation: it refuses to start alone, say, or never becomes idle. The result is stored.
 //! - The system fails: a node crashes, or a write is lost. The caller reports that, and the next command tries again.
 //! - The command ends first. Nothing is stored.
 
@@ -25,10 +26,11 @@ use crate::report::print_progress;
 use crate::results::signature::problems;
 use crate::spec::faults::machine;
 
-/// Stepping costs too much if its trial needs longer. Most systems need a few seconds, and a JVM with frequent timers minutes.
+/// Stepping is too expensive if its calibration run takes longer. Most systems need a few seconds; a JVM with frequent timers
+/// needs minutes.
 const STEPPING_MAX: Duration = Duration::from_secs(30);
 
-/// A cluster under faults needs this many times the processors of a healthy one, because nodes boot and catch up.
+/// A cluster under faults needs this many times the CPU of a healthy one, because nodes restart and catch up.
 const PEAK_LOAD: f64 = 2.0;
 
 /// Performs trials, or finds their stored results.
@@ -45,7 +47,7 @@ pub(crate) struct Calibrator<'a> {
 #[derive(Default)]
 pub(crate) struct Calibrated {
     pub calibration: Calibration,
-    /// The processors that each node of a run in real time needs, if the speed was tried.
+    /// The CPUs that each node needs in a run in real time, if the speed was calibrated.
     pub processors_per_node: Option<f64>,
     /// The trials in which the system has failed, and the errors of those without a verdict.
     pub failures: Vec<Result<RunResult>>,
@@ -55,7 +57,7 @@ pub(crate) struct Calibrated {
 #[derive(Default, Serialize, Deserialize)]
 struct TrialResult {
     obstacle: Option<String>,
-    /// The processors that the run has kept busy, on average.
+    /// The CPUs that the run has kept busy, on average.
     processors: f64,
 }
 
@@ -78,7 +80,8 @@ impl Calibrator<'_> {
             };
             let result = self.result(trial, &plan, &mut all.failures)?;
             if trial == Trial::Speed {
-                // The load is about proportional to the speed, because heartbeats and requests are.
+                // CPU use is about proportional to the speed, as heartbeats and requests are. So lower the speed until the peak
+                // fits the machine.
                 let needed = PEAK_LOAD * result.processors;
                 let sustained = f64::from(plan.speed()) * (cores() as f64 / needed).min(1.0);
                 all.calibration.speed_max =
@@ -119,11 +122,14 @@ impl Calibrator<'_> {
         failures: &mut Vec<Result<RunResult>>,
     ) -> (TrialResult, bool) {
         let refused = |reason: &str| TrialResult { obstacle: Some(reason.to_owned()), processors: 0.0 };
-        let unfinished = refused("its trial did not end in time");
+        let unfinished = refused("its calibration run did not end in time");
         if (self.is_over)() {
             return (unfinished, false);
         }
-        print_progress(&format!("calibrating {}, once: {trial}", plan.system_label()));
+        print_progress(&format!(
+            "calibrating {} (only once): does it work with {trial}?",
+            plan.system_label()
+        ));
         let runner = Runner {
             keep_going: true,
             watches_programs: true,
@@ -144,14 +150,15 @@ impl Calibrator<'_> {
                     }
                 };
                 if !is_refusal {
-                    failures.push(Err(error.within(format!("the trial of {trial}"))));
+                    failures.push(Err(error.within(format!("the calibration run with {trial}"))));
                 }
-                // After another failure, the cause may be the same, such as a missing file.
+                // After an earlier failure, this refusal may have the same cause, such as a missing file. It is then not
+                // stored.
                 return (result, failures.is_empty());
             }
         };
         let problems = problems(&ran.found.findings);
-        // A violation is no reason to avoid a mode, but a run that cannot be judged is.
+        // Only an unknown verdict rules out a mode. A violation is a bug of the system, and is reported.
         let mut doubts = problems.iter().filter(|(problem, _)| problem.verdict() == Verdict::Unknown);
         let result = TrialResult {
             obstacle: if ran.is_cut_short {
@@ -161,7 +168,7 @@ impl Calibrator<'_> {
             },
             processors: ran.cpu_s / began.elapsed().as_secs_f64(),
         };
-        // On a busy machine, a trial can be slow or undecided through no fault of the system.
+        // On a busy machine, a run can be slow or unknown through no fault of the system. Such a result is not stored.
         let was_starved = (ran.is_cut_short && PEAK_LOAD * result.processors < 1.0)
             || problems.iter().any(|(problem, _)| problem.is_overload());
         let has_failed = ran.found.has_failure();

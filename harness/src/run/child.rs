@@ -33,7 +33,7 @@ use crate::report::print_if_silent;
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
 
-/// The time that a run that is cut short gets to judge what it has recorded.
+/// The time that a cancelled run gets to check what it has recorded, before a second signal ends it.
 const GRACE: Duration = Duration::from_secs(8);
 
 /// The runs that this process has in progress.
@@ -46,7 +46,7 @@ pub(crate) struct RunResult {
     pub found: SavedFindings,
     /// The run directory.
     pub run: RunDir,
-    /// The processor time of the run and its nodes, in seconds.
+    /// The CPU time of the run and its nodes, in seconds.
     pub cpu_s: f64,
     /// Whether the caller has ended the run early.
     pub is_cut_short: bool,
@@ -78,7 +78,7 @@ pub(crate) struct Runner {
 }
 
 impl Runner {
-    /// A runner that ends a run at its first violation. By default, it repeats a plan on all processors.
+    /// A runner that ends a run at its first violation. By default, it performs one run per CPU at a time.
     pub(crate) fn new(results: PathBuf, jobs: Option<u32>) -> Self {
         Self {
             results,
@@ -146,7 +146,7 @@ impl Runner {
         pool::work_on(plans.take_while(|_| goes_on()), self.jobs as usize, |(label, plan)| {
             let ran = match admitted.admit(plan).and_then(|plan| self.run_until(&plan, is_over)).transpose() {
                 Some(Ok(ran)) if ran.is_cut_short && !ran.found.has_failure() => return drop(ran.prune()),
-                // A signal explains deaths and doubts, but no violation.
+                // An interruption can cause unexpected exits and an unknown verdict, but not a violation, so that still counts.
                 Some(Ok(ran)) if checkers::verdict(&ran.found.findings) == checkers::Verdict::Invalid => {
                     Ok(ran)
                 }
@@ -207,7 +207,8 @@ impl Runner {
         })?;
         let run = RunDir::open(Path::new(printed["run"].as_str().unwrap_or_default()))?;
         if is_interrupted() {
-            // A scheduler signals the nodes too, so only a violation says something about the system. The series collects those.
+            // A job scheduler sends its signal to the nodes too, so their exits say nothing about the system. Violations still
+            // count: the series collects them from the directories of interrupted runs.
             return Err(Error::harness("interrupted"));
         }
         let found = read_findings(run.path())?;
@@ -216,7 +217,7 @@ impl Runner {
     }
 }
 
-/// Waits for a run. While this process prints nothing else, it repeats the last line of the run.
+/// Waits for a run. If this process has printed nothing for a while, it shows the run's last line of progress.
 fn wait(mut child: Child, seed: u64) -> io::Result<Output> {
     let stderr = BufReader::new(child.stderr.take().expect("the stream is a pipe"));
     let began = Instant::now();
@@ -249,7 +250,7 @@ pub(crate) fn this_program() -> Command {
     command
 }
 
-/// The processor time of the child processes that have ended since the last call, in seconds.
+/// The CPU time of the child processes that have been reaped since the last call, in seconds.
 fn reaped_cpu_s() -> f64 {
     static COUNTED_MS: AtomicI64 = AtomicI64::new(0);
     let used = getrusage(UsageWho::RUSAGE_CHILDREN);

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use super::monotonic_ns;
 use checkers::history::{Completion, NodeId, Op, Phase, Reply};
-use checkers::timeline::Moment;
+use checkers::timeline::TimelineEvent;
 use checkers::{Consistency, overload};
 use nemesis::clock::stepped;
 use nemesis::cluster::{Processes, Request};
@@ -39,7 +39,7 @@ use crate::plan::{OPERATION_TIMEOUT_MS, Plan, RandomStream};
 use crate::report::ProgressView;
 use crate::run::cluster::RunningCluster;
 use crate::run::recorder::Recorder;
-use crate::workload::{ClientSlot, Generator, Patience, has_written};
+use crate::workload::{ClientSlot, Generator, TimeoutPolicy, has_written};
 
 /// Delay of a client after a failed operation. If a node is down, operations fail at once. Without the delay, the
 /// clients of this node would then retry in a busy loop.
@@ -50,9 +50,9 @@ pub const PROBE_PERIOD: Duration = Duration::from_millis(50);
 const FINAL_READ_ATTEMPTS: u32 = 5;
 /// Maximum duration of the reads after a violation has ended the run.
 const READ_AGAIN_LIMIT: Duration = Duration::from_secs(5);
-/// An outage is long after this number of election timeouts, which suffice for a usual election.
+/// An outage counts as long after this many election timeouts, which are enough for a normal election.
 const OUTAGE_TIMEOUTS: usize = 4;
-/// A workload that has no write among this many operations may have none at all.
+/// The limit of operations that are generated in search of a write. A workload may have no writes at all.
 const DRAWS_MAX: usize = 1000;
 const PROGRESS_PERIOD: Duration = Duration::from_millis(250);
 
@@ -70,11 +70,11 @@ pub(super) struct Driver {
     pub(super) last_acknowledged: Mutex<Option<String>>,
 }
 
-/// A process for each node that has no operation in progress.
+/// For each node, a client process that is free for an extra request (see `Driver::send`).
 type IdleProcesses = Arc<Mutex<BTreeMap<NodeId, ClientProcess>>>;
 
 /// How the phases of a run have ended.
-pub(super) struct Driven {
+pub(super) struct DriveOutcome {
     /// The number of packets that the nodes sent to each other until the last fault was healed.
     pub(super) packets: u64,
     /// Whether some node did not recover, catch up or answer its final reads.
@@ -84,7 +84,7 @@ pub(super) struct Driven {
 impl Driver {
     /// Runs the clients and the nemesis through all phases of a run. When this function returns, all faults are healed,
     /// even after an error.
-    pub(super) async fn drive(self: Arc<Self>, progress: &ProgressView) -> Result<Driven> {
+    pub(super) async fn drive(self: Arc<Self>, progress: &ProgressView) -> Result<DriveOutcome> {
         let Self { plan, recorder, stop, .. } = &*self;
         let end_of_clients = StopRequest::default();
         let workers = self.ready(self.workers()).await;
@@ -119,10 +119,11 @@ impl Driver {
         }
         if stop.requested() {
             self.read_again().await;
-            return Ok(Driven { packets, is_stuck: false });
+            return Ok(DriveOutcome { packets, is_stuck: false });
         }
 
-        // Until the bound has passed, a read may miss the last writes, so their loss would not show.
+        // With `--consistency stale-ms`, a read may miss recent writes. Wait until all are older than that, or a lost write
+        // would pass as a stale read.
         let limit_ms = plan.recovery_limit_ms;
         if let Consistency::StaleWithinMs(bound_ms) = plan.expectations.consistency {
             stop.sleep(Duration::from_millis(bound_ms.min(plan.time_limit_ms.max(limit_ms)))).await;
@@ -142,11 +143,12 @@ impl Driver {
         if unresponsive.is_empty() && !stop.requested() {
             recorder.phase(Phase::End);
         }
-        Ok(Driven { packets, is_stuck: !has_recovered || !have_caught_up || !unresponsive.is_empty() })
+        Ok(DriveOutcome { packets, is_stuck: !has_recovered || !have_caught_up || !unresponsive.is_empty() })
     }
 
-    /// Slows stepped time down to real time during a long outage. A node may wait for something that no trace of its system calls
-    /// shows, such as the processor's cycle counter or a timer of TCP, and it must not look stuck for that.
+    /// Limits stepped time to the pace of real time during a long outage. A node may be waiting for a clock that the stepper
+    /// does not control, such as the CPU's cycle counter or a TCP timer of the kernel. If stepped time raced ahead, a correct
+    /// node would appear stuck.
     fn pace_outages(self: &Arc<Self>) -> Result<Periodic> {
         let driver = Arc::clone(self);
         let mut samples = VecDeque::new();
@@ -157,7 +159,8 @@ impl Driver {
             let mut progress = vec![(None, counts.last_write_request)];
             let mut running = driver.cluster.node_ids();
             running.retain(|&node| driver.cluster.pid(node).is_some());
-            // Without a fault, each node that has a client must answer. No timer can help one that has exited.
+            // Without a fault, each node that has a client must answer too. Nodes that are down are ignored: no timer can
+            // revive them.
             if driver.recorder.in_force().is_empty() {
                 let asked = running.iter().filter(|node| u32::from(node.0) <= driver.plan.concurrency);
                 progress.extend(asked.map(|&node| (Some(node), counts.get("answers", Some(node)))));
@@ -166,12 +169,13 @@ impl Driver {
             if is_last || !has_majority || driver.cluster.is_comparing_states() {
                 samples.clear();
             }
+            // There is one sample per election timeout. An outage is any counter that has not changed over the whole window.
             let earlier: Vec<_> =
                 if samples.len() < OUTAGE_TIMEOUTS { None } else { samples.pop_front() }.unwrap_or_default();
             let is_outage = earlier.iter().any(|then| progress.contains(then));
             paced_ms = if is_outage { paced_ms + driver.plan.settings.election_ms } else { 0 };
-            // A longer timer would be too late in real time too.
-            stepped::pace(is_outage && paced_ms <= driver.plan.recovery_limit_ms);
+            // After the recovery limit, stop waiting: a timer that is longer would also be too late in a run in real time.
+            stepped::limit_to_real_time(is_outage && paced_ms <= driver.plan.recovery_limit_ms);
             samples.push_back(progress);
         };
         Periodic::start("monitor", Duration::from_millis(self.plan.settings.election_ms), Box::new(examine))
@@ -202,7 +206,7 @@ impl Driver {
             }
             let mut record = |record: actor::FaultRecord| {
                 recorder.fault(&record);
-                cluster.observer().follow(Moment::Incident(&record.into_event(monotonic_ns())));
+                cluster.observer().follow(TimelineEvent::Incident(&record.into_event(monotonic_ns())));
             };
             let pace = actor::RealTime::new(&ended).at_speed(plan.speed());
             actor::run(&mut cluster.clone(), &pace, execution, &mut record)
@@ -255,19 +259,23 @@ impl Driver {
         tasks
     }
 
-    /// Starts a process for each operation that a script or an election calls for, until the caller drops this future.
+    /// Sends the extra requests that a step command or an election calls for, until the caller drops this future.
     ///
-    /// Two moments are too short for the ordinary clients. A new leader may not know of the last commit, so it is asked at once for the
-    /// last acknowledged key. And an old leader can serve a stale read only until it steps down, so its successor also gets a write,
-    /// which the old leader is then asked for. A script that conducts does all this itself.
+    /// Two windows for stale reads are too short for the ordinary clients to hit:
+    ///
+    /// - A new leader may not yet know the last commit (Raft paper, §8). So it is asked at once for the last acknowledged key.
+    /// - A deposed leader can serve a stale read only until it steps down. So its successor gets a write, and the old leader is
+    ///   then asked for the same key.
+    ///
+    /// A script with step commands sends such requests itself, with `write` and `read`.
     async fn send_on_request(self: &Arc<Self>, clients: &mut JoinSet<()>) {
         let mut rng = Pcg64Mcg::seed_from_u64(!self.plan.seed_of(RandomStream::Operations));
         let idle = IdleProcesses::default();
         let mut written = None;
         let asks_leaders = !self.plan.schedule.needs(nemesis::faults::Needs::Steps)
             && crate::workload::find(&self.plan.workload).is_ok_and(crate::workload::Workload::is_plain);
-        let next_request = async || match self.cluster.conductor() {
-            Some(conductor) => conductor.next_request().await,
+        let next_request = async || match self.cluster.step_controller() {
+            Some(step_controller) => step_controller.next_request().await,
             None => std::future::pending().await,
         };
         loop {
@@ -311,7 +319,8 @@ impl Driver {
         }
     }
 
-    /// Sends one operation, and returns whether it has succeeded. Processes are used again, because each may start a program.
+    /// Sends one operation, and returns whether it has succeeded. Idle processes are reused, because a new one may have to
+    /// start a client program.
     async fn send(self: &Arc<Self>, node: NodeId, op: &Op, idle: &IdleProcesses) -> bool {
         let slot = ClientSlot::probe(self.plan.concurrency, node);
         let process = idle.lock().remove(&node);
@@ -321,7 +330,7 @@ impl Driver {
         is_ok
     }
 
-    /// The read of this key, or else that of the newest key.
+    /// The operation that reads this key; without a key, the one that reads the newest key.
     fn read_of(&self, key: Option<&str>) -> Option<Op> {
         self.generator.lock().final_reads().into_iter().rfind(|read| key.is_none() || read.key() == key)
     }
@@ -347,14 +356,14 @@ impl Driver {
         let nodes = self.cluster.node_ids();
         let mut workers = Vec::new();
         for (number, &node) in (0..plan.concurrency).zip(nodes.iter().cycle()) {
-            let patience = Patience::of(number, nodes.len());
-            let short_ms = plan.short_timeout_ms.filter(|_| patience != Patience::Waits);
+            let policy = TimeoutPolicy::of(number, nodes.len());
+            let short_ms = plan.short_timeout_ms.filter(|_| policy != TimeoutPolicy::Waits);
             let mut process = self.process(
                 node,
                 ClientSlot::of(number, nodes.len()),
                 short_ms.unwrap_or(plan.operation_timeout_ms),
             );
-            process.leaves_after_ms = short_ms.filter(|_| patience == Patience::Leaves);
+            process.leaves_after_ms = short_ms.filter(|_| policy == TimeoutPolicy::Leaves);
             workers.push(process);
         }
         workers
@@ -415,8 +424,9 @@ impl Driver {
         have_all_written
     }
 
-    /// Waits until the nodes have reported the index that all must reach. An earlier report may lack the last writes, and a node
-    /// that cannot get these would pass. Unless the cluster `has_recovered`, some nodes may never answer, so any report will do.
+    /// Waits for a fresh status of every node, from which `wait_for_laggards` takes the index that all must reach. An older
+    /// status may lack the last writes, so a node that cannot get them would pass. Unless the cluster `has_recovered`, some
+    /// nodes may never answer, and any one status is enough.
     async fn wait_for_statuses(&self, has_recovered: bool) {
         if self.cluster.system().action(Action::Status).is_none() {
             return;
@@ -517,7 +527,8 @@ impl ClientProcess {
     async fn work(mut self, period: Duration, mut rng: Pcg64Mcg, end: StopRequest) {
         // Random start times prevent the processes from sending at the same moments.
         let mut due = Instant::now() + period.mul_f64(rng.random());
-        // The client programs of the nodes that this process has left. To start them again would cost more than its requests.
+        // The client programs for the nodes that this process has left. They are kept, since restarting one costs more than its
+        // requests.
         let mut left = BTreeMap::new();
         // `wait_until_due` returns at once when the clients must end, because at a low rate, the next operation
         // may be due much later.
@@ -625,7 +636,7 @@ impl ClientProcess {
     async fn perform(&mut self, op: &Op) -> Completion {
         let Driver { cluster, recorder, generator, .. } = &*self.driver;
         self.client.ready().await;
-        let requested_at = cluster.observer().follow(Moment::Request(self.node, op));
+        let requested_at = cluster.observer().follow(TimelineEvent::Request(self.node, op));
         let operation = async {
             recorder.ledger.invoke(self.id, self.node, op, || recorder.invoke(self.id, self.node, op));
             let completion = self.client.invoke(op).await;
@@ -641,7 +652,7 @@ impl ClientProcess {
                 if write.is_some() {
                     *self.driver.last_acknowledged.lock() = op.key().map(str::to_owned);
                 }
-                cluster.observer().follow(Moment::Answer { node: self.node, write });
+                cluster.observer().follow(TimelineEvent::Answer { node: self.node, write });
             }
             Completion::Info { .. } => self.id = recorder.new_process(),
             Completion::Fail { .. } => (),

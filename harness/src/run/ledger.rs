@@ -1,7 +1,8 @@
-//! The clients' own account of their operations, which is compared with the history that is read back from the disk.
+//! Checks the recorder: the clients keep their own list of operations, which is compared with the history on disk.
 //!
-//! A client reads the clock before and after it calls the recorder. The recorded time must lie between the two
-//! readings. This holds however slow the machine is, so the comparison needs no tolerance.
+//! Every verdict relies on the history, so a lost or misdated event could hide a bug or invent one. A client therefore reads
+//! the clock before and after it calls the recorder, and the recorded time must lie between the two readings. This holds
+//! however slow the machine is, so the comparison needs no tolerance.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,11 +1,15 @@
-//! Executes a complete run: boot, drive, stop, judge.
+//! Executes one plan on real processes: boots the cluster, drives clients and faults, stops the nodes, and checks the result.
+//!
+//! A run can end in many ways, such as a failed boot, a violation or Ctrl-C, and each of them may have left evidence of a bug.
+//! So the nodes are always stopped and the recorded events are checked. The checkers read the files of the run, and not the
+//! memory of this process, so `harness check` later reaches the same verdict.
 
 pub mod boot;
 pub(crate) mod calibrate;
 pub(crate) mod child;
 pub mod cluster;
-mod conductor;
 mod drive;
+mod step_controller;
 pub use drive::{PROBE_PERIOD, RETRY_DELAY};
 mod ledger;
 mod observer;
@@ -35,12 +39,12 @@ use crate::report::files::report;
 use crate::results::evidence::{read_plan_and_history, with_traces};
 use crate::results::judgement::Judgement;
 use crate::results::run_dir::RunDir;
-use crate::results::steps::{self, Agreement, StepRecord};
+use crate::results::steps::{self, ReplayMatch, StepRecord};
 use crate::run::boot::boot;
 use crate::run::cluster::{Intrusion, RunningCluster, SpinWatch};
-use crate::run::conductor::Conductor;
 use crate::run::ledger::Ledger;
 use crate::run::recorder::Recorder;
+use crate::run::step_controller::StepController;
 use crate::spec::left_out::{LeftOut, Omitted};
 
 /// Options of a run that are not part of the plan.
@@ -51,11 +55,12 @@ pub struct RunOptions<'a> {
     /// Whether the run continues until its time limit even if a violation has been found. Otherwise, the violation ends
     /// the run.
     pub keep_going: bool,
-    /// The identity of a crash that ends the run. The shrinker needs no more, and the outage that follows costs far more time.
+    /// Ends the run at a crash with this identity (its message and place, without numbers). The shrinker only needs to see that
+    /// crash, and waiting through the outage that follows would take far longer.
     pub until_crash: Option<&'a str>,
     /// Whether a valid run gets a report page too.
     pub always_reports: bool,
-    /// The recorded steps after which a replay stands still.
+    /// For `replay --until`: the recorded steps after which time is frozen.
     pub until_step: Option<&'a [StepRecord]>,
 }
 
@@ -77,30 +82,30 @@ pub async fn run(
         seed: plan.seed,
     };
     let recorder = Arc::new(Recorder::create(&run.history(), &header, stop.clone())?);
-    let phases = Phases { plan, run, sandbox, options, progress, stop, recorder };
+    let context = RunContext { plan, run, sandbox, options, progress, stop, recorder };
     let cluster = RunningCluster::new(&real, run, network(&real, sandbox, Some(run.pcap()))?)?;
-    let driven = match phases.boot(&real, &cluster).await {
+    let driven = match context.boot(&real, &cluster).await {
         Ok(()) if !cluster.cannot_be_stepped() => tokio::select! {
             biased;
-            Err(error) = phases.stand(&cluster) => Err(error),
-            driven = phases.drive(&real, &cluster) => driven,
+            Err(error) = context.freeze_time(&cluster) => Err(error),
+            driven = context.drive(&real, &cluster) => driven,
             never = progress.remind() => never,
         },
-        booted => cluster.record_failed_boot(Arc::clone(&phases.recorder)).and(booted),
+        booted => cluster.record_failed_boot(Arc::clone(&context.recorder)).and(booted),
     };
     let has_switch = cluster.network().is_running();
-    let stopped = phases.stop(cluster);
+    let stopped = context.stop(cluster);
     if !has_switch {
         return Err(Error::harness(
             "the switch or the relay ended unexpectedly, which cut all links; the run cannot be judged",
         )
         .help(format!("the cause may be in {}", run.log().display())));
     }
-    phases.judge(driven.and(stopped))
+    context.judge(driven.and(stopped))
 }
 
-/// What the phases of a run share.
-struct Phases<'a> {
+/// What the parts of a run (boot, drive, stop, check) share.
+struct RunContext<'a> {
     plan: &'a Admitted<Plan>,
     run: &'a RunDir,
     sandbox: &'a Sandbox,
@@ -110,7 +115,7 @@ struct Phases<'a> {
     recorder: Arc<Recorder>,
 }
 
-impl Phases<'_> {
+impl RunContext<'_> {
     /// Starts the nodes, and waits until all serve, or until they turn out not to be steppable. `real` is the plan in real time.
     async fn boot(&self, real: &Plan, cluster: &RunningCluster) -> Result<()> {
         let booted = tokio::select! {
@@ -160,7 +165,7 @@ impl Phases<'_> {
             stop: self.stop.clone(),
             last_acknowledged: Default::default(),
         };
-        let drive::Driven { packets, is_stuck } = Arc::new(driver).drive(self.progress).await?;
+        let drive::DriveOutcome { packets, is_stuck } = Arc::new(driver).drive(self.progress).await?;
         self.warn(self.run.write_traffic(packets, cluster.processor_time()));
         cluster.record_states(!is_stuck && !self.stop.requested())?;
         cluster.record_real_time()?;
@@ -169,7 +174,7 @@ impl Phases<'_> {
             cluster.record_configurations()?;
         }
         let spinning = spins.finish(self.stop).await;
-        // A program of Go ends with its dump, which is no crash.
+        // A Go program exits when it dumps its stacks. Stop the supervisor first, so that this is not recorded as a crash.
         drop(supervisor);
         if is_stuck || !spinning.is_empty() {
             self.warn(cluster.record_stacks(Intrusion::Abort, &spinning));
@@ -177,15 +182,17 @@ impl Phases<'_> {
         Ok(())
     }
 
-    /// For `replay --until`: waits until the time stands still, and says where the user finds the nodes.
-    async fn stand(&self, cluster: &RunningCluster) -> Result<()> {
-        let (Some(recorded), Some(conductor)) = (self.options.until_step, cluster.conductor()) else {
+    /// For `replay --until`: waits until time is frozen, and tells the user how to reach the nodes.
+    async fn freeze_time(&self, cluster: &RunningCluster) -> Result<()> {
+        let (Some(recorded), Some(step_controller)) = (self.options.until_step, cluster.step_controller())
+        else {
             return Ok(());
         };
-        conductor.stand_after(recorded.len()).await;
+        step_controller.freeze_after(recorded.len()).await;
         let own = steps::read(self.run)?;
         self.progress.clear();
-        self.progress.phase("stand", &format!("after step {}; {}", own.len(), Agreement::of(recorded, &own)));
+        self.progress
+            .phase("frozen", &format!("after step {}; {}", own.len(), ReplayMatch::of(recorded, &own)));
         cluster.copy_disks_to_run_dir()?;
         for (node, address) in cluster.publish(&self.sandbox.host_listeners)? {
             self.progress.phase(&node.to_string(), &address);
@@ -201,7 +208,7 @@ impl Phases<'_> {
         for (endpoint, packets) in cluster.network().interface_drops() {
             tracing::warn!(%endpoint, packets, "a network interface dropped packets without a fault");
         }
-        let conducted = cluster.conductor().map_or(Ok(()), Conductor::finish);
+        let steps_recorded = cluster.step_controller().map_or(Ok(()), StepController::finish);
         cluster.stop_all();
         let mut completed = Plan::clone(self.plan);
         completed.left_out.set_features(&cluster.unsupported());
@@ -209,7 +216,7 @@ impl Phases<'_> {
         if completed.left_out != self.plan.left_out {
             self.warn(completed.write(&self.run.plan()));
         }
-        let observed = cluster.observer().finish().and(conducted);
+        let observed = cluster.observer().finish().and(steps_recorded);
         self.warn(cluster.copy_disks_to_run_dir());
         drop(cluster);
         for node in self.plan.node_ids() {
@@ -220,13 +227,13 @@ impl Phases<'_> {
         observed.map_err(|error| Error::harness(format!("failed to write the traces of the nodes: {error}")))
     }
 
-    /// Judges the files of the run. `ended` is the result of the earlier phases.
+    /// Checks the files of the run. `ended` is the result of booting, driving and stopping it.
     fn judge(&self, ended: Result<()>) -> Result<Judgement> {
         if let Some(key) = self.recorder.violation() {
             self.progress
                 .phase("stop", &format!("the run ends early: the operations on {key} are not linearizable"));
         }
-        // A history without its end is never valid, and cannot agree with the ledger.
+        // A history that could not be written completely is never valid, and comparing it with the ledger would be pointless.
         let ledger = self.warn(self.recorder.finish()).and(Some(&self.recorder.ledger));
         self.progress.phase("check", "reading and judging the run");
         let judgement = self.judge_files(ledger)?;
@@ -254,7 +261,7 @@ impl Phases<'_> {
         };
         let (plan, history, warnings) = read_plan_and_history(self.run).map_err(wrong)?;
         ledger.map_or(Ok(()), |ledger| ledger.compare(&history)).map_err(wrong)?;
-        // Without its output, the verdict is unknown.
+        // If the user's checker program fails to run, its missing output makes the verdict unknown.
         self.warn(own_checker::check(self.plan, self.run, &history));
         report(self.run, with_traces(self.run, plan, history, warnings)?, self.options.always_reports)
     }

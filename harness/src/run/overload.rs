@@ -1,8 +1,8 @@
-//! Detects an overloaded machine, so that the checkers do not blame the system for it.
+//! Detects an overloaded machine, so that the checkers do not blame the system for the resulting delays.
 //!
-//! Once per second, a thread computes for 10 ms of processor time, and measures the real time until it is done. A few busy
-//! processes per processor are normal during a run, so small slowdowns are not recorded. Unlike the
-//! load average, this also shows the processor quota of a container.
+//! Once per second, a thread uses 10 ms of CPU time, and measures how much real time that takes. Unlike the load average, this
+//! also shows the CPU quota of a container. A few runnable processes per CPU are normal during a run, so small slowdowns are
+//! not recorded.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -128,7 +128,8 @@ impl Recorder {
         }
         self.record(|time| {
             let mut record = record.clone();
-            // The duration of a stepped fault lacks the nanoseconds that order the events of one millisecond.
+            // In a stepped run, the nanoseconds of a timestamp only order the events within a millisecond, and `took` does not
+            // include them. Add them, so that the start of the fault is dated at the beginning of its millisecond.
             if stepped::is_on() {
                 record.took += Duration::from_nanos((self.origin_ns + time) % 1_000_000);
             }

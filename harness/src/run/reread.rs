@@ -7,7 +7,7 @@ use checkers::log_lines::printable;
 use checkers::trace::{LogSource, TraceEvent, TraceLine};
 use systems::{LogLine, NodeSpec, Observe, System, Translator};
 
-use super::observer::{Life, LifeLine, QUOTED_CHARS, READ_PERIOD};
+use super::observer::{Incarnation, IncarnationLine, QUOTED_CHARS, READ_PERIOD};
 use crate::error::{Error, Result};
 use crate::os::logs;
 use crate::os::record;
@@ -18,7 +18,7 @@ use crate::results::run_dir::{RunDir, fresh_directory};
 
 /// What the observer saw of a node.
 enum Seen {
-    Life(Life),
+    Incarnation(Incarnation),
     Line(String),
     /// An event that does not come from a log, such as a status.
     Event(TraceEvent),
@@ -36,9 +36,9 @@ pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
     for node in plan.node_ids() {
         let path = run.lives(node);
         for line in record::read_text(run.path(), &path).map_err(|_| incomplete(&path))?.lines() {
-            let LifeLine { at, event, address } =
+            let IncarnationLine { at, event, address } =
                 serde_json::from_str(line).map_err(|_| incomplete(&path))?;
-            seen.push((at, node, Seen::Life(event)));
+            seen.push((at, node, Seen::Incarnation(event)));
             members.push((node, address));
         }
     }
@@ -74,7 +74,8 @@ pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
         }
         traces.push((translator, String::new()));
     }
-    // The nodes take turns as in the run, because the log of one has the ID that those of the others use.
+    // Translate the lines of all nodes in their original order: a node's log reveals its ID, by which the logs of the others
+    // refer to it.
     seen.sort_by_key(|(at, ..)| *at);
     for (at, node, seen) in seen {
         let (translator, trace) = &mut traces[usize::from(node.0) - 1];
@@ -83,7 +84,8 @@ pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
     write(run, &plan, traces.into_iter().map(|(_, trace)| trace))
 }
 
-/// Replaces the patterns of a plan. All other fields of a description have shaped the run itself.
+/// Replaces the log patterns in the description of a plan. Its other fields have influenced the run, and cannot change
+/// afterwards.
 fn corrected(mut plan: Plan, system: &System) -> Result<Plan> {
     let Some(file) = plan.described.as_mut().filter(|file| file.description.name == system.name) else {
         return Err(Error::usage(format!(
@@ -114,8 +116,8 @@ fn incomplete(path: &Path) -> Error {
 fn translate(translator: &mut dyn Translator, at_ns: u64, node: NodeId, seen: Seen) -> String {
     let mut source = None;
     let events = match seen {
-        Seen::Life(Life::Exit) => vec![TraceEvent::Exit],
-        Seen::Life(start) => translator.start(start == Life::StartEmpty),
+        Seen::Incarnation(Incarnation::Exit) => vec![TraceEvent::Exit],
+        Seen::Incarnation(start) => translator.start(start == Incarnation::StartEmpty),
         Seen::Event(event) => vec![event],
         Seen::Line(line) => {
             let LogLine { events, patterns, .. } = translator.read(&line);

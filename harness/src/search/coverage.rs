@@ -1,8 +1,16 @@
-//! What the scripts of a search have really done, by the record of their run.
+//! Determines from the record of a run what its scripts have covered.
 //!
-//! A script can miss its aim in many ways: the crash point never comes, the system needs no snapshot, or a failure ends the run
-//! first. So a combination is covered only if the receipt of its fault says *installed*, and the counter of its phase has risen
-//! between the first fault of its script and that of the next one.
+//! The [parent module](super) defines the terms. A *phase* is a situation of the cluster, such as installing a snapshot, and a
+//! *combination* is one phase with one fault. A *script* provokes the phase and injects the fault; a run executes several
+//! scripts in turn. A *receipt* is the recorded outcome of an injection, with its evidence.
+//!
+//! A script can fail to exercise its combination in many ways: the crash point is never reached, the system needs no snapshot,
+//! or a failure ends the run first. Counting planned scripts would overstate what was tested. So a combination is covered only
+//! if the receipt of its fault proves that it took effect ([`Outcome::Installed`]), and the counter of its phase rose while its
+//! script was the current one. That does not prove that the fault hit the very instant of the event; further visits try other
+//! instants.
+//!
+//! The same pass collects two kinds of feedback: which load level provokes a snapshot, and which operator actions always fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,29 +19,31 @@ use checkers::history::{Event, FaultPhase, Outcome, Phase, Receipt, Source, Time
 use checkers::log_lines::printable;
 use checkers::timeline::Timeline;
 use nemesis::faults::Needs;
-use nemesis::script::{Injection, Schedule, Script, Step};
+use nemesis::script::{Injection, Instruction, Schedule, Script};
 use serde::{Deserialize, Serialize};
 
-use super::space::efforts;
+use super::space::load_levels;
 
-/// An action that has failed this often on a healthy cluster, and never succeeded, is broken.
+/// An operator action, such as a backup, is reported as broken if it has failed this often on a healthy cluster and never
+/// succeeded.
 const FAILURES_MIN: u64 = 2;
 
-/// What one script of a plan is meant to cover. The plan of a search has one for each script but its endings, in the same order.
+/// What one script of a plan is meant to cover. The plan of a search has one goal per script, in the same order. Only the
+/// script that ends the run (see `plan/endings.rs`) has none.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Attempt {
+pub struct CoverageGoal {
     /// The name of the combination.
     pub combination: String,
-    /// The number of its earlier visits, which has decided the victim, the settings and the point.
+    /// The number of earlier visits of the combination, which determines the victim, the settings and the crash point.
     pub visit: u64,
-    /// The position of its load, if the first of its counters decides about that.
+    /// The index of its load level, if the phase takes one. The first of `counters` shows whether this load was enough.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub effort: Option<usize>,
     /// The fault of the combination; `None` for a named scenario.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fault: Option<String>,
-    /// The positions of the injections in the script that must be installed. At least one always must.
+    /// The indexes of the injections in the script that must take effect. If it is empty, any one of them must.
     pub injections: Vec<usize>,
     /// The counters that must rise.
     pub counters: Vec<String>,
@@ -41,30 +51,30 @@ pub struct Attempt {
     pub is_provable: bool,
 }
 
-/// What some runs of a search have covered. It adds up in any order.
+/// What some runs of a search have covered. [`add`](Self::add) is commutative, so runs and shards can be merged in any order.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Coverage {
     /// The combinations whose script has begun, by name.
     pub combinations: BTreeMap<String, Visits>,
-    /// For each counter that depends on the load, and each effort: the scripts that have ended, and those in which it rose.
+    /// By counter and load level: the number of scripts that ran to their end, and the number in which the phase occurred.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     efforts: BTreeMap<String, BTreeMap<usize, (u64, u64)>>,
-    /// The requests of an operator to a healthy cluster, by fault.
+    /// The outcomes of operator actions, by the name of their fault.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     actions: BTreeMap<String, Requests>,
 }
 
-/// The scripts of one combination that have begun.
+/// Counts of the scripts of one combination.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Visits {
-    /// All of them.
+    /// The scripts that have begun.
     pub attempts: u64,
-    /// Those in which its phase has occurred, and those in which its fault was installed too.
+    /// Those in which the phase occurred.
     pub occurred: u64,
-    /// See `occurred`.
+    /// Those in which the phase occurred and the fault took effect.
     pub covered: u64,
-    /// Their part of the processor time of their runs, in milliseconds.
+    /// Their share of the CPU time of their runs, in milliseconds.
     pub cpu_ms: u64,
 }
 
@@ -72,7 +82,7 @@ pub struct Visits {
 struct Requests {
     succeeded: u64,
     failed: u64,
-    /// Why one has failed.
+    /// The error of one failed request.
     example: String,
 }
 
@@ -81,21 +91,21 @@ struct Requests {
 struct ScriptRecord<'a> {
     /// The start of its first fault, and the time of its last record. `None` if the script has not begun.
     period: Option<(Time, Time)>,
-    /// The receipts of its injections, each with its position in the script, in the order of their times.
+    /// The receipts of its injections in the order of time, each with the index of the injection in the script.
     receipts: Vec<(usize, &'a Receipt)>,
 }
 
 impl Coverage {
-    /// Judges the `attempts` of a run with this schedule and workload, which has used `cpu_s` of a processor.
+    /// Compares the `goals` of a run with its `evidence`. `cpu_s` is the CPU time of the whole run.
     pub fn of_run(
-        attempts: &[Attempt],
+        goals: &[CoverageGoal],
         schedule: &Schedule,
         workload: &str,
         evidence: &Evidence,
         cpu_s: f64,
     ) -> Self {
         let mut coverage = Self::default();
-        if attempts.is_empty() {
+        if goals.is_empty() {
             return coverage;
         }
         let history = &evidence.history;
@@ -103,16 +113,19 @@ impl Coverage {
         let recovery = history.phase_start(Phase::Recovery);
         let final_reads = history.phase_start(Phase::FinalReads).unwrap_or(history.last_time());
 
-        // A script lasts until the first fault of the next one, because its victim may still be catching up after the heal.
+        // First, give each script that has begun a window of time. It extends to the first fault of the next script, because
+        // the victim may still be catching up after the heal. It opens at the script's own first fault, or, if waits or load
+        // precede that fault, at the end of the previous script.
         let mut windows = Vec::new();
         let mut previous_end = history.phase_start(Phase::Drive).unwrap_or(0);
-        for (position, script) in schedule.0.iter().enumerate().take(attempts.len()) {
+        for (position, script) in schedule.0.iter().enumerate().take(goals.len()) {
             let Some((first_fault, end)) = records[position].period else { break };
-            let has_prelude = !matches!(script.steps.first(), Some(Step::Inject(_)));
+            let has_prelude = !matches!(script.steps.first(), Some(Instruction::Inject(_)));
             let next =
                 records.get(position + 1).and_then(|next| next.period).map(|(first_fault, _)| first_fault);
             windows.push((if has_prelude { previous_end } else { first_fault }, next.unwrap_or(final_reads)));
-            let visits = coverage.combinations.entry(attempts[position].combination.clone()).or_default();
+            let visits = coverage.combinations.entry(goals[position].combination.clone()).or_default();
+            // CPU time is measured only per run, so each script gets a share in proportion to its duration.
             visits.cpu_ms += (cpu_s * 1000.0 * end.saturating_sub(previous_end) as f64
                 / history.last_time().max(1) as f64) as u64;
             previous_end = end;
@@ -122,7 +135,8 @@ impl Coverage {
             &BTreeSet::from_iter(windows.iter().flat_map(|&(from, until)| [from, until])),
         );
 
-        for (position, (attempt, (from, until))) in attempts.iter().zip(&windows).enumerate() {
+        // Then compare each goal with the receipts of its script, and with the counters at both ends of its window.
+        for (position, (goal, (from, until))) in goals.iter().zip(&windows).enumerate() {
             let receipts = &records[position].receipts;
             let installed = BTreeSet::from_iter(
                 receipts
@@ -131,37 +145,40 @@ impl Coverage {
                     .map(|(nth, _)| *nth),
             );
             let is_installed =
-                !installed.is_empty() && attempt.injections.iter().all(|nth| installed.contains(nth));
+                !installed.is_empty() && goal.injections.iter().all(|nth| installed.contains(nth));
             let has_risen = |counter: &String| {
                 checkers::Counter::find(counter).is_some_and(|counter| {
                     counts[until].get(counter.name, None) > counts[from].get(counter.name, None)
                 })
             };
-            // Without a counter, only the faults show the phase.
-            let has_occurred = attempt.is_provable
-                && attempt.counters.iter().all(has_risen)
-                && (is_installed || !attempt.counters.is_empty());
+            // A phase without a counter consists of faults, such as the removal of a member, so their receipts are its
+            // evidence.
+            let has_occurred = goal.is_provable
+                && goal.counters.iter().all(has_risen)
+                && (is_installed || !goal.counters.is_empty());
             let is_covered = has_occurred && is_installed;
-            coverage.count(&attempt.combination, has_occurred, is_covered);
+            coverage.count(&goal.combination, has_occurred, is_covered);
 
-            // The same fault has also met the workload of the run, unless the script has sent the clients away.
+            // The script also covers the cell of the run's workload with this fault, provided that clients were connected and
+            // got answers.
             let has_clients =
                 schedule.0[position].injections().all(|other| other.fault.name != "partition-clients");
-            if let Some(fault) = attempt
+            if let Some(fault) = goal
                 .fault
                 .as_ref()
                 .filter(|_| is_installed && has_clients && has_risen(&"answers".to_owned()))
             {
                 let name = format!("{workload}+{fault}");
-                if name != attempt.combination {
+                if name != goal.combination {
                     coverage.count(&name, true, true);
                 }
             }
-            // A script that the end of its run has cut short says nothing about the load or the action.
+            // If the run ended before its recovery phase, its last script was interrupted. It might still have provoked the
+            // phase or completed the action, so it must not raise the load or count as a failed action.
             if position + 1 == windows.len() && recovery.is_none() {
                 continue;
             }
-            if let (Some(effort), Some(counter)) = (attempt.effort, attempt.counters.first()) {
+            if let (Some(effort), Some(counter)) = (goal.effort, goal.counters.first()) {
                 let (ended, risen) =
                     coverage.efforts.entry(counter.clone()).or_default().entry(effort).or_default();
                 *ended += 1;
@@ -172,11 +189,12 @@ impl Coverage {
         coverage
     }
 
-    /// Counts attempts that could not begin, so that a search goes on to others.
-    pub(crate) fn of_prevented(attempts: &[Attempt]) -> Self {
+    /// Counts the goals of a run that failed before its first script as attempted. Otherwise they would stay due, and the
+    /// search would repeat the same failing run.
+    pub(crate) fn of_prevented(goals: &[CoverageGoal]) -> Self {
         let mut coverage = Self::default();
-        for attempt in attempts {
-            coverage.count(&attempt.combination, false, false);
+        for goal in goals {
+            coverage.count(&goal.combination, false, false);
         }
         coverage
     }
@@ -188,10 +206,13 @@ impl Coverage {
         visits.covered += u64::from(is_covered);
     }
 
-    /// Counts the requests of an operator in a script. A failure counts only if the cluster was healthy until the request had ended.
+    /// Counts the operator actions of a script: membership changes, compactions, defragmentations and backups.
+    ///
+    /// A correct system may refuse an action during a fault. So a failure counts only if no other fault of the script can have
+    /// been in force before the request ended.
     fn count_action(&mut self, script: &Script, receipts: &[(usize, &Receipt)]) {
         let injections = Vec::from_iter(script.injections());
-        // Compactions in the background disturb nobody.
+        // A background compaction leaves the cluster healthy.
         let first_disturbing =
             injections.iter().position(|injection| injection.fault.needs != Needs::Compaction);
         for (order, &(nth, receipt)) in receipts.iter().enumerate() {
@@ -200,18 +221,22 @@ impl Coverage {
                 fault.needs,
                 Needs::Membership | Needs::Compaction | Needs::Defragmentation | Needs::Copies
             );
+            // With `expect=abandoned` or `ask=…`, the script deliberately makes a request that need not succeed.
             let may_fail = params.optional_word("expect").is_some() || params.optional_word("ask").is_some();
             if !is_request || may_fail {
                 continue;
             }
+            // No disturbing fault precedes this one in the script, and no later one got its receipt first.
             let is_healthy = first_disturbing.is_none_or(|first| nth <= first)
                 && receipts[..order].iter().all(|(earlier, _)| *earlier < nth);
-            // A later fault that has no receipt yet may be in force too, unless the script waits for this one.
-            let mut later = script.steps.iter().filter(|step| !matches!(step, Step::Wait(_)));
+            // A later fault may be in force before it has a receipt. That is excluded only if the script waits for this action
+            // before it injects anything else.
+            let mut later = script.steps.iter().filter(|step| !matches!(step, Instruction::Wait(_)));
             let is_awaited = later
-                .any(|step| matches!(step, Step::Inject(own) if std::ptr::eq(own, injections[nth])))
-                && later.next().is_some_and(|step| matches!(step.unmarked(), Step::Until(..)));
-            // If the script has stopped waiting for the first request, the action may only be slow.
+                .any(|step| matches!(step, Instruction::Inject(own) if std::ptr::eq(own, injections[nth])))
+                && later.next().is_some_and(|step| matches!(step.unmarked(), Instruction::Until(..)));
+            // If an optional wait expired (`Waived`) before the system had refused any request (`Retry`), the action may only
+            // be slow.
             let has = |source| receipt.evidence.iter().any(|seen| seen.source == source);
             let has_ended = has(Source::Retry) || !has(Source::Waived);
             let requests = self.actions.entry(fault.name.to_owned()).or_default();
@@ -266,10 +291,11 @@ impl Coverage {
         self.visits(combination).covered > 0
     }
 
-    /// The least effort that has not been tried, or has made the counter rise in a third of its scripts. `None` if none has.
-    pub(super) fn effort(&self, counter: &str) -> Option<usize> {
+    /// The load level for the next script that must raise `counter`: the lowest that is untried, or has worked in at least a
+    /// third of its scripts. `None` if all levels have failed.
+    pub(super) fn load_level(&self, counter: &str) -> Option<usize> {
         let tried = |effort| self.efforts.get(counter)?.get(&effort).copied();
-        (0..efforts()).find(|&effort| tried(effort).is_none_or(|(ended, risen)| 3 * risen >= ended))
+        (0..load_levels()).find(|&effort| tried(effort).is_none_or(|(ended, risen)| 3 * risen >= ended))
     }
 
     /// Describes each action that a healthy cluster has always refused. Either the system or its description is broken.
@@ -285,8 +311,9 @@ impl Coverage {
     }
 }
 
-/// Sorts the records of the nemesis by their scripts.
+/// Groups the fault events of the history by script.
 fn script_records<'a>(schedule: &Schedule, evidence: &'a Evidence) -> Vec<ScriptRecord<'a>> {
+    // The history numbers injections across the whole schedule. Map each number to its script and its index in that script.
     let mut places = Vec::new();
     for (position, script) in schedule.0.iter().enumerate() {
         places.extend((0..script.injections().count()).map(|nth| (position, nth)));
@@ -298,7 +325,7 @@ fn script_records<'a>(schedule: &Schedule, evidence: &'a Evidence) -> Vec<Script
         };
         let Some(&(position, nth)) = places.get(*number) else { continue };
         let record = &mut records[position];
-        // The injections of a script that never began have receipts too, but none has this mark.
+        // Injections of a script that never began have receipts too. Only a script that began has one with a `Trigger`.
         if receipt.evidence.iter().any(|seen| seen.source == Source::Trigger) {
             record.period = Some((*began, *time));
         }

@@ -1,17 +1,25 @@
-//! The crashes for which the line `crash-point` stands, one per repetition.
+//! Expands the scenario line `crash-point` into a `disk-crash` fault, which kills a node just before a chosen disk operation.
 //!
-//! A bug in recovery usually needs a crash between two particular disk operations of a rare phase, which a random moment almost
-//! never hits (Pillai and others, "All File Systems Are Not Created Equal", 2014). So the repetitions try each operation in turn.
+//! A bug in recovery usually needs a crash between two particular disk operations of a rare procedure, such as installing a
+//! snapshot. A kill at a random time almost never hits that window (Pillai and others, "All File Systems Are Not Created
+//! Equal", 2014). So the crash points are enumerated: the nth script that is generated from a scenario, its nth *repetition*,
+//! crashes at the nth point of a fixed list. A search continues this count across runs.
 
 use nemesis::script::{Line, alternatives};
 use nemesis::target::Target;
 
-/// The operation, the numbers of its occurrences, and what happens to unsynced data.
+/// A list of crash points. Each element has three settings of `disk-crash`:
+///
+/// - `operation`: the kind of disk operation; `any` matches all but reads.
+/// - `nth`: a range of ordinals, counted from the injection of the fault. Each is one crash point.
+/// - `unsynced`: `lost` is a power loss, and `kept` a crash of the process alone.
 type Sweep = [(&'static str, std::ops::RangeInclusive<u64>, &'static str)];
 
-/// The points that differ most come first: after a
-/// power loss, all writes between two syncs leave the same disk, and a crash before the first one leaves that of any other crash.
-/// A node installs a snapshot in about 30 operations.
+/// The points that leave the most distinct disk states come first, because a short search reaches only a few.
+///
+/// A power loss discards all writes since the last sync, so one point per sync represents all operations before it. The first
+/// sync comes after the next four, because a crash before it leaves the same disk as an ordinary power loss. The exhaustive
+/// ranges end at 48, which covers the installation of a snapshot (about 30 operations).
 const SWEEP: &Sweep = &[
     ("fsync", 2..=5, "lost"),
     ("fsync", 1..=1, "lost"),
@@ -22,7 +30,8 @@ const SWEEP: &Sweep = &[
     ("any", 1..=48, "lost"),
 ];
 
-/// For a system that does not promise to survive a power loss. What a process leaves behind changes most with a new name.
+/// The points for a system that does not promise to survive a power loss: all of them keep unsynced data. Creating or renaming
+/// a file changes most what the next start finds, so these operations come first.
 const LOSSLESS_SWEEP: &Sweep = &[
     ("create", 1..=1, "kept"),
     ("rename", 1..=3, "kept"),
@@ -30,8 +39,8 @@ const LOSSLESS_SWEEP: &Sweep = &[
     ("any", 1..=48, "kept"),
 ];
 
-/// Returns the crash of a repetition, counted from 0, and one that loses nothing in case the first is not allowed. After the last
-/// point, the sweep begins anew.
+/// Returns two alternative lines for a repetition, counted from 0. The planner takes the first that the system allows, so the
+/// second, which keeps unsynced data, is the fallback. After its last point, each list starts over.
 pub(crate) fn lines(repetition: u64, target: &Target) -> Vec<Line> {
     let line = |sweep: &Sweep| {
         let mut points = Vec::new();

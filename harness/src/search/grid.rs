@@ -1,4 +1,10 @@
-//! The combinations that are possible for one system, as rows of phases against columns of faults, and how far they are covered.
+//! The coverage report of a search: a grid with phases, workloads and scenarios as rows, and faults as columns.
+//!
+//! The [parent module](super) defines the terms. A *phase* is a situation of the cluster, such as installing a snapshot. A
+//! *combination* is one cell, and is *covered* if a recorded run shows both its phase and its fault.
+//!
+//! "No failure" means little unless the reader knows what was tested. So the grid has a cell for each combination that the
+//! system supports, and its texts name the rows that never occurred, with the reason.
 
 use maud::{Markup, html};
 use serde::{Deserialize, Serialize};
@@ -18,10 +24,11 @@ const BAR: usize = 110;
 /// The states of a cell, each with its colour. They also differ in brightness, for readers who cannot tell the hues apart.
 const COVERED: (&str, &str) = ("covered", "#0550ae");
 const EARLIER: (&str, &str) = ("covered in an earlier night", "#80ccff");
-const MISSED: (&str, &str) = ("tried, but not shown", "#fb8f44");
+const MISSED: (&str, &str) = ("tried, but not reached", "#fb8f44");
 const WAITING: (&str, &str) = ("not tried yet", "#e3e7ec");
 
-/// The possible combinations of one search. A journal records them, because reports have no planner.
+/// The possible combinations of one search. The journal of a series records them, because reports are written from the journal
+/// alone, without a planner.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Grid {
     pub rows: Vec<Row>,
@@ -31,7 +38,7 @@ pub(crate) struct Grid {
 pub(crate) struct Row {
     pub name: String,
     kind: RowKind,
-    /// What a report says if the row has never been tried, and if it was tried in vain.
+    /// Two texts for reports: one if the row was never attempted, and one if it was attempted but never occurred.
     missing: [String; 2],
     /// What the description must add, so that the logs show the phase.
     pub lacks: Option<String>,
@@ -47,14 +54,15 @@ impl Row {
         }
     }
 
-    /// The sum of a figure over its cells.
+    /// Sums a value over its cells, which `figure` receives by name.
     fn sum(&self, figure: impl Fn(&str) -> u64) -> u64 {
         self.combinations().iter().map(|name| figure(name)).sum()
     }
 }
 
 impl Grid {
-    /// Takes the combinations in the order of their rows, each with the fields that its proof lacks.
+    /// Builds the grid from combinations that are grouped by row. Each comes with the fields that the description must add
+    /// before the logs can show its phase.
     pub(crate) fn of(possible: &[(Combination, Option<String>)]) -> Self {
         let row = |same: &[(Combination, Option<String>)]| Row {
             name: same[0].0.row.clone(),
@@ -66,7 +74,7 @@ impl Grid {
         Self { rows: possible.chunk_by(|one, other| one.0.row == other.0.row).map(row).collect() }
     }
 
-    /// The number of covered combinations, and that of all.
+    /// The number of covered combinations, and the total.
     pub(crate) fn count(&self, coverage: &Coverage) -> (u64, u64) {
         let covered = self.rows.iter().map(|row| row.sum(|name| coverage.is_covered(name).into())).sum();
         (covered, self.rows.iter().map(|row| row.sum(|_| 1)).sum())
@@ -83,7 +91,8 @@ impl Grid {
         let (covered, all) = self.count(coverage);
         let text = format!("{covered} of {} covered", count(all as usize, "combination"));
         let mut missing = Vec::from_iter(self.never_occurred(coverage));
-        // A phase that the search has tried in vain will stay missing, while the others only need time.
+        // Prefer a phase that was attempted but never occurred: the user must act on it, while untried rows only need more
+        // budget.
         missing.sort_by_key(|(row, is_tried)| (row.kind != RowKind::Phase, !is_tried));
         match missing.first() {
             Some((Row { missing, lacks: Some(_), .. }, true)) => {
@@ -106,15 +115,18 @@ impl Grid {
                 None => waiting.push(&*row.name),
             }
         }
-        lines.push(("Tried in vain", in_vain.join(", ")));
+        lines.push(("Tried, but never reached", in_vain.join(", ")));
         for (fields, rows) in unseen {
-            lines.push(("Cannot be proven", format!("{}: the description needs {fields}", rows.join(", "))));
+            lines.push((
+                "Not visible in the logs",
+                format!("{}: the description needs {fields}", rows.join(", ")),
+            ));
         }
-        lines.push(("Not tried yet", waiting.join(", ")));
+        lines.push(("Not tried yet (needs more budget)", waiting.join(", ")));
         lines
     }
 
-    /// The processor time of the scripts of each row, in milliseconds.
+    /// The CPU time of the scripts of each row, in milliseconds.
     pub(crate) fn cpu_ms<'a>(&'a self, coverage: &'a Coverage) -> impl Iterator<Item = u64> {
         self.rows.iter().map(|row| row.sum(|name| coverage.visits(name).cpu_ms))
     }
@@ -139,7 +151,7 @@ impl Grid {
                 _ => WAITING,
             };
             html! { rect x=(LEFT + CELL * column) width=(CELL - 2) height=(CELL - 2) rx="2" fill=(colour) {
-                title { (one_line(name)) ": " (state) " (" (visits.covered) " of " (visits.attempts) " scripts)" }
+                title { (one_line(name)) ": " (state) " (" (visits.covered) " of " (visits.attempts) " attempts)" }
             } }
         };
         let draw_row = |row: &Row| {
@@ -179,7 +191,7 @@ impl Grid {
             @for (column, fault) in columns.iter().enumerate() {
                 text transform={ "translate(" (LEFT + CELL * column + 12) " " (TOP + 10) ") rotate(-90)" } { (fault) }
             }
-            text x=(bars) y=(TOP + 10) fill="#57606a" { "processor seconds" }
+            text x=(bars) y=(TOP + 10) fill="#57606a" { "CPU seconds" }
             @for (nth, line) in lines.into_iter().enumerate() {
                 g transform={ "translate(0 " (TOP + CELL * nth) ")" } { (line) }
             }

@@ -1,7 +1,15 @@
-//! The search: which scripts to try on a system that is not known, in which order, and what they have covered.
+//! The search: which scripts to run against an unfamiliar system, in which order, and what they have covered.
 //!
-//! Most bugs need one fault at one moment: a crash while a snapshot is installed, or a slow link while a leader is replaced. So
-//! scripts are generated from *phase × victim × fault × point*, and `space.toml` lists all four.
+//! Most bugs need one fault at one moment: a crash while a snapshot is installed, or a slow link while a leader is replaced.
+//! Random faults rarely hit such moments. So the search drives the cluster into a chosen situation, and injects the fault
+//! there. `space.toml` lists the ingredients, and every script is generated from them:
+//!
+//! - A *phase* is a situation of the cluster, such as installing a snapshot, with a script template that provokes it.
+//! - A [`Combination`] is one phase (or one workload) with one fault, such as `installing+power-loss`. The combinations form a
+//!   *grid*, with phases as rows and faults as columns. Each hand-written scenario is a further row with a single cell.
+//! - A [`Visit`] is one script for a combination. Successive visits rotate through the *victims* (the targets of the fault),
+//!   the settings of the fault, and the instants at which it hits.
+//! - A [`Batch`] is the visits that share one run, and so one boot of the cluster.
 //!
 //! ```text
 //! space ──▶ queue ──▶ (the planner, a run) ──▶ coverage ──▶ grid
@@ -9,10 +17,12 @@
 //!             └──── this series, earlier nights ──┘
 //! ```
 //!
-//! A phase with a fault is a [`Combination`]. Each *visit* of it takes the next victim, the next settings and the next point. It is
-//! *covered* only when the record of a run shows both the phase and the fault.
+//! Two invariants hold. A combination is *covered* only if the recorded run shows both its phase and its fault; having planned
+//! it counts for nothing. And earlier runs influence a plan only through its visits, which the plan records, so it can be
+//! replayed without the state of the search.
 //!
-//! The queue chooses which visits run, from what has run before. A plan records its visits, and depends on nothing else of the past.
+//! `RUST_LOG=debug` prints the decisions of a search on standard error, and `RUST_LOG=trace` also each visit that a batch
+//! skips.
 
 mod coverage;
 pub(crate) mod crash_points;
@@ -23,9 +33,9 @@ mod space;
 #[cfg(test)]
 mod tests;
 
-pub use coverage::{Attempt, Coverage};
+pub use coverage::{Coverage, CoverageGoal};
 pub(crate) use grid::Grid;
 pub use queue::{Batch, Visit};
-pub(crate) use queue::{Demand, Queue};
+pub(crate) use queue::{Queue, RunRequirements};
 pub use space::{Combination, phases};
 pub(crate) use space::{RowKind, is_special, select, workloads};

@@ -1,6 +1,10 @@
-//! The options that a search varies from run to run.
+//! The options that a search varies from run to run: the workload, the snapshot interval and the size of the cluster.
 //!
-//! The seed draws the options that the scripts of its run leave open. The search uses only what a correct system must tolerate.
+//! The [parent module](super) describes the search. A *script* is the sequence of faults and waits that tries one fault in one
+//! situation of the cluster.
+//!
+//! The seed chooses them, unless the user or the scripts of the run have set them. Only values that a correct system must
+//! tolerate are listed here, so that every failure is a bug.
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -8,14 +12,15 @@ use rand_pcg::Pcg64Mcg;
 
 use crate::spec::RunSpec;
 
-/// Draws one of the values with this probability.
+/// Returns a random one of `values` with this probability, and otherwise `None`.
 fn sometimes<T: Copy>(rng: &mut Pcg64Mcg, probability: f64, values: &[T]) -> Option<T> {
     values.choose(rng).copied().filter(|_| rng.random_bool(probability))
 }
 
-/// Draws options. Later ones replace earlier ones, if the system allows them.
+/// Draws one `RunSpec` per option. The planner applies them in order, so the last workload that the system supports wins.
 pub(crate) fn draw(rng: &mut Pcg64Mcg) -> Vec<RunSpec> {
-    // Queues are missing: with as many unknown outcomes as scenarios cause, their check takes longer than ten runs.
+    // Queue workloads are excluded. Faults leave many operations with an unknown outcome, and checking such a history of a
+    // queue takes longer than ten runs.
     let workloads = [
         sometimes(rng, 0.75, &["fresh-register"]),
         sometimes(rng, 0.17, &["set", "set", "txn", "append", "counter"]),
@@ -27,7 +32,7 @@ pub(crate) fn draw(rng: &mut Pcg64Mcg) -> Vec<RunSpec> {
     options
 }
 
-/// Draws the number of nodes for scenarios that name no sizes.
+/// Draws the number of nodes for a run whose scripts work with any size.
 pub(crate) fn draw_size(rng: &mut Pcg64Mcg) -> u16 {
     sometimes(rng, 0.3, &[4, 5]).unwrap_or(3)
 }

@@ -1,32 +1,47 @@
-//! Chooses the visits of the next run: the basics, and then what has waited longest.
+//! Chooses the visits of the next run: first the basics (see `space.toml`), then those that have waited longest.
 //!
-//! A short search must be broad, and a long one deep. So the queue is a stride scheduler (Waldspurger and Weihl, 1995). Its time
-//! is in *rounds*. In each round, every row meets every family of faults for a number of turns, and the faults of a family take
-//! these turns one after the other. So each visit has a round in which it is due, and the earliest one runs next:
+//! The [parent module](super) defines the terms. The search covers a grid. A *row* is a *phase* (a situation of the cluster,
+//! such as installing a snapshot), a workload or a hand-written scenario, and a column is a fault. A cell is a *combination*,
+//! and a *visit* is one script that tries it. The *basics* are a few cheap combinations that expose most bugs of new
+//! implementations.
+//!
+//! Some phases occur only under enough client requests. A *load level* (`effort` in plans and in `space.toml`) says how many a
+//! script waits for. The search raises it if the counter of the phase rises in too few scripts.
+//!
+//! The budget of a search is not known in advance. A short one should try every phase and every kind of fault once, and a long
+//! one every variation. So the queue is a stride scheduler (Waldspurger and Weihl, 1995), whose virtual time is measured in
+//! *rounds*. In one round, each row gets `turns` visits for each family of similar faults, where `turns` is the product of the
+//! weights of the row and the family. The faults of the family share these visits round-robin. Each visit is thus due at a
+//! fixed virtual time, and the one that is due first runs next:
 //!
 //! ```text
-//! due = (earlier visits × faults of the family + place in the family + position of the row and family) / turns
+//! due = (earlier visits × faults in the family + index in the family + position of the row and family) / turns
 //! ```
 //!
-//! Only visits that have begun count. What a failure, the end of a budget or the loss of a shard has prevented is therefore
-//! overdue, and runs first.
+//! For example, a family of four faults with two turns visits each of them every second round. The position, from 0 to 1, comes
+//! from the order of the rows and families in `space.toml`, and only orders the visits within a round.
+//!
+//! The queue stores no list of pending work: the due times follow from the number of visits whose script has begun. So if a
+//! failure, the end of a budget or a lost shard prevents a visit, it stays due and runs first next time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::coverage::{Attempt, Coverage};
+use super::coverage::{Coverage, CoverageGoal};
 use super::space::Combination;
 
-/// The rounds by which a phase is postponed that has not occurred at any effort.
+/// The rounds by which a visit is postponed if no load level has provoked its phase.
 const GIVEN_UP_ROUNDS: f64 = 2.0;
 
 /// One script that the search wants to run.
 #[derive(Clone, Debug)]
 pub struct Visit {
     pub(crate) combination: Combination,
-    /// The number of its earlier visits.
+    /// The number of earlier visits of the combination.
     pub(crate) number: u64,
-    /// The position of its load; `None` if more load cannot help it.
-    pub(crate) effort: Option<usize>,
+    /// The index of its load level; `None` in three cases: its phase needs no load, the logs cannot show the phase, or no level
+    /// has provoked it. Only the last case postpones the visit.
+    pub(crate) load_level: Option<usize>,
+    /// Whether it is one of the basics, which precede all other visits and get runs of their own.
     pub(crate) is_basic: bool,
 }
 
@@ -36,42 +51,47 @@ pub struct Batch(pub(crate) Vec<Visit>);
 
 /// What a visit needs of its run.
 #[derive(Clone)]
-pub(crate) struct Demand<T> {
-    /// Only visits with equal setups share a run.
+pub(crate) struct RunRequirements<T> {
+    /// The options of the run that the visit needs. Only visits with equal setups share a run.
     pub setup: T,
-    /// The part of the run that it fills; 1 if it must be alone.
+    /// The fraction of a run's length that its script takes; 1 if it needs a run of its own.
     pub length: f64,
 }
 
-/// The state of one search, in one shard.
+/// The state of one search in one shard.
 pub(crate) struct Queue {
     entries: Vec<Entry>,
-    /// What the runs of this series have shown.
+    /// What the finished runs of this series have covered. Earlier nights are not included, so each night begins at the lowest
+    /// load level.
     coverage: Coverage,
-    /// The visits in progress, by combination.
+    /// The number of visits in unfinished runs, by combination. They count as begun, so that parallel runs get different
+    /// visits.
     running: BTreeMap<String, u64>,
 }
 
+/// The scheduling state of one combination.
 struct Entry {
     combination: Combination,
     /// Whether the logs can show its phase.
     is_provable: bool,
-    /// The visits in earlier nights.
+    /// The number of its visits in earlier nightly series.
     earlier: u64,
-    /// The round of its first visit, and the rounds between two visits.
+    /// The round in which its first visit is due.
     start: f64,
+    /// The rounds between two of its visits.
     stride: f64,
 }
 
 impl Entry {
+    /// The round in which the next visit is due after this many visits.
     fn due(&self, visits: u64) -> f64 {
         self.start + self.stride * visits as f64
     }
 }
 
 impl Queue {
-    /// Begins a search among the `possible` ones of `all` combinations, each with whether the logs can show its phase. It continues
-    /// `earlier` nights, and takes the part `shard`, counted from 0, of `shards`.
+    /// Begins a search, which continues the `earlier` nights. `all` has every selected combination. `possible` has those that
+    /// this system and machine support, each with whether the logs can show its phase. `shard` counts from 0.
     pub(crate) fn new(
         all: &[Combination],
         possible: &[(Combination, bool)],
@@ -80,12 +100,14 @@ impl Queue {
         shards: usize,
     ) -> Self {
         let mut entries = Vec::new();
+        // `share` returns the key (row, family), and the `turns` of that group.
         let families = possible.chunk_by(|one, other| one.0.share().0 == other.0.share().0);
         let mut rows = BTreeSet::new();
         for family in families {
             rows.insert(&family[0].0.row);
             for (member, (combination, is_provable)) in family.iter().enumerate() {
-                // Each row begins with another fault of the family, so that the first round has them all.
+                // Each row starts its rotation at another fault, so that the first round tries different faults of a family in
+                // different rows, and all of them if there are enough rows.
                 let place = (member + rows.len() - 1) % family.len();
                 let (_, turns) = combination.share();
                 entries.push(Entry {
@@ -98,54 +120,76 @@ impl Queue {
             }
         }
         limit_backlog(&mut entries);
-        // The combinations are dealt like cards, by nothing that depends on a machine. Those with equally many visits lie together,
-        // so each shard gets its part of what the last night has missed.
-        let mut deck = Vec::from_iter(all.iter().map(|combination| &combination.name));
-        deck.sort_by_key(|name| earlier.attempts(name));
-        let hand = BTreeSet::from_iter(deck.into_iter().skip(shard).step_by(shards));
-        if entries.iter().any(|entry| hand.contains(&entry.combination.name)) {
-            entries.retain(|entry| hand.contains(&entry.combination.name));
+        // Divide the combinations among the shards round-robin. Shards do not communicate and their machines may support
+        // different faults, so the division uses `all` and not `possible`. The combinations that a lost shard has missed have
+        // fewer visits. Sorting by visits makes them adjacent, so the next night deals them evenly to its shards.
+        let mut names = Vec::from_iter(all.iter().map(|combination| &combination.name));
+        names.sort_by_key(|name| earlier.attempts(name));
+        let own_part = BTreeSet::from_iter(names.into_iter().skip(shard).step_by(shards));
+        // A shard whose part has no possible combination keeps all of them instead of idling.
+        if entries.iter().any(|entry| own_part.contains(&entry.combination.name)) {
+            entries.retain(|entry| own_part.contains(&entry.combination.name));
         }
+        tracing::debug!(shard, shards, possible = possible.len(), in_shard = entries.len(), "search begins");
         Self { entries, coverage: Coverage::default(), running: BTreeMap::new() }
     }
 
-    /// Returns the most urgent visit, and those that fit into its run and are due within `rounds` after it. `demand` returns `None`
-    /// for a visit that is not possible.
+    /// Returns the batch for the next run: the visit that is due first, and further ones that can share its run and are due at
+    /// most `rounds` later. `requirements` returns `None` for a visit that is not possible.
+    ///
+    /// The queue does not change until [`start`](Self::start), so the caller may discard the batch.
     pub(crate) fn next<T: PartialEq>(
         &self,
         rounds: f64,
-        demand: &dyn Fn(&Visit) -> Option<Demand<T>>,
+        requirements: &dyn Fn(&Visit) -> Option<RunRequirements<T>>,
     ) -> Batch {
         let mut waiting = Vec::from_iter(self.entries.iter().map(|entry| self.visit(entry, 0)));
         let mut batch = Vec::<Visit>::new();
-        // The setup of the run, and the last round of its visits.
+        // The first visit of the batch fixes the setup of the run, and the round before which all others must be due.
         let mut chosen: Option<(T, f64)> = None;
         let mut length = 0.0;
-        // The most urgent visit is the last one.
+        // Sorted by descending due time, so that `pop` returns the most urgent visit.
         waiting.sort_by(|one, other| other.0.total_cmp(&one.0));
         while let Some((due, entry, mut visit)) = waiting.pop() {
+            let name = entry.combination.name.as_str();
             let is_late = chosen.as_ref().is_some_and(|(_, last)| due >= *last);
-            // A run of basics stays short, so that their verdict comes soon.
+            // The basics get runs of their own. These are short, so an obvious bug is reported early.
             if is_late || batch.first().is_some_and(|first| first.is_basic != visit.is_basic) {
+                tracing::debug!(next = name, due, is_late, "batch ends: no further visit is as urgent");
                 break;
             }
-            // The first visit is always possible. Without this fallback, a later one that is not would block all that follow.
-            let own = demand(&visit).or_else(|| {
-                (visit.number, visit.effort) = (0, None);
-                demand(&visit)
+            // A later visit may need a victim or a setting that the system does not support. If it were skipped, the count of
+            // visits would never rise, and the combination would be stuck. So repeat visit 0, which is known to be possible.
+            let own = requirements(&visit).or_else(|| {
+                tracing::debug!(combination = name, visit = visit.number, "impossible visit: using visit 0");
+                (visit.number, visit.load_level) = (0, None);
+                requirements(&visit)
             });
             let Some(own) = own else { continue };
+            // Some scripts must be the first of their run, such as those of the phase `booting`, so a batch has at most one of
+            // them. A visit that is skipped here stays due, and soon begins its own batch.
             let has_rival =
                 visit.combination.is_first() && batch.iter().any(|other| other.combination.is_first());
             if has_rival || chosen.as_ref().is_some_and(|(setup, _)| *setup != own.setup) {
+                tracing::trace!(combination = name, due, has_rival, "visit skipped: it needs another run");
                 continue;
             }
             if !batch.is_empty() && length + own.length > 1.0 {
+                tracing::debug!(next = name, length, "batch ends: the run is full");
                 break;
             }
             length += own.length;
             chosen.get_or_insert((own.setup, due.max(0.0) + rounds));
+            tracing::debug!(
+                combination = name,
+                visit = visit.number,
+                due,
+                is_basic = visit.is_basic,
+                load_level = ?visit.load_level,
+                "visit added to the batch"
+            );
             batch.push(visit);
+            // The next visit of the same combination competes for this run too.
             let taken = batch.iter().filter(|other| other.combination.name == entry.combination.name).count();
             let again = self.visit(entry, taken as u64);
             waiting.insert(waiting.partition_point(|other| other.0 > again.0), again);
@@ -153,57 +197,87 @@ impl Queue {
         Batch(batch)
     }
 
-    /// Returns the visit of an entry that follows `ahead` others which have not begun, with the round in which it is due.
+    /// Returns the next visit of an entry with the round in which it is due. `ahead` of its visits are already in the batch
+    /// that is being built.
     fn visit<'a>(&self, entry: &'a Entry, ahead: u64) -> (f64, &'a Entry, Visit) {
         let Entry { combination, earlier, .. } = entry;
         let name = &combination.name;
         let busy = self.running.get(name).copied().unwrap_or(0) + ahead;
+        // The number of its visits in this series, whether finished, running or in the batch.
         let tonight = self.coverage.attempts(name) + busy;
-        let counter = combination.effort_counter().filter(|_| entry.is_provable);
-        let effort = counter.and_then(|counter| self.coverage.effort(counter));
-        let mut visit =
-            Visit { combination: combination.clone(), number: earlier + tonight, effort, is_basic: false };
-        // A basic whose phase did not occur gets a second attempt at once, with more load.
+        // The counter whose rise shows that the phase has occurred, if the phase needs load.
+        let counter = combination.load_counter().filter(|_| entry.is_provable);
+        let load_level = counter.and_then(|counter| self.coverage.load_level(counter));
+        let mut visit = Visit {
+            combination: combination.clone(),
+            number: earlier + tonight,
+            load_level,
+            is_basic: false,
+        };
+        // Each series runs each basic once, whatever earlier nights did. If the lowest load has not provoked its phase, so that
+        // the level has risen to 1, it gets a second attempt at once. Higher levels are too expensive to precede all other
+        // visits.
         let attempts_max =
-            if effort == Some(1) && !self.coverage.is_covered(name) && busy == 0 { 2 } else { 1 };
+            if load_level == Some(1) && !self.coverage.is_covered(name) && busy == 0 { 2 } else { 1 };
         if let Some(rank) = combination.basic_rank().filter(|_| tonight < attempts_max) {
             visit.number = 0;
             visit.is_basic = true;
+            // A negative due time precedes all other visits, and this one rises with the rank.
             return (-1.0 / (rank + 1) as f64, entry, visit);
         }
         let due = entry.due(visit.number);
-        let delay = match (counter, effort) {
+        let delay = match (counter, load_level) {
             (Some(_), None) => GIVEN_UP_ROUNDS,
-            // Each effort costs about ten times as much as the one before, so such visits become rarer.
-            (_, Some(effort)) => (effort * effort) as f64 * (entry.due(tonight) + 0.1),
+            // Each load level waits for many times more requests than the one before, so its visits should be rarer. The
+            // formula is a heuristic: a delay of level² times the due time within this series makes the stride 2 times as long
+            // at level 1, and 5 times at level 2. The 0.1 also delays a visit that is due at time 0.
+            (_, Some(load_level)) => (load_level * load_level) as f64 * (entry.due(tonight) + 0.1),
             (None, None) => 0.0,
         };
         (due + delay, entry, visit)
     }
 
-    /// Notes the visits of a run that starts.
-    pub(crate) fn start(&mut self, planned: &[Attempt]) {
-        for attempt in planned {
-            *self.running.entry(attempt.combination.clone()).or_default() += 1;
+    /// Records that a run with these goals starts.
+    pub(crate) fn start(&mut self, planned: &[CoverageGoal]) {
+        for goal in planned {
+            tracing::debug!(combination = %goal.combination, visit = goal.visit, "visit starts");
+            *self.running.entry(goal.combination.clone()).or_default() += 1;
         }
     }
 
-    /// Notes that such a run has ended, and what it has shown.
-    pub(crate) fn finish(&mut self, planned: &[Attempt], shown: &Coverage) {
-        for attempt in planned {
-            self.running.entry(attempt.combination.clone()).and_modify(|running| *running -= 1);
+    /// Records that a run has ended, and what it has covered. A planned visit that `shown` does not count becomes due again.
+    pub(crate) fn finish(&mut self, planned: &[CoverageGoal], shown: &Coverage) {
+        for goal in planned {
+            self.running.entry(goal.combination.clone()).and_modify(|running| *running -= 1);
+            let counts = shown.visits(&goal.combination);
+            tracing::debug!(combination = %goal.combination, visit = goal.visit, ?counts, "run of the visit ends");
         }
+        let loaded = planned.iter().filter(|goal| goal.effort.is_some());
+        let levels = BTreeMap::from_iter(
+            loaded
+                .filter_map(|goal| goal.counters.first())
+                .map(|name| (name, self.coverage.load_level(name))),
+        );
         self.coverage.add(shown);
+        for (counter, before) in levels {
+            let after = self.coverage.load_level(counter);
+            if after != before {
+                tracing::debug!(%counter, ?before, ?after, "load level changes (None: no level provokes the phase)");
+            }
+        }
     }
 }
 
-/// After many nights, a new combination would be overdue by thousands of rounds, and would have the search to itself. So none
-/// begins a night more than about two rounds behind the others.
+/// Moves the start of combinations that are far behind. A combination that is added after many nights would be overdue by
+/// thousands of rounds, and would starve all others until it had caught up. Afterwards, none is more than two rounds behind.
 fn limit_backlog(entries: &mut [Entry]) {
+    // The queue stores no current round. Estimate it as the median of the rounds in which the latest visits were due.
     let mut served = Vec::from_iter(entries.iter().map(|entry| entry.due(entry.earlier) - entry.stride));
     served.sort_by(f64::total_cmp);
     let present = served.get(served.len() / 2).copied().unwrap_or(0.0);
     for entry in entries {
+        // Shifting by whole rounds keeps the order within a round. The entry stays behind by one round, plus less than one from
+        // rounding down.
         entry.start += (present - 1.0 - entry.due(entry.earlier)).floor().max(0.0);
     }
 }

@@ -1,4 +1,15 @@
 //! The combinations that a search can try, and the scenario of each visit.
+//!
+//! The [parent module](super) defines the terms. A *phase* is a situation of the cluster, such as installing a snapshot. A
+//! *combination* is one phase with one fault, and a *visit* is one script that tries it. The *victim* is the target of the
+//! fault. *Rounds* and *turns* are the time and the weights of the [queue](super::queue).
+//!
+//! Hand-written scenarios for every phase and fault would number about a thousand. Instead, `space.toml` has one script
+//! template per phase, and [`Combination::scenario`] fills in the fault and its victim. The result is an ordinary scenario,
+//! which is planned, executed and shrunk like any other.
+//!
+//! Nothing here is random or depends on the system: the combination, the number of the visit and the load level determine the
+//! scenario. `plan/batch.rs` decides which combinations a given system and machine support.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -14,14 +25,16 @@ use crate::spec::RunSpec;
 use crate::spec::scenario::{self, RoleChoice, Scenario};
 use crate::workload::{WORKLOADS, WRITES, Workload};
 
-/// The load of a workload is made for a single run. A search has hundreds of scripts, so it sends at most this many requests per second.
+/// Upper limits for the requests per second and the clients in the row of a workload. The workload's own defaults are sized for
+/// a single run, and would be too expensive for the hundreds of scripts of a search.
 const RATE_MAX: u32 = 60;
 const CONCURRENCY_MAX: u32 = 15;
 
-/// The runs of the phases draw among the plain workloads, and so cover most of their rows too.
+/// The weight of the row of a plain workload, relative to 1 for other rows. It is low because the runs of the phases use these
+/// workloads too, and so cover most of their cells as a side effect.
 const PLAIN_WORKLOAD_TURNS: f64 = 0.1;
 
-/// A named scenario gets its repetitions per round, up to this number.
+/// A named scenario gets one visit per round of the queue for each of its repetitions, but at most this many.
 const SCENARIO_TURNS_MAX: u64 = 3;
 
 static SPACE: LazyLock<Space> =
@@ -33,21 +46,23 @@ static SPACE: LazyLock<Space> =
 struct Space {
     basics: Vec<String>,
     scenarios: Vec<String>,
-    efforts: Vec<Effort>,
+    efforts: Vec<LoadLevel>,
     families: Vec<Family>,
     lines: BTreeMap<String, Vec<String>>,
     workload: Phase,
     phases: Vec<Phase>,
 }
 
+/// How much client load a script applies to provoke a snapshot: an element of `efforts` in `space.toml`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Effort {
+struct LoadLevel {
     load: String,
     #[serde(default, deserialize_with = "scenario::options")]
     prefers: RunSpec,
 }
 
+/// Faults with similar effects, which share their visits in each row.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Family {
@@ -59,14 +74,15 @@ struct Family {
     wait: Option<String>,
 }
 
+/// A situation of the cluster, with the template of the script that provokes it.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Phase {
     name: String,
     about: String,
-    /// What a report says if it has never occurred.
+    /// What a report says if the phase has never occurred.
     missing: String,
-    /// They take turns, and so do `prefers` and `nodes`.
+    /// The targets of the fault. Successive visits rotate through these, and through `prefers` and `nodes`.
     victims: Vec<String>,
     #[serde(default)]
     prefers: Vec<Preference>,
@@ -74,13 +90,13 @@ struct Phase {
     nodes: Vec<u16>,
     #[serde(default)]
     roles: BTreeMap<String, RoleChoice>,
-    /// By default, all.
+    /// The families of faults that are injected in this phase; by default, all.
     families: Option<Vec<String>>,
     counter: Option<String>,
     /// Whether its script must be the first of its run.
     #[serde(default)]
     is_first: bool,
-    /// A factor for the turns of each family.
+    /// Multiplies the visits per round of each family in this row.
     turns: Option<f64>,
     steps: String,
 }
@@ -93,8 +109,8 @@ pub fn phases() -> impl Iterator<Item = (&'static str, &'static str)> {
     SPACE.phases.iter().map(|phase| (&*phase.name, &*phase.about))
 }
 
-/// The workloads that can be rows. A bare lease is known to be unsafe if its owner or a clock is slow, and any other workload
-/// shows more than writes alone.
+/// The workloads that get a row. Two are excluded: a bare lease is known to be unsafe if its owner or a clock is slow, so its
+/// violations are no bugs; and the write-only workload checks less than any other.
 pub(crate) fn workloads() -> impl Iterator<Item = &'static Workload> {
     WORKLOADS
         .iter()
@@ -107,8 +123,8 @@ pub(crate) fn is_special(name: &str) -> bool {
     WORKLOADS.iter().any(|own| own.name == name && (!own.is_plain() || own.object == Object::Queue))
 }
 
-/// The number of efforts with which a search tries to reach a phase.
-pub(super) fn efforts() -> usize {
+/// The number of load levels with which a search tries to provoke a phase.
+pub(super) fn load_levels() -> usize {
     SPACE.efforts.len()
 }
 
@@ -131,9 +147,10 @@ pub(crate) enum RowKind {
 pub struct Combination {
     /// Such as `installing+power-loss`, `lease+pause` or `figure-8`. `--scenario` accepts it.
     pub name: String,
-    /// The part before the `+`.
+    /// The name of its row, which is the part of `name` before the `+`.
     pub(crate) row: String,
-    /// Where its row and its family stand in their lists, from 0 to 1. Within a round, the lowest come first.
+    /// The mean of the relative positions of its row and its family in `space.toml`, from 0 to 1. It orders the visits within a
+    /// round of the queue, so what is listed first runs first.
     pub(super) position: f64,
     source: Source,
 }
@@ -147,7 +164,7 @@ enum Source {
         fault: &'static Fault,
         /// The name of the workload, if that is the row.
         workload: Option<&'static str>,
-        /// Added to the number of a visit, so that the first visits of different faults take different choices.
+        /// Added to the number of a visit, so that the first visits of different faults get different victims and alternatives.
         offset: u64,
     },
 }
@@ -179,6 +196,8 @@ fn named(scenario: Arc<Scenario>, position: f64) -> Combination {
     }
 }
 
+/// Returns the built-in combinations, row by row. The queue and the grid rely on the cells of a row, and within it those of a
+/// family, being adjacent.
 fn all() -> Vec<Combination> {
     let fraction = |nth: usize, of: usize| nth as f64 / of as f64;
     let mut all = Vec::new();
@@ -195,6 +214,7 @@ fn all() -> Vec<Combination> {
     all
 }
 
+/// Returns the combinations of one phase or workload. `position` is the relative position of the row, from 0 to 1.
 fn row(phase: &'static Phase, workload: Option<&'static str>, position: f64) -> Vec<Combination> {
     let row = workload.unwrap_or(&phase.name);
     let mut combinations = Vec::new();
@@ -204,7 +224,8 @@ fn row(phase: &'static Phase, workload: Option<&'static str>, position: f64) -> 
         }
         for (member, name) in family.faults.iter().enumerate() {
             let fault = faults::find(name).expect("a test generates every script");
-            // A fault that is a family by itself sweeps its settings, and must begin with the first.
+            // A fault that is alone in its family (`disk-crash`, `delay`) has an ordered list of settings, and must begin with
+            // the first.
             let offset = if family.faults.len() == 1 { 0 } else { (nth + member) as u64 };
             if victims(phase, fault).next().is_some() {
                 combinations.push(Combination {
@@ -261,7 +282,7 @@ impl Combination {
         if let Source::Generated { phase, .. } = self.source { Some(phase) } else { None }
     }
 
-    /// Its place among the basics, if it is one.
+    /// Its index in `basics`, the few cheap combinations with which every search begins; `None` for all others.
     pub(crate) fn basic_rank(&self) -> Option<usize> {
         SPACE.basics.iter().position(|name| *name == self.name)
     }
@@ -280,14 +301,15 @@ impl Combination {
             || self.named().is_some_and(|own| own.has_late_founder())
     }
 
-    /// Whether its victim is chosen by its role in Raft, which the logs must show.
+    /// Whether all its victims are named by their Raft role, such as `leader`. The system must then report its leader.
     pub(crate) fn needs_leader(&self) -> bool {
         let is_by_role = |victim: &String| victim.parse().is_ok_and(|target: Target| target.needs_leader());
         self.kind() == RowKind::Phase
             && self.phase().is_some_and(|phase| phase.victims.iter().all(is_by_role))
     }
 
-    /// The counters that must rise during its script.
+    /// The counters that must rise during its script, as evidence that the phase occurred. For a named scenario, these come
+    /// from its unconditional lower bounds, as far as their counters can be read in the middle of a run.
     pub(crate) fn counters(&self) -> Vec<String> {
         let Source::Named(scenario) = &self.source else {
             return Vec::from_iter(self.phase().and_then(|phase| phase.counter.clone()));
@@ -305,26 +327,30 @@ impl Combination {
             .collect()
     }
 
-    /// The counter that decides how much load its phase gets, if it takes a load.
-    pub(crate) fn effort_counter(&self) -> Option<&'static str> {
+    /// The counter that shows whether the load was high enough; `None` unless the template of the phase has a `LOAD` line.
+    pub(crate) fn load_counter(&self) -> Option<&'static str> {
         self.phase().filter(|phase| phase.steps.lines().any(|line| line == "LOAD"))?.counter.as_deref()
     }
 
-    /// What a report says if its row has never been tried, and if it was tried in vain.
+    /// Two texts for reports: one for a row that was never attempted, and one for a row that was attempted but never occurred.
     pub(super) fn missing(&self) -> [String; 2] {
         let row = &self.row;
         match (self.kind(), self.phase()) {
             (RowKind::Phase, Some(phase)) => {
                 [format!("not tried yet: {}", phase.about), phase.missing.clone()]
             }
-            (RowKind::Workload, _) => {
-                [format!("the workload {row} did not run"), format!("the workload {row} met no fault")]
-            }
-            _ => [format!("the scenario {row} did not run"), format!("the scenario {row} missed its aim")],
+            (RowKind::Workload, _) => [
+                format!("the workload {row} did not run"),
+                format!("no fault took effect under the workload {row}"),
+            ],
+            _ => [
+                format!("the scenario {row} did not run"),
+                format!("the scenario {row} did not reach the situation that it tests"),
+            ],
         }
     }
 
-    /// Names the combinations that take turns with it, and returns how many visits they get per round.
+    /// Returns the key (row, family) of the group with which it shares its visits, and the visits of that group per round.
     pub(super) fn share(&self) -> ((&str, &str), f64) {
         match &self.source {
             Source::Named(scenario) => {
@@ -338,37 +364,42 @@ impl Combination {
         }
     }
 
-    /// The repetition of its scenario that a visit draws. It decides the choices and the crash point.
+    /// The repetition of its scenario that a visit uses. It selects the victim, the alternative of each line and the crash
+    /// point.
     pub(crate) fn repetition(&self, visit: u64) -> u64 {
         if let Source::Generated { offset, .. } = self.source { visit + offset } else { visit }
     }
 
-    /// Returns the scenario of a visit. `effort` is the position of its load, if the phase takes one.
-    pub(crate) fn scenario(&self, visit: u64, effort: usize) -> Arc<Scenario> {
+    /// Returns the scenario of a visit. `load_level` is an index into `efforts`, and matters only for a phase with a `LOAD`
+    /// line.
+    pub(crate) fn scenario(&self, visit: u64, load_level: usize) -> Arc<Scenario> {
         let (phase, family, fault) = match &self.source {
             Source::Named(scenario) => return Arc::clone(scenario),
             Source::Generated { phase, family, fault, .. } => (*phase, *family, *fault),
         };
         let repetition = self.repetition(visit);
         let victims = Vec::from_iter(victims(phase, fault));
-        let victim = *in_turn(&victims, repetition).expect("a combination has a victim");
-        let effort = &SPACE.efforts[effort];
+        let victim = *rotating(&victims, repetition).expect("a combination has a victim");
+        let load_level = &SPACE.efforts[load_level];
 
         let usual = [format!("{} VICTIM", fault.name)];
         let lines = SPACE.lines.get(fault.name).map_or(&usual[..], Vec::as_slice);
-        // In a steady phase, no code is rare.
+        // `pause-thread` stops either in code that runs all the time (`usual`) or in code that first runs later (`rare`). A
+        // template with `FAULT` provokes no event after the injection, so a breakpoint in rare code would not be reached.
         let is_steady = phase.steps.lines().any(|line| line == "FAULT");
-        let injection = format!("fault = {}", in_turn(lines, repetition).expect("a fault has a line"))
+        let injection = format!("fault = {}", rotating(lines, repetition).expect("a fault has a line"))
             .replace("VICTIM", if victim == "all" { victim } else { "@victim" })
             .replace("CODE", if is_steady { "usual" } else { "{rare|usual}" });
+        // A template has a place for the fault before its event (`EARLY`) and one after it (`LATE`); the family uses one of
+        // them.
         let fill = |line| match line {
             "FAULT" => &injection,
             "EARLY" if family.is_early => &injection,
             "LATE" if !family.is_early => &injection,
             "EARLY" | "LATE" => "",
-            // Longer than the longest election timeout and an election.
+            // By default, the fault outlasts the longest randomized election timeout (twice the minimum) plus an election.
             "WAIT" => family.wait.as_deref().unwrap_or("wait 3.5..4"),
-            "LOAD" => &effort.load,
+            "LOAD" => &load_level.load,
             _ => line,
         };
         let mut steps = Vec::from_iter(phase.steps.lines().map(fill)).join("\n");
@@ -379,10 +410,11 @@ impl Combination {
             "victim".to_owned(),
             RoleChoice(vec![victim.parse().expect("a test generates every script")]),
         );
-        let mut prefers = in_turn(&phase.prefers, repetition / victims.len() as u64)
+        // The preferred options advance only after all victims have had a visit, so that each victim meets each of them.
+        let mut prefers = rotating(&phase.prefers, repetition / victims.len() as u64)
             .map_or_else(RunSpec::default, |own| own.0.clone());
-        if self.effort_counter().is_some() && effort.prefers != RunSpec::default() {
-            prefers = effort.prefers.over(&prefers);
+        if self.load_counter().is_some() && load_level.prefers != RunSpec::default() {
+            prefers = load_level.prefers.over(&prefers);
         }
         if let Some(workload) = self.workload() {
             prefers.workload = Some(workload.name.to_owned());
@@ -398,6 +430,7 @@ impl Combination {
     }
 }
 
-fn in_turn<T>(choices: &[T], repetition: u64) -> Option<&T> {
+/// Returns the element for a repetition, cycling through the list; `None` if it is empty.
+fn rotating<T>(choices: &[T], repetition: u64) -> Option<&T> {
     choices.get(repetition.checked_rem(choices.len() as u64)? as usize)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use nemesis::faults::FAULTS;
 use serde_json::json;
 
-use super::{Attempt, Combination, Coverage, Demand, Queue, Visit, select, space};
+use super::{Combination, Coverage, CoverageGoal, Queue, RunRequirements, Visit, select, space};
 use crate::spec::scenario::{REPRODUCTIONS, SCENARIOS};
 
 fn all() -> Vec<Combination> {
@@ -31,7 +31,7 @@ impl Search {
     }
 
     fn next(&self) -> Vec<Visit> {
-        self.queue.next(1.0, &|_| Some(Demand { setup: (), length: 0.125 })).0
+        self.queue.next(1.0, &|_| Some(RunRequirements { setup: (), length: 0.125 })).0
     }
 
     /// Performs runs, and returns their visits without the basics.
@@ -57,8 +57,8 @@ impl Search {
 fn every_fault_is_in_the_space_and_every_script_can_be_generated() {
     let all = all();
     for (nth, combination) in all.iter().enumerate() {
-        // Each phase and each fault meets all visits and efforts, in some combination.
-        combination.scenario(nth as u64 % 7, nth % space::efforts());
+        // Generating every visit of every combination would be slow, so vary the visit and the load level across combinations.
+        combination.scenario(nth as u64 % 7, nth % space::load_levels());
     }
     // A restoration begins a new cluster, so it cannot share a run with other scripts.
     for fault in FAULTS.iter().filter(|fault| fault.name != "lose-majority") {
@@ -130,8 +130,9 @@ fn a_run_in_progress_keeps_its_visits_and_returns_those_that_did_not_begin() {
     let names =
         |search: &Search| Vec::from_iter(search.next().into_iter().map(|visit| visit.combination.name));
     let first = names(&search);
-    let planned =
-        Vec::from_iter(first.iter().map(|name| Attempt { combination: name.clone(), ..Attempt::default() }));
+    let planned = Vec::from_iter(
+        first.iter().map(|name| CoverageGoal { combination: name.clone(), ..CoverageGoal::default() }),
+    );
     search.queue.start(&planned);
     assert!(names(&search).iter().all(|name| !first.contains(name)));
     search.queue.finish(&planned, &Coverage::of_prevented(&planned[..2]));
@@ -142,16 +143,16 @@ fn a_run_in_progress_keeps_its_visits_and_returns_those_that_did_not_begin() {
 fn a_phase_that_does_not_occur_gets_more_load_and_is_postponed_in_the_end() {
     let mut search = Search::new(&Coverage::default(), 0, 1);
     search.run(1);
-    let effort = |search: &Search| {
+    let load_level = |search: &Search| {
         let of_phase = |visit: &Visit| {
-            (visit.combination.row == "installing").then_some(Demand { setup: (), length: 1.0 })
+            (visit.combination.row == "installing").then_some(RunRequirements { setup: (), length: 1.0 })
         };
-        search.queue.next(1.0, &of_phase).0[0].effort
+        search.queue.next(1.0, &of_phase).0[0].load_level
     };
-    for tried in 0..space::efforts() {
-        assert_eq!(effort(&search), Some(tried));
+    for tried in 0..space::load_levels() {
+        assert_eq!(load_level(&search), Some(tried));
         search.finish(&json!({ "efforts": { "installed_snapshots": { tried.to_string(): [1, 0] } } }));
     }
-    assert_eq!(effort(&search), None);
+    assert_eq!(load_level(&search), None);
     assert!(search.run(20).iter().all(|(name, _)| !name.starts_with("installing")));
 }

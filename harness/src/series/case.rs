@@ -1,4 +1,13 @@
-//! A case that is ready to run: its programs are admitted and present, and it draws a plan for each seed.
+//! Prepares a case for its runs: checks that the user permits its programs to run, calibrates it, and draws the plan of each
+//! seed.
+//!
+//! The [parent module](super) defines the terms. A *series* is many runs with one report, an *entry* is one test of its suite,
+//! and a *case* is that entry with one variation, such as `pre-vote=off`. A *plan* is all that the seed decides before a run:
+//! its options and its schedule of faults. To *calibrate* is to learn from short runs without faults ([`Trial`]) what the
+//! system supports, such as faster clocks or stepped (virtual) time.
+//!
+//! All cases are prepared before the first run, so that a mistake in a suite shows at once and not hours later. The programs
+//! under test are hashed at that time, so that the series notices if one is rebuilt while it runs.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -17,10 +26,12 @@ use crate::search::Queue;
 use crate::spec::left_out::Omitted;
 use crate::spec::{Mode, RunSpec};
 
-/// A run occupies at least this part of a processor, which limits the memory of runs that mostly wait.
+/// A run reserves at least this fraction of a CPU. Runs that mostly wait need almost none, and without this minimum so many
+/// would start that memory could run out.
 const PROCESSORS_MIN: f64 = 0.2;
 
-pub(super) struct Prepared {
+/// A case with its planner, and with the state of its programs at the time of the preparation.
+pub(super) struct PreparedCase {
     /// See [`Calibrated::processors_per_node`].
     processors_per_node: Option<f64>,
     pub case: SuiteCase,
@@ -29,13 +40,14 @@ pub(super) struct Prepared {
     files: Vec<ProgramFile>,
 }
 
-/// The file of a program under test, with its SHA-256 and the time of its last change.
+/// The path of a program under test, with its SHA-256 and its ctime.
 type ProgramFile = (PathBuf, Option<String>, ChangedAt);
 /// Seconds and nanoseconds; `None` for a missing file.
 type ChangedAt = Option<(i64, i64)>;
 
-impl Prepared {
-    /// Prepares all cases, so that a mistake in the suite ends the series before its first run.
+impl PreparedCase {
+    /// Prepares all cases, so that a mistake in the suite ends the series before its first run. `is_built_in` says that the
+    /// harness has supplied the suite, so that there is no file of the user to blame.
     pub(super) fn all(
         entries: &[SuiteEntry],
         is_built_in: bool,
@@ -49,13 +61,16 @@ impl Prepared {
             Admitted::spec(case.spec.clone(), options.allows_programs).map_err(|error| named(case, error))
         };
         let specs = cases.iter().map(admit).collect::<Result<Vec<_>>>()?;
-        // A defect of the probe must end the series, and not only the cases that need it.
+        // Probe the capabilities of the machine here. If the probe itself is broken, the whole series must fail; below, the
+        // error would only mark single cases as unable to run.
         crate::spec::faults::machine()?;
         let mut all = Vec::new();
         for (case, spec) in cases.into_iter().zip(specs) {
             let seed = entries[case.entry].seed.unwrap_or_default();
+            // `is_guided` asks for a search. `is_search` says that the planner really takes its scripts from a queue.
             let planner = Planner::new(&spec, case.is_guided).and_then(|planner| {
-                // The scripts of a search depend on its calibration, and use only what the machine has.
+                // Check that the machine can run the case. A search has no plan before its calibration, and chooses only faults
+                // that the machine supports, so it is enough to check `base`, the resolved options without a schedule.
                 if planner.is_search() {
                     planner.base.check_machine()
                 } else {
@@ -63,6 +78,8 @@ impl Prepared {
                 }?;
                 Ok(planner)
             });
+            // A usage error in the user's own suite ends the series, because the user can correct it. Any other error, and any
+            // error in a built-in suite, only disables this case, and is reported.
             let planner = match planner {
                 Err(error) if error.origin == error::ErrorOrigin::Usage && !is_built_in => {
                     return Err(named(&case, error));
@@ -79,14 +96,16 @@ impl Prepared {
         Ok(all)
     }
 
-    /// Calibrates the planner, and with `is_weighed`, finds out how many processors its runs need. Returns the trials that failed.
+    /// Calibrates the planner. With `measures_cpu`, also measures how many CPUs a run needs. Returns the calibration runs that
+    /// failed.
     pub(super) fn calibrate(
         &mut self,
         entry: &SuiteEntry,
         calibrator: &Calibrator<'_>,
-        is_weighed: bool,
+        measures_cpu: bool,
     ) -> Result<Vec<Result<RunResult>>> {
         let Ok(planner) = &mut self.planner else { return Ok(Vec::new()) };
+        // The calibration runs that are needed to choose the options that the user has not set.
         let mut trials = planner.open_trials();
         let may_step = entry.prefers_stepping && self.case.spec.mode.is_none();
         if may_step && !trials.contains(&Trial::Stepping) {
@@ -98,24 +117,29 @@ impl Prepared {
             planner.calibrate(calibration)?;
         }
         if may_step {
+            // A preference is a default: it yields to the options of the user, and is dropped if it is not possible.
             planner.prefer(&planner.stepping())?;
         }
-        // The planner does not get this result, because no plan may depend on the number of jobs.
-        if is_weighed && !planner.base.stepped && !trials.contains(&Trial::Speed) {
-            let weighed = calibrator.calibrate(planner, &[Trial::Speed])?;
-            processors_per_node = weighed.processors_per_node;
-            failures.extend(weighed.failures);
+        // This calibration run is made only to schedule parallel runs. The planner does not see its result: otherwise, the same
+        // seed would give different plans with and without `--jobs`.
+        if measures_cpu && !planner.base.stepped && !trials.contains(&Trial::Speed) {
+            let measured = calibrator.calibrate(planner, &[Trial::Speed])?;
+            processors_per_node = measured.processors_per_node;
+            failures.extend(measured.failures);
         }
         self.processors_per_node = processors_per_node;
         Ok(failures)
     }
 
-    /// Gives the sides of a comparison one mode, speed and rate of requests. By default, these depend on other options, such
-    /// as the election timeout, and the comparison would measure them too.
+    /// Gives the two cases of a comparison (its sides) the same mode, clock speed and request rate. The defaults of these
+    /// depend on other options, such as the election timeout, so the comparison would otherwise measure their effect too.
     pub(super) fn align(sides: &mut [Self]) -> Result<()> {
         let bases = |sides: &[Self]| Vec::from_iter(sides.iter().filter_map(Self::config).cloned());
+        // The options that the user has set for either side. If both set one, the first side wins.
         let given = sides.iter().fold(RunSpec::default(), |all, side| all.over(&side.case.spec));
         let own = bases(sides);
+        // Unless the user has chosen, take what both sides can do: stepped time only if both have it, and the lower speed and
+        // rate.
         let is_stepped = own.iter().all(|plan| plan.stepped);
         let mode = given.mode.unwrap_or(if is_stepped { Mode::Stepped } else { Mode::RealTime });
         let slowest = own.iter().map(|plan| plan.speed()).min();
@@ -134,7 +158,7 @@ impl Prepared {
             .help("set --mode and --speed for both"))
     }
 
-    /// The number of processors that a run of this case occupies. A stepped run computes all the time, on one.
+    /// The number of CPUs to reserve for a run of this case. A stepped run skips all idle time, and so keeps one CPU busy.
     pub(super) fn processors(&self, plan: &Plan) -> f64 {
         let per_node = self.processors_per_node.filter(|_| !plan.stepped);
         per_node.map_or(1.0, |per_node| (per_node * f64::from(plan.nodes)).max(PROCESSORS_MIN))
@@ -145,7 +169,8 @@ impl Prepared {
         self.planner.as_ref().map_err(|error| Error::harness(&error.message))
     }
 
-    /// The resolved options; `None` if this machine cannot run the case.
+    /// The resolved options, as a plan without a schedule, whose programs the user has permitted to run; `None` if this machine
+    /// cannot run the case.
     pub(super) fn config(&self) -> Option<&Admitted<Plan>> {
         Some(&self.planner.as_ref().ok()?.base)
     }
@@ -174,14 +199,15 @@ impl Prepared {
         Some(digests)
     }
 
-    /// Whether a program under test has changed since the case was prepared.
+    /// Whether a program under test has changed since the case was prepared. A file is hashed only if its ctime differs.
     pub(super) fn has_changed(&self) -> bool {
         self.files.iter().any(|(path, known, time)| changed_at(path) != *time && sha256(path).ok() != *known)
     }
 
-    /// Draws the plan of a seed. `all` are the cases of the entry. Those whose counters are set side by side get one
-    /// schedule, so that a difference comes from their settings, and not from what the settings made of the faults.
-    /// A search takes the next visits of its `queue` instead.
+    /// Draws the plan of a seed. A search takes its scripts from `queue`.
+    ///
+    /// `all` are the cases of the suite entry. Cases whose counters are compared get the same schedule of faults, so that a
+    /// difference comes from their settings and not from different faults.
     pub(super) fn plan(
         &self,
         entry: &SuiteEntry,
@@ -195,7 +221,8 @@ impl Prepared {
         }
         let mut sides = Vec::new();
         for other in all {
-            // Different systems get all their faults unless they are compared.
+            // A shared schedule has only the faults that all sides support. Cases of different systems would lose faults that
+            // way, so they share a schedule only if the entry compares them, and not if it just reports their counters.
             let is_same_system = self.case.spec.cluster.system == other.case.spec.cluster.system;
             if let Ok(side) = &other.planner
                 && (!entry.compare.is_empty() || (entry.is_measured() && is_same_system))
@@ -205,6 +232,8 @@ impl Prepared {
             }
         }
         let mut plan = planner.plan_among(&sides, seed)?;
+        // Keep the faults of the scenario, but drop its limits on counters, which assume Raft. The report lists them as left
+        // out.
         if entry.faults_only {
             for bound in plan.expectations.bounds.drain(..) {
                 plan.left_out.add(
@@ -218,6 +247,7 @@ impl Prepared {
     }
 }
 
+/// The programs of a plan, including the other version of an upgrade test, and the files that its description names.
 fn files(config: &Plan) -> Vec<ProgramFile> {
     let programs = config.program.iter().chain(&config.other_program);
     let programs = programs.map(|program| (program.path.clone(), Some(program.sha256.clone())));

@@ -1,5 +1,8 @@
 //! Compares the two cases of an entry within pairs of runs that have the same seed.
 //!
+//! The [parent module](super) defines the terms. An *entry* is one test of a suite, and its two *cases*, or sides, differ in
+//! the compared setting. A *counter* is a named number about a run, such as `leader_changes`.
+//!
 //! One run cannot show whether a setting such as PreVote helps, because elections are random. The sign test over the pairs
 //! is sequential, so an entry can end as soon as it shows a difference.
 
@@ -10,7 +13,8 @@ use super::suite::SuiteEntry;
 use super::tally::{Sample, Tally};
 use crate::report::statistics::{self, Estimate, median};
 
-/// The counters that `harness compare` tests, with the words for an amount of each. Each further one would need more pairs.
+/// The counters that `harness compare` tests, each with its phrase in the answer. The tested counters share the error
+/// probability of 5 %, so each further one would make a comparison need more pairs.
 pub(crate) const DECISIVE: [(&str, &str); 5] = [
     ("lost_writes", "lost write"),
     ("term_rise", "new term"),
@@ -34,7 +38,7 @@ pub(super) struct CounterRow {
     pub differs: Option<bool>,
 }
 
-/// A comparison may replace this many pairs more than it uses. Beyond that, the used ones are not typical.
+/// The number by which the replaced pairs may outnumber the used ones. Beyond that, the used pairs are not representative.
 const SPARE_PAIRS: u64 = 2;
 
 /// The numbers of pairs of a comparison.
@@ -42,7 +46,7 @@ const SPARE_PAIRS: u64 = 2;
 pub(super) struct PairCounts {
     /// Both runs are valid or invalid.
     pub used: u64,
-    /// A run is unknown or has missed its aim, so the pair is not part of the statistics.
+    /// A run is unknown or has not exercised its scenario, so the pair is not part of the statistics.
     pub replaced: u64,
     /// The runs had different faults, because the options of the sides allow no common schedule.
     pub unequal: u64,
@@ -62,6 +66,7 @@ impl PairCounts {
         counts
     }
 
+    /// Whether the used pairs are representative enough for a result.
     pub(super) fn are_enough(self) -> bool {
         self.used > 0 && self.replaced <= self.used + SPARE_PAIRS
     }
@@ -135,7 +140,7 @@ impl CounterRow {
     }
 }
 
-/// Says in one sentence which side is better. Less is better.
+/// Says in one sentence which side is better. For every counter, lower is better.
 pub(super) fn answer(labels: [&str; 2], rows: &[CounterRow]) -> String {
     let amount = |row: &&CounterRow| {
         let by = row.difference.value.abs();

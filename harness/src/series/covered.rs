@@ -1,18 +1,23 @@
-//! What the runs of a series have covered. Only reports read it, and no plan depends on it.
+//! Counts of what the runs of a series have exercised: faults, events, cluster sizes and so on.
+//!
+//! The [parent module](super) defines the terms. A *series* is many runs with one report. A run has *exercised* a fault or an
+//! event if it really occurred, and was not just planned.
+//!
+//! They show what a valid verdict is worth. No plan depends on them; the coverage that guides a search is in `search/`.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// A dimension of the coverage.
+/// A category of counted items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Dimension {
-    /// Installed injections. A fault that was planned but never installed has the number 0.
+    /// The injections that took effect, by fault. A fault that was planned but never took effect has the count 0.
     Faults,
-    /// The sums of the counters of events, also if they are 0.
+    /// The sum of each event counter, such as `leader_changes`, including those that stayed 0.
     Counters,
-    /// The runs with each violation, by the known find that it resembles, or else by its signature.
+    /// The runs with each violation, by the name of the known bug that it resembles, or else by its signature.
     Violations,
     /// The runs with each number of nodes.
     Sizes,
@@ -24,12 +29,12 @@ pub(super) enum Dimension {
     Exceptions,
 }
 
-/// How often some runs have covered each item.
+/// How often each item of each dimension was observed in a set of runs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Covered(pub BTreeMap<Dimension, BTreeMap<String, u64>>);
+pub(super) struct CoverageCounts(pub BTreeMap<Dimension, BTreeMap<String, u64>>);
 
-impl Covered {
-    /// The items that are listed, but were never covered.
+impl CoverageCounts {
+    /// The items whose count is 0.
     pub(super) fn never(&self, kind: Dimension) -> Vec<&str> {
         self.0
             .get(&kind)

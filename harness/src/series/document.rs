@@ -1,4 +1,7 @@
-//! A report as a list of blocks, and its three forms: for the terminal, in Markdown, and as a web page.
+//! A minimal document model for the report of a series, rendered as terminal text, Markdown and HTML.
+//!
+//! The content is built once, so the three forms agree. It includes text from nodes and files, so the renderers pass it through
+//! `one_line`, which keeps line breaks and control characters out of the output.
 
 use std::io;
 
@@ -17,11 +20,12 @@ pub(super) enum ReportBlock {
     Title(SeriesVerdict, String),
     Heading(String),
     Text(String),
-    /// The first row is the head. A row with a verdict shows it in its second cell.
+    /// The first row has the column headings. In HTML, the verdict of a row selects the style of its second cell.
     Table(Vec<(Option<SeriesVerdict>, Vec<String>)>),
-    /// A name with lines about it, and the directory of its example, relative to the report.
+    /// A paragraph about one failure or case: its title, its lines, and the directory of its example run, relative to the
+    /// report.
     Item(String, Vec<String>, Option<String>),
-    /// A file beside the report, and what it shows.
+    /// The name of an image file beside the report, and its alternative text.
     Picture(String, &'static str),
 }
 

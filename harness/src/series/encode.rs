@@ -1,4 +1,4 @@
-//! The text and the digest of the values in a journal.
+//! JSON encoding and SHA-256 digests of the values in a journal.
 
 use systems::program::sha256_of;
 

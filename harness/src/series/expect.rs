@@ -1,4 +1,10 @@
-//! The expected result of a case.
+//! The expected result of a case, and the test of whether a run shows it.
+//!
+//! The [parent module](super) defines the terms. A *case* is one variation of a test in a suite. A *planted* bug is a
+//! deliberate one, selected with `--bug`; a *known* bug is one of a released system.
+//!
+//! Most cases expect valid runs. A case for a planted or known bug expects a violation instead. Because different bugs have the
+//! same symptoms, it can add conditions, such as a preceding fault, without which the violation counts as another bug.
 
 use std::fmt;
 
@@ -23,7 +29,7 @@ use crate::spec::refuse_unused;
     expecting = "\"valid\", \"invalid\" or a table"
 )]
 pub(crate) struct Expect {
-    /// At least one run must have a violation of one of these kinds, and meet the following three conditions.
+    /// At least one run must have a violation of one of these kinds, and meet the conditions in the next four fields.
     pub violations: Vec<String>,
     /// A fault was injected whose name begins with one of these, unless the list is empty.
     pub faults: Vec<String>,
@@ -35,8 +41,8 @@ pub(crate) struct Expect {
     pub nodes: Option<usize>,
     /// Further kinds of violations that are no failure of the case.
     pub allowed: Vec<String>,
-    /// The known finds that the system has. The report says when each was shown, and a miss is no failure. With this field, no
-    /// failure counts that resembles a find which the version may have.
+    /// The known bugs that the system has. The report says how long it took to find each; missing one is no failure. If this
+    /// field is set, the case allows every violation that resembles a known bug that this version may have.
     pub finds: Option<Vec<String>>,
 
     /// A compared counter must be significantly higher than in the control. This can stand in for a violation.
@@ -67,20 +73,24 @@ impl Expect {
         let unused =
             [("expect.faults, lost-unsynced, nodes or log", has_conditions && self.violations.is_empty())];
         refuse_unused("without expect.violations", &unused)?;
-        refuse_unused("without a flaw to show", &[("expect.optional", self.optional && !self.is_flaw())])
+        refuse_unused(
+            "without an expected violation",
+            &[("expect.optional", self.optional && !self.is_violation_expected())],
+        )
     }
 
-    /// Whether the case must show a flaw.
-    pub(super) fn is_flaw(&self) -> bool {
+    /// Whether the case is meant to show a violation, or a counter that is higher than in its control.
+    pub(super) fn is_violation_expected(&self) -> bool {
         !self.violations.is_empty() || self.higher
     }
 
-    /// An expected kind is allowed only in a run that [`fits`](Self::fits): otherwise, it is another bug.
+    /// Whether a problem does not count against the case. An expected kind of violation is allowed only in a run that
+    /// [`fits`](Self::fits) the conditions; otherwise, it is another bug.
     pub(super) fn allows(&self, problem: &Problem, fits: bool) -> bool {
         (fits && problem.is_of_kind(&self.violations)) || problem.is_of_kind(&self.allowed)
     }
 
-    /// Whether no violation is a failure, so that a run need not continue after its first one.
+    /// Whether every violation is allowed, so that a run may stop at its first one.
     pub(super) fn allows_all(&self) -> bool {
         self.violations.iter().chain(&self.allowed).any(|kind| kind == "any")
     }
@@ -90,7 +100,7 @@ impl Expect {
         self.fits_before(&|problem| problem.is_of_kind(&self.violations), findings, evidence, run)
     }
 
-    /// Whether a run meets the conditions at the first violation that `is_meant`.
+    /// Whether a run meets the conditions, counting only the faults before the first violation for which `is_meant` holds.
     pub(super) fn fits_before(
         &self,
         is_meant: &dyn Fn(&Problem) -> bool,
@@ -145,13 +155,14 @@ impl fmt::Display for Expect {
     }
 }
 
-/// How the runs of an entry decide about a rule.
+/// A rule of the protocol that a suite entry tests, with the evidence that breaks or confirms it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Rule {
     /// The rule, as a statement.
     pub about: String,
-    /// The kinds of violations that break it. The checker of the first one must have judged a run.
+    /// The kinds of violations that break it. It can hold only if the checker of the first kind has reached a verdict in some
+    /// run.
     pub broken_by: Vec<String>,
     /// The situations that must have occurred: counters, or entries of `checked` in the finding of that checker.
     #[serde(default)]

@@ -1,4 +1,9 @@
-//! The known finds that a failure resembles. The same symptoms do not prove the same cause.
+//! Recognizes the known bugs of released systems (the entries of the suite `finds`) by their symptoms.
+//!
+//! A *find* is such a known bug; a *finding* is the result of one checker. A [`Problem`] is one kind of violation or of unknown
+//! verdict among the findings of a run. The [parent module](super) defines suites and their entries.
+//!
+//! A match is a resemblance and not a diagnosis: another bug can have the same symptoms.
 
 use super::expect::Expect;
 use super::suite::{FINDS, SuiteEntry};
@@ -9,7 +14,7 @@ use crate::results::{
 };
 use checkers::{Evidence, Finding};
 
-/// The first find whose symptoms a problem has, unless the plan has a fixed version or lacks the parameters of the find.
+/// Returns the name of the first known bug that may explain this problem of a run.
 pub(super) fn known_find(
     plan: &Plan,
     problem: &Problem,
@@ -19,6 +24,9 @@ pub(super) fn known_find(
 ) -> Option<&'static str> {
     let variation = format!("system={}", plan.system_label());
     let set = plan.settings.parameters.to_string();
+    // In the suite `finds`, `vary` lists affected versions and `controls` fixed ones. Any version of the system that is not
+    // listed as fixed may have the bug, provided that the run has the parameters that the bug needs. A variation has the form
+    // `system=NAME@VERSION,param.KEY=VALUE`, and `set` has the form `KEY=VALUE,KEY=VALUE`.
     let is_affected = |affected: &String| {
         affected.split('@').next() == variation.split('@').next()
             && affected.split(",param.").skip(1).all(|needed| set.split(',').any(|one| one == needed))
@@ -27,8 +35,12 @@ pub(super) fn known_find(
         |find: &&SuiteEntry| find.vary.iter().any(is_affected) && !find.controls.contains(&variation);
     let all = problems(findings);
     let explains = |expect: &Expect| {
+        // `allowed` lists the consequences of the bug. Its wildcard `any` is ignored, because it would match every problem.
         let related = expect.allowed.iter().filter(|kind| *kind != "any").chain(&expect.violations);
-        // The problem follows from the first violation of its run, or is that of a second bug.
+        // The problem must be the violation of the bug or one of its listed consequences, and the run must show that violation.
+        // The further conditions of the bug, such as a preceding fault, are tried at two times, and either is enough: at the
+        // first expected violation (`fits`), and at this problem (`fits_before`). The second is needed because the first
+        // violation may come from another bug.
         problem.is_of_kind(&related.cloned().collect::<Vec<_>>())
             && all.iter().any(|(other, _)| other.is_of_kind(&expect.violations))
             && (expect.fits(findings, evidence, run)
@@ -57,6 +69,8 @@ mod tests {
                 .find_map(|(problem, _)| known_find(&plan, problem, &findings, &evidence, &run))
         };
         let find = |name| find_in(name, &|_| ());
+        // To test the matching of parameters, relabel a saved run whose symptoms happen to fit a bug of Vault. That bug needs
+        // `unseal=repeat`.
         for (parameters, expected) in [("unseal=repeat", Some("vault-stays-active")), ("unseal=once", None)] {
             let as_vault = |plan: &mut Plan| {
                 plan.system = "vault".to_owned();
@@ -64,7 +78,8 @@ mod tests {
             };
             assert_eq!(find_in("zookeeper-lost-write", &as_vault), expected);
         }
-        // A consequence of the repeated transaction does not show that transaction.
+        // The known bug `ovsdb-repeated-transaction` violates `logged-once`, and may break linearizability as a consequence.
+        // This run has only the consequence, so it must not match.
         assert_eq!(find_in("zookeeper-lost-write", &|plan| plan.system = "ovsdb".to_owned()), None);
         assert_eq!(find("etcd-failed-fsync"), Some("etcd-failed-fsync"));
         assert_eq!(find("zookeeper-lost-write"), Some("zookeeper-lost-write"));

@@ -1,7 +1,19 @@
-//! The journal of one shard of a series: a header, one line per finished unit of work, and a last line when it has ended.
+//! The journal of one shard: an append-only file of JSON lines, from which a series resumes and its report is made.
 //!
-//! The journal is the only state of a series. Each line is synced before the work counts, so a killed series continues from
-//! it, and the reports of one shard or of all are computed from journals alone.
+//! The [parent module](super) defines the terms. A *series* is many runs with one report, a *shard* is one machine's part of a
+//! series, and a *night* is the nightly series of one date. An *attempt* is one start or resumption of a shard. An
+//! *observation* is an input of the [tracker](super::tracker), such as the *occurrence* of a failure in one run. The *state
+//! directory* carries failures from one night to the next.
+//!
+//! A series runs for hours and may be killed at any moment. So each result is appended and synced before it counts, as in a
+//! write-ahead log, and a torn last line is ignored. The file has a header, then one line per finished run and per observation
+//! about a failure, and an `End` for each attempt that ends. Only an `End` in the last line counts.
+//!
+//! Two invariants:
+//!
+//! - A journal has only results for the inputs in its header. If a program or the suite changes, the directory is moved to
+//!   `replaced` and the series starts again.
+//! - Starting again loses no failure that has not been reported: the new journal copies those from the old one.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
@@ -29,7 +41,7 @@ pub(crate) const FILE: &str = "journal.jsonl";
 /// The reports beside a journal whose series has ended.
 pub(super) const REPORTS: [&str; 4] = ["summary.md", "junit.xml", "index.html", "summary.json"];
 
-/// Part `number` of a series, counted from 1, for one of several machines.
+/// Part `number` of `of` parts of a series, counted from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Shard {
     pub number: u64,
@@ -40,14 +52,16 @@ pub(crate) struct Shard {
 #[serde(rename_all = "kebab-case")]
 pub(super) enum JournalLine {
     Header(SeriesHeader),
-    /// The position of a case that is a search, and the combinations that are possible on this machine.
+    /// The index of a case that is a search, and the combinations of phase and fault that are possible on this machine.
     Grid(usize, Grid),
+    /// A finished run.
     Work(Box<Record>),
+    /// An input of the tracker, which derives the failures from all of these.
     Failures(Observation),
     End(SeriesEnd),
 }
 
-/// What the results depend on.
+/// All that the results depend on. A journal is resumed only if its header is unchanged.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct SeriesHeader {
     pub suite: String,
@@ -59,49 +73,53 @@ pub(super) struct SeriesHeader {
     /// The digests of what each case tests, by name; `None` if this machine cannot run the case.
     pub programs: Vec<Option<BTreeMap<String, String>>>,
     pub entries: Vec<SuiteEntry>,
-    /// The directory of saved failures, if the suite names one.
+    /// The directory of the failures that people have accepted or closed, if the suite names one.
     pub saved: Option<PathBuf>,
 }
 
-/// A finished unit: one run, or the error that prevented it.
+/// The result of one run, or the error that prevented it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Record {
-    /// The position of the case.
+    /// The index of the case.
     pub case: usize,
-    /// The number of the unit within its case. `None` for a trial, and for a run that was cut short and will be repeated.
+    /// The number of the run within its case. `None` for a calibration run, and for a run that was stopped early and must be
+    /// repeated.
     pub unit: Option<u64>,
     pub seed: u64,
     /// The run directory, if it was kept, relative to the directory of the series.
     pub run: Option<PathBuf>,
-    /// The time since the start of the series, without interruptions, in seconds.
+    /// The time since the start of the series, in seconds, not counting the time between its attempts.
     pub ended_s: f64,
     pub tally: Tally,
 }
 
+/// How an attempt has ended. Only an `End` that is the last line of its journal counts.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct SeriesEnd {
     pub is_interrupted: bool,
     /// The budget, if it has ended the series.
     pub budget: Option<Duration>,
-    /// The cases that have not got all their runs, by position, each with the reason.
+    /// The cases that have not got all their runs, by index, each with the reason.
     pub unfinished: BTreeMap<usize, String>,
     pub problems: Vec<String>,
 }
 
-/// A journal to which only this process writes.
+/// An open journal. A file lock keeps other processes from writing to it.
 pub(super) struct SeriesJournal {
     pub directory: PathBuf,
     pub header: SeriesHeader,
     /// The directories of the earlier attempts whose failures this one has taken over.
     pub replaced: Vec<PathBuf>,
     file: File,
-    /// The sum of its observations.
+    /// All observations about failures that the file contains.
     tracker: Mutex<Tracker>,
 }
 
 impl SeriesJournal {
-    /// Returns the journal with its finished units. A series continues if it was interrupted, or has more budget than when it
-    /// ended. Otherwise, and if the header differs, the earlier results are moved away.
+    /// Opens or creates the journal, and returns it with the runs that it already has.
+    ///
+    /// An existing journal is resumed if its series was interrupted, or was ended by a smaller budget than this one. If it is
+    /// complete, damaged or has another header, its directory is moved away and the series starts again.
     pub(super) fn open(
         directory: &Path,
         header: SeriesHeader,
@@ -116,7 +134,7 @@ impl SeriesJournal {
             .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK)
             .open(&path)
             .map_err(failed)?;
-        // Some network file systems have no locks.
+        // Only a lock that another process holds is an error, because some network file systems do not support locks.
         if let Err(TryLockError::WouldBlock) = file.try_lock() {
             return Err(Error::usage(format!("{}: another process runs this series", directory.display()))
                 .help("wait for it, or choose another directory with --results"));
@@ -130,6 +148,7 @@ impl SeriesJournal {
         };
         if journal.file.metadata().map_err(failed)?.len() == 0 {
             journal.append(&JournalLine::Header(journal.header.clone()))?;
+            // A night that was killed has not stored its failures in the state directory, so this night inherits them.
             for killed in journal.killed_nights() {
                 journal.take_over(&move_away(&killed)?)?;
             }
@@ -154,15 +173,17 @@ impl SeriesJournal {
             "{reason}, so the series starts anew; its earlier results are in {}",
             place.display()
         ));
+        // The directory is gone now, so this call creates an empty journal and does not recurse further.
         let (mut journal, done) = Self::open(directory, journal.header.clone(), budget)?;
         journal.take_over(&place)?;
         Ok((journal, done))
     }
 
-    /// Continues after the complete lines, which end at byte `length`. Returns the finished units.
+    /// Truncates the file to its complete lines, which end at byte `length`, and loads them. Returns the finished runs.
     fn resume(&self, lines: Vec<JournalLine>, length: u64) -> Result<Vec<Record>> {
         self.file.set_len(length).map_err(|error| Error::io("write", &self.directory.join(FILE), &error))?;
-        // If this attempt is killed, no earlier end may stand for it.
+        // If this attempt is killed, the `End` line and the reports of the previous one must not make the series look complete.
+        // So supersede that line by one that says "interrupted", and delete the reports.
         self.append(&JournalLine::End(SeriesEnd { is_interrupted: true, ..SeriesEnd::default() }))?;
         for name in REPORTS {
             let _ = fs::remove_file(self.directory.join(name));
@@ -201,11 +222,13 @@ impl SeriesJournal {
         killed
     }
 
-    /// Copies the violations and deaths of a replaced journal with their examples, unless they have been reported. A rare
-    /// bug may not strike again, and another build does not make it less real. A night counts as reported only when it
-    /// has ended, and a shard only by the merge.
+    /// Copies the occurrences of a replaced journal and their examples into this one, unless a report has shown them already.
+    ///
+    /// A rare bug may not occur again, and a new build is no evidence that it is fixed. A night counts as reported only if it
+    /// ran to its end. A single shard of a night never counts as reported, because only the merged report updates the state
+    /// directory.
     fn take_over(&mut self, replaced: &Path) -> Result<()> {
-        // The journal may be damaged, or come from another build.
+        // The journal may be damaged or come from another build of the harness, so use whichever lines can be parsed.
         let bytes = record::read(replaced, &replaced.join(FILE)).unwrap_or_default();
         let lines = Vec::from_iter(
             bytes.split(|byte| *byte == b'\n').flat_map(serde_json::from_slice::<JournalLine>),
@@ -224,17 +247,19 @@ impl SeriesJournal {
                 earlier.add(observation);
             }
         }
-        for entry in earlier.entries(&self.header.label, &BTreeMap::new()) {
+        for tracked in earlier.failures(&self.header.label, &BTreeMap::new()) {
             let mut text =
                 format!("found by an earlier attempt, whose results are in {}", replaced.display());
             if let Err(error) =
-                super::examples::write(&[replaced.to_owned()], &earlier, &entry, &self.directory)
+                super::examples::write(&[replaced.to_owned()], &earlier, &tracked, &self.directory)
             {
                 text += &format!("; no example: {}", error.message);
             }
-            self.observe(Observation::Remark { name: entry.name().clone(), text })?;
+            self.observe(Observation::Remark { name: tracked.name().clone(), text })?;
         }
-        // The runs of that attempt do not count for a rate.
+        // The rate of a failure is its occurrences in ordinary runs (`Source::Search`), divided by the number of runs. The runs
+        // of that attempt are not copied, so its occurrences would inflate the rate. As `Source::Other`, they do not count for
+        // it.
         for occurrence in earlier.occurrences {
             let source =
                 if occurrence.source == Source::Search { Source::Other } else { occurrence.source.clone() };
@@ -247,6 +272,7 @@ impl SeriesJournal {
         self.tracker.lock()
     }
 
+    /// Appends an observation and adds it to the tracker. The lock is held across both, so that both have the same order.
     pub(super) fn observe(&self, observation: Observation) -> Result<()> {
         let mut tracker = self.tracker();
         self.append(&JournalLine::Failures(observation.clone()))?;
@@ -263,7 +289,8 @@ impl SeriesJournal {
 }
 
 impl Drop for SeriesJournal {
-    /// A child process that another thread is just starting would keep the lock after the file is closed.
+    /// Unlocks explicitly. A child that another thread has forked shares the lock until its `exec`, so closing the file is not
+    /// enough (see `flock(2)`).
     fn drop(&mut self) {
         let _ = self.file.unlock();
     }
@@ -281,7 +308,9 @@ fn move_away(directory: &Path) -> Result<PathBuf> {
     Ok(place)
 }
 
-/// Reads a journal that may come from anyone. Returns its header, its other complete lines, and their end in bytes.
+/// Reads and validates a journal, which is untrusted input: `record::read` refuses a path that leads outside the directory.
+/// Returns its header, its other complete lines, and the byte offset of their end. A last line without a newline is a torn
+/// write, and is ignored.
 pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, u64)> {
     let path = directory.join(FILE);
     let refuse = |reason: String| Error::usage(format!("{}: {reason}", path.display()));
@@ -307,7 +336,7 @@ pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, 
         JournalLine::Failures(_) | JournalLine::End(_) => !line.has_plain_names(),
     };
     let is_digest = header.label.len() == 8 && header.label.bytes().all(|digit| digit.is_ascii_hexdigit());
-    // The names become names of files.
+    // Reports use these names in paths and these numbers as indexes, so a forged journal must not get any further.
     if !is_plain_name(&header.suite)
         || header.night().is_none() && !is_digest
         || !header.shard.is_valid()
@@ -332,7 +361,7 @@ impl JournalLine {
 }
 
 impl SeriesHeader {
-    /// The date, if the series is a night.
+    /// The date, if the series is a night. `first_seed` serves only to test whether the label is a date.
     pub(super) fn night(&self) -> Option<&str> {
         first_seed(&self.label).is_ok().then_some(&self.label)
     }
@@ -377,9 +406,10 @@ impl Shard {
         (1..=self.of).contains(&self.number) && self.of <= 10_000
     }
 
-    /// Whether the shard performs this unit of an entry. Entries begin in different shards, so that few runs spread too.
-    pub(super) fn has(self, entry: usize, unit: u64) -> bool {
-        (unit + entry as u64) % self.of == self.number - 1
+    /// Whether this shard performs the run with this number. Runs are assigned round-robin. The index of the suite entry is an
+    /// offset, so that entries with a single run do not all fall to the first shard.
+    pub(super) fn has(self, entry: usize, run: u64) -> bool {
+        (run + entry as u64) % self.of == self.number - 1
     }
 }
 

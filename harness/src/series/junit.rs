@@ -1,11 +1,14 @@
-//! The report of a series for CI servers.
+//! The report of a series as JUnit XML, for CI servers.
+//!
+//! The [parent module](super) defines the terms. A *series* is many runs with one report, and a *case* is one variation of a
+//! test in a suite.
 
 use super::summary::{CaseOutcome, SeriesSummary, SeriesVerdict};
 use checkers::plain::{self, one_line};
 use maud::html;
 
-/// The JUnit XML, with one test case per case. The names are the same every night, so that CI servers can show a history.
-/// It has a failure or an error exactly if the exit status is not 0. A case with only accepted failures is skipped.
+/// Returns the XML, with one `testcase` per case. The names are the same every night, so that CI servers can show a trend. It
+/// has a failure or an error if and only if the exit status is not 0. A case with only accepted failures is marked as skipped.
 pub(super) fn junit(summary: &SeriesSummary) -> String {
     let suite = &summary.header.suite;
     let cases = summary.cases.iter().filter(|case| case.outcome != CaseOutcome::Open).collect::<Vec<_>>();
@@ -16,16 +19,16 @@ pub(super) fn junit(summary: &SeriesSummary) -> String {
     let xml = html! { testsuites name="harness" { testsuite name=(suite) tests=(tests) failures=(with(SeriesVerdict::Invalid)) errors=(errors) skipped=(with(SeriesVerdict::Known)) {
         @for case in &cases { testcase name=(one_line(&case.name)) classname=(suite) time=(format!("{:.3}", case.tally.seconds)) {
             @if let Some(coverage) = case.coverage() { properties { property name="coverage" value=(one_line(&coverage)) {} } }
-            @let entries = case.entries.iter().map(|&position| &summary.failures[position]);
-            @let entries = entries.flat_map(|entry| [entry.title()].into_iter().chain(entry.lines(summary)));
-            @let failures = Vec::from_iter(entries.chain(case.tally.doubts().map(|group| format!("{}: {}", group.signature, group.summary))).chain(case.tally.search.broken_actions()));
+            @let own = case.failures.iter().map(|&position| &summary.failures[position]);
+            @let lines = own.flat_map(|tracked| [tracked.title()].into_iter().chain(tracked.lines(summary)));
+            @let failures = Vec::from_iter(lines.chain(case.tally.doubts().map(|group| format!("{}: {}", group.signature, group.summary))).chain(case.tally.search.broken_actions()));
             @match case.outcome.verdict() {
                 SeriesVerdict::Invalid => failure message=(text(&failures[..1])) { (text(&failures)) },
                 SeriesVerdict::Unknown => error message=(case.result()) { (text(&[failures, case.expectation(summary)].concat())) },
                 SeriesVerdict::Known => skipped message={ "accepted: " (text(&failures[..1])) } { (text(&failures)) },
                 SeriesVerdict::Valid => {},
             }
-            system-out { (text(&case.details())) }
+            system-out { (text(&case.details(true))) }
         } }
         @for (nth, message) in summary.problems.iter().enumerate() {
             testcase name={ "error " (nth + 1) } classname=(suite) { error message=(one_line(message)) {} }

@@ -1,27 +1,72 @@
-//! Series of runs: nights, comparisons, the built-in suites, and `harness test --runs`.
+//! A series is many runs with one report. `harness suite`, `nightly`, `compare` and `test --runs` each start one.
+//!
+//! One run rarely finds a rare bug, and cannot show that a setting helps. Hundreds of runs can, but they take hours, may be
+//! interrupted or spread over machines, and report the same bug many times. This module schedules the runs, records their
+//! results durably, and reduces them to a short list of failures and one exit status.
+//!
+//! # What runs
 //!
 //! ```text
-//! suite ─ cases ─ runner ─ work ─ journal ─ summary ─ report
-//!  data   plans    order   runs    lines    outcomes   text
-//!                   └─ triage ──────┴─ tracker ─ history
-//!                      replay, shrink  failures  the next night
+//! suite                 a TOML file, or the options of one command
+//! └─ suite entry        one test: options of `harness test`, and the expected result
+//!    └─ case            the entry with one variation, such as `pre-vote=off`; a control is a case that must be valid
+//!       └─ run          one cluster that executes the plan of one seed; all cases of an entry get the same seeds
 //! ```
 //!
-//! Each finished unit of work is one line of the journal, and all reports are made from journals alone. So a series that
-//! was interrupted continues, and the journals of several shards merge into the report of the whole series.
+//! - A **shard** is one machine's part of a series: with n shards, every nth run of each case.
+//! - A **night** is a series whose seeds come from the date. It passes its failures and its coverage on to the next night
+//!   through a **state directory** (`--history`, which is unrelated to the history of operations in a run).
+//! - The **journal** is the append-only log of one shard: a line per finished run, and a line per observation about a failure.
+//!   An interrupted shard resumes from it. Each start or resumption is an **attempt**.
+//!
+//! # What fails
+//!
+//! A **symptom** is one kind of violation, or one unexpected exit of a node. An **occurrence** is a group of related symptoms
+//! in one run that its case does not allow. A **failure** collects the occurrences that seem to come from one bug, and has a
+//! state:
+//!
+//! ```text
+//! new ──▶ open ──┬─ replays pass on a changed build ─▶ fixed ─────┬─ a replay fails ─▶ returned
+//!                ├─ a person closes it ──────────────▶ closed ────┘
+//!                └─ a person accepts it ─────────────▶ accepted ─┬── its rate jumps ─▶ worse
+//!                                                                └── replays pass ───▶ fixed
+//! ```
+//!
+//! A failure that is new, open, returned or worse is **unresolved**: it makes the exit status nonzero, and is open on the next
+//! night. Outside a night, every failure is new.
+//!
+//! # The flow between the files
+//!
+//! ```text
+//! suite ─▶ case ─▶ runner ─┬─▶ work ───┬─▶ journal ─▶ summary ─▶ report
+//!                          └─▶ triage ─┘      │          ▲          │
+//!                                ▲            ▼          │          ▼
+//!                                └──────── tracker ──────┘    nightly_state ─▶ the next night
+//! ```
+//!
+//! 1. `suite` parses the entries and expands them into cases. `case` gives each a calibrated planner.
+//! 2. `runner` decides which run starts next. `work` performs it, compares it with `expect`, and journals its `tally`.
+//! 3. `tracker` groups the journaled occurrences into failures. `triage` makes the extra runs that it needs for that: replays
+//!    of known failures, tests of whether an acceptance applies, and shrinking.
+//! 4. `summary` adds up the journals, evaluates `compare` and `rules`, and derives the verdict.
+//! 5. `report` writes the result through `wording`, `document`, `junit` and `picture`, copies the `examples`, and updates the
+//!    `nightly_state`.
+//!
+//! The invariant: a report takes all results of its series from the journals, never from the memory of the runner. An
+//! uninterrupted series, a resumed one and merged shards are therefore all judged by the same code.
 
 mod case;
 mod compare;
 mod covered;
+mod discovery;
 mod document;
 mod encode;
 mod examples;
 mod expect;
 mod finds;
-mod growth;
-mod history;
 mod journal;
 mod junit;
+mod nightly_state;
 mod options;
 mod picture;
 mod report;
@@ -40,14 +85,14 @@ mod work;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use case::Prepared;
+use case::PreparedCase;
 use checkers::text::count;
 pub(crate) use compare::DECISIVE;
 pub(crate) use journal::{FILE as JOURNAL, Shard};
 use journal::{JournalLine, SeriesHeader, SeriesJournal};
 use nemesis::faults::FAULTS;
-pub(crate) use options::{Judging, SeriesOptions};
-pub(crate) use report::{Finished, write as write_report};
+pub(crate) use options::{HistoryOptions, SeriesOptions};
+pub(crate) use report::{SeriesOutput, write as write_report};
 use runner::SeriesRunner;
 use suite::Suite;
 use systems::program::sha256;
@@ -63,12 +108,12 @@ use crate::run::calibrate::Calibrator;
 use crate::run::child::{RunResult, cancel_on_signals, is_interrupted};
 use crate::search::Queue;
 use crate::series::encode::digest;
-use crate::series::work::{Unit, Worker};
+use crate::series::work::{RunJob, Worker};
 use crate::spec::faults::check_machine;
 
-/// The budget of a suite with an entry that has no number of runs.
+/// The default time budget, which applies if some suite entry has neither a number of runs nor a budget of its own.
 const BUDGET: Duration = Duration::from_secs(3600);
-/// How often a series starts anew because a program under test changes while it runs.
+/// The maximum number of restarts of a series whose programs under test change on disk while it runs.
 const RESTARTS_MAX: u32 = 3;
 
 /// Runs a series, or the rest of an interrupted one.
@@ -76,9 +121,10 @@ const RESTARTS_MAX: u32 = 3;
 /// # Errors
 ///
 /// Fails if an entry is invalid or a file cannot be written. An error of a single run is part of the result.
-pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
-    let is_open = suite.entries.iter().any(|entry| entry.runs.is_none() && entry.budget.is_none());
-    let budget = options.budget.or(is_open.then_some(BUDGET));
+pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput> {
+    let has_unbounded_entry =
+        suite.entries.iter().any(|entry| entry.runs.is_none() && entry.budget.is_none());
+    let budget = options.budget.or(has_unbounded_entry.then_some(BUDGET));
     let began = Instant::now();
     let night = suite.is_night().then(|| options.night.clone());
     let shard = options.shard;
@@ -87,28 +133,33 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
     for entry in &mut entries {
         entry.seed.get_or_insert(first_seed);
     }
+    // The same command must find the same directory again, so that it can resume the journal in it.
     let label = night.clone().unwrap_or_else(|| digest(&entries)[..8].to_owned());
     let directory = options.results.join(&suite.name).join(format!("{label}-{shard}"));
     let harness = sha256(Path::new("/proc/self/exe"))?;
+    // Results of different builds must not be mixed. If a program changes, the next iteration has another header, and opening
+    // the journal then moves the earlier results away.
     for restarts in 0..=RESTARTS_MAX {
-        // This probes the machine, so it must come before the first thread.
-        let mut cases = Prepared::all(&entries, suite.is_built_in, options)?;
+        // This probes the capabilities of the machine, which is only possible while the process has a single thread.
+        let mut cases = PreparedCase::all(&entries, suite.is_built_in, options)?;
         let start = night.as_ref().map(|_| start_of_night(suite, &cases, options)).transpose()?;
         let header = SeriesHeader {
             suite: suite.name.clone(),
             label: label.clone(),
             shard,
             harness: harness.clone(),
-            programs: cases.iter().map(Prepared::digest).collect(),
+            programs: cases.iter().map(PreparedCase::digest).collect(),
             entries: entries.clone(),
             saved: suite.saved.clone(),
         };
         let budget = budget.map(|all| if restarts == 0 { all } else { all.saturating_sub(began.elapsed()) });
         let (journal, done) = SeriesJournal::open(&directory, header, budget)?;
         if let Some(mut start) = start {
-            // The report of an interrupted attempt has written into the history what this journal still has.
+            // If the journal has a `Start` line already, this attempt resumes an earlier one. That one may have written a
+            // report, which has added the observations of this journal to the state directory. Loading the records again would
+            // count those twice, so only the saved files and the injectable faults are refreshed.
             if let Observation::Start { has_history, history, .. } = &mut start
-                && !journal.tracker().machines.is_empty()
+                && !journal.tracker().injectable_faults.is_empty()
             {
                 (*has_history, *history) = (false, Vec::new());
             }
@@ -124,15 +175,17 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
         let worker = Worker::new(&cases, &journal, options);
         let runner =
             SeriesRunner::new(&worker, queues(&cases, &journal, options)?, done, budget, attempt_began);
-        for (unit, ran) in failed_trials {
-            runner.finish(&unit, &[], worker.record(&unit, ran.map(Some)))?;
+        for (job, ran) in failed_trials {
+            runner.finish(&job, &[], worker.record(&job, ran.map(Some)))?;
         }
+        // An earlier attempt may have been killed in the middle of runs that had already recorded a violation.
         worker.collect_interrupted(true)?;
         print_progress(&format!(
-            "{}; the journal is in {}",
+            "{}; results are in {}",
             count(cases.len(), "case"),
             journal.directory.display()
         ));
+        // The known failures are replayed first, and the ordinary runs get the rest of the budget.
         let triage = Triage::new(&worker, runner.left(), shrink_time(suite, &cases, options, budget));
         triage.replay_known()?;
         let Some(mut end) = runner.run(&triage)? else {
@@ -141,7 +194,7 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
         };
         worker.collect_interrupted(is_interrupted())?;
         triage.shrink_new()?;
-        // The shrinker kills runs too.
+        // Shrinking also ends runs early, and those may have recorded further failures.
         worker.collect_interrupted(is_interrupted())?;
         triage.attribute()?;
         end.is_interrupted |= is_interrupted();
@@ -150,19 +203,20 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
         }
         journal.append(&JournalLine::End(end))?;
         let shards = std::slice::from_ref(&directory);
-        return write_report(shards, Some(&directory), &options.results, &options.judging);
+        return write_report(shards, Some(&directory), &options.results, &options.history_options);
     }
     Err(Error::harness("the programs under test keep changing").help("test a copy of them"))
 }
 
-/// Reads what earlier nights and people have left for a night.
-fn start_of_night(suite: &Suite, cases: &[Prepared], options: &SeriesOptions) -> Result<Observation> {
-    let history = options.judging.history(&options.results, &suite.name)?;
+/// Returns the first observation of a night: the failure records in the state directory, those that people have accepted or
+/// closed, and the faults that this machine can inject.
+fn start_of_night(suite: &Suite, cases: &[PreparedCase], options: &SeriesOptions) -> Result<Observation> {
+    let history = options.history_options.history(&options.results, &suite.name)?;
     let mut saved =
         FailureRecord::all(&suite.saved.clone().unwrap_or(options.results.join(saved::DIRECTORY)))?;
-    // Suites for several systems may share the directory.
+    // Suites for different systems may share the directory of saved failures, so keep only the records of this suite.
     saved.retain(|FailureRecord { failure, .. }| {
-        cases.iter().filter_map(Prepared::config).any(|plan| system_of(plan) == failure.signature.system)
+        cases.iter().filter_map(PreparedCase::config).any(|plan| system_of(plan) == failure.signature.system)
             || history.records.iter().any(|known| known.failure.name == failure.name)
     });
     let faults =
@@ -175,15 +229,19 @@ fn start_of_night(suite: &Suite, cases: &[Prepared], options: &SeriesOptions) ->
     })
 }
 
-/// Returns the queue of each case that is a search, and writes its grid into the journal. A night continues the earlier ones.
+/// Returns the queue of scripts for each case that is a search, and journals its grid of possible combinations of phase and
+/// fault. In a night, the queue starts from the coverage of the earlier nights.
 fn queues(
-    cases: &[Prepared],
+    cases: &[PreparedCase],
     journal: &SeriesJournal,
     options: &SeriesOptions,
 ) -> Result<Vec<Option<Queue>>> {
     let SeriesHeader { suite, label, shard, .. } = &journal.header;
-    let history =
-        journal.header.night().map(|_| options.judging.history(&options.results, suite)).transpose()?;
+    let history = journal
+        .header
+        .night()
+        .map(|_| options.history_options.history(&options.results, suite))
+        .transpose()?;
     let mut queues = Vec::new();
     for (position, prepared) in cases.iter().enumerate() {
         let Some(planner) = prepared.planner.as_ref().ok().filter(|planner| planner.is_search()) else {
@@ -201,15 +259,17 @@ fn queues(
     Ok(queues)
 }
 
-/// The longest time for shrinking one failure. A series that only repeats or measures chosen runs has none.
+/// Returns the time limit for shrinking one failure. By default, a series shrinks only if it looks for new bugs: if it has a
+/// budget, is a night, or has a guided search without a budget of its own.
 fn shrink_time(
     suite: &Suite,
-    cases: &[Prepared],
+    cases: &[PreparedCase],
     options: &SeriesOptions,
     budget: Option<Duration>,
 ) -> Duration {
-    let searches =
-        |prepared: &Prepared| prepared.case.is_guided && suite.entries[prepared.case.entry].budget.is_none();
+    let searches = |prepared: &PreparedCase| {
+        prepared.case.is_guided && suite.entries[prepared.case.entry].budget.is_none()
+    };
     options.shrink_budget.unwrap_or(match budget {
         Some(budget) => (budget / 2).clamp(Duration::from_mins(1), Duration::from_mins(10)),
         None if suite.is_night() || cases.iter().any(searches) => Duration::from_mins(2),
@@ -219,21 +279,23 @@ fn shrink_time(
 
 /// Returns the options of each case as TOML, with all defaults. It starts no cluster, and so uses only stored calibrations.
 pub(crate) fn specifications(suite: &Suite, options: &SeriesOptions) -> Result<String> {
-    let mut cases = Prepared::all(&suite.entries, suite.is_built_in, options)?;
+    let mut cases = PreparedCase::all(&suite.entries, suite.is_built_in, options)?;
     let calibrator = Calibrator { results: &options.results, is_anew: false, is_over: &|| true };
     calibrate(&mut cases, &suite.entries, &calibrator, options)?;
     let text =
-        |prepared: &Prepared| Ok(format!("# {}\n{}", prepared.case.name, prepared.planner()?.to_toml()));
+        |prepared: &PreparedCase| Ok(format!("# {}\n{}", prepared.case.name, prepared.planner()?.to_toml()));
     Ok(cases.iter().map(text).collect::<Result<Vec<_>>>()?.join("\n"))
 }
 
-/// Fixes all inputs of the plans. Returns the trials that have failed, which count against their cases.
+/// Calibrates all cases, so that their plans no longer depend on measurements of the machine. Returns the calibration runs that
+/// failed, which are reported as failures or errors of their cases.
 fn calibrate(
-    cases: &mut [Prepared],
+    cases: &mut [PreparedCase],
     entries: &[suite::SuiteEntry],
     calibrator: &Calibrator<'_>,
     options: &SeriesOptions,
-) -> Result<Vec<(Unit, Result<RunResult>)>> {
+) -> Result<Vec<(RunJob, Result<RunResult>)>> {
+    // The CPU demand of a run only decides how many run in parallel, so it is not measured for a single run or with `--jobs`.
     let is_single = cases.len() == 1 && entries[0].runs == Some(1);
     let mut failed = Vec::new();
     for (case, prepared) in cases.iter_mut().enumerate() {
@@ -242,12 +304,12 @@ fn calibrate(
             calibrator,
             options.jobs.is_none() && !is_single,
         )? {
-            failed.push((Unit { case, number: None, seed: 0 }, ran));
+            failed.push((RunJob { case, number: None, seed: 0 }, ran));
         }
     }
     for sides in cases.chunk_by_mut(|one, other| one.case.entry == other.case.entry) {
         if !entries[sides[0].case.entry].compare.is_empty() {
-            Prepared::align(sides)?;
+            PreparedCase::align(sides)?;
         }
     }
     Ok(failed)

@@ -1,6 +1,6 @@
-//! The options of a series that do not change its runs.
+//! The options that control how a series is executed and stored. The options of its runs are in the suite.
 
-use super::history::History;
+use super::nightly_state::NightlyState;
 use crate::error::Result;
 use crate::series::Shard;
 use std::path::{Path, PathBuf};
@@ -12,33 +12,34 @@ pub(crate) struct SeriesOptions {
     pub night: String,
     pub shard: Shard,
     pub budget: Option<Duration>,
-    /// The longest time for shrinking one failure. `None`: it follows from the budget.
+    /// The time limit for shrinking one failure. `None`: it is derived from the budget.
     pub shrink_budget: Option<Duration>,
-    /// The number of runs at the same time. `None`: as many as fit on the processors.
+    /// The number of parallel runs. `None`: as many as the CPUs can sustain, according to the calibration.
     pub jobs: Option<u32>,
-    /// Whether every case gets all its runs, even if its entry is decided.
+    /// Whether every case gets all its runs, even after its suite entry has shown the expected violation or difference.
     pub is_exhaustive: bool,
     pub keeps_runs: bool,
     pub allows_programs: bool,
     pub results: PathBuf,
-    pub judging: Judging,
+    pub history_options: HistoryOptions,
 }
 
-/// Where a night finds the earlier ones.
+/// The location of the state directory of a nightly series.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct Judging {
-    /// Directory in which nights keep their failures [default: RESULTS/SUITE/history]
+pub(crate) struct HistoryOptions {
+    /// Directory in which nightly series keep their failures [default: RESULTS/SUITE/history]
     #[arg(long, value_name = "DIR")]
     pub history: Option<PathBuf>,
 }
 
-impl Judging {
-    /// Refuses a history, unless the series `is_night`. `case` describes any other series.
+impl HistoryOptions {
+    /// Rejects `--history` unless the series `is_night`. `case` says in the error message which kind of series it is instead.
     pub(crate) fn check(&self, case: &str, is_night: bool) -> Result<()> {
         crate::spec::refuse_unused(case, &[("--history", self.history.is_some() && !is_night)])
     }
 
-    pub(super) fn history(&self, results: &Path, suite: &str) -> Result<History> {
-        History::read(&self.history.clone().unwrap_or_else(|| results.join(suite).join("history")))
+    /// Reads the state directory.
+    pub(super) fn history(&self, results: &Path, suite: &str) -> Result<NightlyState> {
+        NightlyState::read(&self.history.clone().unwrap_or_else(|| results.join(suite).join("history")))
     }
 }

@@ -1,4 +1,4 @@
-//! The picture in the report of a series.
+//! The picture of leaders over time in the report of a series.
 
 use super::summary::{CaseResult, SeriesSummary};
 use super::tally::Sample;
@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 pub(super) fn draw(summary: &SeriesSummary) -> Option<String> {
     const COUNTER: &str = "leaderless_ms";
     let value = |sample: &Sample, counter: &str| sample.values.get(counter).copied();
+    // The typical run is the one with the median time without a leader.
     let typical = |case: &CaseResult| {
         let samples = case.tally.samples.iter().filter(|(_, sample)| sample.is_usable);
         let seeds = samples

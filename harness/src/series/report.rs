@@ -1,4 +1,11 @@
-//! The reports of a series. All forms are made from its [`SeriesSummary`].
+//! Builds and writes the reports of a series: terminal text, Markdown, HTML, JUnit and JSON.
+//!
+//! The [parent module](super) defines the terms. A *series* is many runs with one report, a *case* is one variation of a test
+//! in a suite, and a *night* is the nightly series of one date. A night is *whole* if it is not just one shard.
+//! [`super::summary`] contrasts the kinds of results that appear here, such as allowed and accepted, or unknown and unjudged.
+//!
+//! All are made from one [`SeriesSummary`], so they agree with each other and with the exit status. Writing the report of a
+//! whole night also updates the state directory.
 
 use std::fs;
 use std::io::Write;
@@ -16,47 +23,50 @@ use super::picture::draw;
 use super::rules::RuleState;
 use super::summary::{CaseOutcome, CaseResult, SeriesSummary, SeriesVerdict};
 use super::tally::{FailureGroup, Tally};
-use super::tracker::{Entry, State};
+use super::tracker::{State, TrackedFailure};
 use super::wording::details;
 use crate::error::{Error, Result};
 use crate::report::statistics::{Estimate, median};
 use crate::reproduce::saved;
-use crate::series::Judging;
+use crate::series::HistoryOptions;
 use crate::spec::left_out::LeftOut;
 
 /// The terminal shows what each case has tested for up to this many cases, and otherwise their sum.
 const DETAILED_CASES_MAX: usize = 4;
-/// With more cases, only the table names the tolerated violations, and only `summary.json` describes them.
+/// With more cases than this, allowed violations appear only in the table of cases and in `summary.json`.
 const TOLERATED_CASES_MAX: usize = 100;
 /// Number of nights in the trend.
 const NIGHTS_MAX: usize = 30;
 
 /// The result of a series.
-pub(crate) struct Finished {
+pub(crate) struct SeriesOutput {
     /// The report for the terminal.
     pub text: String,
     pub json: String,
     pub status: u8,
 }
 
-/// Writes all reports into the directory of the one `own` shard, or of the merged series. They name the shards that are
-/// missing or have not ended. Fails if a journal is damaged, or if the shards are not those of one series.
+/// Writes all reports. A shard that reports on itself passes its directory as `own`, and gets them there. With `None`, the
+/// `shards` are merged, and the reports go into the directory of the whole series.
+///
+/// Shards that are missing or have not ended are named in the report. Fails if a journal is damaged, or if the shards belong to
+/// different series.
 pub(crate) fn write(
     shards: &[PathBuf],
     own: Option<&Path>,
     results: &Path,
-    judging: &Judging,
-) -> Result<Finished> {
-    let mut summary = SeriesSummary::of(shards, own.is_none(), results, judging)?;
+    history_options: &HistoryOptions,
+) -> Result<SeriesOutput> {
+    let mut summary = SeriesSummary::of(shards, own.is_none(), results, history_options)?;
     let header = &summary.header;
     let directory = &own.map_or_else(|| results.join(&header.suite).join(&header.label), Path::to_owned);
-    // The failures of a single shard would hide those of the others.
+    // Only a whole night updates the state directory. The records of one shard would overwrite those of the others.
     if header.night().is_some() && header.shard == Shard::WHOLE {
-        summary.history.write(&summary.night, summary.failures.iter().map(|entry| &entry.record))?;
+        summary.history.write(&summary.night, summary.failures.iter().map(|tracked| &tracked.record))?;
     }
-    for entry in &mut summary.failures {
-        if let Err(error) = examples::write(shards, &summary.tracker, entry, directory) {
-            entry.remarks.push(format!("no example: {}", error.message));
+    for tracked in &mut summary.failures {
+        if let Err(error) = examples::write(shards, &summary.tracker, tracked, directory) {
+            tracked.remarks.push(format!("no example: {}", error.message));
         }
     }
     for case in &summary.cases {
@@ -78,19 +88,18 @@ pub(crate) fn write(
     }
     let mut blocks = blocks(&summary, directory, results);
     for (file, about, _) in &pictures {
-        // The picture of a comparison is its answer, and follows the title.
+        // The picture of the leaders shows the main result of a comparison, so it follows the title. The others come last.
         let position = if file == "leaders.svg" { 1 } else { blocks.len() };
         blocks.insert(position, ReportBlock::Picture(file.clone(), about));
     }
-    let is_brief = summary.cases.len() > DETAILED_CASES_MAX;
     let shown = directory.display().to_string();
-    let mut text =
-        document::text(&blocks, &shown) + &document::text(&tested(&summary, is_brief), &shown) + "\n";
+    let mut text = document::text(&blocks, &shown) + &document::text(&tested(&summary, false), &shown) + "\n";
+    // Repeat the verdict at the end if it may have scrolled out of view.
     if text.lines().count() > 30 {
         text += &document::text(&blocks[..1], &shown);
     }
     text += &format!("  report   {shown}/index.html\n");
-    blocks.extend(tested(&summary, false).into_iter().chain(trend(&summary)));
+    blocks.extend(tested(&summary, true).into_iter().chain(trend(&summary)));
     let shard =
         if header.shard == Shard::WHOLE { String::new() } else { format!(", shard {}", header.shard) };
     let page = document::page(&format!("{} {}{shard}", header.suite, header.label), &blocks);
@@ -107,16 +116,17 @@ pub(crate) fn write(
             .and_then(|mut file| file.write_all(markdown.as_bytes()))
             .map_err(|error| Error::io("write", &path, &error))?;
     }
-    Ok(Finished { text, json, status: summary.status })
+    Ok(SeriesOutput { text, json, status: summary.status })
 }
 
 impl SeriesSummary {
-    /// The cases that have searched for unknown bugs. A search for a planted one ends with its find, so its coverage means nothing.
+    /// The cases that have searched for unknown bugs. A search for an expected violation stops when it finds it, so its
+    /// coverage means nothing.
     fn searches(&self) -> impl Iterator<Item = &CaseResult> {
-        self.cases.iter().filter(|case| case.grid.is_some() && !case.case.expect.is_flaw())
+        self.cases.iter().filter(|case| case.grid.is_some() && !case.case.expect.is_violation_expected())
     }
 
-    /// The answer of an entry that is a comparison.
+    /// The sentence that says which side is better; `None` if the entry is no comparison.
     fn answer(&self, entry: usize) -> Option<String> {
         let rows = self.comparisons.get(&self.header.entries[entry].name)?;
         let mut text = answer(self.labels(entry), rows);
@@ -135,12 +145,13 @@ impl SeriesSummary {
         [0, 1].map(|side| self.cases_of(entry)[side].label())
     }
 
+    /// The first line of every report: the result in a few clauses, with all caveats.
     fn headline(&self) -> String {
         let runs = count(self.cases.iter().map(|case| case.tally.runs).sum::<u64>() as usize, "run");
         let with = |outcome| self.cases.iter().filter(move |case| case.outcome == outcome);
-        // A flaw stays found if another run of its case is unknown.
+        // An expected violation counts as found even if another run makes the outcome of its case unknown.
         let is_found = |result: &&CaseResult| {
-            result.case.expect.is_flaw()
+            result.case.expect.is_violation_expected()
                 && (result.outcome == CaseOutcome::AsExpected || result.tally.hits > 0)
         };
         let found = self.cases.iter().filter(is_found).count() as u64;
@@ -152,6 +163,7 @@ impl SeriesSummary {
             .flat_map(|case| &case.tally.tolerated)
             .filter(|group| group.is_violation())
             .count();
+        // A comparison replaces pairs that have an unknown run, and its answer counts those, so they are not counted here.
         let unjudged = self
             .cases
             .iter()
@@ -185,18 +197,23 @@ impl SeriesSummary {
             let (covered, all) = counts.fold((0, 0), |sum, (covered, all)| (sum.0 + covered, sum.1 + all));
             parts.push(format!("{covered} of {all} combinations covered in {} searches", searches.len()));
         }
+        // An action is an operator command, such as a compaction, that the description of the system defines.
         let broken = self.cases.iter().map(|case| case.tally.search.broken_actions().len()).sum::<usize>();
         if broken > 0 {
-            parts.push(format!("{} always failed", count(broken, "action")));
+            parts.push(format!("{} of the description always failed", count(broken, "action")));
         }
         if self.header.night().is_some() && !self.tracker.has_history {
             parts.push("no history of earlier nights".to_owned());
         }
         if !self.lost_faults.is_empty() {
-            parts.push(format!("{} lost", count(self.lost_faults.len(), "fault")));
+            parts.push(format!(
+                "{} no longer possible on this machine",
+                count(self.lost_faults.len(), "fault")
+            ));
         }
         if found + missed > 0 && rules.is_empty() {
-            parts.push(format!("{found} of {} found", count((found + missed) as usize, "expected flaw")));
+            parts
+                .push(format!("{found} of {} found", count((found + missed) as usize, "expected violation")));
         }
         for (is_guided, method) in [(true, "the search"), (false, "chosen faults")] {
             let finds = Vec::from_iter(
@@ -207,9 +224,11 @@ impl SeriesSummary {
             );
             if !finds.is_empty() {
                 let shown = finds.iter().filter(|(_, after_s)| after_s.is_some()).count();
-                parts.push(format!("{shown} of {} by {method}", count(finds.len(), "known find")));
+                parts.push(format!("{shown} of {} found by {method}", count(finds.len(), "known bug")));
             }
         }
+        // This continues the clause "… found": how many of these planted bugs the operations of the clients prove, without logs
+        // or traces.
         if self.cases.iter().any(|case| case.tally.client_hits.is_some()) {
             let seen = self.cases.iter().filter(|case| case.tally.client_hits > Some(0)).count();
             parts.push(format!("{seen} by the clients alone"));
@@ -218,7 +237,7 @@ impl SeriesSummary {
             parts.push(format!("{} of violation allowed", count(allowed, "kind")));
         }
         if unjudged > 0 {
-            parts.push(format!("{} without a result", count(unjudged as usize, "run")));
+            parts.push(format!("{} with an unknown verdict", count(unjudged as usize, "run")));
         }
         if untested > 0 {
             parts.push(format!("{} not tested enough", count(untested as usize, "case")));
@@ -231,6 +250,7 @@ fn interval(Estimate { value, low, high }: Estimate) -> String {
     if low == high { number(value) } else { format!("{} [{}, {}]", number(value), number(low), number(high)) }
 }
 
+/// The body of the report: the verdict and errors first, then rules and failures, then the tables.
 fn blocks(summary: &SeriesSummary, directory: &Path, results: &Path) -> Vec<ReportBlock> {
     let mut blocks = vec![ReportBlock::Title(summary.verdict, summary.headline())];
     for line in summary.problems.iter().flat_map(|problem| problem.lines().enumerate()) {
@@ -251,17 +271,20 @@ fn blocks(summary: &SeriesSummary, directory: &Path, results: &Path) -> Vec<Repo
             State::New if summary.header.night().is_none() => "Failures",
             State::New => "New failures",
             State::Returned => "Failures that have returned",
-            State::Worse => "No longer accepted, because the rate has jumped",
+            State::Worse => "No longer accepted, because the failure rate has jumped",
             State::Open => "Open failures",
             State::Accepted => "Accepted failures",
             State::Closed => "Closed failures",
             State::Fixed => "Fixed failures",
         };
-        section(title, same.iter().map(|entry| entry_item(summary, entry, directory, results)).collect());
+        section(
+            title,
+            same.iter().map(|tracked| failure_item(summary, tracked, directory, results)).collect(),
+        );
     }
     let item = |group| group_item(summary, directory, group);
     section(
-        "Runs that could not be judged",
+        "Runs with an unknown verdict",
         summary.cases.iter().flat_map(|case| case.tally.doubts()).map(item).collect(),
     );
     let broken = summary
@@ -280,7 +303,7 @@ fn blocks(summary: &SeriesSummary, directory: &Path, results: &Path) -> Vec<Repo
     );
     let unclear = summary.cases.iter().filter(|case| case.is_incomplete);
     section(
-        "Not shown",
+        "Expected but not found, or not tested enough",
         unclear.map(|case| ReportBlock::Item(case.name.clone(), case.expectation(summary), None)).collect(),
     );
     let tolerated = summary
@@ -288,8 +311,8 @@ fn blocks(summary: &SeriesSummary, directory: &Path, results: &Path) -> Vec<Repo
         .iter()
         .flat_map(|case| &case.tally.tolerated)
         .filter(|_| summary.cases.len() <= TOLERATED_CASES_MAX);
-    section("Expected or tolerated", tolerated.map(item).collect());
-    section("Known finds", Vec::from_iter(find_table(summary)));
+    section("Expected or allowed", tolerated.map(item).collect());
+    section("Known bugs", Vec::from_iter(find_table(summary)));
     section("Cases", vec![case_table(summary)]);
     for (position, entry) in summary.header.entries.iter().enumerate() {
         if let Some(answer) = summary.answer(position) {
@@ -305,30 +328,39 @@ fn blocks(summary: &SeriesSummary, directory: &Path, results: &Path) -> Vec<Repo
 }
 
 /// Describes a failure, with the commands that a person needs next.
-fn entry_item(summary: &SeriesSummary, entry: &Entry, directory: &Path, results: &Path) -> ReportBlock {
-    let name = entry.name();
+fn failure_item(
+    summary: &SeriesSummary,
+    tracked: &TrackedFailure,
+    directory: &Path,
+    results: &Path,
+) -> ReportBlock {
+    let name = tracked.name();
     let example = quoted(directory.join(examples::path(name)));
-    let mut lines = entry.lines(summary);
-    if entry.state.is_red() {
-        let is_tested = entry.record.failure.uncertainty() == 0;
-        let (purpose, command) = if is_tested { ("a fix", "replay") } else { ("its cause", "shrink") };
+    let mut lines = tracked.lines(summary);
+    if tracked.state.fails_series() {
+        // If shrinking has tested for each fault whether the failure needs it, the next thing to do is to fix and replay it.
+        // Otherwise, it should be shrunk first.
+        let is_tested = tracked.record.failure.uncertainty() == 0;
+        let (purpose, command) =
+            if is_tested { ("a fix", "replay") } else { ("which faults it needs", "shrink") };
         lines.push(format!("$ harness {command} {example}  # tests {purpose}"));
     }
+    // The directory of saved failures holds the decisions of people: to accept a failure, or to close it.
     let saved = summary.header.saved.clone().unwrap_or(results.join(saved::DIRECTORY));
     let save = format!("harness report {example} --save {}", quoted(saved.join(format!("{name}.toml"))));
-    if summary.header.night().is_some() && entry.state.is_red() {
+    if summary.header.night().is_some() && tracked.state.fails_series() {
         lines.push(format!("$ {save} --accept REASON"));
-    } else if entry.state == State::Fixed && entry.record.decision.is_none() {
-        lines.push(format!("$ {save} --close fixed  # keeps it without the history"));
+    } else if tracked.state == State::Fixed && tracked.record.decision.is_none() {
+        lines.push(format!("$ {save} --close fixed  # keeps it even if the --history directory is lost"));
     }
-    ReportBlock::Item(entry.title(), lines, example_of(directory, name))
+    ReportBlock::Item(tracked.title(), lines, example_of(directory, name))
 }
 
 fn example_of(directory: &Path, name: &str) -> Option<String> {
     examples::exists(directory, name).then(|| examples::path(name).display().to_string())
 }
 
-/// Describes findings that are tolerated, or have kept runs from being judged.
+/// Describes a problem that is not tracked as a failure: an allowed one, or a reason for an unknown verdict.
 fn group_item(summary: &SeriesSummary, directory: &Path, group: &FailureGroup) -> ReportBlock {
     let FailureGroup { signature, seeds, .. } = group;
     let mut lines = vec![
@@ -371,7 +403,7 @@ fn rule_table(summary: &SeriesSummary) -> Option<ReportBlock> {
     (!rows.is_empty()).then(|| ReportBlock::table(&["rule", "result", "evidence"], rows))
 }
 
-/// One row for each find that a case is known to have.
+/// One row for each known bug that a case lists.
 fn find_table(summary: &SeriesSummary) -> Option<ReportBlock> {
     let mut rows = Vec::new();
     for case in &summary.cases {
@@ -381,7 +413,7 @@ fn find_table(summary: &SeriesSummary) -> Option<ReportBlock> {
             rows.push((None, vec![find.clone(), result, case.name.clone()]));
         }
     }
-    (!rows.is_empty()).then(|| ReportBlock::table(&["find", "shown", "case"], rows))
+    (!rows.is_empty()).then(|| ReportBlock::table(&["known bug", "found", "case"], rows))
 }
 
 /// One row per case, with the medians of the counters that no comparison shows.
@@ -393,6 +425,8 @@ fn case_table(summary: &SeriesSummary) -> ReportBlock {
             counters.push(counter);
         }
     }
+    // Whether the suite looks for planted bugs in a system that runs from a description. Its table also shows the cost of each
+    // case, and whether the operations of the clients alone prove the bug.
     let is_black_box = summary.cases.iter().any(|case| case.tally.client_hits.is_some());
     let row = |case: &CaseResult| {
         let Tally { runs, invalid, unknown, samples, failures, tolerated, .. } = &case.tally;
@@ -418,7 +452,7 @@ fn case_table(summary: &SeriesSummary) -> ReportBlock {
         cells.push(checkers.join(", "));
         (verdict, cells)
     };
-    let times: &[_] = if is_black_box { &["seconds", "processor seconds", "clients only"] } else { &[] };
+    let times: &[_] = if is_black_box { &["seconds", "CPU seconds", "clients only"] } else { &[] };
     let head =
         [&["case", "result", "runs", "valid", "invalid", "unknown"], &*counters, times, &["violations"]]
             .concat();
@@ -426,10 +460,11 @@ fn case_table(summary: &SeriesSummary) -> ReportBlock {
 }
 
 /// What each case has tested and what not, or the sum of all cases.
-fn tested(summary: &SeriesSummary, is_brief: bool) -> Vec<ReportBlock> {
+/// The report files are `verbose`, and the terminal is not.
+fn tested(summary: &SeriesSummary, verbose: bool) -> Vec<ReportBlock> {
     let cases = summary.cases.iter().filter(|case| case.tally.runs > 0 || case.tally.cut_short > 0);
-    let mut blocks = vec![ReportBlock::Heading("What was covered".to_owned())];
-    if is_brief {
+    let mut blocks = vec![ReportBlock::Heading("What was tested".to_owned())];
+    if !verbose && summary.cases.len() > DETAILED_CASES_MAX {
         let mut sum = Tally::default();
         let mut left_out = LeftOut::default();
         for own in cases.clone().flat_map(|case| &case.tally.left_out) {
@@ -439,15 +474,17 @@ fn tested(summary: &SeriesSummary, is_brief: bool) -> Vec<ReportBlock> {
             sum.add(case.tally.clone());
         }
 
-        let lines = details(&Tally { left_out: Some(left_out), ..sum });
+        let lines = details(&Tally { left_out: Some(left_out), ..sum }, false);
         blocks.push(ReportBlock::Item("all cases together; the report has each one".to_owned(), lines, None));
     } else {
-        let lines = |case: &CaseResult| [vec![format!("Options: {}", case.options)], case.details()].concat();
+        let lines =
+            |case: &CaseResult| [vec![format!("Options: {}", case.options)], case.details(verbose)].concat();
         blocks.extend(cases.map(|case| ReportBlock::Item(case.name.clone(), lines(case), None)));
     }
     blocks
 }
 
+/// A table of the latest nights; empty for the first night, and for a series that is no night.
 fn trend(SeriesSummary { history, night, .. }: &SeriesSummary) -> Vec<ReportBlock> {
     let earlier = history.nights.iter().rev().filter(|earlier| earlier.night < night.night);
     let rows = Vec::from_iter([night].into_iter().chain(earlier).take(NIGHTS_MAX).map(|night| {
@@ -459,6 +496,6 @@ fn trend(SeriesSummary { history, night, .. }: &SeriesSummary) -> Vec<ReportBloc
     }
     vec![
         ReportBlock::Heading("Nights".to_owned()),
-        ReportBlock::table(&["night", "runs", "red failures"], rows),
+        ReportBlock::table(&["night", "runs", "unresolved failures"], rows),
     ]
 }

@@ -1,5 +1,8 @@
 //! The rules of a protocol that an entry tests, and the row that a report has for each: held, broken, or not checked.
 //!
+//! The [parent module](super) defines the terms. An *entry* is one test of a suite. A *rule* is a statement about the protocol
+//! that the suite names, whereas a *promise* is the property that a checker tests in any run.
+//!
 //! A valid run does not show that a rule holds. The situation of the rule must have occurred, and its checker must have had the
 //! evidence to judge it.
 
@@ -29,7 +32,7 @@ pub(super) struct RuleResult {
 }
 
 impl Rule {
-    /// Whether further runs could no longer decide more about it.
+    /// Whether it needs no further runs: it is held or broken, or the case has a failure anyway.
     pub(super) fn is_decided(&self, tally: &Tally) -> bool {
         !tally.failures.is_empty() || self.judge(tally).state != RuleState::NotChecked
     }
@@ -46,12 +49,13 @@ impl Rule {
             let checked = tally.checkers.get(checker).and_then(|judged| judged.checked.get(what));
             checked.copied().unwrap_or_else(|| tally.covered.times(Dimension::Counters, what))
         };
+        // Nothing has broken the rule. It holds only if none of the following gaps in the evidence applies.
         let evidence = if tally.runs <= tally.invalid + tally.unknown {
             "no run was valid".to_owned()
         } else if tally.checkers.get(checker).is_none_or(|judged| judged.runs == 0) {
             format!("the checker {checker} lacked evidence")
         } else if tally.covered.times(Dimension::Exceptions, &Exception::Load.to_string()) > 0 {
-            "a violation was excused, because load can cause it in real time".to_owned()
+            "a violation was ignored, because load can cause it in real time".to_owned()
         } else if let Some(counter) = self.needs.iter().find(|counter| times(counter) == 0) {
             format!("the logs show no {counter}")
         } else {

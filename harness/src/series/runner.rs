@@ -1,9 +1,16 @@
-//! The queue of a series: which unit of work starts next, and when.
+//! The scheduler of a series: which run starts next, and when a case needs no more.
 //!
-//! Entries and their cases take turns, so that a change in the load of the machine affects them equally. The next unit starts as
-//! soon as there is room for it: one of `--jobs`, or else the processors that its calibration asks for. The end of the budget cuts
-//! the runs in progress short. After a failure, no unit starts until it has been shrunk. A search also
-//! has a [`Queue`], which chooses the scripts of each of its units.
+//! The [parent module](super) defines the terms. A *series* is many runs with one report, an *entry* is one test of its suite,
+//! and a *case* is that entry with one variation, such as `pre-vote=off`.
+//!
+//! The budget should go where it is useful, and the load of the machine must not favor one case. So cases take turns, and a
+//! suite entry ends as soon as it has its answer: the expected violation, a result for each rule, or a significant difference.
+//!
+//! One thread selects runs and spawns a thread for each, as soon as there is *room*: a free slot of `--jobs`, or else as many
+//! free CPUs as the calibration says that the run needs. After a failure, that thread shrinks it before it starts further runs.
+//! The end of the budget stops the runs in progress. A search also has a [`Queue`], which chooses the scripts of each run.
+//!
+//! The invariant: a run is in the journal before it is counted here, so a resumed series can rebuild these counts.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -12,26 +19,26 @@ use std::time::{Duration, Instant};
 use checkers::text::count;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::case::Prepared;
+use super::case::PreparedCase;
 use super::covered::Dimension;
 use super::journal::{JournalLine, Record, SeriesEnd};
 use super::tally::Tally;
 use super::triage::Triage;
-use super::work::{Unit, Worker};
+use super::work::{RunJob, Worker};
 use super::{compare, print_progress};
 use crate::error::{Error, Result};
 use crate::os::pool::cores;
 use crate::plan::Plan;
 use crate::report::ProgressView;
 use crate::run::child::is_interrupted;
-use crate::search::{Attempt, Queue};
+use crate::search::{CoverageGoal, Queue};
 
-/// A case ends after this many successive units without a verdict.
+/// A case is abandoned after this many successive runs in which the harness itself failed.
 const ERRORS_MAX: u32 = 3;
 
 pub(super) struct SeriesRunner<'a> {
     worker: &'a Worker<'a>,
-    cases: &'a [Prepared],
+    cases: &'a [PreparedCase],
     budget: Option<Duration>,
     began: Instant,
     /// The time that earlier attempts have used, in seconds.
@@ -39,33 +46,37 @@ pub(super) struct SeriesRunner<'a> {
     state: Mutex<RunnerState>,
 }
 
+/// The state that the threads share. `tallies`, `cases` and `queues` are indexed by case.
 #[derive(Default)]
 struct RunnerState {
     tallies: Vec<Tally>,
     cases: Vec<CaseProgress>,
-    /// For each case that is a search.
+    /// `None` for a case that is not a search.
     queues: Vec<Option<Queue>>,
-    /// Whether the triage has seen all failures so far.
+    /// Whether no run has failed since shrinking last began.
     is_triaged: bool,
-    /// The units in progress, each with the room that it occupies.
-    running: Vec<(Unit, f64)>,
-    /// The entries that need no further round of runs.
+    /// The runs in progress, each with the job slots or CPUs that it occupies.
+    running: Vec<(RunJob, f64)>,
+    /// The suite entries that have their answer, and need no new seeds.
     decided: BTreeSet<usize>,
+    /// Whether a program under test has changed on disk.
     has_changed: bool,
     error: Option<Error>,
 }
 
 #[derive(Clone, Default)]
 struct CaseProgress {
-    /// The units that have been started, and the lowest one of this shard that has not.
+    /// The numbers of the runs that have been started, in this attempt or an earlier one.
     started: BTreeSet<u64>,
+    /// The lowest number of this shard that is not in `started`.
     next: u64,
-    /// When its first unit began, in seconds.
+    /// When its first run began, in seconds since the start of the series.
     began_s: Option<f64>,
     successive_errors: u32,
 }
 
 impl<'a> SeriesRunner<'a> {
+    /// Restores the state of the scheduler from the runs that earlier attempts have `done`.
     pub(super) fn new(
         worker: &'a Worker<'a>,
         queues: Vec<Option<Queue>>,
@@ -112,19 +123,21 @@ impl<'a> SeriesRunner<'a> {
         Some(self.budget?.saturating_sub(Duration::from_secs_f64(self.elapsed_s())))
     }
 
-    /// Performs units until none is left, or the budget has ended. Returns `None` if a program under test has changed.
+    /// Performs runs until no case needs another, or the budget is used up. Returns `None` if a program under test has changed.
     pub(super) fn run(&self, triage: &Triage<'_>) -> Result<Option<SeriesEnd>> {
         let all_runs = (0..self.cases.len()).filter_map(|case| self.worker.entry(case).runs).sum::<u64>()
             / self.worker.options.shard.of;
-        let parts = self.budget.map_or(all_runs, |budget| budget.as_secs());
-        let progress = ProgressView::new(&self.worker.journal.header.suite, parts);
+        let progress_total = self.budget.map_or(all_runs, |budget| budget.as_secs());
+        let progress = ProgressView::new(&self.worker.journal.header.suite, progress_total);
 
         let has_ended = Condvar::new();
-        let perform = |unit: Unit, plan, planned: Vec<Attempt>| {
+        // The thread of one run. It must leave `running` and signal the loop below even after a panic, or that would wait
+        // forever.
+        let perform = |job: RunJob, plan, planned: Vec<CoverageGoal>| {
             let perform = AssertUnwindSafe(|| {
-                let record = self.worker.perform(&unit, plan, &|| self.is_over(unit.case));
+                let record = self.worker.perform(&job, plan, &|| self.is_over(job.case));
                 let has_failed = !record.tally.failures.is_empty();
-                self.finish(&unit, &planned, record)?;
+                self.finish(&job, &planned, record)?;
                 if has_failed {
                     triage.attribute()?;
                     self.state().is_triaged = false;
@@ -134,9 +147,9 @@ impl<'a> SeriesRunner<'a> {
             let finished = catch_unwind(perform)
                 .unwrap_or_else(|_| Err(Error::harness("a thread of the series has panicked")));
             let mut state = self.state();
-            state.running.retain(|(other, _)| *other != unit);
+            state.running.retain(|(other, _)| *other != job);
             state.error = state.error.take().or(finished.err());
-            self.decide(&mut state, self.cases[unit.case].case.entry);
+            self.decide(&mut state, self.cases[job.case].case.entry);
             let runs: u64 = state.tallies.iter().map(|tally| tally.runs).sum();
             progress.at(
                 if self.budget.is_some() { self.elapsed_s() as u64 } else { runs },
@@ -146,32 +159,36 @@ impl<'a> SeriesRunner<'a> {
         };
         std::thread::scope(|scope| {
             let mut state = self.state();
-            let mut has_begun = false;
+            let mut has_finished_a_run = false;
             while !is_interrupted() && !state.has_changed && state.error.is_none() {
-                // The tests of an acceptance have no time limit. If they came first, a short night could end without an ordinary run.
-                if has_begun && !std::mem::replace(&mut state.is_triaged, true) {
+                // Shrink new failures before starting further runs, but only after the first run has ended. `shrink_new` also
+                // tests whether failures match accepted ones, and those tests ignore the budget. If they came first, they could
+                // use up a short night before it had made any ordinary run.
+                if has_finished_a_run && !std::mem::replace(&mut state.is_triaged, true) {
                     let shrunk = MutexGuard::unlocked(&mut state, || triage.shrink_new());
                     state.error = state.error.take().or(shrunk.err());
-                    state.has_changed |= self.cases.iter().any(Prepared::has_changed);
+                    state.has_changed |= self.cases.iter().any(PreparedCase::has_changed);
                     continue;
                 }
-                if let Some(unit) = self.select(&state) {
-                    let plan = self.worker.plan(&unit, state.queues[unit.case].as_ref());
-                    if let Some(room) = self.room_for(&state, &unit, plan.as_deref().ok()) {
-                        self.start(&mut state, &unit, room);
+                // If the selected run does not fit, wait for it. Starting a smaller one instead could starve the larger case.
+                if let Some(job) = self.select(&state) {
+                    let plan = self.worker.plan(&job, state.queues[job.case].as_ref());
+                    if let Some(room) = self.room_for(&state, &job, plan.as_deref().ok()) {
+                        self.start(&mut state, &job, room);
                         let planned = plan.as_ref().map(|plan| plan.search.clone()).unwrap_or_default();
-                        if let Some(queue) = &mut state.queues[unit.case] {
+                        if let Some(queue) = &mut state.queues[job.case] {
                             queue.start(&planned);
                         }
-                        scope.spawn(|| perform(unit, plan, planned));
+                        scope.spawn(|| perform(job, plan, planned));
                         continue;
                     }
                 } else if state.running.is_empty() {
                     break;
                 }
-                // The end of a run makes room, and a pair that has missed its aim is replaced.
+                // Wait for a run to end. That frees room, and may create work even if none is left now: a comparison gets a
+                // further seed for each pair of runs that turns out to be unusable.
                 has_ended.wait(&mut state);
-                has_begun = true;
+                has_finished_a_run = true;
             }
         });
         progress.clear();
@@ -183,14 +200,15 @@ impl<'a> SeriesRunner<'a> {
         }
     }
 
-    /// Writes a unit into the journal, and counts it. `planned` has the scripts that it has taken from its queue.
-    pub(super) fn finish(&self, unit: &Unit, planned: &[Attempt], mut record: Record) -> Result<()> {
-        let case = &self.cases[unit.case].case;
-        let has_changed = self.cases[unit.case].has_changed();
+    /// Journals and counts a finished run. `planned` has the scripts that it took from the queue of its search.
+    pub(super) fn finish(&self, job: &RunJob, planned: &[CoverageGoal], mut record: Record) -> Result<()> {
+        let case = &self.cases[job.case].case;
+        let has_changed = self.cases[job.case].has_changed();
         let mut state = self.state();
         state.has_changed |= has_changed;
         if is_interrupted() || has_changed {
-            // The unit will be repeated. Its failures are in the journal already.
+            // The result may be an effect of the signal or of the changed program, so the run stays undone and will be
+            // repeated. The worker has already journaled its occurrences.
             return Ok(());
         }
         let now_s = self.elapsed_s();
@@ -202,9 +220,9 @@ impl<'a> SeriesRunner<'a> {
             result(&record.tally)
         ));
         self.worker.journal.append(&JournalLine::Work(record.clone().into()))?;
-        if let (Some(number), None) = (unit.number, record.unit) {
-            // The run was cut short, so its case still lacks it.
-            let progress = &mut state.cases[unit.case];
+        if let (Some(number), None) = (job.number, record.unit) {
+            // The run had a number but its record has none: it was stopped early, so its number is free again.
+            let progress = &mut state.cases[job.case];
             progress.started.remove(&number);
             progress.next = progress.next.min(number);
         }
@@ -220,6 +238,7 @@ impl<'a> SeriesRunner<'a> {
                 end.unfinished.insert(case, error.message.clone());
             } else if self.next_seed(state, case).is_some() && !end.is_interrupted {
                 end.budget = self.budget;
+                // A case without a number of runs is meant to end with the budget. It is unfinished only if it got no run.
                 if self.worker.entry(case).runs.is_some() || state.tallies[case].runs == 0 {
                     end.unfinished.insert(
                         case,
@@ -231,25 +250,25 @@ impl<'a> SeriesRunner<'a> {
         end
     }
 
-    /// Returns the room that a unit will occupy; `None` if it must wait. A single run is always possible.
-    fn room_for(&self, state: &RunnerState, unit: &Unit, plan: Option<&Plan>) -> Option<f64> {
+    /// Returns the job slots or CPUs that a run will occupy; `None` if it must wait. On an idle machine, any run may start.
+    fn room_for(&self, state: &RunnerState, job: &RunJob, plan: Option<&Plan>) -> Option<f64> {
         let (needed, capacity) = match self.worker.options.jobs {
             Some(jobs) => (1.0, f64::from(jobs)),
-            None => (plan.map_or(1.0, |plan| self.cases[unit.case].processors(plan)), cores() as f64),
+            None => (plan.map_or(1.0, |plan| self.cases[job.case].processors(plan)), cores() as f64),
         };
-        // A case with its own budget has the machine to itself.
+        // A case with its own budget has the machine to itself: for other cases, each of its runs counts as the whole capacity.
         let is_alone =
-            |other: &Unit| other.case != unit.case && self.worker.entry(other.case).budget.is_some();
+            |other: &RunJob| other.case != job.case && self.worker.entry(other.case).budget.is_some();
         let occupied: f64 =
             state.running.iter().map(|(other, room)| if is_alone(other) { capacity } else { *room }).sum();
         (state.running.is_empty() || occupied + needed <= capacity).then_some(needed)
     }
 
-    fn start(&self, state: &mut RunnerState, unit: &Unit, room: f64) {
-        state.cases[unit.case].began_s.get_or_insert(self.elapsed_s());
-        state.cases[unit.case].started.extend(unit.number);
-        self.advance(state, unit.case);
-        state.running.push((unit.clone(), room));
+    fn start(&self, state: &mut RunnerState, job: &RunJob, room: f64) {
+        state.cases[job.case].began_s.get_or_insert(self.elapsed_s());
+        state.cases[job.case].started.extend(job.number);
+        self.advance(state, job.case);
+        state.running.push((job.clone(), room));
     }
 
     /// The time that the series and the case itself have left, in seconds.
@@ -261,60 +280,68 @@ impl<'a> SeriesRunner<'a> {
         end_s.min(own_end_s) - self.elapsed_s()
     }
 
+    /// Whether the runs in progress of a case should stop: it has shown its expected violation, or its time is up.
     fn is_over(&self, case: usize) -> bool {
         let state = self.state();
-        let is_found = self.has_shown_flaw(&state, case) && !self.worker.options.is_exhaustive;
+        let is_found = self.has_shown_expected_violation(&state, case) && !self.worker.options.is_exhaustive;
         is_found || self.left_s(&state, case) <= 0.0
     }
 
-    /// Returns the head of the queue: the next seed of the case that is furthest behind.
-    fn select(&self, state: &RunnerState) -> Option<Unit> {
+    /// Returns the next run of the case that is furthest behind, among those that still need runs and have time.
+    fn select(&self, state: &RunnerState) -> Option<RunJob> {
         let has_time = |case: usize| self.left_s(state, case) > 0.0;
         let order = |&case: &usize| {
             let entry = self.worker.entry(case);
             let started = state.cases[case].started.len();
+            // Cases with their own budget run first, one after the other.
             let place = if entry.budget.is_some() { case } else { usize::MAX };
-            // Every case gets its first run before a heavier one gets its second.
+            // In each round, a case gets as many runs as its weight. Rounding up gives every case its first run before any gets
+            // a second.
             let round = started.div_ceil(entry.weight.unwrap_or(1) as usize);
-            // Pairs begin with either case in turn.
+            // The cases of an entry alternate in going first (AB, BA, AB), so that the order cannot bias a comparison.
             let turn = if started.is_multiple_of(2) { case } else { usize::MAX - case };
             (place, round, self.cases[case].case.entry, started, turn)
         };
         let open =
             (0..self.cases.len()).filter(|&case| has_time(case) && self.next_seed(state, case).is_some());
         let case = open.min_by_key(order)?;
-        Some(Unit { case, number: Some(state.cases[case].next), seed: self.next_seed(state, case)? })
+        Some(RunJob { case, number: Some(state.cases[case].next), seed: self.next_seed(state, case)? })
     }
 
-    /// The seed of the next unit of a case, if it needs one.
+    /// The seed of the next run of a case, if it needs one.
     fn next_seed(&self, state: &RunnerState, case: usize) -> Option<u64> {
         let entry = self.worker.entry(case);
-        let known = &self.cases[case].case;
+        let suite_case = &self.cases[case].case;
         let progress = &state.cases[case];
         let first = entry.seed?;
-        let replacements = compare::replacements(entry, &state.tallies[self.worker.cases_of(known.entry)]);
+        let replacements =
+            compare::replacements(entry, &state.tallies[self.worker.cases_of(suite_case.entry)]);
+        // This shard performs only every nth number, so each replacement extends the range by n.
         let end = entry.runs.map_or(u64::MAX, |runs| runs + replacements * self.worker.options.shard.of);
-        // The last round is completed, so that each run has its control.
+        // Even a decided entry finishes the seeds that another of its cases has started, so that each run has its control.
         let is_in_round = || {
             self.worker
-                .cases_of(known.entry)
+                .cases_of(suite_case.entry)
                 .any(|other| state.cases[other].started.last() >= Some(&progress.next))
         };
-        let is_decided =
-            self.has_shown_flaw(state, case) || state.decided.contains(&known.entry) && !is_in_round();
+        let is_decided = self.has_shown_expected_violation(state, case)
+            || state.decided.contains(&suite_case.entry) && !is_in_round();
         let is_broken = self.cases[case].planner.is_err() || progress.successive_errors >= ERRORS_MAX;
         (progress.next < end && !is_broken && (self.worker.options.is_exhaustive || !is_decided))
             .then(|| first + progress.next)
     }
 
-    fn has_shown_flaw(&self, state: &RunnerState, case: usize) -> bool {
+    /// Whether a case can stop because it has shown its expected violation, or all its known bugs. One that reports counters
+    /// cannot, because its medians need all runs.
+    fn has_shown_expected_violation(&self, state: &RunnerState, case: usize) -> bool {
         let tally = &state.tallies[case];
         let finds = self.cases[case].case.expect.finds.as_deref().unwrap_or_default();
-        let has_all_finds = !finds.is_empty()
+        let has_all_known_bugs = !finds.is_empty()
             && finds.iter().all(|find| tally.covered.times(Dimension::Violations, find) > 0);
-        (tally.hits > 0 || has_all_finds) && self.worker.entry(case).counters.is_empty()
+        (tally.hits > 0 || has_all_known_bugs) && self.worker.entry(case).counters.is_empty()
     }
 
+    /// Moves `next` past the numbers that have been started or belong to other shards.
     fn advance(&self, state: &mut RunnerState, case: usize) {
         let progress = &mut state.cases[case];
         while progress.started.contains(&progress.next)
@@ -324,10 +351,11 @@ impl<'a> SeriesRunner<'a> {
         }
     }
 
+    /// Counts a journaled run, and reports its coverage to the queue of its search.
     fn add(
         &self,
         state: &mut RunnerState,
-        planned: &[Attempt],
+        planned: &[CoverageGoal],
         Record { case, unit, tally, ended_s, .. }: Record,
     ) {
         if let Some(queue) = &mut state.queues[case] {
@@ -341,14 +369,18 @@ impl<'a> SeriesRunner<'a> {
         state.tallies[case].add(tally);
     }
 
-    /// An entry is decided when its cases have shown their flaws, have decided about its rules, or differ significantly.
+    /// Marks a suite entry as decided if all cases that expect a violation have shown it, all its rules have a result, or its
+    /// two cases differ significantly.
     fn decide(&self, state: &mut RunnerState, entry: usize) {
         let cases = self.worker.cases_of(entry);
-        let mut flawed = cases.clone().filter(|&case| self.cases[case].case.expect.is_flaw()).peekable();
-        let is_found = flawed.peek().is_some() && flawed.all(|case| self.has_shown_flaw(state, case));
-        // The test takes the pairs in the order of their seeds, because the order in which they end depends on them.
-        let running = state.running.iter().map(|(unit, _)| unit).filter(|unit| cases.contains(&unit.case));
-        let end = running.map(|unit| unit.seed).min().unwrap_or(u64::MAX);
+        let mut expecting =
+            cases.clone().filter(|&case| self.cases[case].case.expect.is_violation_expected()).peekable();
+        let is_found = expecting.peek().is_some()
+            && expecting.all(|case| self.has_shown_expected_violation(state, case));
+        // The sequential test may use only the seeds below the lowest one that still runs. How long a run takes depends on its
+        // result, so the pairs that happen to end first are a biased sample.
+        let running = state.running.iter().map(|(job, _)| job).filter(|job| cases.contains(&job.case));
+        let end = running.map(|job| job.seed).min().unwrap_or(u64::MAX);
         let rules = &self.worker.journal.header.entries[entry].rules;
         let are_rules_decided = !rules.is_empty()
             && state.tallies[cases.clone()]
@@ -363,15 +395,16 @@ impl<'a> SeriesRunner<'a> {
     }
 }
 
+/// Describes the result of one run for its line of progress.
 fn result(tally: &Tally) -> String {
     if let Some(error) = tally.errors.first() {
         return error.lines().next().unwrap_or_default().to_owned();
     }
     if tally.cut_short > 0 {
-        return "cut short, without a failure until then".to_owned();
+        return "stopped early; no failure until then".to_owned();
     }
     let (groups, remark) =
-        if tally.failures.is_empty() { (&tally.tolerated, ", tolerated") } else { (&tally.failures, "") };
+        if tally.failures.is_empty() { (&tally.tolerated, " (allowed)") } else { (&tally.failures, "") };
     let Some(worst) =
         groups.iter().max_by_key(|group| (group.verdict, std::cmp::Reverse(group.signature.problem.kind)))
     else {

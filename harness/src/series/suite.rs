@@ -1,4 +1,10 @@
-//! A suite: the data that says what a series runs and expects. `docs/suites.md` describes the file.
+//! A suite says what a series runs and expects. This module parses it and expands its entries into cases.
+//!
+//! The [parent module](super) defines the terms. A *series* is many runs with one report. An *entry* is one test of the suite,
+//! and a *case* is that entry with one variation, such as `pre-vote=off`. A *control* is a case that must be valid.
+//!
+//! A new set of tests is thus a TOML file and needs no code. Commands such as `harness compare` build a suite with one entry.
+//! `docs/suites.md` describes the format.
 
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -25,7 +31,7 @@ pub(crate) const FILES: [(&str, &str); 7] = [
 /// The counter that is not computed from the history: packets per second between nodes.
 pub(crate) const PACKETS: &str = "packets_per_s";
 
-/// The entries of the suite `finds`.
+/// The known bugs of released systems: the entries of the suite `finds`.
 pub(super) static FINDS: LazyLock<Vec<SuiteEntry>> =
     LazyLock::new(|| Suite::find("finds").expect("a test parses the built-in suites").entries);
 
@@ -37,12 +43,14 @@ pub(crate) struct Suite {
     /// The directory of accepted and closed failures, and of saved runs, which are checked again.
     pub saved: Option<PathBuf>,
     pub entries: Vec<SuiteEntry>,
-    /// Whether the harness contains it. An entry that this machine cannot run is then no mistake of the user.
+    /// Whether it is compiled into the harness. An entry that this machine cannot run is then reported as not run, and is no
+    /// usage error.
     pub is_built_in: bool,
     /// Whether entries were selected or changed on the command line.
     pub is_changed: bool,
 }
 
+/// One test of a suite: the options of its runs, their variations, and the expected result.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct SuiteEntry {
@@ -58,7 +66,7 @@ pub(crate) struct SuiteEntry {
     pub expect: Option<Expect>,
     /// The number of runs of each case. `None`: as many as fit into the budget.
     pub runs: Option<u64>,
-    /// The time of each case, which then has the machine to itself.
+    /// The time budget of each case. Such a case shares the machine with no other case.
     pub budget: Option<Span>,
     /// The first seed. `None`: each night has its own.
     pub seed: Option<u64>,
@@ -67,9 +75,9 @@ pub(crate) struct SuiteEntry {
     pub search: Option<SearchKind>,
     /// The counters that the report shows.
     pub counters: Vec<String>,
-    /// The counters in which the two cases are tested for a difference.
+    /// The counters in which the two cases are tested for a significant difference.
     pub compare: Vec<String>,
-    /// Whether a run need not meet the expectations of its scenario, which assume Raft.
+    /// Whether to use only the faults of the scenario and drop its expectations, which assume Raft.
     pub faults_only: bool,
     /// Whether its runs are stepped if the system and the machine allow it.
     pub prefers_stepping: bool,
@@ -87,19 +95,20 @@ pub(crate) enum SearchKind {
     Guided,
 }
 
-/// An entry with one of its variations.
+/// A suite entry with one of its variations or controls applied.
 #[derive(Clone, Debug)]
 pub(crate) struct SuiteCase {
-    /// The position of the entry.
+    /// The index of its suite entry.
     pub entry: usize,
-    /// The entry and the variation.
+    /// The name of the suite entry, followed by the variation.
     pub name: String,
     pub variation: String,
     pub spec: RunSpec,
     pub expect: Expect,
     pub is_guided: bool,
-    /// Whether it is normal that some runs miss their aim: in a search, in a comparison, and beside a planted bug.
-    pub may_miss_aim: bool,
+    /// Whether some runs may fail to reach the situation that their scenario tests (`not-exercised`) without counting against
+    /// the case. That is normal in a search, in a comparison, in a test of rules, and where a bug is expected.
+    pub may_be_unexercised: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -115,7 +124,8 @@ struct SuiteFile {
 impl Suite {
     /// A suite whose one entry comes from the command line. Its runs must be valid, and have the seeds from 1 on.
     pub(crate) fn single(name: &str, entry: SuiteEntry) -> Self {
-        // A described system gets the search, unless the user has chosen its faults or wants a comparison.
+        // Without a scenario, a built-in system gets random faults. Otherwise `SuiteEntry::case` decides: a system from a
+        // description file gets the guided search, unless the user has chosen its faults or wants counters.
         let is_described = entry.run.cluster.system().is_ok_and(|(system, _)| !system.is_built_in);
         let name = name.to_owned();
         let search = (!is_described && entry.run.scenario.is_none()).then_some(SearchKind::Random);
@@ -172,7 +182,8 @@ impl Suite {
         Ok(())
     }
 
-    /// Replaces the variations of all entries. One that an entry with `vary` does not list there is a control.
+    /// Replaces the variations of all entries by those of `--vary`. A variation that an entry does not list under `vary`
+    /// becomes a control, so it must be valid. An entry without `vary` takes all as variations, except its own controls.
     pub(crate) fn vary(&mut self, variations: &[String]) {
         if variations.is_empty() {
             return;
@@ -182,6 +193,8 @@ impl Suite {
                 entry.vary.contains(text) || entry.vary.is_empty() && !entry.controls.contains(text)
             };
             (entry.vary, entry.controls) = variations.iter().cloned().partition(is_listed);
+            // Only controls are left. An empty `vary` would add the unvaried case, so they become variations that must be
+            // valid.
             if entry.vary.is_empty() {
                 entry.vary = std::mem::take(&mut entry.controls);
                 entry.expect = Some(Expect::default());
@@ -190,7 +203,8 @@ impl Suite {
         }
     }
 
-    /// Whether the suite has new seeds every night, so that its failures are compared with those of earlier nights.
+    /// Whether a series of this suite is a night: it takes seeds from the date, and tracks its failures across nights. A suite
+    /// that was changed on the command line is not, because its results are not comparable with those of the whole.
     pub(crate) fn is_night(&self) -> bool {
         !self.is_changed && self.entries.iter().any(|entry| entry.seed.is_none())
     }
@@ -201,7 +215,7 @@ fn entry(defaults: Map<String, Json>, own: Map<String, Json>) -> Result<SuiteEnt
     let mut fields = json!({});
     for table in [defaults, own] {
         merge(&mut fields, table.into());
-        // These words replace the whole table.
+        // Expand the shorthands after each layer, so that the table of an entry can be merged into a shorthand of the defaults.
         match fields["expect"].as_str() {
             Some("valid") => fields["expect"] = json!({}),
             Some("invalid") => fields["expect"] = json!({ "violations": ["any"] }),
@@ -280,6 +294,7 @@ impl SuiteEntry {
         require(last_seed.is_some(), "--seed: choose a smaller seed")
     }
 
+    /// Applies one variation to the options of the entry, and resolves the defaults of its search and its expectation.
     fn case(&self, position: usize, variation: &str, is_control: bool) -> Result<SuiteCase> {
         let spec = RunSpec::from_settings(variation)
             .map_err(|error| error.within(format!("`{variation}`")))?
@@ -304,15 +319,15 @@ impl SuiteEntry {
         };
         let name =
             if variation.is_empty() { self.name.clone() } else { format!("{}, {variation}", self.name) };
-        let may_miss_aim = is_guided
+        let may_be_unexercised = is_guided
             || !self.rules.is_empty()
             || expect.finds.is_some()
-            || expect.is_flaw()
+            || expect.is_violation_expected()
             || !self.compare.is_empty()
             || self.run.cluster.bug.is_some();
         Ok(SuiteCase {
             entry: position,
-            may_miss_aim,
+            may_be_unexercised,
             name,
             variation: variation.to_owned(),
             spec,
@@ -321,10 +336,10 @@ impl SuiteEntry {
         })
     }
 
-    /// Whether the entry is a comparison that gets another pair for each one with an unknown run. The search for a flaw
-    /// has a fixed number of attempts instead.
+    /// Whether the entry is a comparison in which each pair of runs with an unknown verdict is replaced by a further pair. An
+    /// entry that expects a violation has a fixed number of runs instead.
     pub(super) fn replaces_pairs(&self) -> bool {
-        !self.compare.is_empty() && self.expect.as_ref().is_none_or(|expect| !expect.is_flaw())
+        !self.compare.is_empty() && self.expect.as_ref().is_none_or(|expect| !expect.is_violation_expected())
     }
 
     /// Whether the counters of the runs are recorded. All runs then last until their time limit.
@@ -362,11 +377,11 @@ mod tests {
             cases(&Suite::parse("n", &format!("{defaults}\n{entries}")).expect("it is valid").entries)
                 .expect("it is valid");
         assert_eq!(
-            (&*cases[0].spec.to_options().replace('\'', ""), cases[0].expect.is_flaw()),
+            (&*cases[0].spec.to_options().replace('\'', ""), cases[0].expect.is_violation_expected()),
             ("--system quorum --param r=1,w=1", true)
         );
         assert_eq!(
-            (&*cases[1].spec.to_options().replace('\'', ""), cases[1].expect.is_flaw()),
+            (&*cases[1].spec.to_options().replace('\'', ""), cases[1].expect.is_violation_expected()),
             ("--system quorum --param r=1,w=2", false)
         );
     }
@@ -386,7 +401,10 @@ mod tests {
         suite.select(&["etcd-lost-write".to_owned()]).expect("it exists");
         suite.vary(&["system=etcd@3.4.23".to_owned(), "system=etcd@3.5.1".to_owned()]);
         let cases = cases(&suite.entries).expect("they are valid");
-        assert_eq!(cases.iter().map(|case| case.expect.is_flaw()).collect::<Vec<_>>(), [false, true]);
+        assert_eq!(
+            cases.iter().map(|case| case.expect.is_violation_expected()).collect::<Vec<_>>(),
+            [false, true]
+        );
     }
 
     #[test]

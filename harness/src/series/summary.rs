@@ -1,4 +1,24 @@
-//! The result of a series as data, from the journals of its shards. It is saved as `summary.json`.
+//! Computes the result of a series from the journals of its shards. All reports are made from it, and it is saved as
+//! `summary.json`.
+//!
+//! The [parent module](super) defines the terms. A *series* is many runs with one report, a *shard* is one machine's part of a
+//! series, a *case* is one variation of a test in a suite, and a *night* is the nightly series of one date. Some words are
+//! easily confused:
+//!
+//! - A violation is *allowed* (`tolerated`) if the suite permits it. A failure is *accepted* if a person has decided so.
+//! - The `problems` of a series are errors of the harness. The `problem` of a signature is what a checker has reported.
+//! - A run is *unknown* by its verdict. It is also *unjudged* unless a node has exited unexpectedly, which does say something
+//!   about the system. The *doubts* are the reasons for unknown verdicts.
+//! - A case is *unfinished* if it has not got all its runs, *untested* if too few have a result, and *missed* if none has shown
+//!   the expected violation. The last two make it *incomplete*. The word `INCOMPLETE` in a report means `problems` instead.
+//! - [`CaseOutcome::Open`] is a case that is undecided, and [`State::Open`] a failure that an earlier night has left unresolved.
+//! - `history` is the state directory that earlier nights have left, and not the history of operations in a run.
+//!
+//! The tallies of each case are added up and compared with its expectation, and the tracker supplies the failures. The verdict
+//! is the worst outcome of any case.
+//!
+//! The invariant: missing evidence never passes. A missing or interrupted shard, a case with too few results, a lost failure
+//! record, or a fault that the machine can no longer inject each make the exit status nonzero.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,18 +28,18 @@ use checkers::text::joined;
 use serde::Serialize;
 
 use super::compare::{self, PairCounts};
-use super::growth::Growth;
-use super::history::{self, History, Night};
+use super::discovery::DiscoveryTimes;
 use super::journal::{self, JournalLine, SeriesHeader, Shard};
+use super::nightly_state::{self, Night, NightlyState};
 use super::rules::{RuleResult, RuleState};
 use super::suite::{SuiteCase, cases};
 use super::tally::Tally;
-use super::tracker::{Entry, State, Tracker};
+use super::tracker::{State, TrackedFailure, Tracker};
 use crate::error::{Error, Result};
 use crate::reproduce::failure::FaultNames;
 use crate::reproduce::record::SimilarRun;
 use crate::search::{Coverage, Grid};
-use crate::series::Judging;
+use crate::series::HistoryOptions;
 
 /// The result of a series. It determines the exit status, which is 0 for the first two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::Display)]
@@ -44,11 +64,11 @@ pub(super) enum CaseOutcome {
     Violated,
     /// A run is unknown.
     Unknown,
-    /// No run has shown the expected flaw.
+    /// No run has shown the expected violation.
     Missed,
     /// The case has too few runs with a result.
     Untested,
-    /// The flaw was not shown, but it is optional, or other shards decide.
+    /// Undecided, but no error: the expected violation is optional, or this is one shard and the others may show it.
     Open,
 }
 
@@ -70,26 +90,27 @@ pub(super) struct CaseResult {
     pub name: String,
     pub options: String,
     pub outcome: CaseOutcome,
-    /// Whether the runs fall short of what the case asks for, also if they have a violation.
+    /// Whether the expected violation was missed or the results are too few. It stays set if a failure overrides `outcome`.
     pub is_incomplete: bool,
     /// Why the case has not got all its runs.
     pub unfinished: Option<String>,
-    /// The promises that none of its runs has checked.
+    /// The properties of checkers that none of its runs has checked.
     pub not_checked: Vec<String>,
     /// The pairs of its entry, if that is a comparison.
     pub pairs: Option<PairCounts>,
-    /// What its runs say about the rules of its entry.
+    /// What its runs say about the rules of the protocol that its entry lists.
     pub rules: Vec<RuleResult>,
-    pub growth: Growth,
-    /// For a search: its possible combinations, and what earlier nights have covered.
+    /// When its runs first showed each violation.
+    pub growth: DiscoveryTimes,
+    /// For a search: its possible combinations of phase and fault, and what earlier nights have covered.
     #[serde(skip)]
     pub grid: Option<(Grid, Coverage)>,
     /// For a search: the number of covered combinations, and that of all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub combinations: Option<(u64, u64)>,
-    /// The positions of its failures among those of the series.
+    /// The indexes of its failures in [`SeriesSummary::failures`].
     #[serde(skip)]
-    pub entries: Vec<usize>,
+    pub failures: Vec<usize>,
     #[serde(flatten)]
     pub tally: Tally,
 }
@@ -99,23 +120,25 @@ pub(super) struct SeriesSummary {
     pub format: u32,
     /// The worst outcome of a case; at least unknown if there are `problems`.
     pub verdict: SeriesVerdict,
-    /// 1 after a violation, otherwise 255 after an error of the harness, otherwise 2 if something is unknown.
+    /// The exit status: 1 if a violation is neither allowed nor accepted, otherwise 255 if there are `problems`, otherwise 2 if
+    /// something is unknown, otherwise 0.
     pub status: u8,
     #[serde(flatten)]
     pub header: SeriesHeader,
     /// What the harness could not do, and the shards that are missing.
     pub problems: Vec<String>,
     pub cases: Vec<CaseResult>,
-    pub failures: Vec<Entry>,
+    pub failures: Vec<TrackedFailure>,
     /// The rows of each entry that is a comparison.
     pub comparisons: BTreeMap<String, Vec<compare::CounterRow>>,
     /// The faults that earlier nights could inject, but some machine of this one cannot.
     pub lost_faults: FaultNames,
     #[serde(skip)]
     pub tracker: Tracker,
-    /// The earlier nights, and this series as one of them.
+    /// The state that earlier nights have left.
     #[serde(skip)]
-    pub history: History,
+    pub history: NightlyState,
+    /// What this series adds to that state.
     #[serde(skip)]
     pub night: Night,
 }
@@ -126,10 +149,10 @@ struct Journals {
     headers: Vec<SeriesHeader>,
     problems: Vec<String>,
     tracker: Tracker,
-    /// By the position of the case.
+    /// This map and the following ones are keyed by the index of the case.
     unfinished: BTreeMap<usize, String>,
     tallies: BTreeMap<usize, Tally>,
-    growths: BTreeMap<usize, Growth>,
+    discovery_times: BTreeMap<usize, DiscoveryTimes>,
     grids: BTreeMap<usize, Grid>,
 }
 
@@ -162,11 +185,12 @@ impl Journals {
                     for run in record.tally.samples.values_mut().flat_map(|sample| &mut sample.run) {
                         *run = directory.join(&run);
                     }
-                    self.growths.entry(record.case).or_default().add(&record);
+                    self.discovery_times.entry(record.case).or_default().add(&record);
                     self.tallies.entry(record.case).or_default().add(record.tally);
                 }
                 JournalLine::Grid(case, grid) => {
-                    // If machines differ, the series is measured against the one that can do most.
+                    // Shards on different machines may have different grids. Use the largest, so that no gap in the coverage is
+                    // hidden.
                     let size = |grid: &Grid| grid.count(&Coverage::default()).1;
                     if self.grids.get(&case).is_none_or(|known| size(known) < size(&grid)) {
                         self.grids.insert(case, grid);
@@ -182,19 +206,27 @@ impl Journals {
 }
 
 impl SeriesSummary {
-    /// Reads the journals. If they are `merged`, they must be all shards of their series.
+    /// Reads the journals and derives the result. With `is_merged`, any shard of the series that is not among them is reported
+    /// as missing.
     pub(super) fn of(
         directories: &[PathBuf],
         is_merged: bool,
         results: &Path,
-        judging: &Judging,
+        history_options: &HistoryOptions,
     ) -> Result<Self> {
         let mut journals = Journals::default();
         for directory in directories {
             journals.add(directory)?;
         }
-        let Journals { headers, mut problems, tracker, unfinished, mut tallies, mut growths, mut grids } =
-            journals;
+        let Journals {
+            headers,
+            mut problems,
+            tracker,
+            unfinished,
+            mut tallies,
+            mut discovery_times,
+            mut grids,
+        } = journals;
         let Some(mut header) = headers.first().cloned() else {
             return Err(Error::usage(problems.join("\n")).help("name the directories of the shards"));
         };
@@ -209,13 +241,14 @@ impl SeriesSummary {
         let cases = cases(&header.entries)?;
         let mut tallies: Vec<_> =
             (0..cases.len()).map(|case| tallies.remove(&case).unwrap_or_default()).collect();
-        judging.check("for a series that is no night", header.night().is_some())?;
-        let mut history = History::default();
+        history_options.check("for a series that is not nightly", header.night().is_some())?;
+        let mut history = NightlyState::default();
         if header.night().is_some() {
-            history = judging.history(results, &header.suite)?;
-            // Among hundreds of seeds, some miss their aim. The case still needs a result in most of its runs.
+            history = history_options.history(results, &header.suite)?;
+            // Among the hundreds of seeds of a night, some do not reach the situation that their scenario tests, and that must
+            // not fail it. `outcome` still requires enough runs with a result.
             for Tally { failures, tolerated, .. } in &mut tallies {
-                tolerated.extend(failures.extract_if(.., |group| group.signature.problem.is_missed_aim()));
+                tolerated.extend(failures.extract_if(.., |group| group.signature.problem.is_not_exercised()));
             }
         }
         let mut summary = Self {
@@ -234,7 +267,7 @@ impl SeriesSummary {
         };
         summary.add_cases(cases, &tallies, unfinished);
         for (position, case) in summary.cases.iter_mut().enumerate() {
-            case.growth = growths.remove(&position).unwrap_or_default();
+            case.growth = discovery_times.remove(&position).unwrap_or_default();
             if let Some(grid) = grids.remove(&position) {
                 case.combinations = Some(grid.count(&case.tally.search));
                 case.grid = Some((grid, summary.history.coverage_before(&summary.night.night, &case.name)));
@@ -258,10 +291,12 @@ impl SeriesSummary {
         for (position, (case, tally)) in cases.into_iter().zip(tallies).enumerate() {
             let entry = &self.header.entries[case.entry];
             if !entry.compare.is_empty() && !self.comparisons.contains_key(&entry.name) {
+                // A comparison has exactly two cases, which are adjacent. This is the first.
                 let sides = &tallies[position..position + 2];
                 self.comparisons.insert(entry.name.clone(), compare::rows(entry, sides));
                 pairs = PairCounts::of(sides);
             }
+            // Whether some counter is significantly higher on the second side, which `expect.higher` asks for.
             let is_higher =
                 self.comparisons.get(&entry.name).is_some_and(|rows| rows.iter().any(|row| row.is_higher(1)));
             let unfinished = unfinished.remove(&position);
@@ -276,11 +311,13 @@ impl SeriesSummary {
             );
             let rules = Vec::from_iter(entry.rules.iter().map(|rule| rule.judge(tally)));
             let is_unchecked = rules.iter().any(|rule| rule.state == RuleState::NotChecked);
+            // In a single shard, an unchecked rule is no gap yet, because another shard may check it.
             if is_unchecked && outcome == CaseOutcome::AsExpected && self.header.shard == Shard::WHOLE {
                 outcome = CaseOutcome::Untested;
             }
-            // With some planted bugs, a cluster does not even boot.
-            if case.spec.cluster.bug.is_none() || !case.expect.is_flaw() || tally.runs == 0 {
+            // A run in which the harness itself failed has no verdict, not even unknown, and is an error of the series. The
+            // exception is a planted bug, which can keep a cluster from booting, as long as some run of the case has a verdict.
+            if case.spec.cluster.bug.is_none() || !case.expect.is_violation_expected() || tally.runs == 0 {
                 self.problems.extend(tally.errors.iter().map(|error| format!("{}: {error}", case.name)));
             }
             self.night.runs.insert(case.name.clone(), tally.runs.saturating_sub(tally.unjudged));
@@ -294,21 +331,23 @@ impl SeriesSummary {
                 not_checked: tally.not_checked(),
                 pairs,
                 rules,
-                growth: Growth::default(),
+                growth: DiscoveryTimes::default(),
                 grid: None,
                 combinations: None,
-                entries: Vec::new(),
+                failures: Vec::new(),
                 tally: tally.clone(),
             });
         }
     }
 
-    /// Adds what the history of this machine has, and the shards may have lacked.
+    /// Adds the records of the local state directory, which shards on other machines may have lacked. Also reports what has
+    /// been lost since earlier nights: faults that can no longer be injected, and records of unresolved failures.
     fn add_history(&mut self) {
         let Self { tracker, history, night, .. } = self;
         tracker.has_history |= history.nights.iter().any(|earlier| earlier.night < night.night);
         for record in &history.records {
-            // If these shards were reported before, the history has their observations already.
+            // The report of a night can be made more than once. After the first time, the stored record already includes its
+            // observations. Loading it would count them twice.
             let name = &record.failure.name;
             let is_own = tracker.history.contains_key(name)
                 || tracker.occurrences.iter().any(|own| own.failure.name == *name);
@@ -316,18 +355,19 @@ impl SeriesSummary {
                 tracker.remember(record.clone());
             }
         }
-        for faults in &tracker.machines {
+        for faults in &tracker.injectable_faults {
             self.lost_faults.extend(&history.faults - faults);
         }
-        // Where machines differ, a night can count only on what all of them have.
-        history
-            .faults
-            .extend(tracker.machines.iter().cloned().reduce(|all, own| &all & &own).unwrap_or_default());
+        // This set only grows, and later nights must be able to inject all of it. So add only the faults that every machine of
+        // this night could inject.
+        history.faults.extend(
+            tracker.injectable_faults.iter().cloned().reduce(|all, own| &all & &own).unwrap_or_default(),
+        );
         if !self.lost_faults.is_empty() {
             self.problems.push(format!(
-                "earlier nights had faults that this machine has lost: {}\n`harness doctor` says why; to do without them, delete {}",
+                "earlier nights injected faults that this machine no longer supports: {}\n`harness doctor` says why; to do without them, delete {}",
                 joined(&Vec::from_iter(&self.lost_faults), ", "),
-                history.directory.join(history::FAULTS).display()
+                history.directory.join(nightly_state::FAULTS).display()
             ));
         }
         for name in history
@@ -341,42 +381,50 @@ impl SeriesSummary {
                 && history.records.iter().all(|record| record.failure.name != *name)
             {
                 self.problems.push(format!(
-                    "the history has lost the record of the open failure {name}\nrestore it, or remove the name from {}",
+                    "the --history directory has lost the record of the open failure {name}\nrestore it, or remove the name from {}",
                     history.directory.join(format!("{}.json", night.night)).display()
                 ));
-                // The next night must miss it too.
+                // Keep the name in the list of this night, so that the next night reports the loss too.
                 night.failures.push(name.clone());
             }
         }
     }
 
+    /// Gets the failures from the tracker, and assigns the unresolved and accepted ones to their cases.
     fn add_failures(&mut self) {
-        self.failures = self.tracker.entries(&self.night.night, &self.night.runs);
+        self.failures = self.tracker.failures(&self.night.night, &self.night.runs);
         if self.header.shard != Shard::WHOLE {
-            // Another shard may just have proven their fixes.
-            self.failures
-                .retain(|entry| entry.members.len() + entry.replays.0.len() + entry.remarks.len() > 0);
+            // One shard reports only the failures of which it has an occurrence (`members`), a replay or a remark. The replays
+            // of known failures are divided among the shards, so another may just have proven that the rest are fixed.
+            self.failures.retain(|tracked| {
+                tracked.members.len() + tracked.replays.0.len() + tracked.remarks.len() > 0
+            });
         }
-        for entry in self.failures.iter().filter(|entry| !entry.state.is_red()) {
-            // Only one shard repeats it.
-            if self.header.shard == Shard::WHOLE && entry.record.similar.iter().any(SimilarRun::is_pending) {
+        for tracked in self.failures.iter().filter(|tracked| !tracked.state.fails_series()) {
+            // A similar run was grouped with this failure only by resemblance, so it may have hit a second bug. Now that the
+            // failure is resolved, that run is repeated, and the night cannot pass until the repetitions have. Only one shard
+            // makes them, so only the whole night can tell.
+            if self.header.shard == Shard::WHOLE && tracked.record.similar.iter().any(SimilarRun::is_pending)
+            {
                 self.problems.push(format!(
-                    "a run that resembled {0} may show a second bug, and has not passed yet; if no night can repeat it, remove it from `similar` in failures/{0}.toml of the history",
-                    entry.name()
+                    "a run that resembled {0} may show a second bug, and has not passed yet; if no night can repeat it, remove it from `similar` in failures/{0}.toml of the --history directory",
+                    tracked.name()
                 ));
             }
         }
-        for (position, entry) in
-            self.failures.iter().enumerate().filter(|(_, entry)| entry.state <= State::Accepted)
+        // The states up to `Accepted` are those in which the bug is taken to be still present.
+        for (position, tracked) in
+            self.failures.iter().enumerate().filter(|(_, tracked)| tracked.state <= State::Accepted)
         {
-            self.night.failures.extend(entry.state.is_red().then(|| entry.name().clone()));
-            // If its cases have been renamed or removed, it counts against the first.
-            let has = |case: &CaseResult| entry.record.nights.cases.contains(&case.name);
+            self.night.failures.extend(tracked.state.fails_series().then(|| tracked.name().clone()));
+            // If its cases have been renamed or removed, it counts against the first case, so that it still affects the
+            // verdict.
+            let has = |case: &CaseResult| tracked.record.nights.cases.contains(&case.name);
             let is_orphan = !self.cases.iter().any(has);
             for (_, case) in
                 self.cases.iter_mut().enumerate().filter(|(nth, case)| has(case) || (is_orphan && *nth == 0))
             {
-                case.entries.push(position);
+                case.failures.push(position);
             }
         }
     }
@@ -387,13 +435,13 @@ impl SeriesSummary {
             self.verdict = SeriesVerdict::Unknown;
         }
         for case in &mut self.cases {
-            let of_entries = case.entries.iter().map(|&position| match &self.failures[position] {
-                entry if !entry.state.is_red() => CaseOutcome::Known,
-                entry if entry.verdict() == Verdict::Invalid => CaseOutcome::Violated,
+            let of_failures = case.failures.iter().map(|&position| match &self.failures[position] {
+                tracked if !tracked.state.fails_series() => CaseOutcome::Known,
+                tracked if tracked.verdict() == Verdict::Invalid => CaseOutcome::Violated,
                 _ => CaseOutcome::Unknown,
             });
             let doubts = case.tally.doubts().count() + case.tally.search.broken_actions().len();
-            for outcome in of_entries.chain((doubts > 0).then_some(CaseOutcome::Unknown)) {
+            for outcome in of_failures.chain((doubts > 0).then_some(CaseOutcome::Unknown)) {
                 if outcome.verdict() > case.outcome.verdict() {
                     case.outcome = outcome;
                 }
@@ -413,6 +461,7 @@ impl SeriesSummary {
     }
 }
 
+/// Fails unless two headers are those of different shards of one series. A case that one machine cannot run is no difference.
 fn check_same_series(directory: &Path, header: &SeriesHeader, other: &SeriesHeader) -> Result<()> {
     let has_other_programs = header
         .programs
@@ -437,7 +486,7 @@ fn check_same_series(directory: &Path, header: &SeriesHeader, other: &SeriesHead
     Err(Error::usage(format!("{}: {reason}", directory.display())).help(help))
 }
 
-/// The outcome, apart from failures.
+/// Compares the runs of a case with its expectation. Failures are not considered here; `SeriesSummary::decide` adds them.
 fn outcome(
     case: &SuiteCase,
     tally: &Tally,
@@ -447,23 +496,26 @@ fn outcome(
     is_whole: bool,
 ) -> CaseOutcome {
     let expect = &case.expect;
-    // The control of a planted bug has as few runs as the bug needs to show, so one with a result must do.
+    // Normally, most runs must have a result. One is enough if the runs of the case may miss the situation that their scenario
+    // tests. An example is the control of a planted bug (the same case without the bug): it gets only as many runs as the bug
+    // needs to show, which may be very few. A search may miss situations too, but still needs a majority.
     let is_enough = match pairs {
         Some(pairs) => pairs.are_enough(),
-        None if case.may_miss_aim && !case.is_guided => tally.unjudged < tally.runs,
+        None if case.may_be_unexercised && !case.is_guided => tally.unjudged < tally.runs,
         None => 2 * tally.unjudged < tally.runs,
     };
     if tally.hits > 0 || (expect.higher && is_higher) {
         return CaseOutcome::AsExpected;
     }
-    let is_left_to_others = !is_whole && (expect.is_flaw() || tally.runs == 0);
+    let is_left_to_others = !is_whole && (expect.is_violation_expected() || tally.runs == 0);
     if !is_unfinished && (is_left_to_others || (expect.optional && tally.runs > 0)) {
         return CaseOutcome::Open;
     }
+    // A case with an optional violation gets here only if it is unfinished or has no runs.
     if tally.runs == 0 || expect.optional {
         return CaseOutcome::Untested;
     }
-    if expect.is_flaw() {
+    if expect.is_violation_expected() {
         return CaseOutcome::Missed;
     }
     if is_unfinished || !is_enough { CaseOutcome::Untested } else { CaseOutcome::AsExpected }

@@ -1,4 +1,11 @@
-//! What some runs of one case have shown and covered. Tallies add up in any order, so shards and resumed series agree.
+//! The sum of the results of some runs of one case: verdicts, problems, and what was exercised.
+//!
+//! The [parent module](super) defines the terms. A *series* is many runs with one report, and a *case* is one variation of a
+//! test in a suite. A *problem* is a violation, an unexpected exit of a node, or a reason for an unknown verdict. Its
+//! [`Signature`] is the key by which equal problems of different runs are grouped.
+//!
+//! Each run yields one [`Tally`], and tallies can be added in any order. So the result of a series does not depend on how its
+//! runs were divided among threads, shards and attempts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -6,7 +13,7 @@ use std::path::PathBuf;
 use checkers::{CHECKERS, Verdict};
 use serde::{Deserialize, Serialize};
 
-use super::covered::{Covered, Dimension};
+use super::covered::{CoverageCounts, Dimension};
 use super::suite::SuiteCase;
 use crate::results::findings::SavedFindings;
 use crate::results::signature::{Problem, Signature, problems};
@@ -22,49 +29,51 @@ pub(super) struct Tally {
     pub runs: u64,
     pub invalid: u64,
     pub unknown: u64,
-    /// The number of unknown runs in which the system did not fail. They show nothing about it.
+    /// The number of unknown runs without a violation or an unexpected exit. They show nothing about the system.
     pub unjudged: u64,
     /// The number of runs that have shown the expected violation.
     pub hits: u64,
-    /// For a planted bug of the black box: the number of runs in which the clients alone have shown a violation.
+    /// For a planted bug in a system that runs from a description: the number of hits that the clients' operations alone prove.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_hits: Option<u64>,
-    /// The elapsed time and the processor time, in seconds.
+    /// The elapsed time and the CPU time, in seconds.
     pub seconds: f64,
     pub cpu_s: f64,
     /// The part of `cpu_s` that the nodes have used.
     pub nodes_cpu_s: f64,
     pub leader_changes: u64,
-    pub covered: Covered,
+    pub covered: CoverageCounts,
     /// What the scripts of a search have covered.
     #[serde(default, skip_serializing_if = "Coverage::is_empty")]
     pub search: Coverage,
-    /// What each checker has judged, by its name.
+    /// What each checker has checked, by its name.
     pub checkers: BTreeMap<String, CheckerTally>,
-    /// What all of the runs have left out. `None` if there is no run.
+    /// What was requested but left out of every one of the runs. `None` if there is no run.
     pub left_out: Option<LeftOut>,
-    /// The findings that count against the case, and the others that are not valid, sorted by signature.
+    /// The problems that count against the case, sorted by signature.
     pub failures: Vec<FailureGroup>,
+    /// The problems that the case expects or allows, sorted by signature.
     pub tolerated: Vec<FailureGroup>,
     /// The counters of each run, by seed, if the entry is measured.
     pub samples: BTreeMap<u64, Sample>,
-    /// The number of runs that were cut short before any failure. They are not among `runs`, but what they covered counts.
+    /// The number of runs that were stopped early without a failure. They are not among `runs`, but are included in `covered`.
     pub cut_short: u64,
-    /// The errors of runs without a verdict.
+    /// The errors of the runs in which the harness itself failed.
     pub errors: BTreeSet<String>,
 }
 
-/// The runs that one checker has judged.
+/// What one checker has checked in these runs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct CheckerTally {
     /// The number of runs in which its finding was valid or invalid.
     pub runs: u64,
-    /// The promises that some run did not check, each with the number of the runs above that did not.
+    /// For each promise that some run could not check: in how many of `runs` it was unchecked. If in all, it was never checked.
     pub lacking: BTreeMap<String, u64>,
     /// The sums of what it has checked in them, such as `campaigns`.
     pub checked: BTreeMap<String, u64>,
 }
 
+/// The counters of one run, for medians and comparisons.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Sample {
     pub verdict: Verdict,
@@ -73,11 +82,11 @@ pub(super) struct Sample {
     pub values: BTreeMap<String, f64>,
     /// A digest of the planned faults.
     pub schedule: String,
-    /// Whether the run is valid or invalid, and has reached its aim.
+    /// Whether the run may be used in a comparison: its verdict is not unknown, and it has exercised its scenario.
     pub is_usable: bool,
 }
 
-/// Findings with the same signature.
+/// The problems of several runs that have the same signature.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct FailureGroup {
     pub signature: Signature,
@@ -97,9 +106,10 @@ impl FailureGroup {
 }
 
 impl Tally {
-    /// Counts one run, and sorts each of its problems into failures and tolerated ones. `sign` returns the signature of a
-    /// problem. The run `fits` if it meets the conditions of the expected violation. `docs/exceptions.md` lists what
-    /// is tolerated.
+    /// Returns the tally of one run, in which each problem either counts against the case or is allowed.
+    ///
+    /// `fits` says whether the run meets the conditions of the expected violation, and `sign` returns the signature of a
+    /// problem.
     pub(super) fn of_run(
         case: &SuiteCase,
         seed: u64,
@@ -118,13 +128,15 @@ impl Tally {
             ..Self::default()
         };
         for (problem, summary) in problems {
+            // A planted bug may also make nodes exit, which `any` does not match because it is no violation.
             let is_planted =
                 case.spec.cluster.bug.is_some() && case.expect.allows_all() && problem.is_of_system();
+            // Where any violation is allowed, it does not matter that another checker of an invalid run could not decide.
             let is_moot = verdict == Verdict::Invalid && case.expect.allows_all() && !problem.always_counts();
             let is_tolerated = case.expect.allows(&problem, fits)
                 || is_planted
                 || is_moot
-                || (problem.is_missed_aim() && case.may_miss_aim);
+                || (problem.is_not_exercised() && case.may_be_unexercised);
             let group = FailureGroup {
                 verdict: problem.verdict(),
                 signature: sign(problem),
@@ -136,6 +148,7 @@ impl Tally {
                 let name = group.signature.like.clone().unwrap_or_else(|| group.signature.to_string());
                 tally.covered.add(Dimension::Violations, &name, 1);
             }
+            // A case that lists known bugs allows whatever resembles one.
             let is_known = case.expect.finds.is_some() && group.signature.like.is_some();
             add_group(
                 if is_tolerated || is_known { &mut tally.tolerated } else { &mut tally.failures },
@@ -161,7 +174,8 @@ impl Tally {
         tally
     }
 
-    /// The findings that have kept runs from being judged. The tracker has the other ones that count.
+    /// The problems that count against the case but are not the system's, such as an undecided check. Violations and unexpected
+    /// exits are reported through the tracker instead.
     pub(super) fn doubts(&self) -> impl Iterator<Item = &FailureGroup> {
         self.failures.iter().filter(|group| !group.signature.problem.is_of_system())
     }
@@ -216,7 +230,7 @@ impl Tally {
     }
 }
 
-/// Adds findings to the group with their signature.
+/// Merges a group into the one with the same signature, or inserts it in order.
 pub(super) fn add_group(groups: &mut Vec<FailureGroup>, group: FailureGroup) {
     let known = match groups.binary_search_by(|known| known.signature.cmp(&group.signature)) {
         Ok(position) => &mut groups[position],
@@ -226,6 +240,7 @@ pub(super) fn add_group(groups: &mut Vec<FailureGroup>, group: FailureGroup) {
         *known.cases.entry(case).or_default() += runs;
     }
 
+    // Keep the lowest seeds and the summary of the lowest one, so that the result is independent of the order of additions.
     if group.seeds.first() < known.seeds.first() {
         known.summary = group.summary;
     }

@@ -1,15 +1,23 @@
-//! Which failures a series has, and which of them are red.
+//! Groups the failures of single runs into one failure per bug, and derives the state of each: new, open, accepted, fixed and
+//! so on.
 //!
-//! A night observes two things: *occurrences*, which are the failures of single runs, and replays of the records of earlier
-//! nights. This module sorts the occurrences into one *entry* per failure, and derives the state of each. It is a pure function
-//! of these observations, so a night in progress, a resumed one and merged shards agree.
+//! The [parent module](super) defines the terms. A *series* is many runs with one report, a *shard* is one machine's part of a
+//! series, and a *night* is the nightly series of one date. It also has a diagram of the states.
 //!
-//! Two rules keep a green night honest:
+//! One bug fails many runs with varying symptoms, and different bugs share symptoms, so any grouping is a guess. The tracker
+//! guesses freely where a mistake is harmless, and demands a test where a mistake would let a night pass.
 //!
-//! - Each occurrence is in exactly one entry. Resemblance is enough to join a red entry, because a mistake there makes no night green.
-//!   To join an accepted one, a test must have shown that the occurrence needs the accepted faults. If it joins with other
-//!   faults, its plan is kept as a [`SimilarRun`], so that it does not vanish when the entry stops being red.
-//! - Only passed replays make a failure fixed. Its absence from other runs counts for nothing.
+//! Its inputs are [`Observation`]s: the records from earlier nights, the results of their replays, and *occurrences*, which are
+//! the failures of single runs. Its output is a pure function of these, so a night in progress, a resumed one and merged shards
+//! are judged alike. It starts no runs; `triage` does.
+//!
+//! Two invariants keep a bug from being hidden:
+//!
+//! - Each occurrence belongs to exactly one failure. Resemblance is enough to join an unresolved failure, because the night
+//!   fails either way. To join an accepted one, a test must have shown that the occurrence needs the accepted faults. An
+//!   occurrence that joins by resemblance but differs in its faults or its first symptom leaves its plan as a [`SimilarRun`],
+//!   which is repeated when the failure is resolved.
+//! - A failure is fixed only by replays that pass. Its absence from ordinary runs proves nothing.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -30,30 +38,18 @@ const SIMILAR_MAX: usize = 16;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Observation {
-    /// What a night knew when it began. `faults` are those that its machine can inject.
-    Start {
-        has_history: bool,
-        history: Vec<FailureRecord>,
-        saved: Vec<FailureRecord>,
-        faults: FaultNames,
-    },
-    /// It replaces an earlier line with the same name, such as the one from before shrinking.
+    /// What a night knew when it began: the records of the state directory (`history`), those that people have `saved`, and the
+    /// `faults` that its machine can inject.
+    Start { has_history: bool, history: Vec<FailureRecord>, saved: Vec<FailureRecord>, faults: FaultNames },
+    /// A run has failed. This replaces any earlier occurrence with the same name, which is how shrinking and attribution update
+    /// one.
     Occurred(Box<Occurrence>),
-    Replayed {
-        name: String,
-        build: String,
-        replay: Replay,
-    },
+    /// The failure with this name was replayed on the programs with the digest `build`.
+    Replayed { name: String, build: String, replay: Replay },
     /// The [`SimilarRun`] with this name has run again. If it has failed, that is an occurrence of its own.
-    Repeated {
-        name: String,
-        outcome: ReplayOutcome,
-    },
-    /// A line for the entry that has this name or this occurrence.
-    Remark {
-        name: String,
-        text: String,
-    },
+    Repeated { name: String, outcome: ReplayOutcome },
+    /// A note for the report, about the failure or the occurrence with this name.
+    Remark { name: String, text: String },
 }
 
 /// One failure of one run.
@@ -64,58 +60,68 @@ pub(super) struct Occurrence {
     /// The run, relative to the directory of its series.
     pub run: PathBuf,
     pub source: Source,
-    /// All faults of its run. A later one may have caused the same symptom again, through another bug.
+    /// All faults of its run, including those after the failure. A later one may have caused the same symptom through another
+    /// bug.
     pub injected: FaultNames,
-    /// Accepted faults without any one of which its plan has passed.
+    /// The faults of an acceptance, once tests have shown that the failure vanishes if any one of them is removed from its
+    /// plan.
     pub needs: Option<FaultNames>,
 }
 
+/// The kind of run in which a failure has occurred.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Source {
-    /// An ordinary run of its case, which counts for the rate.
+    /// An ordinary run of its case, guided or not. Only these count for the rate of a failure in the series.
     Search,
     /// A replay of the failure with this name.
     Replay(String),
-    /// A trial of the calibration.
+    /// A calibration run.
     Trial,
-    /// A run of the shrinker, or one that was interrupted.
+    /// A run that shrinks or tests another failure, an interrupted run, or a run of a replaced attempt.
     Other,
 }
 
-/// The state of a failure. The first four are red.
+/// The state of a failure. The order matters: the first four are unresolved, and the first five are taken to be still present.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::Display)]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "lowercase")]
 pub(super) enum State {
+    /// No earlier night and no saved file has it.
     New,
-    /// It was fixed or closed, and has occurred again.
+    /// It was fixed or closed, and a replay has failed. A fixed failure also returns with the build that last showed it.
     Returned,
     /// It was accepted, and its rate has jumped.
     Worse,
+    /// It is known from before, and is neither fixed, accepted nor closed.
     Open,
+    /// A person has decided that it may occur.
     Accepted,
+    /// A person has declared it gone, or it is recorded as fixed but the state directory is missing.
     Closed,
+    /// Enough replays have passed on a changed build.
     Fixed,
 }
 
 impl State {
-    pub(super) fn is_red(self) -> bool {
+    /// Whether the failure is unresolved, which makes the exit status nonzero.
+    pub(super) fn fails_series(self) -> bool {
         self <= Self::Open
     }
 }
 
-/// The sum of some observations.
+/// The observations of one or more journals.
 #[derive(Debug, Default)]
 pub(super) struct Tracker {
+    /// Whether the state directory had an earlier night. Without one, no failure is called fixed.
     pub has_history: bool,
-    /// The records from before tonight, and the files that people have saved, by name.
+    /// The records from the state directory, by the name of the failure.
     pub history: BTreeMap<String, FailureRecord>,
     saved: Vec<FailureRecord>,
-    /// The faults that each attempt and shard could inject.
-    pub machines: Vec<FaultNames>,
+    /// For each attempt of each shard: the faults that its machine could inject.
+    pub injectable_faults: Vec<FaultNames>,
     pub occurrences: Vec<Occurrence>,
-    /// By the name of the failure: the build, and its replays.
+    /// By the name of the failure: the digest of the programs that were replayed, and the results.
     replays: BTreeMap<String, (String, Replays)>,
     /// The repetitions of similar runs, by their names.
     repeated: BTreeMap<String, Vec<ReplayOutcome>>,
@@ -124,14 +130,14 @@ pub(super) struct Tracker {
 
 /// A failure, with all that a series has observed of it.
 #[derive(Debug)]
-pub(super) struct Entry {
+pub(super) struct TrackedFailure {
     pub state: State,
-    /// Its record after this series. It has a decision only while that holds.
+    /// Its record after this series. A decision that no longer holds has been removed.
     pub record: FailureRecord,
-    /// Its occurrences, as positions in [`Tracker::occurrences`]. The first is its example.
+    /// Its occurrences, as indexes into [`Tracker::occurrences`]. The first supplies its example.
     pub members: Vec<usize>,
     pub replays: Replays,
-    /// Whether the replays had another build than its last occurrence.
+    /// Whether the replays ran on another build than the one that last showed the failure.
     pub has_changed: bool,
     /// Its rate in the ordinary runs of this series.
     pub search: Rate,
@@ -145,7 +151,7 @@ impl Tracker {
                 self.has_history |= has_history;
                 history.into_iter().for_each(|record| self.remember(record));
                 self.saved = saved;
-                self.machines.push(faults);
+                self.injectable_faults.push(faults);
             }
             Observation::Occurred(new) => {
                 match self.occurrences.iter_mut().find(|old| old.failure.name == new.failure.name) {
@@ -161,7 +167,7 @@ impl Tracker {
         }
     }
 
-    /// Adds a record, unless a newer one is known. A shard may have had an old copy of the history.
+    /// Adds a record, unless a newer one is known. A shard may have had an old copy of the state directory.
     pub(super) fn remember(&mut self, record: FailureRecord) {
         let age = |record: &FailureRecord| (record.nights.updated.clone(), record.nights.episode);
         if self.history.get(&record.failure.name).is_none_or(|known| age(known) < age(&record)) {
@@ -169,12 +175,15 @@ impl Tracker {
         }
     }
 
-    /// The records from before tonight, each with the decision that still holds for it.
+    /// Merges the state directory with the saved files. Returns the records from before tonight, each with the decision that
+    /// still holds for it.
     fn known(&self) -> impl Iterator<Item = FailureRecord> {
         let mut records = self.history.clone();
         for saved in &self.saved {
             let record = records.entry(saved.failure.name.clone()).or_insert_with(|| saved.clone());
-            // A person may have shrunk it further, or the history may be older than the file.
+            // A decision holds only in the episode in which it was made, so a file from an earlier episode is ignored. One from
+            // a later episode means that the state directory is out of date. In the same episode, the file supplies the
+            // decision, and also its scenario if only the person has shrunk the failure.
             if saved.nights.episode > record.nights.episode {
                 record.clone_from(saved);
             } else if saved.nights.episode == record.nights.episode {
@@ -187,63 +196,77 @@ impl Tracker {
         records.into_values()
     }
 
-    /// Returns the entries after the night of this `date`, red ones first. `runs` has the number of ordinary runs of each case.
-    pub(super) fn entries(&self, date: &str, runs: &BTreeMap<String, u64>) -> Vec<Entry> {
-        // The replays come first, because they decide whether an occurrence can belong to an old failure at all.
-        let mut entries = Vec::from_iter(self.known().map(|record| self.after_replays(record, date)));
+    /// Returns all failures as of the night with this `date`, unresolved ones first. `runs` has the number of ordinary runs of
+    /// each case, from which rates are computed.
+    pub(super) fn failures(&self, date: &str, runs: &BTreeMap<String, u64>) -> Vec<TrackedFailure> {
+        // Stage 1: apply the replays to the known failures. Their results decide whether an occurrence can belong to one at
+        // all.
+        let mut failures = Vec::from_iter(self.known().map(|record| self.after_replays(record, date)));
 
-        // The best understood occurrences found the new entries, and the others join them.
+        // Stage 2: assign each occurrence to the failure that it matches best, or start a new failure. Occurrences with a
+        // tested cause and few faults go first, so that they define the new failures and the less understood ones join them.
         let mut order = Vec::from_iter(self.occurrences.iter().enumerate());
         order.sort_by_key(|(_, Occurrence { failure, source, .. })| {
             (failure.uncertainty(), failure.needed().len(), !matches!(source, Source::Replay(_)))
         });
         for (position, occurrence) in order {
-            let fits =
-                entries.iter().enumerate().filter_map(|(nth, entry)| Some((entry.fit(occurrence)?, nth)));
-            let (fit, nth) = fits.min().unwrap_or((Fit::OwnPlan, entries.len()));
-            if nth == entries.len() {
-                entries.push(Entry::new(State::New, FailureRecord::new(occurrence.failure.clone(), date)));
+            let candidates = failures
+                .iter()
+                .enumerate()
+                .filter_map(|(nth, tracked)| Some((tracked.match_reason(occurrence)?, nth)));
+            let (reason, nth) = candidates.min().unwrap_or((MatchReason::OwnPlan, failures.len()));
+            if nth == failures.len() {
+                failures.push(TrackedFailure::new(
+                    State::New,
+                    FailureRecord::new(occurrence.failure.clone(), date),
+                ));
             }
-            entries[nth].join(position, occurrence, date);
-            if fit > Fit::Covered {
-                entries[nth].keep_similar(occurrence);
+            failures[nth].join(position, occurrence, date);
+            // The match rests on resemblance alone, so this may be a second bug.
+            if reason > MatchReason::Covered {
+                failures[nth].keep_similar(occurrence);
             }
         }
 
-        // Entries learn symptoms from their members. A run with the symptoms of two new entries may have come after both began.
-        for nth in (0..entries.len()).rev() {
-            let Entry { state: State::New, record, members, .. } = &entries[nth] else { break };
+        // Stage 3: merge new failures. A failure gains symptoms from its occurrences, so two that began apart may resemble each
+        // other by now. The new failures are at the end of the list.
+        for nth in (0..failures.len()).rev() {
+            let TrackedFailure { state: State::New, record, members, .. } = &failures[nth] else { break };
             let whole =
                 Occurrence { failure: record.failure.clone(), ..self.occurrences[members[0]].clone() };
-            if let Some(earlier) =
-                entries[..nth].iter().position(|entry| entry.fit(&whole) > Some(Fit::Covered))
+            if let Some(earlier) = failures[..nth]
+                .iter()
+                .position(|tracked| tracked.match_reason(&whole) > Some(MatchReason::Covered))
             {
-                for position in entries.remove(nth).members {
-                    entries[earlier].join(position, &self.occurrences[position], date);
-                    entries[earlier].keep_similar(&self.occurrences[position]);
+                for position in failures.remove(nth).members {
+                    failures[earlier].join(position, &self.occurrences[position], date);
+                    failures[earlier].keep_similar(&self.occurrences[position]);
                 }
             }
         }
 
-        for entry in &mut entries {
+        // Stage 4: attach the remarks, and update the rates, which may end an acceptance.
+        for tracked in &mut failures {
             let has = |name: &String| {
-                entry.name() == name
-                    || entry.members.iter().any(|&nth| self.occurrences[nth].failure.name == *name)
+                tracked.name() == name
+                    || tracked.members.iter().any(|&nth| self.occurrences[nth].failure.name == *name)
             };
             let mut remarks = Vec::from_iter(
                 self.remarks.iter().filter(|(name, _)| has(name)).map(|(_, text)| text.clone()),
             );
             remarks.sort();
             remarks.dedup();
-            entry.remarks = remarks;
-            entry.compare_rates(runs);
-            entry.record.nights.updated = entry.record.nights.updated.as_str().max(date).to_owned();
+            tracked.remarks = remarks;
+            tracked.compare_rates(runs);
+            tracked.record.nights.updated = tracked.record.nights.updated.as_str().max(date).to_owned();
         }
-        entries.sort_by_key(|entry| entry.state);
-        entries
+        failures.sort_by_key(|tracked| tracked.state);
+        failures
     }
 
-    fn after_replays(&self, mut record: FailureRecord, date: &str) -> Entry {
+    /// Derives the state of a known failure from its record and from tonight's replays.
+    fn after_replays(&self, mut record: FailureRecord, date: &str) -> TrackedFailure {
+        // A similar run is dropped after enough passes, or when it fails again, which has produced an occurrence of its own.
         record.similar.retain_mut(|similar| {
             let outcomes = self.repeated.get(&similar.name).map_or(&[][..], Vec::as_slice);
             similar.runs += outcomes.len() as u32;
@@ -257,13 +280,14 @@ impl Tracker {
             Some(_) => State::Closed,
             None => State::Open,
         };
-        let mut entry = Entry::new(state, record);
-        let Some((build, replays)) = self.replays.get(entry.name()) else { return entry };
-        entry.replays = replays.clone();
-        entry.has_changed = *build != entry.record.failure.build;
-        let FailureRecord { failure, nights, similar, .. } = &mut entry.record;
-        let replays = &mut entry.replays;
-        // The recorded plan has further faults, and a test may since have shown that it failed through one of those.
+        let mut tracked = TrackedFailure::new(state, record);
+        let Some((build, replays)) = self.replays.get(tracked.name()) else { return tracked };
+        tracked.replays = replays.clone();
+        tracked.has_changed = *build != tracked.record.failure.build;
+        let FailureRecord { failure, nights, similar, .. } = &mut tracked.record;
+        let replays = &mut tracked.replays;
+        // The recorded plan has more faults than the shrunk one. If all failures in the replays came without the faults that
+        // this failure needs, the recorded plan has hit another bug, and says nothing about this one.
         let source = Source::Replay(failure.name.clone());
         let mut own = self.occurrences.iter().filter(|occurrence| occurrence.source == source).peekable();
         if own.peek().is_some()
@@ -278,37 +302,44 @@ impl Tracker {
             }
         }
         nights.replays += replays.0.len() as u32;
-        if replays.has_recurred() || !entry.has_changed {
-            // This build has the bug, so its replays measure the rate.
+        if replays.has_recurred() || !tracked.has_changed {
+            // This build has the bug: a replay has failed, or the build is the one that showed it. So the replays measure its
+            // rate, and those that passed are no evidence of a fix.
             failure.rate.add(replays.rate());
             failure.build.clone_from(build);
             nights.passes = 0;
             if state == State::Fixed || (state == State::Closed && replays.has_recurred()) {
-                entry.begin_episode(State::Returned, None);
+                tracked.begin_episode(State::Returned, None);
             }
-            return entry;
+            return tracked;
         }
+        // The build has changed and no replay has failed. The passes add up over nights, until they are too many to be luck at
+        // the measured rate.
         nights.passes += replays.rate().runs;
         let is_proven = replays.have_both_kinds()
             && !similar.iter().any(SimilarRun::is_pending)
             && failure.rate.passes_for_fix().is_some_and(|needed| nights.passes >= needed);
         if is_proven && self.has_history && matches!(state, State::Open | State::Accepted) {
-            entry.begin_episode(State::Fixed, Some(date));
+            tracked.begin_episode(State::Fixed, Some(date));
         }
-        entry
+        tracked
     }
 }
 
-/// Why an occurrence belongs to an entry, the best reason first.
+/// Why an occurrence belongs to a failure, the strongest reason first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Fit {
+enum MatchReason {
+    /// It is the occurrence that defines the failure, or comes from a replay of it.
     OwnPlan,
+    /// The failure is accepted, and the occurrence is shown to need the accepted faults.
     Covered,
+    /// The symptoms are related, and the occurrence has all faults of the failure.
     SameFaults,
+    /// The symptoms are related, but the faults differ.
     Similar,
 }
 
-impl Entry {
+impl TrackedFailure {
     fn new(state: State, record: FailureRecord) -> Self {
         Self {
             state,
@@ -325,12 +356,12 @@ impl Entry {
         &self.record.failure.name
     }
 
-    /// Invalid, unless it has only deaths.
+    /// Invalid if any symptom is a violation; unknown if it has only unexpected exits.
     pub(super) fn verdict(&self) -> Verdict {
         self.record.failure.symptoms().map(Problem::verdict).max().expect("a symptom leads")
     }
 
-    /// Changes the state in a way that ends the decision of a person.
+    /// Changes the state and starts a new episode, which ends any acceptance or closure.
     fn begin_episode(&mut self, state: State, fixed: Option<&str>) {
         self.state = state;
         self.record.decision = None;
@@ -342,7 +373,8 @@ impl Entry {
         matches!(&occurrence.source, Source::Replay(name) if name == self.name())
     }
 
-    /// Returns its acceptance, if that covers the occurrence provided that it needs the accepted faults.
+    /// Returns the acceptance of this failure if it matches the system, the case and the symptoms of the occurrence. The caller
+    /// must still show that the occurrence needs the accepted faults.
     pub(super) fn acceptance_for(&self, occurrence: &Occurrence) -> Option<&Decision> {
         let Occurrence { failure, case, .. } = occurrence;
         self.record.decision.as_ref().filter(|decision| {
@@ -352,51 +384,61 @@ impl Entry {
                     || decision.cases.contains(case)
                     || self.is_replayed_by(occurrence))
                 && failure.symptoms().all(|symptom| {
-                    // Any damage may follow from an accepted one, but an unknown message of a crash is news.
-                    (symptom != failure.lead() && symptom.identity.is_empty())
+                    // The first symptom must be listed. Later ones may be its consequences and need not be, unless they have an
+                    // identity, such as the message of a crash: an unlisted one suggests another bug.
+                    (symptom != failure.first_symptom() && symptom.identity.is_empty())
                         || decision.symptoms.contains(&symptom.key())
                         || decision.symptoms.contains(&symptom.checker)
                 })
         })
     }
 
-    fn fit(&self, occurrence: &Occurrence) -> Option<Fit> {
+    /// Returns why the occurrence belongs to this failure, or `None` if it does not.
+    fn match_reason(&self, occurrence: &Occurrence) -> Option<MatchReason> {
         let (own, other) = (&self.record.failure, &occurrence.failure);
         if own.signature.system != other.signature.system && own.name != other.name {
             return None;
         }
         let is_alike = own.may_explain(other);
-        // The symptoms of a known plan are known. But with a new build, an accepted plan may fail for a new reason.
+        // A replay that fails alike is this failure. But on a new build, the plan of an accepted failure may fail for a new
+        // reason, so that case must pass the test below like any other occurrence.
         let is_own_plan = is_alike && self.is_replayed_by(occurrence) && self.replays.has_recurred();
-        if own.name == other.name || (is_own_plan && (self.state.is_red() || !self.has_changed)) {
-            return Some(Fit::OwnPlan);
+        if own.name == other.name || (is_own_plan && (self.state.fails_series() || !self.has_changed)) {
+            return Some(MatchReason::OwnPlan);
         }
         if let Some(Decision { faults, .. }) = self.acceptance_for(occurrence) {
+            // No test is needed if the run had exactly the accepted faults, or if the acceptance names none.
             let is_tested = (other.preceding == *faults && occurrence.injected == *faults)
                 || faults.is_empty()
                 || occurrence.needs.as_ref() == Some(faults);
-            return is_tested.then_some(Fit::Covered);
+            return is_tested.then_some(MatchReason::Covered);
         }
-        // If the plan of this failure has begun to pass, the occurrence needs its own record. It would vanish with the fix.
-        // So would that of another branch, which no replay tests.
+        // What remains is resemblance, which only an unresolved failure may use. If its replays have begun to pass, the
+        // occurrence needs its own record, or it would vanish when this one is declared fixed. The same holds for an occurrence
+        // with other programs, such as another branch of the system, which the replays of this failure do not run.
         let has_same_programs =
             own.selector == other.selector || self.record.nights.cases.contains(&occurrence.case);
         // A message and its place say more about a crash than the faults do, because many faults can bring about the same state.
-        let is_same_crash = own.lead().is_crash() && own.lead() == other.lead();
+        let is_same_crash = own.first_symptom().is_crash() && own.first_symptom() == other.first_symptom();
         let is_related = is_alike || is_same_crash || own.may_share_damage(other);
-        if !is_related || !has_same_programs || !self.state.is_red() || self.is_passing() {
+        if !is_related || !has_same_programs || !self.state.fails_series() || self.is_passing() {
             return None;
         }
-        // If only the occurrence has a tested cause, this failure must have had it too.
+        // If the cause of this failure is not fully tested, its run must at least have had the faults that the occurrence
+        // needs.
         let is_possible = own.uncertainty() == 0 || has_all(&own.preceding, &other.needed());
-        is_possible.then(|| if has_all(&other.faults, &own.faults) { Fit::SameFaults } else { Fit::Similar })
+        is_possible.then(|| {
+            if has_all(&other.faults, &own.faults) { MatchReason::SameFaults } else { MatchReason::Similar }
+        })
     }
 
+    /// Adds the occurrence with the index `position` to this failure.
     fn join(&mut self, position: usize, occurrence: &Occurrence, date: &str) {
         let Occurrence { failure: other, case, source, .. } = occurrence;
         let FailureRecord { failure, nights, .. } = &mut self.record;
-        // An old failure takes the scenario of an occurrence that is better understood.
-        if self.state.is_red()
+        // If the cause of the occurrence is better tested, its scenario becomes that of the failure. The name and the recorded
+        // plan stay, so that the failure keeps its identity across nights.
+        if self.state.fails_series()
             && other.uncertainty() < failure.uncertainty()
             && has_all(&failure.preceding, &other.faults)
         {
@@ -404,13 +446,15 @@ impl Entry {
             failure.add_symptoms(&old);
             (failure.name, failure.recorded) = (old.name, old.recorded);
         }
-        // A person who accepts the failure accepts these. What only may share its damage stays with its similar run.
-        if failure.resembles(other) || !self.state.is_red() {
+        // An acceptance will cover the symptoms that are added here. An occurrence that merely may share the damage of this
+        // failure is too weak a match for that, so its symptoms stay with its similar run.
+        if failure.resembles(other) || !self.state.fails_series() {
             failure.add_symptoms(other);
         }
         if !nights.cases.contains(case) {
             nights.cases.push(case.clone());
         }
+        // Replays use the programs of the first case, so only its build can later be compared with theirs.
         if nights.cases[0] == *case && !self.replays.has_recurred() {
             failure.build.clone_from(&other.build);
         }
@@ -420,12 +464,14 @@ impl Entry {
         self.members.push(position);
     }
 
-    /// Keeps the plan of an occurrence, unless it has the leading symptom and the faults of this failure, or another plan has its own.
+    /// Keeps the plan of an occurrence as a [`SimilarRun`], unless it adds nothing: it has the first symptom and the faults of
+    /// this failure, or of a similar run that is already kept.
     fn keep_similar(&mut self, Occurrence { failure: other, case, .. }: &Occurrence) {
         let FailureRecord { failure, similar, .. } = &mut self.record;
-        let is_own = failure.lead().forms().contains(other.lead())
+        let is_own = failure.first_symptom().forms().contains(other.first_symptom())
             && (other.faults.is_subset(&failure.needed()) || other.faults == failure.faults);
-        let alike = Vec::from_iter(similar.iter().filter(|run| run.symptoms.first() == Some(other.lead())));
+        let alike =
+            Vec::from_iter(similar.iter().filter(|run| run.symptoms.first() == Some(other.first_symptom())));
         let is_listed = |symptom| {
             failure
                 .symptoms()
@@ -450,7 +496,8 @@ impl Entry {
         }
     }
 
-    /// Whether a new build has passed all replays so far, of a plan that is known to show the failure.
+    /// Whether the failure seems to be fixed: its plan is known to reproduce it, and a changed build has passed all conclusive
+    /// replays so far.
     pub(super) fn is_passing(&self) -> bool {
         self.has_changed
             && self.record.failure.rate.hits > 0
@@ -458,13 +505,14 @@ impl Entry {
             && !self.replays.has_recurred()
     }
 
-    /// Ends an acceptance if tonight's rate has jumped, in the replays or in the ordinary runs.
+    /// Updates the rate in ordinary runs, and ends an acceptance if tonight's rate has jumped, in those or in the replays.
     fn compare_rates(&mut self, runs: &BTreeMap<String, u64>) {
         let FailureRecord { failure, nights, decision, .. } = &mut self.record;
         self.search.runs = nights.cases.iter().filter_map(|case| runs.get(case)).sum::<u64>() as u32;
         self.search.hits = self.search.hits.min(self.search.runs);
         let has_jumped = |accepted: &Decision| {
-            // A failure that was accepted from a single run has only the rate of the nights since.
+            // A failure that was accepted from a single run has no accepted rate in ordinary runs. Use that of the nights
+            // since.
             let search = if accepted.search.runs > 0 { accepted.search } else { nights.search };
             self.replays.rate().has_jumped(accepted.replays) || self.search.has_jumped(search)
         };
@@ -480,19 +528,22 @@ impl Entry {
         }
     }
 
-    /// Whether a new build passes the smallest scenario, so that a failure of the recorded plan may be another bug.
+    /// Whether the build has changed and the shrunk scenario has not failed on it. If the recorded plan still fails, that may
+    /// be another bug.
     pub(super) fn may_be_another(&self) -> bool {
         self.has_changed && self.replays.rate().hits == 0
     }
 
-    /// Whether a further replay can change what the night says about it.
+    /// Whether a further replay could change the state or improve the rate of this failure.
     pub(super) fn needs_replay(&self) -> bool {
         let FailureRecord { failure, nights, decision, .. } = &self.record;
         let tonight = self.replays.rate();
-        if self.replays.are_futile() {
+        if self.replays.are_mostly_inconclusive() {
             return false;
         }
         if self.replays.has_recurred() {
+            // The bug is still there. Further replays are useful to run the shrunk scenario at least once, to tell whether the
+            // recorded plan has hit another bug, to confirm a jump of the rate, or to measure a rate with few hits.
             let may_be_worse =
                 decision.as_ref().is_some_and(|accepted| tonight.is_far_above(accepted.replays));
             return tonight.runs == 0
@@ -500,7 +551,8 @@ impl Entry {
                 || (tonight.runs < 2 * REPLAYS && (may_be_worse || failure.rate.hits < HITS_FOR_RATE));
         }
         match failure.rate.passes_for_fix().filter(|_| self.has_changed) {
-            // The passes that prove a fix add up over nights. A regression test needs all of its own every night.
+            // The passes that prove a fix add up over nights. For a fixed or closed failure, the replays are a regression test,
+            // which needs the full number every night.
             Some(needed) if self.state <= State::Accepted => nights.passes < needed || tonight.runs == 0,
             Some(needed) => tonight.runs < needed,
             None => tonight.runs < REPLAYS,
@@ -508,8 +560,8 @@ impl Entry {
     }
 }
 
-/// The entry in `summary.json`, without its plans.
-impl Serialize for Entry {
+/// The failure as it appears in `summary.json`, without its plans.
+impl Serialize for TrackedFailure {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self {
             state,

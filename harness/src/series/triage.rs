@@ -1,11 +1,20 @@
-//! The runs that a series makes about failures, beside its ordinary ones.
+//! The extra runs with which a series investigates its failures. There are three kinds:
 //!
-//! - A night begins with the **replays** of the failures that it knows.
-//! - A failure that looks like an accepted one is **attributed**: its plan runs without each accepted fault. A run of a search
-//!   has many faults, so their presence says little. This takes a few runs per occurrence, and may continue after the budget.
-//! - Any other new failure is **shrunk** at once.
+//! The [parent module](super) defines the terms. A *series* is many runs with one report, a *night* is the nightly series of
+//! one date, and a *failure* collects the *occurrences*, in single runs, of what seems to be one bug. A failure is *accepted*
+//! if a person has decided that it may occur. To *shrink* it is to remove faults from its plan as long as it recurs.
 //!
-//! Each result is an observation in the journal. The tracker draws the conclusions.
+//! - **Replay.** A night begins by running the plans of the failures that it knows, to see whether they are fixed or have
+//!   returned.
+//! - **Attribution.** An occurrence with the symptoms of an accepted failure may still be a new bug. A run of a search has many
+//!   faults, so the presence of the accepted ones says little. The plan therefore runs again without each accepted fault, and
+//!   the acceptance applies only if the failure vanishes each time.
+//! - **Shrinking.** Any other new failure is shrunk at once, to find the faults that it needs.
+//!
+//! Replays get up to half of the budget, and so does shrinking. Runs that decide whether a night passes may exceed the budget.
+//!
+//! The invariant: this module keeps no conclusions. It journals each result as an observation, and the tracker derives the
+//! states.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -17,7 +26,7 @@ use nemesis::script::Schedule;
 use parking_lot::Mutex;
 
 use super::encode::digest;
-use super::tracker::{Entry, Observation, Occurrence, Source, State, Tracker};
+use super::tracker::{Observation, Occurrence, Source, State, TrackedFailure, Tracker};
 use super::work::{TRIAGE_RUNS, Worker};
 use crate::error::{Error, Result};
 use crate::os::pool::cores;
@@ -29,7 +38,7 @@ use crate::reproduce::local::{build_of, selector_of, with_programs};
 use crate::reproduce::record::{Decision, FailureRecord, SimilarRun};
 use crate::reproduce::replay::{Replay, ReplayOutcome, in_normal_time, varied};
 use crate::reproduce::saved;
-use crate::reproduce::shrink::{Shrinking, remove_faults, replace_fault};
+use crate::reproduce::shrink::{ShrinkOptions, remove_faults, replace_fault};
 use crate::results::evidence::read_evidence;
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
@@ -37,31 +46,32 @@ use crate::results::signature::system_of;
 use crate::run::child::{RunResult, Runner, is_interrupted};
 use crate::spec::ClusterSpec;
 
-/// The number of occurrences of one entry that a series tries to shrink, while its cause is unclear.
+/// The maximum number of occurrences of one failure that a series tries to shrink while its cause is unclear.
 const SHRINKS_MAX: usize = 3;
 /// The number of runs without an accepted fault that must pass: one with the recorded randomness, and one with new.
 const ATTRIBUTION_RUNS: u32 = 2;
-/// The time that stands for a series without a budget.
+/// The deadline of a series without a budget.
 const UNLIMITED: Duration = Duration::from_hours(24 * 365);
 
 pub(super) struct Triage<'a> {
     worker: &'a Worker<'a>,
     /// The end of the budget.
     deadline: Instant,
-    /// The longest time for shrinking one failure.
+    /// The time limit for shrinking one failure.
     shrink_time: Duration,
     progress: Mutex<TriageProgress>,
 }
 
 #[derive(Default)]
 struct TriageProgress {
-    /// The names of the occurrences that were attributed, and of those that were shrunk, each with whether that has ended.
+    /// The occurrences whose attribution or shrinking has begun, by name: `false` while it is in progress, `true` when it has
+    /// ended. An occurrence is never attributed and shrunk at the same time.
     attributed: BTreeMap<String, bool>,
     shrunk: BTreeMap<String, bool>,
     /// What is left of the half of the budget that shrinking may use.
     shrinking_left: Duration,
-    /// What is left of the time that shrinking may add to the budget, to show that an acceptance covers a failure.
-    overtime_left: Duration,
+    /// What is left of the reserve by which shrinking may exceed the budget, to show that an acceptance covers a failure.
+    reserve_left: Duration,
 }
 
 impl<'a> Triage<'a> {
@@ -70,14 +80,14 @@ impl<'a> Triage<'a> {
         let left = left.unwrap_or(UNLIMITED);
         let progress = Mutex::new(TriageProgress {
             shrinking_left: left / 2,
-            overtime_left: shrink_time,
+            reserve_left: shrink_time,
             ..TriageProgress::default()
         });
         Self { worker, deadline: Instant::now() + left, shrink_time, progress }
     }
 
-    fn entries(&self, tracker: &Tracker) -> Vec<Entry> {
-        tracker.entries(&self.worker.journal.header.label, &BTreeMap::new())
+    fn failures(&self, tracker: &Tracker) -> Vec<TrackedFailure> {
+        tracker.failures(&self.worker.journal.header.label, &BTreeMap::new())
     }
 
     fn remark(&self, name: &str, text: String) -> Result<()> {
@@ -88,7 +98,8 @@ impl<'a> Triage<'a> {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    /// Returns the case that has tonight's programs for a failure: one of its own, or after a renaming, one that selects the same.
+    /// Returns the case whose programs a test of this failure uses: the first of `names`, or, if the suite no longer has that
+    /// one, any case that selects the same system and programs.
     fn case_of(&self, failure: &Failure, names: &[String]) -> Result<usize> {
         let cases = self.worker.cases;
         let plan =
@@ -102,6 +113,7 @@ impl<'a> Triage<'a> {
         .ok_or_else(|| Error::harness("no case of the suite can run its programs"))
     }
 
+    /// Returns a stored plan with tonight's programs of this case.
     fn admit(&self, case: usize, plan: &StoredPlan) -> Result<Admitted<Plan>> {
         with_programs(&plan.read()?, &self.worker.cases[case].planner()?.base)
     }
@@ -112,8 +124,9 @@ impl<'a> Triage<'a> {
         Runner { keep_going: true, jobs, ..self.worker.runner() }
     }
 
-    /// Returns a runner for tests of one failure, which drop the repetitions of that failure on purpose. In the directory of
-    /// ordinary runs, those would later be taken for interrupted runs, become new occurrences, and be tested in turn.
+    /// Returns a runner for tests of one failure, with a directory of their own. These tests deliberately do not journal every
+    /// repetition of the failure. Among the ordinary runs, `collect_interrupted` would take those for killed runs and turn them
+    /// into new occurrences, which would be tested in turn.
     fn tester(&self, case: usize, plan: &Plan, name: &str) -> Runner {
         Runner { results: self.directory(name).join("runs"), ..self.runner(case, plan) }
     }
@@ -124,27 +137,29 @@ impl<'a> Triage<'a> {
 
     /// Replays the known failures of this shard. They share half of the budget.
     pub(super) fn replay_known(&self) -> Result<()> {
-        let mut entries = self.entries(&self.worker.journal.tracker());
-        entries.retain(|entry| {
-            let number = digest(entry.name()).bytes().map(u64::from).sum();
-            entry.state != State::New && entry.needs_replay() && self.worker.options.shard.has(0, number)
+        let mut failures = self.failures(&self.worker.journal.tracker());
+        // A hash of the name assigns each failure to one shard, without any coordination.
+        failures.retain(|tracked| {
+            let number = digest(tracked.name()).bytes().map(u64::from).sum();
+            tracked.state != State::New && tracked.needs_replay() && self.worker.options.shard.has(0, number)
         });
-        // If the time does not suffice for all, the next night begins with the others.
-        entries.sort_by_key(|entry| (entry.state, entry.record.nights.replays));
+        // Within a state, the least replayed come first. So if the time does not suffice for all, the next night begins with
+        // the others.
+        failures.sort_by_key(|tracked| (tracked.state, tracked.record.nights.replays));
         let end = Instant::now() + self.left() / 2;
-        for (nth, entry) in entries.iter().enumerate() {
-            let share = end.saturating_duration_since(Instant::now()) / (entries.len() - nth) as u32;
+        for (nth, tracked) in failures.iter().enumerate() {
+            let share = end.saturating_duration_since(Instant::now()) / (failures.len() - nth) as u32;
             if share.is_zero() {
-                self.remark(entry.name(), "the budget left no time for its replays".to_owned())?;
-            } else if let Err(error) = self.replay(entry, Instant::now() + share) {
-                self.remark(entry.name(), format!("cannot be replayed here: {}", error.message))?;
+                self.remark(tracked.name(), "the budget left no time for its replays".to_owned())?;
+            } else if let Err(error) = self.replay(tracked, Instant::now() + share) {
+                self.remark(tracked.name(), format!("cannot be replayed here: {}", error.message))?;
             }
         }
-        // These are whole runs of a search, so they come after the small scenarios of all failures.
-        for entry in &entries {
-            if let Err(error) = self.repeat_similar(entry.name(), end) {
+        // Similar runs are usually unshrunk and slow, so they come after the short scenarios of all failures.
+        for tracked in &failures {
+            if let Err(error) = self.repeat_similar(tracked.name(), end) {
                 self.remark(
-                    entry.name(),
+                    tracked.name(),
                     format!("a similar run cannot be repeated here: {}", error.message),
                 )?;
             }
@@ -152,16 +167,18 @@ impl<'a> Triage<'a> {
         Ok(())
     }
 
-    /// Replays a failure until that has given its answer. Only the first two replays may begin after the `end` of its share.
-    fn replay(&self, entry: &Entry, end: Instant) -> Result<()> {
-        let FailureRecord { failure, nights, .. } = &entry.record;
+    /// Replays a failure until the tracker needs no more: first the recorded plan, then the shrunk one with new randomness. The
+    /// first two replays may begin after `end`, the end of its share of the time, because a fix needs one of each kind.
+    fn replay(&self, tracked: &TrackedFailure, end: Instant) -> Result<()> {
+        let FailureRecord { failure, nights, .. } = &tracked.record;
         let case = self.case_of(failure, &nights.cases)?;
         let plan = self.admit(case, &failure.plan)?;
-        // A bug may be avoided with a setting, and not fixed. Its plan would then fail for ever.
+        // A person may close a failure because the suite now avoids the bug with a setting. The stored plan has the old
+        // setting, and would fail forever.
         let settings = |plan: &Plan| {
             plan.spec.as_ref().map(|spec| ClusterSpec { system: None, binary: None, ..spec.cluster.clone() })
         };
-        if entry.state == State::Closed
+        if tracked.state == State::Closed
             && settings(&plan) != settings(&self.worker.cases[case].planner()?.base)
         {
             return Err(Error::harness("its case has other settings now"));
@@ -186,17 +203,20 @@ impl<'a> Triage<'a> {
                 build: build_of(&plan),
                 replay,
             })?;
-            let entries = self.entries(&self.worker.journal.tracker());
-            Ok(entries.iter().any(|entry| entry.name() == name && entry.needs_replay()))
+            let failures = self.failures(&self.worker.journal.tracker());
+            Ok(failures.iter().any(|tracked| tracked.name() == name && tracked.needs_replay()))
         })
     }
 
-    /// Repeats the similar runs of a failure that passes its replays or is not red. Each gets a few runs per night, until `end`.
-    /// A pending one decides whether the night is green, so it does not end with the budget.
+    /// Repeats the similar runs of a failure that is resolved or passes its replays, to see whether they were a second bug.
+    ///
+    /// Each gets a few runs per night, until `end`. A pending one keeps the night from passing, so it runs even after `end`.
     fn repeat_similar(&self, name: &str, end: Instant) -> Result<()> {
-        let entries = self.entries(&self.worker.journal.tracker());
-        let is_due = |entry: &&Entry| entry.name() == name && (entry.is_passing() || !entry.state.is_red());
-        let Some(Entry { record, .. }) = entries.iter().find(is_due) else { return Ok(()) };
+        let failures = self.failures(&self.worker.journal.tracker());
+        let is_due = |tracked: &&TrackedFailure| {
+            tracked.name() == name && (tracked.is_passing() || !tracked.state.fails_series())
+        };
+        let Some(TrackedFailure { record, .. }) = failures.iter().find(is_due) else { return Ok(()) };
         let mut all = record.similar.clone();
         all.sort_by_key(|similar| similar.passes);
         for mut similar in all {
@@ -207,7 +227,7 @@ impl<'a> Triage<'a> {
             let case = self.case_of(&record.failure, std::slice::from_ref(&similar.case))?;
             let plan = self.admit(case, &similar.plan)?;
             print_progress(&format!("repeating seed {}, which had similar symptoms", plan.seed));
-            // Twice as many as it needs, because a run may skip one of its faults.
+            // Allow twice as many runs as must pass, because a run that skips one of its faults is inconclusive.
             let plans =
                 (similar.runs..similar.runs + 2 * ATTRIBUTION_RUNS).map(|nth| ((), varied(&plan, nth)));
             let has_answer = AtomicBool::new(false);
@@ -233,8 +253,8 @@ impl<'a> Triage<'a> {
         Ok(())
     }
 
-    /// Tests all occurrences that an acceptance may cover. This does not end with the budget: otherwise, the last run of each
-    /// night would make it red.
+    /// Tests all occurrences that an acceptance may cover. This ignores the budget: an untested occurrence counts as a new
+    /// failure, so an accepted bug in one of the last runs would otherwise fail the night.
     pub(super) fn attribute(&self) -> Result<()> {
         while let Some((occurrence, faults, is_likely)) = self.next_to_attribute() {
             let name = occurrence.failure.name.clone();
@@ -246,12 +266,13 @@ impl<'a> Triage<'a> {
                 Err(error) => self.remark(
                     &name,
                     format!(
-                        "it resembles an accepted failure, but the test of that failed: {}",
+                        "it resembles an accepted failure, but could not be tested against it: {}",
                         error.message
                     ),
                 ),
             };
-            // What has recurred is a new question. Its plan has fewer faults each time, so the questions end.
+            // If the failure recurred without an accepted fault, that smaller run has replaced the occurrence, and may match
+            // another acceptance. So it is examined again. Its plan has fewer faults each time, so this terminates.
             let TriageProgress { attributed, shrunk, .. } = &mut *self.progress.lock();
             if has_recurred {
                 attributed.remove(&name);
@@ -264,24 +285,27 @@ impl<'a> Triage<'a> {
         Ok(())
     }
 
-    /// Returns an occurrence, the faults of an acceptance that may cover it, and whether these are its likely cause.
+    /// Claims the next occurrence to attribute. Returns it with the faults of an acceptance that may cover it, and with whether
+    /// these are its likely cause.
     fn next_to_attribute(&self) -> Option<(Occurrence, FaultNames, bool)> {
         let tracker = self.worker.journal.tracker();
-        let entries = self.entries(&tracker);
+        let failures = self.failures(&tracker);
         let TriageProgress { attributed, shrunk, .. } = &mut *self.progress.lock();
-        for red in entries.iter().filter(|entry| entry.state.is_red() && !is_interrupted()) {
-            for occurrence in red.members.iter().map(|&member| &tracker.occurrences[member]) {
+        for unresolved in failures.iter().filter(|tracked| tracked.state.fails_series() && !is_interrupted())
+        {
+            for occurrence in unresolved.members.iter().map(|&member| &tracker.occurrences[member]) {
                 let Occurrence { failure, needs, .. } = occurrence;
-                if red.is_replayed_by(occurrence)
+                // Skip the replays of the unresolved failure itself, and what has been tested or is being worked on.
+                if unresolved.is_replayed_by(occurrence)
                     || needs.is_some()
                     || shrunk.get(&failure.name) == Some(&false)
                     || attributed.contains_key(&failure.name)
                 {
                     continue;
                 }
-                for entry in &entries {
-                    let Some(Decision { faults, .. }) = entry.acceptance_for(occurrence) else { continue };
-                    let is_likely = is_likely_cause(faults, failure) || entry.is_replayed_by(occurrence);
+                for tracked in &failures {
+                    let Some(Decision { faults, .. }) = tracked.acceptance_for(occurrence) else { continue };
+                    let is_likely = is_likely_cause(faults, failure) || tracked.is_replayed_by(occurrence);
                     let is_recent = |fault: &String| failure.faults.iter().any(|own| includes(own, fault));
                     if has_all(&failure.preceding, faults) && (is_likely || faults.iter().any(is_recent)) {
                         attributed.insert(failure.name.clone(), false);
@@ -293,12 +317,16 @@ impl<'a> Triage<'a> {
         None
     }
 
-    /// Tests whether an occurrence needs the `accepted` faults, and no more than these. If it recurs without one of them, that
-    /// smaller run takes its place. Returns `None` if only shrinking can tell.
+    /// Tests whether an occurrence needs each of the `accepted` faults. Returns one of:
     ///
-    /// A variant of an accepted fault, such as `power-loss` for `kill`, triggers the accepted bug too, but may have a bug of its
-    /// own. So the first question is whether the plain faults suffice in place of the variants. If they do, the variants are
-    /// taken to be harmless, and go with the plain faults. If not, the variants stay in the plan, which must still pass.
+    /// - the occurrence with `needs` set, if the failure vanished without each of them;
+    /// - the occurrence of a smaller run, if the failure recurred without one of them;
+    /// - `None`, if only shrinking can tell.
+    ///
+    /// A stronger variant of an accepted fault, such as `power-loss` for `kill`, triggers the accepted bug too, but may also
+    /// trigger another. So the first test replaces the variants by the plain faults. If the failure recurs, the variants are
+    /// taken to add nothing, and are removed together with their plain fault. If not, they stay in the plan, which must pass
+    /// with them.
     fn test_acceptance(
         &self,
         occurrence: Occurrence,
@@ -314,11 +342,12 @@ impl<'a> Triage<'a> {
         if !plain_suffices && !is_likely {
             return Ok(None);
         }
-        // The whole plan runs, because a later fault may have caused the same symptom through another bug.
+        // Use the whole recorded plan, because a later fault may have caused the same symptom through another bug.
         let whole = failure.recorded.as_ref().unwrap_or(&failure.plan);
         for fault in &accepted {
             print_progress(&format!("testing whether seed {} needs the accepted {fault}", failure.seed));
-            // Only the recorded plan of the accepted failure gets here without the plain fault. Shrinking has replaced its variant.
+            // A run without the plain fault gets here only as a replay of the accepted failure: its recorded plan still has the
+            // variant that shrinking has since replaced. That variant then stands for the accepted fault.
             let with_variants = plain_suffices || !occurrence.injected.contains(fault);
             let is_meant = |other: &str| other == fault || (with_variants && includes(other, fault));
             let remove = |schedule: &mut Schedule| remove_faults(schedule, &is_meant);
@@ -352,9 +381,9 @@ impl<'a> Triage<'a> {
             }
         };
         let Some(same) = self.recurrence(case, failure, &failure.plan, &simplify)? else { return Ok(false) };
-        // This run may show more than the accepted failure, such as a new crash. Then it counts by itself.
-        let entries = self.entries(&self.worker.journal.tracker());
-        let mut acceptances = entries.iter().filter_map(|entry| entry.acceptance_for(&same));
+        // This run may show more than the accepted failure, such as a new crash. It is then an occurrence of its own.
+        let failures = self.failures(&self.worker.journal.tracker());
+        let mut acceptances = failures.iter().filter_map(|tracked| tracked.acceptance_for(&same));
         let is_accepted = acceptances.any(|decision| decision.faults == *accepted)
             && accepted.is_subset(&same.failure.preceding);
         if !is_accepted {
@@ -363,8 +392,9 @@ impl<'a> Triage<'a> {
         Ok(is_accepted)
     }
 
-    /// Runs a plan with a changed schedule, and returns the first occurrence that resembles `failure`. Any other is recorded.
-    /// Fails if a run has neither passed nor shown the failure.
+    /// Runs a plan with a changed schedule, and returns the first occurrence that resembles `failure`, or `None` if no run has
+    /// one. Other occurrences are journaled. Fails if a run is inconclusive, because that is no evidence that the failure has
+    /// vanished.
     fn recurrence(
         &self,
         case: usize,
@@ -375,6 +405,7 @@ impl<'a> Triage<'a> {
         let original = self.admit(case, plan)?;
         let mut plan = Plan::clone(&original);
         change(&mut plan.schedule);
+        // The expectations were written for the original schedule, and may count on the removed faults.
         plan.expectations.bounds.clear();
         plan.expect_drawn_scripts();
         for nth in 0..ATTRIBUTION_RUNS {
@@ -394,7 +425,8 @@ impl<'a> Triage<'a> {
         Ok(None)
     }
 
-    /// Shrinks the occurrences whose cause is not known. Each may use all processors.
+    /// Shrinks the occurrences whose cause is not known, one at a time, because each may use all CPUs. Attribution comes first:
+    /// it is cheaper, and an occurrence that turns out to be accepted needs no shrinking.
     pub(super) fn shrink_new(&self) -> Result<()> {
         self.attribute()?;
         while let Some((occurrence, accepted)) = self.next_to_shrink() {
@@ -404,7 +436,7 @@ impl<'a> Triage<'a> {
                 .unwrap_or_else(|error| Some(format!("not shrunk: {}", error.message)));
             let mut progress = self.progress.lock();
             progress.shrunk.insert(name.clone(), true);
-            // Its smallest scenario may have only accepted faults.
+            // Attribute it again, because its shrunk scenario may have only accepted faults.
             progress.attributed.remove(&name);
             drop(progress);
             remark.map_or(Ok(()), |text| self.remark(&name, text))?;
@@ -413,39 +445,40 @@ impl<'a> Triage<'a> {
         Ok(())
     }
 
-    /// Returns an occurrence, with the faults of each acceptance that may turn out to cover it.
+    /// Claims the next occurrence to shrink. Returns it with the faults of each acceptance that may turn out to cover it.
     fn next_to_shrink(&self) -> Option<(Occurrence, Vec<FaultNames>)> {
         let tracker = self.worker.journal.tracker();
-        let entries = self.entries(&tracker);
+        let failures = self.failures(&tracker);
         let TriageProgress { attributed, shrunk, .. } = &mut *self.progress.lock();
-        for entry in entries
-            .iter()
-            .filter(|entry| entry.state.is_red() && !self.shrink_time.is_zero() && !is_interrupted())
-        {
-            let own = &entry.record.failure;
+        for tracked in failures.iter().filter(|tracked| {
+            tracked.state.fails_series() && !self.shrink_time.is_zero() && !is_interrupted()
+        }) {
+            let own = &tracked.record.failure;
             let mut members =
-                Vec::from_iter(entry.members.iter().map(|&member| &tracker.occurrences[member]));
-            // The replay of a partly shrunk failure continues where an earlier night has run out of time.
+                Vec::from_iter(tracked.members.iter().map(|&member| &tracker.occurrences[member]));
+            // Prefer the occurrence with the fewest faults. For a partly shrunk failure that is its replay, so shrinking
+            // continues where an earlier night ran out of time.
             members.sort_by_key(|member| member.failure.preceding.len());
             let members = members.into_iter();
             let tried = members.clone().filter(|member| shrunk.contains_key(&member.failure.name)).count();
             for occurrence in members.filter(|member| member.failure.shrunk.is_none() && tried < SHRINKS_MAX)
             {
                 let Failure { name, faults, .. } = &occurrence.failure;
-                // If none of the needed faults was recent, this may be a second bug.
+                // Even if the cause of the failure is known, an occurrence may be a second bug: if none of those faults came
+                // shortly before it, or if only the recorded plan still fails on a new build.
                 let is_recent = |needed: &String| faults.iter().any(|fault| includes(fault, needed));
-                let is_explained = if entry.is_replayed_by(occurrence) {
-                    !entry.may_be_another()
+                let is_explained = if tracked.is_replayed_by(occurrence) {
+                    !tracked.may_be_another()
                 } else {
                     own.faults.is_empty() || own.faults.iter().any(is_recent)
                 };
                 let is_unclear = own.uncertainty() > 0 || !is_explained;
                 if is_unclear && attributed.get(name) != Some(&false) && !shrunk.contains_key(name) {
                     shrunk.insert(name.clone(), false);
-                    let accepted = entries
+                    let accepted = failures
                         .iter()
                         .filter_map(|other| other.acceptance_for(occurrence))
-                        .filter(|_| !entry.is_replayed_by(occurrence));
+                        .filter(|_| !tracked.is_replayed_by(occurrence));
                     return Some((
                         occurrence.clone(),
                         accepted.map(|decision| decision.faults.clone()).collect(),
@@ -456,14 +489,15 @@ impl<'a> Triage<'a> {
         None
     }
 
-    /// Returns a remark for its entry.
+    /// Shrinks one occurrence, and journals the result in its place. Returns a remark for the report, if there is one.
     fn shrink(&self, occurrence: Occurrence, accepted: &[FaultNames]) -> Result<Option<String>> {
         let failure = &occurrence.failure;
-        // If this decides whether the night is green, it may exceed the budget. All such failures share one reserve for that.
+        // If an acceptance may cover the result, shrinking decides whether the night passes, and may exceed the budget. All
+        // such failures share one reserve of time.
         let may_be_covered = accepted.iter().any(|faults| has_all(&failure.preceding, faults));
         let left = self.left();
-        let overtime = if may_be_covered { self.progress.lock().overtime_left } else { Duration::ZERO };
-        let budget = self.shrink_time.min(left + overtime);
+        let reserve = if may_be_covered { self.progress.lock().reserve_left } else { Duration::ZERO };
+        let budget = self.shrink_time.min(left + reserve);
         if budget.is_zero() || (!may_be_covered && self.progress.lock().shrinking_left.is_zero()) {
             return Ok(None);
         }
@@ -472,14 +506,15 @@ impl<'a> Triage<'a> {
         let runner = self.runner(case, &plan);
         print_progress(&format!("shrinking {}", failure.signature));
         let began = Instant::now();
-        let shrinking = Shrinking {
+        let shrinking = ShrinkOptions {
             failure,
             plan: &plan,
             directory: &self.directory(&format!("{}-{:.6}", failure.name, digest(&failure.plan))),
             jobs: Some(runner.jobs),
             budget,
             known: accepted,
-            // The sought failure may be in such a run too. As an occurrence of its own, it would be shrunk in turn.
+            // Journal other failures, but not the one being shrunk, which the same run may also have. As a new occurrence, it
+            // would be shrunk in turn.
             on_other: &|ran| {
                 let mut others = self.worker.occurrences(case, &ran.run, &ran.found, &Source::Other)?;
                 others.retain(|other| !failure.is_repeated_by(&other.failure));
@@ -489,7 +524,7 @@ impl<'a> Triage<'a> {
         let smallest = shrinking.run();
         let mut progress = self.progress.lock();
         progress.shrinking_left = progress.shrinking_left.saturating_sub(began.elapsed());
-        progress.overtime_left = progress.overtime_left.saturating_sub(began.elapsed().saturating_sub(left));
+        progress.reserve_left = progress.reserve_left.saturating_sub(began.elapsed().saturating_sub(left));
         drop(progress);
         let Some(smallest) = smallest? else {
             return Ok(Some(format!(
@@ -503,6 +538,8 @@ impl<'a> Triage<'a> {
         let run = self.worker.relative(&RunDir::open(&smallest.run)?).unwrap_or_default();
         let shrunk = Occurrence { failure: failure.clone(), run, ..occurrence };
         self.worker.journal.observe(Observation::Occurred(shrunk.into()))?;
+        // Fast or stepped clocks may have caused the failure. One run in real time tells the reader whether it recurs without
+        // them.
         let Some(normal) = in_normal_time(&failure, &failure.plan.read()?) else { return Ok(None) };
         let ran = runner.run_until(&plan.admit(normal)?, &|| self.left().is_zero()).transpose();
         Ok(ran.map(|ran| {
@@ -511,7 +548,7 @@ impl<'a> Triage<'a> {
     }
 }
 
-/// Judges a repetition of a run that was similar to this failure.
+/// Classifies one repetition of a similar run of this failure.
 fn outcome_of_similar(failure: &Failure, similar: &SimilarRun, ran: &RunResult) -> Result<ReplayOutcome> {
     if Failure::all(&ran.run, &ran.found.findings, &|_| true)?.iter().any(|other| failure.resembles(other)) {
         return Ok(ReplayOutcome::Recurred);
@@ -524,13 +561,14 @@ fn outcome_of_similar(failure: &Failure, similar: &SimilarRun, ran: &RunResult) 
     })
 }
 
-/// Whether all accepted faults came before a failure, and one of them shortly before it. Runs that pass without a fault prove
-/// little about a rare failure, so they are only asked to confirm a likely cause.
+/// Whether all accepted faults came before a failure, and one of them shortly before it. A rare failure often vanishes by
+/// chance, so passing without a fault is weak evidence, and is only used to confirm a cause that is likely already.
 fn is_likely_cause(accepted: &FaultNames, failure: &Failure) -> bool {
     accepted.is_subset(&failure.preceding) && !accepted.is_disjoint(&failure.faults)
 }
 
-/// Checks the saved runs in a directory again. Returns those for which this version has other findings.
+/// Checks the saved runs in a directory again. Returns a message for each run in which other checkers fail now than when it was
+/// saved.
 pub(super) fn check_saved(directory: &Path) -> Result<Vec<String>> {
     let mut changed = Vec::new();
     let places = saved::all(directory)?;

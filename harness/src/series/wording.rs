@@ -1,22 +1,27 @@
-//! What all reports say about one case, and about one failure.
+//! The sentences about one case and about one failure, which the terminal, Markdown, HTML and JUnit reports share.
+//!
+//! The [parent module](super) defines the terms. A *case* is one variation of a test in a suite, and a *failure* collects the
+//! *occurrences*, in single runs, of what seems to be one bug. [`super::summary`] contrasts the kinds of results.
 
 use std::collections::BTreeSet;
 
 use super::covered::Dimension;
 use super::summary::{CaseOutcome, CaseResult, SeriesSummary};
 use super::tally::Tally;
-use super::tracker::{Entry, Source, State};
+use super::tracker::{Source, State, TrackedFailure};
 use crate::reproduce::record::FailureRecord;
 use crate::spec::left_out::LeftOut;
+use checkers::Exception;
 use checkers::plain::one_line;
 use checkers::text::{count, joined};
+use checkers::timeline::Counter;
 
 impl CaseResult {
     pub(super) fn label(&self) -> &str {
         if self.case.variation.is_empty() { &self.name } else { &self.case.variation }
     }
 
-    /// For a search: how much it has covered, and what is missing most.
+    /// For a search: how many combinations of phase and fault it has covered, and its biggest gap.
     pub(super) fn coverage(&self) -> Option<String> {
         let (grid, earlier) = self.grid.as_ref()?;
         let mut text = grid.headline(&self.tally.search);
@@ -28,30 +33,30 @@ impl CaseResult {
         Some(text)
     }
 
-    /// Says where the processor time of a search went.
+    /// Says where the CPU time of a search went.
     pub(super) fn time_spent(&self) -> Option<String> {
         let (grid, _) = self.grid.as_ref()?;
         let Tally { cpu_s, nodes_cpu_s, search, .. } = &self.tally;
         let percent = |part_s: f64| (100.0 * part_s / cpu_s.max(0.001)).min(100.0);
         let scripts = percent(grid.cpu_ms(search).sum::<u64>() as f64 / 1000.0);
         Some(format!(
-            "{cpu_s:.0} processor seconds, {:.0} % of them in the nodes; about {scripts:.0} % in the scripts, and the rest in boots, endings and final reads",
+            "{cpu_s:.0} CPU seconds, {:.0} % of them in the nodes; about {scripts:.0} % in the scenarios, the rest in startup and final checks",
             percent(*nodes_cpu_s)
         ))
     }
 
     /// What its runs have tested, and what not.
-    pub(super) fn details(&self) -> Vec<String> {
+    pub(super) fn details(&self, verbose: bool) -> Vec<String> {
         let mut lines = Vec::new();
         lines.extend(self.coverage().map(|text| format!("Search: {text}")));
         for (label, text) in self.grid.iter().flat_map(|(grid, _)| grid.gaps(&self.tally.search)) {
             lines.extend((!text.is_empty()).then(|| format!("{label}: {text}")));
         }
         lines.extend(self.time_spent().map(|text| format!("Time: {text}")));
-        [lines, details(&self.tally)].concat()
+        [lines, details(&self.tally, verbose)].concat()
     }
 
-    /// The finds that the system is known to have, each with the seconds until it was shown.
+    /// The known bugs that the case lists, each with the seconds until a run showed it.
     pub(super) fn finds(&self) -> impl Iterator<Item = (&String, Option<f64>)> {
         self.case.expect.finds.iter().flatten().map(|find| (find, self.growth.found_after_s(find)))
     }
@@ -82,18 +87,20 @@ impl CaseResult {
     }
 }
 
-impl Entry {
+impl TrackedFailure {
     pub(super) fn title(&self) -> String {
-        let label = if self.state.is_red() { self.verdict().to_string() } else { self.state.to_string() };
+        let label =
+            if self.state.fails_series() { self.verdict().to_string() } else { self.state.to_string() };
         format!("{label}: {}", self.record.failure.signature)
     }
 
-    /// Its cause and its nodes come first, then what happened, and then what the series has done about it.
+    /// Describes the failure: its cause and the affected nodes, then what happened, and then the results of its replays.
     pub(super) fn lines(&self, summary: &SeriesSummary) -> Vec<String> {
         let FailureRecord { failure, nights, decision, .. } = &self.record;
-        // The text below the title must be about the same symptom.
+        // The title names the first symptom of the failure, so take the details from an occurrence that begins with the same
+        // one.
         let mut members = self.members.iter().map(|&member| &summary.tracker.occurrences[member]);
-        let member = members.find(|member| member.failure.lead() == failure.lead());
+        let member = members.find(|member| member.failure.first_symptom() == failure.first_symptom());
         let example = member.map_or(failure, |member| &member.failure);
         let mut lines = vec![failure.cause()];
         if self.state <= State::Accepted {
@@ -109,7 +116,7 @@ impl Entry {
             lines.push(format!("in {} runs of this series", self.search));
         }
         lines.extend(member.map(|member| match member.source {
-            Source::Trial => format!("in a trial of the calibration of {}", member.case),
+            Source::Trial => format!("in a calibration run of {}", member.case),
             _ => format!("seed {} of {}", example.seed, member.case),
         }));
         if failure.shrunk.is_some() && failure.rate.runs > 0 {
@@ -139,17 +146,21 @@ impl Entry {
                 "it has never recurred with new randomness, so replays cannot prove a fix; a person can close it"
             }
             _ if !self.has_changed => "neither the description nor a file that it names has changed",
-            _ if !has_history => "a night without a history calls nothing fixed",
-            Some(needed) if nights.passes >= needed => "the plans of its similar runs have not passed yet",
-            Some(needed) => {
-                &format!("{} of the {needed} replays that its rate requires have passed", nights.passes)
+            _ if !has_history => {
+                "without the state of earlier nights (--history), no failure counts as fixed"
             }
+            Some(needed) if nights.passes >= needed => "the plans of its similar runs have not passed yet",
+            Some(needed) => &format!(
+                "{} of the {needed} replays that its failure rate requires have passed",
+                nights.passes
+            ),
         };
         Some(reason.to_owned())
     }
 }
 
-pub(super) fn details(tally: &Tally) -> Vec<String> {
+/// Says what the runs have tested, and what not. `verbose` adds all counters and checkers by their identifiers.
+pub(super) fn details(tally: &Tally, verbose: bool) -> Vec<String> {
     let items = |kind| tally.covered.0.get(&kind).into_iter().flatten();
     let counts = |kind| {
         let covered = items(kind).filter(|(_, times)| **times > 0);
@@ -162,35 +173,52 @@ pub(super) fn details(tally: &Tally) -> Vec<String> {
         }
     };
     let installed = counts(Dimension::Faults);
-    add("Installed faults", if installed.is_empty() { "none" } else { &installed });
-    add("Planned, but never installed", &tally.covered.never(Dimension::Faults).join(", "));
-    add("Covered", &counts(Dimension::Counters));
-    add("Never covered", &tally.covered.never(Dimension::Counters).join(", "));
-    let speeds =
-        items(Dimension::Speeds).map(|(speed, runs)| format!("{speed} in {}", count(*runs as usize, "run")));
-    add("Speed", &Vec::from_iter(speeds).join(", "));
-
-    let sizes =
-        items(Dimension::Sizes).map(|(nodes, runs)| format!("{nodes} in {}", count(*runs as usize, "run")));
-    add("Nodes", &Vec::from_iter(sizes).join(", "));
+    add("Faults that took effect", if installed.is_empty() { "none" } else { &installed });
+    add("Planned, but never took effect", &tally.covered.never(Dimension::Faults).join(", "));
+    let (mut observed, mut never) = (Vec::new(), Vec::new());
+    for (name, &times) in items(Dimension::Counters) {
+        match Counter::find(name).and_then(|counter| counter.phrase) {
+            Some(phrase) if times > 0 => observed.push(format!("{phrase} ×{times}")),
+            Some(phrase) => never.push(phrase),
+            None => {}
+        }
+    }
+    add("Observed", &observed.join(" · "));
+    add("Never observed", &never.join(" · "));
+    let speeds = items(Dimension::Speeds).map(|(speed, runs)| {
+        let unit = if speed == "stepped" { "" } else { "× speed" };
+        format!("{speed}{unit} in {}", count(*runs as usize, "run"))
+    });
+    add("Clocks", &Vec::from_iter(speeds).join(", "));
+    let sizes = items(Dimension::Sizes).map(|(nodes, runs)| {
+        format!("{} in {}", count(nodes.parse().unwrap_or(0), "node"), count(*runs as usize, "run"))
+    });
+    add("Cluster size", &Vec::from_iter(sizes).join(", "));
     add("Runs by workload", &counts(Dimension::Workloads));
-
-    let judged = tally
-        .checkers
-        .iter()
-        .filter(|(_, checker)| checker.runs > 0)
-        .map(|(name, checker)| format!("{name} {}", checker.runs));
-    add("Runs by checker", &Vec::from_iter(judged).join(", "));
+    if verbose {
+        add("Counters (`harness list counters`)", &counts(Dimension::Counters));
+        add("Counters that stayed 0", &tally.covered.never(Dimension::Counters).join(", "));
+        let judged = tally
+            .checkers
+            .iter()
+            .filter(|(_, checker)| checker.runs > 0)
+            .map(|(name, checker)| format!("{name} {}", checker.runs));
+        add("Runs by checker", &Vec::from_iter(judged).join(", "));
+    }
     add("Not checked in any run", &tally.not_checked().join("; "));
-    add("Excused", &counts(Dimension::Exceptions));
+    let ignored = Exception::ALL.iter().filter_map(|exception| {
+        let times = tally.covered.times(Dimension::Exceptions, &exception.to_string());
+        (times > 0).then(|| format!("{} ×{times}", exception.phrase()))
+    });
+    add("Ignored", &Vec::from_iter(ignored).join(" · "));
     for line in tally.left_out.iter().flat_map(LeftOut::lines) {
-        add("Not covered", &line);
+        add("Left out", &line);
     }
     if tally.cut_short > 0 {
-        add("Runs cut short, without a failure until then", &tally.cut_short.to_string());
+        add("Runs stopped early, without a failure until then", &tally.cut_short.to_string());
     }
     if !tally.errors.is_empty() {
-        add("Runs without a verdict", &tally.errors.len().to_string());
+        add("Runs that ended with an error", &tally.errors.len().to_string());
     }
     lines
 }

@@ -1,4 +1,13 @@
-//! Performs a unit of work, and compares each of its runs with the expectation.
+//! Performs one run of a case, and turns its findings into lines of the journal.
+//!
+//! The [parent module](super) defines the terms. A *series* is many runs with one report, a *case* is one variation of a test
+//! in a suite, and the *journal* is the log from which the series resumes and is reported.
+//!
+//! Each problem of the run is compared with the expectation of the case. The counts go into a [`Tally`], and each violation or
+//! unexpected exit that is not allowed becomes an [`Occurrence`] for the tracker.
+//!
+//! The invariant: a violation that a run has recorded is never lost, because a rare bug may not recur. Occurrences are
+//! journaled before their run counts as finished, and the directories of killed runs are checked afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -10,13 +19,13 @@ use checkers::{Evidence, Expectations, Summary, TraceCoverage, UnknownReason, Ve
 use journal::SeriesJournal;
 use parking_lot::Mutex;
 
-use super::covered::{Covered, Dimension};
+use super::covered::{CoverageCounts, Dimension};
 use super::finds::known_find;
 use super::journal::{self, JournalLine, Record};
 use super::suite::PACKETS;
 use super::tally::{Sample, Tally};
 use super::tracker::{Observation, Occurrence, Source};
-use super::{Prepared, examples};
+use super::{PreparedCase, examples};
 use crate::error::Result;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
@@ -32,30 +41,31 @@ use crate::search::{Coverage, Queue};
 use crate::series::SeriesOptions;
 use crate::series::suite::SuiteEntry;
 
-/// The directory of a series in which each failure has the runs that shrink or test it, in `NAME/runs`.
+/// The subdirectory of a series for the runs that shrink or test a failure. Those of one failure are in `NAME/runs`.
 pub(super) const TRIAGE_RUNS: &str = "runs/triage";
 
-/// One run of a case.
+/// A run to be performed.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Unit {
+pub(super) struct RunJob {
+    /// The index of the case.
     pub case: usize,
-    /// `None` if the unit is a trial.
+    /// The number of the run within its case, from 0. `None` for a calibration run.
     pub number: Option<u64>,
     pub seed: u64,
 }
 
-/// What the threads that perform units share.
+/// Performs runs. It is shared by all threads of a series.
 pub(super) struct Worker<'a> {
-    pub cases: &'a [Prepared],
+    pub cases: &'a [PreparedCase],
     pub journal: &'a SeriesJournal,
     pub options: &'a SeriesOptions,
     /// The signatures for which some thread has begun to save an example.
     examples: Mutex<BTreeSet<Signature>>,
-    /// The interrupted runs that have been judged.
+    /// The directories of the interrupted runs that have been checked already.
     collected: Mutex<BTreeSet<PathBuf>>,
 }
 
-/// A judged run.
+/// The files of a run that has been checked.
 struct FinishedRun<'a> {
     plan: &'a Plan,
     evidence: &'a Evidence,
@@ -64,25 +74,30 @@ struct FinishedRun<'a> {
 }
 
 impl<'a> Worker<'a> {
-    pub(super) fn new(cases: &'a [Prepared], journal: &'a SeriesJournal, options: &'a SeriesOptions) -> Self {
+    pub(super) fn new(
+        cases: &'a [PreparedCase],
+        journal: &'a SeriesJournal,
+        options: &'a SeriesOptions,
+    ) -> Self {
         Self { cases, journal, options, examples: Mutex::default(), collected: Mutex::default() }
     }
 
+    /// The suite entry of a case.
     pub(super) fn entry(&self, case: usize) -> &'a SuiteEntry {
         &self.journal.header.entries[self.cases[case].case.entry]
     }
 
-    /// The positions of the cases of an entry.
+    /// The indexes of the cases of a suite entry, which are adjacent.
     pub(super) fn cases_of(&self, entry: usize) -> Range<usize> {
         self.cases.partition_point(|known| known.case.entry < entry)
             ..self.cases.partition_point(|known| known.case.entry <= entry)
     }
 
-    /// Draws the plan of a unit.
-    pub(super) fn plan(&self, unit: &Unit, queue: Option<&Queue>) -> Result<Admitted<Plan>> {
-        let prepared = &self.cases[unit.case];
+    /// Draws the plan of a run.
+    pub(super) fn plan(&self, job: &RunJob, queue: Option<&Queue>) -> Result<Admitted<Plan>> {
+        let prepared = &self.cases[job.case];
         let all = &self.cases[self.cases_of(prepared.case.entry)];
-        prepared.planner()?.base.admit(prepared.plan(self.entry(unit.case), all, unit.seed, queue)?)
+        prepared.planner()?.base.admit(prepared.plan(self.entry(job.case), all, job.seed, queue)?)
     }
 
     pub(super) fn runner(&self) -> child::Runner {
@@ -90,7 +105,7 @@ impl<'a> Worker<'a> {
         child::Runner { keep_files: self.options.keeps_runs, watches_programs: true, ..runner }
     }
 
-    /// Returns the failures of a run that its case does not tolerate.
+    /// Returns the failures of a run that its case does not allow.
     pub(super) fn occurrences(
         &self,
         case: usize,
@@ -116,7 +131,8 @@ impl<'a> Worker<'a> {
             |problem: &Problem| tally.failures.iter().find(|group| group.signature.problem == *problem);
         let failures = Failure::all(judged.run, &judged.found.findings, &|problem| group(problem).is_some())?;
         let occurrence = |mut failure: Failure| {
-            failure.signature.like = group(failure.lead()).and_then(|group| group.signature.like.clone());
+            failure.signature.like =
+                group(failure.first_symptom()).and_then(|group| group.signature.like.clone());
             let run = self.relative(judged.run).unwrap_or_default();
             Occurrence {
                 failure,
@@ -152,31 +168,32 @@ impl<'a> Worker<'a> {
         run.path().strip_prefix(self.journal.directory.canonicalize().ok()?).ok().map(Path::to_owned)
     }
 
-    /// Performs a unit. Its run is cut short when `is_over` holds.
+    /// Performs a run, and stops it early when `is_over` returns `true`.
     pub(super) fn perform(
         &self,
-        unit: &Unit,
+        job: &RunJob,
         plan: Result<Admitted<Plan>>,
         is_over: &dyn Fn() -> bool,
     ) -> Record {
-        let prepared = &self.cases[unit.case];
+        let prepared = &self.cases[job.case];
         let mut runner = self.runner();
-        // A known or allowed violation must not hide what the rest of the run would show.
-        runner.keep_going = self.entry(unit.case).is_measured() || !prepared.case.expect.allows_all();
+        // A run normally continues after a violation, so that a known or allowed one does not hide a later one. It may stop
+        // only if every violation is allowed and no counters are measured.
+        runner.keep_going = self.entry(job.case).is_measured() || !prepared.case.expect.allows_all();
         let began = Instant::now();
         let planned = plan.as_ref().map(|plan| plan.search.clone()).unwrap_or_default();
-        let mut record = self.record(unit, plan.and_then(|plan| runner.run_until(&plan, is_over)));
+        let mut record = self.record(job, plan.and_then(|plan| runner.run_until(&plan, is_over)));
         record.tally.seconds = began.elapsed().as_secs_f64();
-        // A run that fails before its first script would fail again, so the search must go on to other scripts.
+        // The run has failed before its first script. Count its scripts as attempted, or the search would choose them forever.
         if record.tally.search.is_empty() && record.tally.cut_short == 0 {
             record.tally.search = Coverage::of_prevented(&planned);
         }
         record
     }
 
-    /// Returns the line of the journal for the result of a unit.
-    pub(super) fn record(&self, unit: &Unit, ran: Result<Option<child::RunResult>>) -> Record {
-        let &Unit { case, number, seed } = unit;
+    /// Converts the result of a run into its line of the journal. `Ok(None)` is a run that was stopped before it had a verdict.
+    pub(super) fn record(&self, job: &RunJob, ran: Result<Option<child::RunResult>>) -> Record {
+        let &RunJob { case, number, seed } = job;
         let mut record =
             Record { case, unit: number, seed, run: None, ended_s: 0.0, tally: Tally::default() };
         match ran.transpose().map(|ran| self.add_run(ran?, &mut record)) {
@@ -188,10 +205,11 @@ impl<'a> Worker<'a> {
             None => record.tally.cut_short = 1,
         }
         if record.tally.cut_short > 0 {
-            // A higher budget repeats it.
+            // Without a number, the run does not count as done, so a series that is resumed with a higher budget repeats it.
             record.unit = None;
         } else if number.is_none() {
-            // This run is no random sample, so it does not change the counts from which rates are computed.
+            // A calibration run is no random sample of its case. Keep its failures and errors, but not the counts from which
+            // rates are computed.
             let Tally { mut failures, errors, .. } = record.tally;
             for runs in failures.iter_mut().flat_map(|group| group.cases.values_mut()) {
                 *runs = 0;
@@ -201,14 +219,16 @@ impl<'a> Worker<'a> {
         record
     }
 
-    /// Adds a run, saves examples of it, and removes its directory if it has no failure and is not needed.
+    /// Adds the result of a run to `record`, journals its occurrences, and saves examples. Deletes the run directory unless it
+    /// has a failure or is needed later.
     fn add_run(&self, result: child::RunResult, record: &mut Record) -> Result<()> {
         let child::RunResult { found, run, cpu_s, is_cut_short } = result;
         let has_failure = found.has_failure();
-        // The run has added to its plan what the nodes have missed.
+        // Read the plan back from the run, which has added what it had to leave out.
         let plan = &run.read_plan()?;
         let directory = &self.journal.directory;
-        // One example of what is tolerated is enough: that of the expected violation, or else of the likely cause.
+        // Of the allowed problems of a run, only one gets an example: the expected violation, or else the first in causal
+        // order.
         let expected = &self.cases[record.case].case.expect.violations;
         let typical = problems(&found.findings)
             .into_iter()
@@ -217,11 +237,11 @@ impl<'a> Worker<'a> {
         let evidence = &read_evidence(&run)?.0;
         let judged = FinishedRun { plan, evidence, found: &found, run: &run };
         let mut tally = self.tally(record.case, &judged);
-        // These are written at once. If the series is interrupted, the unit is repeated, but a failure may not recur.
+        // Journal the occurrences now. After an interruption the run is repeated, but its failure may not recur.
         let source = if record.unit.is_some() { Source::Search } else { Source::Trial };
         self.write(self.occurrences_in(record.case, &tally, &judged, &source)?)?;
         if is_cut_short && !has_failure {
-            // Its doubts say only that it has not ended.
+            // The run is unknown only because it was stopped. It counts as no run, but what it has exercised is kept.
             tally =
                 Tally { cut_short: 1, covered: tally.covered, left_out: tally.left_out, ..Tally::default() };
         }
@@ -257,8 +277,10 @@ impl<'a> Worker<'a> {
             && !examples::exists(&self.journal.directory, &signature.directory_name())
     }
 
-    /// Adds the failures of the runs that no line of a journal has, because they were killed. After a signal from outside, only
-    /// violations count: a scheduler signals the nodes too, which explains their deaths. The end of the budget does not.
+    /// Finds the run directories that no journal mentions, because their runs were killed, and journals their failures.
+    ///
+    /// If the harness `was_signalled`, only violations count: a job scheduler signals the nodes too, which explains their
+    /// exits. If the harness has stopped the runs itself, as at the end of the budget, unexpected exits count as well.
     pub(super) fn collect_interrupted(&self, was_signalled: bool) -> Result<()> {
         let directory = &self.journal.directory;
         let folders = |path: PathBuf| {
@@ -280,10 +302,11 @@ impl<'a> Worker<'a> {
             let counted = Vec::from_iter(lines.into_iter().filter_map(kept).map(|run| attempt.join(run)));
             uncounted
                 .extend(folders(attempt.join("runs")).flat_map(folders).filter(|run| !counted.contains(run)));
-            // The triage has seen each of its runs that has findings.
+            // The triage has already handled each of its runs that got as far as writing findings.
             let tests = folders(attempt.join(TRIAGE_RUNS)).flat_map(|failure| folders(failure.join("runs")));
             uncounted.extend(tests.flat_map(folders).filter(|run| !run.join("findings.json").exists()));
         }
+        // This function is called several times per attempt, but must count each run once.
         uncounted.retain(|path| self.collected.lock().insert(path.clone()));
         for path in uncounted {
             let Some((case, run, found, plan, evidence)) = self.judge_interrupted(&path) else { continue };
@@ -294,11 +317,13 @@ impl<'a> Worker<'a> {
             });
             let tally = Tally { failures, ..Tally::default() };
             let occurrences = self.occurrences_in(case, &tally, &judged, &Source::Other)?;
-            // No report could find the run of a replaced attempt.
+            // A run of a replaced attempt is outside the directory of the series, where no report looks. Copy it now.
             for Occurrence { failure, .. } in occurrences.iter().filter(|_| self.relative(&run).is_none()) {
                 warn(examples::copy(&run, &failure.signature, directory, &failure.name));
             }
             self.write(occurrences)?;
+            // Problems that are not the system's, such as a crashed checker, are not tracked as failures. They reach the report
+            // through a tally.
             if tally.doubts().next().is_some() {
                 let record = Record {
                     case,
@@ -314,11 +339,11 @@ impl<'a> Worker<'a> {
         Ok(())
     }
 
-    /// Returns the case of a run, and its files; `None` if it was killed before it had a history.
+    /// Checks a killed run, and returns its case and its files; `None` if it was killed before it had a history.
     fn judge_interrupted(&self, path: &Path) -> Option<(usize, RunDir, SavedFindings, Plan, Evidence)> {
         let run = RunDir::open(path).ok()?;
         let (plan, history, _) = read_plan_and_history(&run).ok()?;
-        // The suite may have changed since, so take the most similar case.
+        // A run does not record its case, and the suite may have changed since. Take the case with the most similar options.
         let similarity = |case: &usize| {
             self.cases[*case].config().map(|own| {
                 (own.system == plan.system, own.settings.bug == plan.settings.bug, own.spec == plan.spec)
@@ -337,6 +362,7 @@ impl<'a> Worker<'a> {
         Some((case, run, found, plan, evidence))
     }
 
+    /// Compares one run with the expectation of its case, and counts what it has exercised.
     fn tally(&self, case: usize, judged: &FinishedRun<'_>) -> Tally {
         let entry = self.entry(case);
         let known = &self.cases[case].case;
@@ -354,8 +380,10 @@ impl<'a> Worker<'a> {
             hits: is_hit.into(),
             leader_changes: summary.leader_changes,
             covered: covered(plan, &summary, &values),
-            client_hits: (plan.described.is_some() && plan.settings.bug.is_some() && expect.is_flaw())
-                .then(|| (is_hit && is_seen_by_clients(evidence)).into()),
+            client_hits: (plan.described.is_some()
+                && plan.settings.bug.is_some()
+                && expect.is_violation_expected())
+            .then(|| (is_hit && is_seen_by_clients(evidence)).into()),
             left_out: Some(plan.left_out.clone()),
             ..Tally::default()
         };
@@ -366,7 +394,7 @@ impl<'a> Worker<'a> {
             let sample = Sample {
                 verdict,
                 is_usable: verdict != Verdict::Unknown
-                    && doubts.all(|doubt| doubt.reason != UnknownReason::MissedAim),
+                    && doubts.all(|doubt| doubt.reason != UnknownReason::NotExercised),
                 run: None,
                 values,
                 schedule: super::encode::digest(&plan.schedule),
@@ -378,16 +406,17 @@ impl<'a> Worker<'a> {
     }
 }
 
-/// An error after a verdict must not discard it.
+/// Prints an error and continues. A failure to copy or delete files must not discard the verdict of a run.
 fn warn(result: Result<()>) {
     if let Err(error) = result {
         print_progress(&format!("warning   {}", error.message));
     }
 }
 
-/// What one run has covered. Its faults count only if the evidence shows them.
-fn covered(plan: &Plan, summary: &Summary, values: &BTreeMap<String, f64>) -> Covered {
-    let mut covered = Covered::default();
+/// Counts what one run has exercised. A fault counts only if there is evidence that it took effect.
+fn covered(plan: &Plan, summary: &Summary, values: &BTreeMap<String, f64>) -> CoverageCounts {
+    let mut covered = CoverageCounts::default();
+    // List each planned fault with 0, so that the report can name those that never took effect.
     for injection in plan.schedule.injections() {
         covered.add(Dimension::Faults, injection.fault.name, 0);
     }
@@ -409,7 +438,7 @@ fn covered(plan: &Plan, summary: &Summary, values: &BTreeMap<String, f64>) -> Co
     covered
 }
 
-/// The counters of a run, in the time of its nodes.
+/// The counters of a run. Durations and rates are converted to the clocks of the nodes, which may run faster than real time.
 fn counters(&FinishedRun { plan, evidence, run, .. }: &FinishedRun<'_>) -> BTreeMap<String, f64> {
     let speed = f64::from(plan.speed());
     let phase = |phase| evidence.history.phase_start(phase).unwrap_or_else(|| evidence.history.last_time());
@@ -427,7 +456,7 @@ fn counters(&FinishedRun { plan, evidence, run, .. }: &FinishedRun<'_>) -> BTree
         .collect()
 }
 
-/// Whether the history alone has a violation, without any log or status.
+/// Whether the operations of the clients alone prove a violation, without any trace, log or status of the nodes.
 fn is_seen_by_clients(evidence: &Evidence) -> bool {
     let trace_coverage = TraceCoverage::Nothing;
     let observables = Default::default();

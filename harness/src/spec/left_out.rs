@@ -109,7 +109,7 @@ impl LeftOut {
 
     /// The lines with their label, for the terminal.
     pub fn to_text(&self) -> String {
-        self.lines().iter().map(|line| format!("  not covered: {line}\n")).collect()
+        self.lines().iter().map(|line| format!("  left out {line}\n")).collect()
     }
 }
 

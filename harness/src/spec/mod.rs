@@ -119,9 +119,10 @@ pub struct RunSpec {
     /// is `kill,pause,partition`, but plain `harness test` runs the scenario `tour`
     #[arg(long, value_name = "LIST", value_parser = list)]
     pub faults: Option<String>,
-    /// Scripts of faults and waits [default: all]
+    /// Scenarios of faults and waits [default: all]
     ///
-    /// Names from `harness list scenarios`, or files, which run in this order. With `all`, the seed draws them
+    /// Names from `harness list scenarios`, or files, which run in this order. With `all`, the seed chooses them.
+    /// Plain `harness test` runs `tour` instead
     #[arg(long, value_name = "LIST", conflicts_with = "faults", value_parser = list)]
     pub scenario: Option<String>,
     /// Run the clocks of all nodes N times faster [default: 1; with --scenario all, so that an election timeout takes 200ms]

@@ -132,7 +132,7 @@ pub(crate) fn read(file: &str, text: &str) -> Result<Vec<Arc<Scenario>>> {
     let tables: BTreeMap<String, Scenario> =
         toml::from_str(text).map_err(|error| match text.find("[[steps]]").or(text.find("time_limit_s")) {
             Some(offset) => source
-                .error(offset, &"this is the old notation; a scenario is now a table with one step per line")
+                .error(offset, &"this is the old notation; a scenario is now a table whose `steps` has one instruction per line")
                 .help(NOTATION),
             None => source.error(error.span().map_or(0, |span| span.start), &error.message()),
         })?;
@@ -256,7 +256,9 @@ impl Scenario {
             self.lines.push(lines);
         }
         if self.lines.is_empty() {
-            return Err(source.error(self.steps.span().start, &"the scenario has no steps").help(NOTATION));
+            return Err(source
+                .error(self.steps.span().start, &"`steps` of the scenario is empty")
+                .help(NOTATION));
         }
         let needs_steps = |line: &Line| matches!(line, Line::Inject(injection, _) if matches!(injection.fault.needs, Needs::Steps | Needs::Threads));
         if self.lines.iter().any(|lines| needs_steps(&lines[0])) {

@@ -162,7 +162,7 @@ impl RunSpec {
     }
 
     /// The specification as TOML, with one line per field.
-    pub fn to_toml(&self) -> String {
+    pub(crate) fn to_toml(&self) -> String {
         toml::to_string(self).expect("numbers are in range, as the specification was checked")
     }
 

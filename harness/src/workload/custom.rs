@@ -29,7 +29,7 @@ use super::{ClientSlot, DEFAULTS, Generator, Part, Workload};
 use crate::error::{Error, Result};
 
 /// The workload of the programs in a description.
-pub const CUSTOM: Workload = Workload {
+pub(crate) const CUSTOM: Workload = Workload {
     name: "custom",
     object: Object::Custom,
     about: "your own operations and checker, from the table [workload] of a description",

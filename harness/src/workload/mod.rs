@@ -27,7 +27,7 @@ mod watch;
 mod work_queue;
 mod writes;
 
-pub use custom::CUSTOM;
+pub(crate) use custom::CUSTOM;
 pub use writes::WRITES;
 
 /// Every workload, in the order shown by `harness list`.
@@ -92,7 +92,7 @@ impl Workload {
 
 /// What a client does when its node does not answer, in a run with a short timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Patience {
+pub enum TimeoutPolicy {
     /// It waits for the usual timeout, and so sees what an old leader answers in the end.
     Waits,
     /// It sends a new request after the short timeout, so that an old leader is asked for what its successor has written.
@@ -101,7 +101,7 @@ pub enum Patience {
     Leaves,
 }
 
-impl Patience {
+impl TimeoutPolicy {
     /// The patience of the client with this number. The first three clients of each node differ.
     pub fn of(number: u32, nodes: usize) -> Self {
         [Self::Waits, Self::AsksAgain, Self::Leaves, Self::AsksAgain, Self::AsksAgain]
@@ -209,7 +209,7 @@ pub fn operation_kinds(workload: &Workload, system: &System) -> Result<Vec<OpKin
 }
 
 /// The workloads that the clients of a system support.
-pub fn known_to(system: &System) -> impl Iterator<Item = &'static Workload> {
+pub(crate) fn known_to(system: &System) -> impl Iterator<Item = &'static Workload> {
     WORKLOADS.iter().copied().filter(|workload| {
         // Exclude workloads with leases or with other guards, because they need additional features of the system.
         let is_plain = workload.lease.is_none() && workload.guard == Guard::Revision;

@@ -14,7 +14,7 @@ fn correct_raft_is_valid_under_clock_faults() {
     require(Needs::Clocks);
     let scratch = Scratch::new("clock");
     let faults = "clock-step:clock=both,clock-rate:clock=both,clock-freeze:clock=both,clock-strobe";
-    // Each fault is due in the first half, because the last step of a run is skipped if earlier ones were late.
+    // Each fault is due in the first half, because the last fault of a run is skipped if earlier ones were late.
     let mut args = vec!["test", "--seed", "5", "--nodes", "3", "--time-limit", "32", "--faults", faults];
     args.extend(["--rate", "100", "--json"]);
     let output = harness(scratch.path(), &args).output().expect("the harness starts");

@@ -1,7 +1,8 @@
-//! Checks that the reference matches the code from which it is generated.
+//! Tests the documentation: the generated pages match the code, all links lead somewhere, and the tutorial works.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use checkers::timeline::COUNTERS;
 use checkers::transactions::Level;
@@ -11,6 +12,9 @@ use harness::workload::WORKLOADS;
 use history_import::MODELS;
 use nemesis::faults::FAULTS;
 use raft_kv::bugs::BUGS;
+use regex::Regex;
+
+use crate::common::{Scratch, shown};
 
 fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -109,7 +113,7 @@ fn reference() -> String {
     });
     text += &table(
         "Planted bugs",
-        "`--bug NAME` switches one on in raft-kv. The last column has the options of `harness test` that expose it. The [kill matrix](self-test.md#the-kill-matrix) searches for each.",
+        "`--bug NAME` switches one on in raft-kv. The last column has the options of `harness test` that expose it. The [self-test](../CONTRIBUTING.md#test-the-harness-itself) searches for each.",
         head(&["bug", "what goes wrong", "source", "found by", "exposed by"]).chain(bugs),
     );
     let models = MODELS
@@ -165,4 +169,67 @@ fn the_book_lists_every_exception() {
         head(&["quirk", "what is excused"]).chain(rows),
     );
     require_generated(PAGE, &format!("{before}{exceptions}{quirks}"));
+}
+
+/// Returns the lines of a page that are outside of its code blocks.
+fn prose(page: &Path) -> String {
+    let text = fs::read_to_string(page).expect("a page");
+    text.split("\n```").step_by(2).collect()
+}
+
+/// Returns the anchor that GitHub and mdBook derive from a heading.
+fn anchor(heading: &str) -> String {
+    let words = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+    words.chars().filter(|&character| character.is_alphanumeric() || "-_".contains(character)).collect()
+}
+
+#[apply(case)]
+fn every_relative_link_leads_to_a_file_and_a_heading() {
+    // Links with a colon lead to other sites.
+    let link = Regex::new(r"\]\(([^):#\s]*)(?:#([^)\s]+))?\)").expect("a pattern");
+    let mut broken = Vec::new();
+    for name in ["", "docs", "docs/finds", "results", "checkers"] {
+        let directory = repository().join(name);
+        let files = fs::read_dir(&directory).expect(name).map(|entry| entry.expect("an entry").path());
+        for page in files.filter(|path| path.extension() == Some("md".as_ref())) {
+            for found in link.captures_iter(&prose(&page)) {
+                let target = if found[1].is_empty() { page.clone() } else { directory.join(&found[1]) };
+                let has_heading = |wanted: regex::Match<'_>| {
+                    prose(&target)
+                        .lines()
+                        .any(|line| line.starts_with('#') && anchor(line) == wanted.as_str())
+                };
+                if !(target.exists() && found.get(2).is_none_or(has_heading)) {
+                    broken.push(format!("{}: {}", page.display(), &found[0]));
+                }
+            }
+        }
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
+}
+
+/// Runs the commands of the page in one shell. Each must succeed, unless its comment names other exit statuses.
+#[apply(case)]
+#[ignore = "downloads a system; runs every night"]
+fn the_commands_of_the_tutorial_find_the_bug_and_prove_its_fix() {
+    let mut script = "set -x\n".to_owned();
+    let page = include_str!("../../../docs/tutorial.md");
+    for line in page.lines().filter_map(|line| line.strip_prefix("$ ")) {
+        let (command, statuses) = line.split_once("# exit status").unwrap_or((line, "0"));
+        let statuses = statuses.matches(char::is_numeric).collect::<Vec<_>>().join("|");
+        script.push_str(&format!("{command}\ncase $? in {statuses}) ;; *) exit 1 ;; esac\n"));
+    }
+    let scratch = Scratch::new("tutorial");
+    let directory = scratch.path().join("examples/tutorial");
+    fs::create_dir_all(&directory).expect("a temporary directory");
+    // A reader may have left results beside these files.
+    for name in ["etcd.toml", "SHA256SUMS"] {
+        fs::copy(repository().join("examples/tutorial").join(name), directory.join(name)).expect(name);
+    }
+    let programs = Path::new(env!("CARGO_BIN_EXE_harness")).parent().expect("a directory");
+    let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default());
+    let mut shell = Command::new("bash");
+    shell.args(["-c", &script]).env("PATH", path).current_dir(scratch.path());
+    let output = shell.output().expect("bash starts");
+    assert!(output.status.success(), "{}", shown(&output));
 }

@@ -26,7 +26,7 @@ const UNKNOWN: i32 = 2;
 const USAGE: i32 = 254;
 const ERROR: i32 = 255;
 
-/// Maximum duration of a call of the program. The slowest one needs 3 s of a processor, and may get a fortieth of one on a busy
+/// Maximum duration of a call of the program. The slowest one needs 3 s of a CPU, and may get a fortieth of one on a busy
 /// machine. A call that takes longer is stuck.
 const CALL_TIMEOUT: Duration = Duration::from_secs(180);
 const PARALLEL_CALLS: usize = 4;

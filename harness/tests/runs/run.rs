@@ -99,7 +99,7 @@ fn correct_raft_is_valid_under_faults_and_check_finds_the_same_again() {
     let not_healed = text.lines().filter(|line| !is_kill(line, "heal")).map(|line| line.to_owned() + "\n");
     let not_healed = not_healed.collect::<String>();
     for (modified, expected) in
-        [(not_injected, "fault kill was installed 0 times"), (not_healed, "was never healed")]
+        [(not_injected, "fault kill took effect 0 times"), (not_healed, "was never healed")]
     {
         fs::write(&history, modified).expect("it is ours");
         let judged =

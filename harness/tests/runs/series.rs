@@ -410,7 +410,7 @@ fn agreements_false_alarms_and_misses_are_distinguished() {
         column(&summary, "outcome"),
         json!(["as-expected", "violated", "as-expected", "violated", "missed"])
     );
-    place.ends("suite mine.toml calm found", 0, "1 of 1 expected flaw found");
+    place.ends("suite mine.toml calm found", 0, "1 of 1 expected violation found");
     place.ends("suite mine.toml missed", 2, "MISSED");
 }
 

@@ -48,7 +48,10 @@ fn each_crate_has_at_most_twelve_modules_and_no_import_cycle() {
         assert!(imports.len() <= 12, "{member} has the modules {:?}", imports.keys());
         refuse_cycles(member, imports);
     }
-    refuse_cycles("series", imports(&source("harness").join("series"), "(?:super|crate::series)"));
+    // These modules have so many files that the rule also holds among those.
+    for (member, module) in [("harness", "series"), ("cluster-under-test/systems", "description")] {
+        refuse_cycles(module, imports(&source(member).join(module), &format!("(?:super|crate::{module})")));
+    }
 }
 
 /// Returns the modules in a folder, each with the names that it imports through this prefix.

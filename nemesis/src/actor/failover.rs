@@ -1,8 +1,11 @@
-//! Keeps the faults that have taken the leader away in force until the other nodes have acknowledged a write.
+//! Delays the heal of faults that have disabled the leader, until the remaining majority has acknowledged a write.
 //!
-//! Most faults are shorter than the limit of the checker `availability`, so their heal would rescue a system that never
-//! replaces its leader. While the nemesis waits, the script stands still: the checker needs a period in
-//! which no fault begins or ends.
+//! The [parent module](super) describes the *script*, the sequence of faults and waits that calls for the heal. To *heal* a
+//! fault is to undo it.
+//!
+//! Most faults are shorter than the time limit of the checker `availability`. A system that never replaces its leader would
+//! therefore pass, because each heal brings the old leader back in time. So the nemesis keeps such faults in force until a write
+//! succeeds or the limit has passed. The script is suspended meanwhile: the checker needs a period in which no fault begins or ends.
 
 use std::time::Duration;
 
@@ -10,15 +13,15 @@ use evidence::connectivity::StablePeriod;
 use evidence::history::{FaultEffect, Source, Time};
 
 use super::injector::Injector;
-use super::{Halt, Nemesis};
+use super::{Nemesis, ScheduleAbort};
 
 /// A heal within this number of election timeouts is meant to come before or during the election, so it does not wait.
 const ELECTION_TIMEOUTS: u32 = 2;
 
-/// After this number of waits in vain, more of them would only make the run longer.
+/// After this number of expired waits, the nemesis stops waiting for failovers. More would only make the run longer.
 const EXPIRED_MAX: u32 = 3;
 
-/// The real times of a failover.
+/// The time limits for a failover, as durations of the [`TimeSource`](super::TimeSource).
 #[derive(Clone, Copy, Debug)]
 pub struct Failover {
     /// The election timeout.
@@ -27,64 +30,67 @@ pub struct Failover {
     pub limit: Duration,
 }
 
-/// What the nemesis remembers about failovers.
+/// The state of the waits for failovers in one run.
 #[derive(Default)]
 pub(super) struct FailoverWatch {
-    /// When a fault last took the leader away, by the clocks of the nemesis and of the timeline. The old leader may have
-    /// committed any earlier request.
+    /// When a fault last disabled the leader, by the time source and in the time of the history. Only a write that was invoked
+    /// later proves a failover, because the old leader may have committed an earlier one.
     loss: Option<(Duration, Time)>,
-    /// The number of waits in vain.
+    /// The number of waits that have expired.
     expired: u32,
-    /// The length of all waits.
+    /// The total time spent waiting for writes and for CPU-bound nodes.
     pub waited: Duration,
 }
 
 impl<I: Injector> Nemesis<'_, I> {
-    /// Notes whether an injection that has just ended keeps the leader from its majority, or whether the last fault that may have
-    /// done so is being healed. If no leader was known, any fault that stops a node or cuts a link may do so.
+    /// Records a loss of the leader if a newly completed injection separates it from every majority. If no leader was known,
+    /// every fault that stops a node or cuts a link counts. Forgets the loss when no such fault is left.
     pub(super) fn note_leader_loss(&mut self) {
         let Some(failover) = self.execution.failover else { return };
-        for (effect, leader) in std::mem::take(&mut self.faults.recent) {
+        for (effect, leader) in std::mem::take(&mut self.faults.new_effects) {
             if separates(&effect) && self.connectivity(failover).could_lead().all(|node| Some(node) != leader)
             {
-                self.watch.loss = Some((self.pace.now(), self.faults.injector.counts().now));
+                self.failover_watch.loss = Some((self.time_source.now(), self.faults.injector.counts().now));
             }
         }
-        if self.watch.loss.is_some() && !self.faults.effects().any(|effect| separates(&effect)) {
-            self.watch.loss = None;
+        if self.failover_watch.loss.is_some() && !self.faults.effects().any(|effect| separates(&effect)) {
+            self.failover_watch.loss = None;
         }
     }
 
-    /// Waits for a new write while the faults in force spare a majority, whether or not the leader is part of it.
-    pub(super) fn await_write(&mut self, missed: Source) -> Result<(), Halt> {
+    /// Executes `until served`: waits for a new write as long as a connected majority exists, with or without the leader.
+    pub(super) fn await_write(&mut self, if_expired: Source) -> Result<(), ScheduleAbort> {
         let now = self.faults.injector.counts().now;
-        self.await_write_after(now, missed)
+        self.await_write_after(now, if_expired)
     }
 
-    /// Waits for a write, if the faults in force have taken the leader away and spare a majority. `is_requested` says that the
-    /// script itself has waited for a successor.
-    pub(super) fn await_failover(&mut self, is_requested: bool) -> Result<(), Halt> {
-        let (Some(failover), Some((lost_at, last_request))) = (self.execution.failover, self.watch.loss)
+    /// Waits for a write if the active faults have disabled the leader but left a connected majority. `is_requested` is true after
+    /// `until successor`, and false before a heal.
+    pub(super) fn await_failover(&mut self, is_requested: bool) -> Result<(), ScheduleAbort> {
+        let (Some(failover), Some((lost_at, last_request))) =
+            (self.execution.failover, self.failover_watch.loss)
         else {
             return Ok(());
         };
-        if !is_requested && self.pace.now() < lost_at + ELECTION_TIMEOUTS * failover.election {
+        if !is_requested && self.time_source.now() < lost_at + ELECTION_TIMEOUTS * failover.election {
             return Ok(());
         }
-        // No line of the script demands this write. The checker `availability` judges its absence.
+        // No line of the script requires this write, so a timeout is `Waived`. The checker `availability` reports the outage.
         self.await_write_after(last_request, Source::Waived)
     }
 
-    fn await_write_after(&mut self, last_request: Time, missed: Source) -> Result<(), Halt> {
+    /// Waits until a write that was invoked after `last_request` is acknowledged. Without a connected majority, Raft promises no
+    /// progress, so the wait ends.
+    fn await_write_after(&mut self, last_request: Time, if_expired: Source) -> Result<(), ScheduleAbort> {
         let Some(failover) = self.execution.failover else { return Ok(()) };
-        let began = self.pace.now();
+        let began = self.time_source.now();
         let mut source = Source::Until;
-        while self.watch.expired < EXPIRED_MAX && self.connectivity(failover).spares_majority() {
+        while self.failover_watch.expired < EXPIRED_MAX && self.connectivity(failover).spares_majority() {
             // A write through a leader that has kept its majority is no failover.
-            if self.watch.loss.take().is_some() {
+            if self.failover_watch.loss.take().is_some() {
                 source = Source::Failover;
             }
-            let now = self.pace.now();
+            let now = self.time_source.now();
             let records = &mut self.faults.records;
             if self.faults.injector.counts().last_write_request > last_request {
                 let seen = format!(
@@ -94,24 +100,26 @@ impl<I: Injector> Nemesis<'_, I> {
                 records.waits.push(source.saw(seen));
                 break;
             }
+            // The limit counts from the last injection or heal, which began the current period of unchanged faults.
             if now >= records.changed_at + failover.limit {
-                records.waits.push(missed.saw("the remaining majority acknowledges a write"));
-                self.watch.expired += 1;
+                records.waits.push(if_expired.saw("the remaining majority acknowledges a write"));
+                self.failover_watch.expired += 1;
                 if self.faults.effects().all(|effect| effect.is_empty()) {
-                    // No heal can end this outage, and a further fault could destroy its evidence.
-                    return Err(Halt::NotReady);
+                    // No fault is active, so no heal can end this outage, and another fault could destroy its evidence.
+                    return Err(ScheduleAbort::NotReady);
                 }
                 break;
             }
             self.sleep(self.execution.election_ms.div_ceil(10))?;
         }
-        self.watch.waited += self.pace.now() - began;
+        self.failover_watch.waited += self.time_source.now() - began;
         Ok(())
     }
 
+    /// Returns which nodes run and can reach each other under the active faults, in the model that the checkers use.
     fn connectivity(&mut self, failover: Failover) -> StablePeriod {
         let mut effects: Vec<_> = self.faults.effects().collect();
-        // A node may also have stopped by itself.
+        // A node may also have exited without a fault.
         effects.push(FaultEffect { down: self.faults.down(), ..FaultEffect::default() });
         StablePeriod::under(&self.faults.injector.nodes(), &effects, failover.election.as_nanos() as Time)
     }

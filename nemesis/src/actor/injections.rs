@@ -1,13 +1,19 @@
-//! The faults between their step and the end of their heal.
+//! The state machine of each fault, from its instruction in the script to the end of its heal. Such a fault is *open*.
+//!
+//! The [parent module](super) defines the terms. A *script* is a sequence of instructions, such as faults and waits, and the
+//! *schedule* is all scripts of a run. A *receipt* is the outcome of an injection or a heal, with its evidence.
 //!
 //! ```text
 //! Injecting ─▶ InForce ─▶ Healing
 //!    ▲  ▼
-//!   Refused
+//!   Retrying
 //! ```
 //!
-//! Overlapping faults may conflict: an earlier one may have killed the target of a later one. So an injection without effect
-//! is attempted again until its heal, and only then recorded as skipped. A heal aborts an injection that is still in progress.
+//! Overlapping faults may conflict: an earlier one may have killed the target of a later one. So an injection that has changed
+//! nothing is retried until its heal, and only then recorded as skipped. A heal aborts an injection that is still in progress.
+//!
+//! Each injection gets exactly one record, however many attempts it takes. A heal undoes only the changes that no other open
+//! fault has made too, so faults can be healed in any order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,8 +22,8 @@ use evidence::history::{FaultEffect, FaultPhase, NodeId, Outcome, Receipt, Sourc
 
 use super::NemesisError;
 use super::injector::{Changes, Ended, Injector, Task, TaskState};
-use super::pace::TimeSource;
 use super::record::{FaultRecord, Records, delayed_by, skipped};
+use super::time_source::TimeSource;
 use crate::Rng;
 use crate::faults::{Fault, FaultError, InjectionParams, Needs, Params, heal};
 use crate::net::Link;
@@ -28,48 +34,56 @@ use crate::target::{Roles, Target, TargetError};
 /// The real time between two attempts of an injection.
 const RETRY_PERIOD: Duration = Duration::from_millis(20);
 
+/// The open faults of a schedule, and the state from which targets are resolved to nodes.
 pub(super) struct Injections<'a, I: Injector> {
     pub injector: I,
     pub records: Records<'a>,
-    /// The number of injections so far, and that number at the start of the current script.
+    /// The number of injections that have begun, which is also the position of the next one in the schedule.
     pub begun: usize,
+    /// The position in the schedule of the current script's first injection.
     first: usize,
-    /// The number of draws by moves and waits since the last injection, so that each line draws its nodes anew.
+    /// Counts the `until` instructions and the targets of step commands since the last injection. It is part of the seed for their
+    /// targets, so that two lines with a target such as `follower` choose independently.
     pub draws: u64,
-    /// The effects of the injections that have just ended, each with the leader at its start.
-    pub recent: Vec<(FaultEffect, Option<NodeId>)>,
-    pace: &'a dyn TimeSource,
+    /// The effects of completed injections that the failover logic has not seen yet, each with the leader at its start.
+    pub new_effects: Vec<(FaultEffect, Option<NodeId>)>,
+    time_source: &'a dyn TimeSource,
     seed: u64,
+    /// The script's names for nodes (`@old`), and the nodes to which they have been bound so far. These are not Raft's roles.
     roles: Roles,
     assigned: Assigned,
-    /// The faults by their number in the schedule. A fault is taken out while its code runs.
+    /// The open faults by their position in the schedule. A fault is removed while its own code runs, so that code sees only the
+    /// other faults here.
     open: BTreeMap<usize, (OpenFault<'a, I>, Stage<I>)>,
     /// The nodes that any fault has removed from the cluster.
     removed: BTreeSet<NodeId>,
-    /// The nodes that faults have singled out, the last one first.
-    hurt: Vec<NodeId>,
+    /// The targets of the faults that did not hit all nodes, most recent first. The target `healthiest` uses this order.
+    recent_targets: Vec<NodeId>,
 }
 
 struct OpenFault<'a, I: Injector> {
     number: usize,
     injection: &'a Injection,
-    /// The settings in real time.
+    /// The complete settings, with durations divided by the speed of the nodes' clocks.
     params: Params,
     nodes: Vec<NodeId>,
+    /// The leader at the start of the current attempt.
     leader: Option<NodeId>,
+    /// What the heal must undo.
     changes: I::Changes,
-    /// The start of the first attempt, and that of the current attempt or of the heal.
+    /// The start of the first attempt.
     since: Duration,
+    /// The start of the current attempt, or of the heal.
     began: Duration,
     /// The receipt of the last attempt without effect.
-    refusal: Option<Receipt>,
+    last_skip: Option<Receipt>,
 }
 
 enum Stage<I: Injector> {
     Injecting(Task<I>),
-    /// The next attempt is due at this time.
-    Refused(Duration),
-    /// A periodic fault acts again at this time; any other never does.
+    /// The last attempt changed nothing. The next one is due at this time.
+    Retrying(Duration),
+    /// A periodic fault repeats its action at this time. For other faults, it is `Duration::MAX`.
     InForce(Duration),
     Healing(Task<I>),
 }
@@ -78,7 +92,7 @@ impl<I: Injector> Stage<I> {
     fn due(&self) -> Duration {
         match self {
             Self::Injecting(task) | Self::Healing(task) => task.wakes_at,
-            Self::Refused(due) | Self::InForce(due) => *due,
+            Self::Retrying(due) | Self::InForce(due) => *due,
         }
     }
 }
@@ -96,24 +110,24 @@ impl<I: Injector> OpenFault<'_, I> {
 impl<'a, I: Injector> Injections<'a, I> {
     pub(super) fn new(
         injector: I,
-        pace: &'a dyn TimeSource,
+        time_source: &'a dyn TimeSource,
         seed: u64,
         write: &'a mut dyn FnMut(FaultRecord),
     ) -> Self {
         Self {
             injector,
-            records: Records { pace, write, waits: Vec::new(), changed_at: pace.now() },
+            records: Records { time_source, write, waits: Vec::new(), changed_at: time_source.now() },
             begun: 0,
             first: 0,
             draws: 0,
-            recent: Vec::new(),
-            pace,
+            new_effects: Vec::new(),
+            time_source,
             seed,
             roles: Roles::new(),
             assigned: Assigned::new(),
             open: BTreeMap::new(),
             removed: BTreeSet::new(),
-            hurt: Vec::new(),
+            recent_targets: Vec::new(),
         }
     }
 
@@ -126,15 +140,15 @@ impl<'a, I: Injector> Injections<'a, I> {
     }
 
     pub(super) fn is_injecting(&self) -> bool {
-        self.open.values().any(|(_, stage)| matches!(stage, Stage::Injecting(_) | Stage::Refused(_)))
+        self.open.values().any(|(_, stage)| matches!(stage, Stage::Injecting(_) | Stage::Retrying(_)))
     }
 
     pub(super) fn is_healing(&self) -> bool {
         self.open.values().any(|(_, stage)| matches!(stage, Stage::Healing(_)))
     }
 
-    /// Whether the injection or the heal of such a fault is in progress.
-    pub(super) fn is_proving(&self, needs: Needs) -> bool {
+    /// Whether a fault that requires this capability is being injected or healed.
+    pub(super) fn is_in_progress(&self, needs: Needs) -> bool {
         self.open.values().any(|(open, stage)| {
             open.injection.fault.needs == needs && matches!(stage, Stage::Injecting(_) | Stage::Healing(_))
         })
@@ -148,24 +162,26 @@ impl<'a, I: Injector> Injections<'a, I> {
         self.injector.nodes().into_iter().filter(|&node| self.injector.is_down(node)).collect()
     }
 
-    /// Returns the nodes that a target has at this moment. A role keeps them.
+    /// Resolves a target to nodes. The first use of a role binds it for the rest of the script.
     pub(super) fn nodes_of(&mut self, target: &Target) -> Result<Vec<NodeId>, TargetError> {
         let rng = &mut self.target_rng();
         Ok(self.resolver().resolve(target, rng)?.0)
     }
 
-    /// Returns the links that a target has at this moment: those that it names, or else those among its nodes.
+    /// Resolves a target to links: those that it names, or else all links among its nodes.
     pub(super) fn links_of(&mut self, target: &Target) -> Result<Vec<Link>, TargetError> {
         let rng = &mut self.target_rng();
         let (nodes, links) = self.resolver().resolve(target, rng)?;
-        Ok(links.map_or_else(|| super::conduct::links_between(&nodes, &nodes), Vec::from_iter))
+        Ok(links.map_or_else(|| super::step_commands::links_between(&nodes, &nodes), Vec::from_iter))
     }
 
+    /// A fresh generator for each resolution, so that the number of polls, which depends on timing, changes no random choice.
     fn target_rng(&self) -> Rng {
         Rng::new(self.seed, (self.draws << 32) + self.begun as u64)
     }
 
     fn resolver(&mut self) -> Resolver<'_> {
+        // `hold` (`Needs::Steps`) only hands the delivery of messages to the script, so its nodes count as unaffected.
         let mut affected = self.down();
         affected.extend(
             self.open
@@ -178,7 +194,7 @@ impl<'a, I: Injector> Injections<'a, I> {
             leader: self.injector.leader(),
             affected,
             down: self.down(),
-            hurt: &self.hurt,
+            hurt: &self.recent_targets,
             roles: &self.roles,
             assigned: &mut self.assigned,
         }
@@ -193,7 +209,7 @@ impl<'a, I: Injector> Injections<'a, I> {
     /// Records the next injection of the schedule as skipped.
     pub(super) fn skip(&mut self, injection: &'a Injection, reason: String) {
         let open = self.next(injection);
-        self.record_skipped(OpenFault { refusal: Some(skipped(reason)), ..open });
+        self.record_skipped(OpenFault { last_skip: Some(skipped(reason)), ..open });
     }
 
     fn next(&mut self, injection: &'a Injection) -> OpenFault<'a, I> {
@@ -205,29 +221,30 @@ impl<'a, I: Injector> Injections<'a, I> {
             nodes: Vec::new(),
             leader: None,
             changes: I::Changes::default(),
-            since: self.pace.now(),
-            began: self.pace.now(),
-            refusal: None,
+            since: self.time_source.now(),
+            began: self.time_source.now(),
+            last_skip: None,
         }
     }
 
+    /// Makes one attempt to inject a fault. Each attempt has the same seed, but resolves the target in the current state.
     fn attempt(&mut self, mut open: OpenFault<'a, I>) -> Result<(), NemesisError> {
         let _span = open.span();
         let Injection { fault, params, target } = open.injection;
         let mut rng = Rng::new(self.seed, open.number as u64);
         let resolved = self.resolver().resolve(target, &mut rng);
-        open.params = params.complete(fault.params, &mut rng).at_speed(self.pace.speed());
+        open.params = params.complete(fault.params, &mut rng).at_speed(self.time_source.speed());
         open.leader = self.injector.leader();
-        open.began = self.pace.now();
-        let refused = |reason| TaskState::Ended(Box::new((Ok(skipped(reason)), I::Changes::default())));
+        open.began = self.time_source.now();
+        let skip = |reason| TaskState::Ended(Box::new((Ok(skipped(reason)), I::Changes::default())));
         let state = match resolved {
-            Err(error) => refused(error.to_string()),
+            Err(error) => skip(error.to_string()),
             Ok((nodes, links)) => {
                 open.nodes = nodes;
                 let injection =
                     InjectionParams { targets: &open.nodes, links: links.as_ref(), params: &open.params };
                 match self.conflict(fault, &open.nodes) {
-                    Some(reason) => refused(reason),
+                    Some(reason) => skip(reason),
                     None => self.injector.inject(fault, injection, rng),
                 }
             }
@@ -235,10 +252,10 @@ impl<'a, I: Injector> Injections<'a, I> {
         self.continue_injection(open, state)
     }
 
-    /// Returns why a change of the members or the pause of a thread must wait for other such faults.
+    /// Returns why a membership change or the pause of a thread cannot begin while the other faults are open.
     fn conflict(&mut self, fault: &Fault, nodes: &[NodeId]) -> Option<String> {
         if fault.needs == Needs::Threads {
-            let mut others = self.open.values().filter(|(_, stage)| !matches!(stage, Stage::Refused(_)));
+            let mut others = self.open.values().filter(|(_, stage)| !matches!(stage, Stage::Retrying(_)));
             let is_taken = others.any(|(other, _)| {
                 other.injection.fault == fault && other.nodes.iter().any(|node| nodes.contains(node))
             });
@@ -247,6 +264,7 @@ impl<'a, I: Injector> Injections<'a, I> {
         if fault.needs != Needs::Membership {
             return None;
         }
+        // The heal of a removal adds the node again. Wait for that before another removal, or another change of the same node.
         let mut left = self.injector.nodes();
         for (other, stage) in self.open.values().filter(|(other, _)| other.injection.fault.removes_members())
         {
@@ -255,7 +273,7 @@ impl<'a, I: Injector> Injections<'a, I> {
                 Stage::Healing(_) if overlaps => {
                     return Some(format!("{} is still being healed", other.injection.fault.name));
                 }
-                Stage::Refused(_) => {}
+                Stage::Retrying(_) => {}
                 _ => left.retain(|node| !other.nodes.contains(node)),
             }
         }
@@ -263,6 +281,7 @@ impl<'a, I: Injector> Injections<'a, I> {
         leaves_none.then(|| "no member would be left".to_owned())
     }
 
+    /// Handles the result of starting or resuming an injection: it waits, is retried, or is complete and gets its record.
     fn continue_injection(
         &mut self,
         mut open: OpenFault<'a, I>,
@@ -277,18 +296,20 @@ impl<'a, I: Injector> Injections<'a, I> {
         };
         open.changes = changes;
         if let Ok(receipt) = &mut result {
-            if let Some(refusal) = &open.refusal {
-                receipt.evidence.push(delayed_by(refusal, open.began - open.since));
+            if let Some(last_skip) = &open.last_skip {
+                receipt.evidence.push(delayed_by(last_skip, open.began - open.since));
             }
             if !open.params.is_empty() {
                 receipt.evidence.insert(0, Source::Params.saw(open.params.to_string()));
             }
+            // A retry is safe only if this attempt has left nothing to undo.
             if receipt.outcome == Outcome::Skipped && open.changes.is_empty() {
-                open.refusal = result.ok();
-                self.keep(open, Stage::Refused(self.pace.now() + RETRY_PERIOD));
+                open.last_skip = result.ok();
+                self.keep(open, Stage::Retrying(self.time_source.now() + RETRY_PERIOD));
                 return Ok(());
             }
         }
+        // The injection is complete. Note what the final heal, later targets and the failover logic need, and record it.
         let Injection { fault, target, .. } = open.injection;
         let effect = open.changes.effect();
         self.removed.extend(&effect.removed);
@@ -296,10 +317,10 @@ impl<'a, I: Injector> Injections<'a, I> {
             && !open.changes.is_empty()
             && fault.needs != Needs::Steps
         {
-            self.hurt.retain(|node| !open.nodes.contains(node));
-            self.hurt.splice(..0, open.nodes.iter().copied());
+            self.recent_targets.retain(|node| !open.nodes.contains(node));
+            self.recent_targets.splice(..0, open.nodes.iter().copied());
         }
-        self.recent.push((effect.clone(), open.leader));
+        self.new_effects.push((effect.clone(), open.leader));
         let record = FaultRecord { effect, ..open.record(FaultPhase::Inject) };
         let error =
             self.records.add(record, open.changes.began().unwrap_or(open.began), result, Some(target));
@@ -316,16 +337,19 @@ impl<'a, I: Injector> Injections<'a, I> {
         self.open.insert(open.number, (open, stage));
     }
 
-    /// A period counts from the end of the last action, so that there is a pause even on a slow machine.
+    /// The period of a periodic fault counts from the end of its last action, so that there is a pause even on a slow machine.
     fn keep_in_force(&mut self, open: OpenFault<'a, I>) {
         let period = open.injection.fault.period(&open.params);
-        self.keep(open, Stage::InForce(period.map_or(Duration::MAX, |period| self.pace.now() + period)));
+        self.keep(
+            open,
+            Stage::InForce(period.map_or(Duration::MAX, |period| self.time_source.now() + period)),
+        );
     }
 
     fn record_skipped(&mut self, open: OpenFault<'a, I>) {
         let record = open.record(FaultPhase::Inject);
-        let refusal = open.refusal.expect("a skipped injection has a reason");
-        self.records.add(record, self.pace.now(), Ok(refusal), Some(&open.injection.target));
+        let last_skip = open.last_skip.expect("a skipped injection has a reason");
+        self.records.add(record, self.time_source.now(), Ok(last_skip), Some(&open.injection.target));
     }
 
     /// The time at which [`continue_due`](Self::continue_due) has work.
@@ -333,9 +357,9 @@ impl<'a, I: Injector> Injections<'a, I> {
         self.open.values().map(|(_, stage)| stage.due()).min().unwrap_or(Duration::MAX)
     }
 
-    /// Continues each task, attempt and periodic action that is due.
+    /// Resumes each task, retry and periodic action that is due, in the order of the schedule.
     pub(super) fn continue_due(&mut self) -> Result<(), NemesisError> {
-        let now = self.pace.now();
+        let now = self.time_source.now();
         let due: Vec<_> = self
             .open
             .iter()
@@ -345,18 +369,18 @@ impl<'a, I: Injector> Injections<'a, I> {
         for number in due {
             let Some((mut open, stage)) = self.open.remove(&number) else { continue };
             match stage {
-                Stage::Refused(_) => self.attempt(open)?,
+                Stage::Retrying(_) => self.attempt(open)?,
                 Stage::Injecting(task) => {
                     let state = self.injector.resume(task.suspended, true);
                     self.continue_injection(open, state)?;
                 }
                 Stage::Healing(task) => {
-                    let state = self.injector.resume(task.suspended, !self.pace.is_abandoned());
+                    let state = self.injector.resume(task.suspended, !self.time_source.is_abandoned());
                     self.continue_heal(open, state)?;
                 }
                 Stage::InForce(_) => {
                     let fault = open.injection.fault;
-                    let acted = self.injector.pulse(fault, &mut open.changes);
+                    let acted = self.injector.repeat_fault(fault, &mut open.changes);
                     self.keep_in_force(open);
                     fatal("inject", fault, acted.err())?;
                 }
@@ -379,21 +403,22 @@ impl<'a, I: Injector> Injections<'a, I> {
         let Some((open, stage)) = self.open.remove(&number) else { return Ok(()) };
         match stage {
             Stage::Injecting(task) => {
+                // `false` makes the task end without another wait. It gets its record, and the second call heals what it changed.
                 let aborted = self.injector.resume(task.suspended, false);
                 self.continue_injection(open, aborted)?;
                 self.heal_one(number)?;
             }
-            Stage::Refused(_) => self.record_skipped(open),
+            Stage::Retrying(_) => self.record_skipped(open),
             Stage::InForce(_) => self.begin_heal(open)?,
             Stage::Healing(_) => self.keep(open, stage),
         }
         Ok(())
     }
 
-    /// A change is not undone if another fault has made it too.
+    /// Starts a heal. A change that another open fault has made too, such as a cut link, stays until that fault is healed.
     fn begin_heal(&mut self, mut open: OpenFault<'a, I>) -> Result<(), NemesisError> {
         let _span = open.span();
-        open.began = self.pace.now();
+        open.began = self.time_source.now();
         let others: Vec<_> = self.open.values().map(|(other, _)| &other.changes).collect();
         let state = self.injector.heal(std::mem::take(&mut open.changes), &others);
         self.continue_heal(open, state)
@@ -412,17 +437,18 @@ impl<'a, I: Injector> Injections<'a, I> {
         }
     }
 
-    /// Completes the heals of all faults, and then repairs whatever is left. Returns the first error, but continues after it.
+    /// Heals the open faults, newest first, and waits for them. Then the *final heal* repairs whatever is left, such as members
+    /// that are still removed. Returns the first error, but continues after it.
     pub(super) fn heal_everything(mut self) -> Result<(), NemesisError> {
         let mut result = Ok(());
         for number in (self.first..self.begun).rev() {
             result = result.and(self.heal_one(number));
         }
         while !self.open.is_empty() {
-            self.pace.sleep_until(self.next_due());
+            self.time_source.sleep_until(self.next_due());
             result = result.and(self.continue_due());
         }
-        let began = self.pace.now();
+        let began = self.time_source.now();
         let state = self.injector.heal_everything(std::mem::take(&mut self.removed));
         let (healed, _) = self.finish(state);
         let record = FaultRecord::new(FaultPhase::Heal, None, heal::FINAL_HEAL, &self.injector.nodes());
@@ -432,20 +458,22 @@ impl<'a, I: Injector> Injections<'a, I> {
         }
     }
 
+    /// Runs a task to its end.
     fn finish(&mut self, mut state: TaskState<I>) -> Ended<I::Changes> {
         loop {
             match state {
                 TaskState::Ended(ended) => return *ended,
                 TaskState::Waiting(task, _) => {
-                    self.pace.sleep_until(task.wakes_at);
-                    state = self.injector.resume(task.suspended, !self.pace.is_abandoned());
+                    self.time_source.sleep_until(task.wakes_at);
+                    state = self.injector.resume(task.suspended, !self.time_source.is_abandoned());
                 }
             }
         }
     }
 }
 
-/// Fails if the error ends the schedule. Any other is only part of a receipt.
+/// Fails if the harness or the machine has caused the error. Other errors, such as a target that has just crashed, are only
+/// recorded in the receipt.
 fn fatal(action: &'static str, fault: &Fault, error: Option<FaultError>) -> Result<(), NemesisError> {
     match error {
         Some(source) if source.is_fatal() => Err(NemesisError { action, fault: fault.name, source }),

@@ -16,7 +16,7 @@ use crate::faults::{Fault, FaultError, InjectionParams};
 pub trait Injector: Sized {
     /// The changes of one injection.
     type Changes: Changes;
-    /// What is necessary to continue a task.
+    /// The state of a suspended task.
     type Suspended;
 
     /// All nodes, in ascending order.
@@ -27,8 +27,8 @@ pub trait Injector: Sized {
     fn is_down(&mut self, node: NodeId) -> bool;
     /// The counters of the run so far.
     fn counts(&mut self) -> CounterValues;
-    /// The messages and clocks of a stepped run.
-    fn steps(&mut self) -> Option<&dyn crate::cluster::Steps> {
+    /// The control over the messages and clocks of a stepped run; `None` in other runs.
+    fn steps(&mut self) -> Option<&dyn crate::cluster::StepControl> {
         None
     }
     /// See [`Cluster::between_scripts`](crate::cluster::Cluster::between_scripts).
@@ -49,7 +49,7 @@ pub trait Injector: Sized {
     /// # Errors
     ///
     /// The cluster refused the action.
-    fn pulse(&mut self, fault: &Fault, changes: &mut Self::Changes) -> Result<(), FaultError>;
+    fn repeat_fault(&mut self, fault: &Fault, changes: &mut Self::Changes) -> Result<(), FaultError>;
     /// Starts to undo those `changes` that none of the `others` has also made.
     fn heal(&mut self, changes: Self::Changes, others: &[&Self::Changes]) -> TaskState<Self>;
     /// Starts the final heal, which repairs all remaining effects and adds the `removed` members again.

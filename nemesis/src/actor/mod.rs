@@ -1,23 +1,26 @@
-//! The nemesis executes the scripts of a schedule on a cluster, and records every injection and every heal.
+//! The active part of the nemesis: it executes the scripts of a schedule, and records every injection and every heal.
 //!
-//! It takes one step after the other. An injection or a heal that has to wait, for a commit or for its proof, becomes a
-//! [`Task`], and continues whenever the script waits:
+//! Faults at planned times would hit different states of the cluster on a fast and on a slow machine. So a
+//! [script](crate::script) is a sequence of instructions, which can wait for events such as an election. A slow system makes a
+//! run longer, but never changes the order of the instructions.
+//!
+//! An injection or a heal may itself have to wait, for a commit or for evidence that it took effect. It then becomes a
+//! [`Task`], which is resumed whenever the script waits. When it ends, its outcome and evidence are recorded as a *receipt*:
 //!
 //! ```text
 //! script   remove-member │ wait 2        │ kill │ until injected  │ heal
 //! tasks    request ┄┄┄┄┄┄┄┄ poll ┄┄ poll ┄┄┄┄┄┄┄┄┄┄ poll ┄ receipt
 //! ```
 //!
-//! No step has a planned time, so a slow system makes a run longer, and never changes the order of its steps. Every wait has
-//! a limit. However the schedule ends, [`run`] heals all faults before it returns.
+//! Every wait has a time limit. However the schedule ends, [`run`] heals all faults before it returns.
 
-mod conduct;
 mod failover;
 mod injections;
 mod injector;
-mod pace;
 mod record;
+mod step_commands;
 mod task;
+mod time_source;
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -28,12 +31,12 @@ use evidence::timeline::CounterValues;
 
 pub use failover::Failover;
 pub use injector::{Changes, Ended, Injector, Task, TaskState};
-pub use pace::{NemesisStop, RealTime, TimeSource, WaitEnd};
 pub use record::FaultRecord;
+pub use time_source::{NemesisStop, RealTime, TimeSource, WaitEnd};
 
 use crate::cluster::Cluster;
 use crate::faults::FaultError;
-use crate::script::{Condition, Schedule, Script, Step};
+use crate::script::{Condition, Instruction, Schedule, Script};
 use crate::target::{Target, TargetError};
 use failover::FailoverWatch;
 use injections::Injections;
@@ -42,13 +45,15 @@ use task::TaskRunner;
 /// The interval at which conditions are evaluated, on the clocks of the nodes.
 const POLL_MS: u64 = 20;
 
-/// A target waits for a leader for this number of election timeouts: two elections with the longest timeout.
+/// How long an injection waits for a leader if its target needs one, in minimum election timeouts. A randomized timeout is up
+/// to twice the minimum, so this allows two elections.
 const LEADER_TIMEOUTS: u64 = 4;
 
-/// A schedule, and what the nemesis must know about its run. Times in milliseconds are those of the nodes.
+/// A schedule with the settings of its run. Times in milliseconds are on the clocks of the nodes, which may run faster than real
+/// time.
 #[derive(Clone, Copy, Debug)]
 pub struct Execution<'a> {
-    /// The scripts, each of whose steps has passed [`Script::check`].
+    /// The scripts, each of whose instructions has passed [`Script::check`].
     pub schedule: &'a Schedule,
     /// The seed for the choice of nodes.
     pub seed: u64,
@@ -58,17 +63,17 @@ pub struct Execution<'a> {
     pub heartbeat_ms: u64,
     /// The time within which the cluster must serve again between two scripts.
     pub recovery_ms: u64,
-    /// The time after which no further script begins.
+    /// The time after which no further script begins. The planner sets it to twice the time limit of a run with random faults.
     pub deadline_ms: Option<u64>,
-    /// The number of clients, which belong to the nodes in turn.
+    /// The number of clients. They are assigned to the nodes round-robin.
     pub clients: usize,
     /// Whether the harness can observe the leader.
     pub shows_leader: bool,
-    /// How long faults that take the leader away wait for a write; `None` if they do not.
+    /// How long a heal waits for a write after faults have disabled the leader; `None` if heals do not wait.
     pub failover: Option<Failover>,
 }
 
-/// The operating system refused to inject or heal a fault. This is no finding about the cluster.
+/// The operating system refused to inject or heal a fault. This is an error of the harness, not of the system under test.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to {action} {fault}: {source}")]
 pub struct NemesisError {
@@ -79,12 +84,12 @@ pub struct NemesisError {
 
 /// Why a schedule ends early. The message goes into the receipts of the remaining injections.
 #[derive(Debug, thiserror::Error)]
-enum Halt {
-    #[error("the run ended before this step was due")]
+enum ScheduleAbort {
+    #[error("the run ended before this line of the scenario was due")]
     Stopped,
-    #[error("the cluster did not get ready for the next step")]
+    #[error("the cluster did not get ready for the next line of the scenario")]
     NotReady,
-    #[error("a node computed without a pause for the recovery limit, and a kill would have hidden a spin")]
+    #[error("a node stayed CPU-bound for the whole recovery limit, and a kill would have hidden a busy loop")]
     MaySpin,
     #[error("the run had already taken twice its time limit")]
     Late,
@@ -100,83 +105,92 @@ enum Halt {
 /// The operating system refused an operation.
 pub fn run(
     cluster: &mut (dyn Cluster + Send),
-    pace: &(dyn TimeSource + Sync),
+    time_source: &(dyn TimeSource + Sync),
     execution: Execution<'_>,
     record: &mut dyn FnMut(FaultRecord),
 ) -> Result<(), NemesisError> {
-    thread::scope(|scope| run_with(TaskRunner::new(scope, pace, cluster), pace, execution, record))
+    thread::scope(|scope| {
+        run_with(TaskRunner::new(scope, time_source, cluster), time_source, execution, record)
+    })
 }
 
-/// Like [`run`], for any environment.
+/// Like [`run`], with any [`Injector`], such as that of a simulated cluster.
 ///
 /// # Errors
 ///
 /// As for [`run`].
 pub fn run_with(
     injector: impl Injector,
-    pace: &dyn TimeSource,
+    time_source: &dyn TimeSource,
     execution: Execution<'_>,
     record: &mut dyn FnMut(FaultRecord),
 ) -> Result<(), NemesisError> {
-    let faults = Injections::new(injector, pace, execution.seed, record);
-    let mut nemesis = Nemesis { execution, pace, faults, watch: FailoverWatch::default() };
+    let faults = Injections::new(injector, time_source, execution.seed, record);
+    let mut nemesis = Nemesis { execution, time_source, faults, failover_watch: FailoverWatch::default() };
     let ended = nemesis.run_scripts();
     let mut faults = nemesis.faults;
-    if let Err(halt) = &ended {
+    // Every planned injection gets a record, so the history shows which faults were left out and why.
+    if let Err(abort) = &ended {
         for injection in execution.schedule.injections().skip(faults.begun) {
-            faults.skip(injection, halt.to_string());
+            faults.skip(injection, abort.to_string());
         }
     }
     let healed = faults.heal_everything();
     match ended {
-        Err(Halt::Failed(error)) => Err(error),
+        Err(ScheduleAbort::Failed(error)) => Err(error),
         _ => healed,
     }
 }
 
 struct Nemesis<'a, I: Injector> {
     execution: Execution<'a>,
-    pace: &'a dyn TimeSource,
+    time_source: &'a dyn TimeSource,
     faults: Injections<'a, I>,
-    watch: FailoverWatch,
+    failover_watch: FailoverWatch,
 }
 
 impl<'a, I: Injector> Nemesis<'a, I> {
-    fn run_scripts(&mut self) -> Result<(), Halt> {
-        let began = self.pace.now();
-        let mut examined = Duration::ZERO;
+    /// Runs the scripts in order. Each one after the first begins only when the cluster has recovered from its predecessor.
+    fn run_scripts(&mut self) -> Result<(), ScheduleAbort> {
+        let began = self.time_source.now();
+        let mut between_scripts = Duration::ZERO;
         for (position, script) in self.execution.schedule.0.iter().enumerate() {
             if position == 0 {
                 // The boot has shown that the cluster serves, so this wait only lets the clients begin.
                 self.await_service(self.execution.election_ms)?;
             } else if self.await_service(self.execution.recovery_ms)? {
-                let before = self.pace.now();
+                let before = self.time_source.now();
                 self.faults.injector.between_scripts();
-                examined += self.pace.now() - before;
+                between_scripts += self.time_source.now() - before;
             } else {
-                // A further fault could repair the node that does not serve.
-                return Err(Halt::NotReady);
+                // Another fault could restart the node that does not serve, and so hide a liveness bug.
+                return Err(ScheduleAbort::NotReady);
             }
-            let elapsed = self.pace.now() - began - self.watch.waited - examined;
-            if self.execution.deadline_ms.is_some_and(|deadline_ms| elapsed > self.real(deadline_ms)) {
-                return Err(Halt::Late);
+            // Waits that the nemesis has added for the checkers do not count towards the deadline.
+            let elapsed = self.time_source.now() - began - self.failover_watch.waited - between_scripts;
+            if self.execution.deadline_ms.is_some_and(|deadline_ms| elapsed > self.real_duration(deadline_ms))
+            {
+                return Err(ScheduleAbort::Late);
             }
             self.run_script(script)?;
         }
         Ok(())
     }
 
-    /// Waits until all heals are complete, and each node that has a client has answered and caught up since then.
-    fn await_service(&mut self, limit_ms: u64) -> Result<bool, Halt> {
+    /// Waits until all heals are complete, and then until the cluster serves: each node with a client has completed an operation
+    /// and has caught up, and there is a leader. Returns `false` after `limit_ms`, or if a node has exited unexpectedly.
+    fn await_service(&mut self, limit_ms: u64) -> Result<bool, ScheduleAbort> {
         // A heal may take long, for example if it adds a member. It has its own limit.
         while self.faults.is_healing() {
             self.sleep(POLL_MS)?;
         }
         let Execution { clients, shows_leader, .. } = self.execution;
         let mut nodes = self.faults.injector.nodes();
+        // With fewer clients than nodes, the last nodes get no requests.
         nodes.truncate(clients);
         let before = self.faults.injector.counts();
         let has_ended = self.wait_for(limit_ms, &|faults| {
+            // That node will never answer, so end the wait early. The result below is then `false`.
             if faults.injector.has_lost_a_node() {
                 return true;
             }
@@ -190,42 +204,51 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         Ok(has_ended && !self.faults.injector.has_lost_a_node())
     }
 
-    fn run_script(&mut self, script: &'a Script) -> Result<(), Halt> {
+    /// Executes the instructions of a script, and then begins to heal all its faults.
+    fn run_script(&mut self, script: &'a Script) -> Result<(), ScheduleAbort> {
         self.faults.begin_script(script);
-        // The counters at the last step other than `wait`.
+        // The baseline from which `until` counts events: the counters at the last injection, heal or `until`. So an event that
+        // occurs during a `wait` or a step command counts for the following `until`.
         let mut before = self.faults.injector.counts();
-        // The counters at the first of the last faults in a row. On a slow machine, a successor can be there before the second.
+        // The baseline for `until successor`: the counters before the first of several consecutive injections. On a slow machine,
+        // the new leader may be elected between two of them, and the later baseline would miss it.
         let mut before_faults = None;
-        for step in &script.steps {
+        for instruction in &script.steps {
             let before_earlier_faults = before_faults.take();
-            let missed = if matches!(step, Step::Optional(_)) { Source::Waived } else { Source::Expired };
-            match step.unmarked() {
-                Step::Inject(injection) => {
+            // How a timeout is recorded. `Expired` makes the run of a named scenario unknown, and `Waived` does not.
+            let if_expired = if matches!(instruction, Instruction::Optional(_)) {
+                Source::Waived
+            } else {
+                Source::Expired
+            };
+            match instruction.unmarked() {
+                Instruction::Inject(injection) => {
                     self.faults.draws = 0;
+                    // If no leader appears, the injection begins anyway, and is retried until its heal.
                     let limit_ms = LEADER_TIMEOUTS * self.execution.election_ms;
                     self.wait_for(limit_ms, &|faults| {
                         faults.nodes_of(&injection.target) != Err(TargetError::NoLeader)
                     })?;
                     if injection.fault.takes_down {
-                        self.await_end_of_computation(&injection.target)?;
+                        self.await_end_of_spin(&injection.target)?;
                     }
                     before = self.faults.injector.counts();
                     before_faults = before_earlier_faults.or_else(|| Some(before.clone()));
                     self.faults.inject(injection)?;
                     self.note_leader_loss();
                 }
-                Step::Heal(numbers) => {
+                Instruction::Heal(numbers) => {
                     self.heal(numbers)?;
                     before = self.faults.injector.counts();
                 }
-                Step::Wait(time_ms) => self.sleep(*time_ms)?,
-                Step::Move(step) => self.conduct(step, missed)?,
-                Step::Optional(_) => unreachable!("a step has at most one mark"),
-                Step::Until(condition, limit_ms) => {
+                Instruction::Wait(time_ms) => self.sleep(*time_ms)?,
+                Instruction::StepCommand(command) => self.run_step_command(command, if_expired)?,
+                Instruction::Optional(_) => unreachable!("`optional` cannot be nested"),
+                Instruction::Until(condition, limit_ms) => {
                     if let Condition::Counted { counter: "successors" | "successor_writes", .. } = condition {
                         before = before_earlier_faults.unwrap_or(before);
                     }
-                    self.until(condition, *limit_ms, &before, missed)?;
+                    self.until(condition, *limit_ms, &before, if_expired)?;
                     self.faults.draws += 1;
                     before = self.faults.injector.counts();
                 }
@@ -234,37 +257,41 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         self.heal(&BTreeSet::new())
     }
 
-    /// Waits while a node of this target may spin, because a kill would repair it. If it goes on for the recovery limit, the
-    /// schedule ends. The run then shows whether the node still computes without faults and without clients.
-    fn await_end_of_computation(&mut self, target: &Target) -> Result<(), Halt> {
-        let began = self.pace.now();
+    /// Waits while a node of this target may be in a busy loop, because killing it would hide that bug. If the node stays
+    /// CPU-bound for the recovery limit, the schedule ends. The rest of the run then shows whether it still uses the CPU without
+    /// faults and clients, which distinguishes a busy loop from load.
+    fn await_end_of_spin(&mut self, target: &Target) -> Result<(), ScheduleAbort> {
+        let began = self.time_source.now();
         let has_ended = self.wait_for(self.execution.recovery_ms, &|faults| {
             let nodes = faults.nodes_of(target).unwrap_or_default();
             !nodes.into_iter().any(|node| faults.injector.may_spin(node))
         })?;
-        self.watch.waited += self.pace.now() - began;
-        if has_ended { Ok(()) } else { Err(Halt::MaySpin) }
+        self.failover_watch.waited += self.time_source.now() - began;
+        if has_ended { Ok(()) } else { Err(ScheduleAbort::MaySpin) }
     }
 
-    fn heal(&mut self, numbers: &BTreeSet<usize>) -> Result<(), Halt> {
+    /// Begins to heal these faults of the current script, or all if `numbers` is empty. A pending failover comes first.
+    fn heal(&mut self, numbers: &BTreeSet<usize>) -> Result<(), ScheduleAbort> {
         self.await_failover(false)?;
         self.faults.heal(numbers)?;
         self.note_leader_loss();
         Ok(())
     }
 
-    /// Waits for a condition. The next receipt says how the wait has ended: with the source `missed` if it has expired.
+    /// Executes `until`, with events counted since `before`. The history has no record for a wait, so its result becomes evidence
+    /// in the next receipt. A timeout is recorded with the source `if_expired`, and the script continues.
     fn until(
         &mut self,
         condition: &Condition,
         limit_ms: u64,
         before: &CounterValues,
-        missed: Source,
-    ) -> Result<(), Halt> {
+        if_expired: Source,
+    ) -> Result<(), ScheduleAbort> {
+        // If availability is checked, this wait must outlast the limit of that checker, so `limit_ms` does not apply.
         if *condition == Condition::Served && self.execution.failover.is_some() {
-            return self.await_write(missed);
+            return self.await_write(if_expired);
         }
-        let began = self.pace.now();
+        let began = self.time_source.now();
         let holds = self.wait_for(limit_ms, &|faults| {
             let now = faults.injector.counts();
             match condition {
@@ -285,27 +312,28 @@ impl<'a, I: Injector> Nemesis<'a, I> {
                 }
             }
         })?;
-        let waited_ms = (self.pace.now() - began).as_millis();
+        let waited_ms = (self.time_source.now() - began).as_millis();
         self.faults.records.waits.push(if holds {
             Source::Until.saw(format!("{condition}, after {waited_ms} ms"))
         } else {
-            missed.saw(condition.to_string())
+            if_expired.saw(condition.to_string())
         });
         if let Condition::Counted { counter: "successors" | "successor_writes", .. } = condition {
+            // The script expects a failover. Even if its own wait has expired, keep the faults until the checker can decide.
             self.await_failover(true)?;
         }
         Ok(())
     }
 
-    /// Returns whether the condition has held within the limit.
+    /// Polls a condition while tasks continue. Returns whether it became true within the limit.
     fn wait_for(
         &mut self,
         limit_ms: u64,
         holds: &dyn Fn(&mut Injections<'a, I>) -> bool,
-    ) -> Result<bool, Halt> {
-        let end = self.pace.now() + self.real(limit_ms);
+    ) -> Result<bool, ScheduleAbort> {
+        let end = self.time_source.now() + self.real_duration(limit_ms);
         while !holds(&mut self.faults) {
-            if self.pace.now() >= end {
+            if self.time_source.now() >= end {
                 return Ok(false);
             }
             self.sleep(POLL_MS)?;
@@ -313,23 +341,23 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         Ok(true)
     }
 
-    /// Lets time pass, and continues the tasks that become due.
-    fn sleep(&mut self, time_ms: u64) -> Result<(), Halt> {
-        let end = self.pace.now() + self.real(time_ms);
+    /// Sleeps, and meanwhile resumes the tasks that become due. All waits of a script go through this function.
+    fn sleep(&mut self, time_ms: u64) -> Result<(), ScheduleAbort> {
+        let end = self.time_source.now() + self.real_duration(time_ms);
         loop {
-            if self.pace.wait_until(self.faults.next_due().min(end)) == WaitEnd::Stopped {
-                return Err(Halt::Stopped);
+            if self.time_source.wait_until(self.faults.next_due().min(end)) == WaitEnd::Stopped {
+                return Err(ScheduleAbort::Stopped);
             }
             self.faults.continue_due()?;
             self.note_leader_loss();
-            if self.pace.now() >= end {
+            if self.time_source.now() >= end {
                 return Ok(());
             }
         }
     }
 
-    /// The real length of a time of the nodes.
-    fn real(&self, time_ms: u64) -> Duration {
-        Duration::from_millis(time_ms) / self.pace.speed()
+    /// Converts a time on the clocks of the nodes, which `--speed` accelerates, to a duration of the time source.
+    fn real_duration(&self, time_ms: u64) -> Duration {
+        Duration::from_millis(time_ms) / self.time_source.speed()
     }
 }

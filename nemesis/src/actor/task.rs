@@ -1,11 +1,14 @@
 //! Runs each injection and each heal as a task that can wait without blocking the schedule.
 //!
+//! The [parent module](super) defines the terms. The *schedule* is the sequence of faults and waits of a run. A *receipt* is
+//! the outcome of an injection or a heal, with its evidence.
+//!
 //! A fault is a plain function that may wait, for instance for a commit, an answer or a sync. Each fault runs on its
 //! own thread, but never at the same time as another fault or the schedule. The threads pass a single reference to the
 //! cluster to each other. A thread without this reference is blocked.
 //!
 //! ```text
-//! schedule   start ─┐          ┌ other steps begin and end ┐          ┌ record the receipt
+//! schedule   start ─┐          ┌ other instructions run    ┐          ┌ record the receipt
 //! fault             └ request ─┘ waits                     └ applied ─┘
 //! ```
 //!
@@ -22,11 +25,11 @@ use evidence::history::{FaultEffect, NodeId};
 use evidence::timeline::CounterValues;
 
 use super::injector::{self, Changes, Injector, Task, TaskState};
-use super::pace::TimeSource;
+use super::time_source::TimeSource;
 use crate::Rng;
 use crate::cluster::{
     ActiveFault, Clients, Clocks, Cluster, Disks, Failpoints, Links, Maintenance, Membership, Processes,
-    Steps,
+    StepControl,
 };
 use crate::faults::{Fault, FaultError, InjectionParams, heal};
 
@@ -38,7 +41,7 @@ type Ended = injector::Ended<ActiveFault>;
 /// Starts and resumes tasks. The runner has the reference to the cluster as long as no task runs.
 pub(crate) struct TaskRunner<'s, 'e> {
     scope: &'s Scope<'s, 'e>,
-    pace: &'e (dyn TimeSource + Sync),
+    time_source: &'e (dyn TimeSource + Sync),
     cluster: Option<ClusterRef<'e>>,
 }
 
@@ -61,10 +64,10 @@ const RETURNED: &str = "a fault returns the cluster, unless it panics";
 impl<'s, 'e> TaskRunner<'s, 'e> {
     pub(crate) fn new(
         scope: &'s Scope<'s, 'e>,
-        pace: &'e (dyn TimeSource + Sync),
+        time_source: &'e (dyn TimeSource + Sync),
         cluster: ClusterRef<'e>,
     ) -> Self {
-        Self { scope, pace, cluster: Some(cluster) }
+        Self { scope, time_source, cluster: Some(cluster) }
     }
 
     /// The cluster, for use by the schedule itself.
@@ -79,12 +82,13 @@ impl<'s, 'e> TaskRunner<'s, 'e> {
     {
         let (resume, resumed) = channel();
         let (return_to, returned) = channel();
-        let pace = self.pace;
+        let time_source = self.time_source;
         let span = tracing::Span::current();
         self.scope.spawn(move || {
             let _entered = span.enter();
             let (cluster, may_continue) = resumed.recv().expect("`start` resumes the new task at once");
-            let mut borrowed = Borrowed { cluster: Some(cluster), pace, may_continue, resumed, return_to };
+            let mut borrowed =
+                BorrowedCluster { cluster: Some(cluster), time_source, may_continue, resumed, return_to };
             let ended = Box::new(work(&mut borrowed));
             borrowed.return_cluster(Suspension::Ended(ended));
         });
@@ -108,7 +112,7 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
         self.cluster().processes().pid(node).is_none()
     }
 
-    fn steps(&mut self) -> Option<&dyn Steps> {
+    fn steps(&mut self) -> Option<&dyn StepControl> {
         self.cluster().steps()
     }
 
@@ -144,8 +148,8 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
         })
     }
 
-    fn pulse(&mut self, fault: &Fault, active: &mut ActiveFault) -> Result<(), FaultError> {
-        fault.pulse(self.cluster(), active)
+    fn repeat_fault(&mut self, fault: &Fault, active: &mut ActiveFault) -> Result<(), FaultError> {
+        fault.repeat_fault(self.cluster(), active)
     }
 
     fn heal(&mut self, mut active: ActiveFault, others: &[&ActiveFault]) -> TaskState<Self> {
@@ -188,9 +192,9 @@ impl Changes for ActiveFault {
 
 /// The cluster that a running fault uses. When the fault calls `wait`, the schedule gets the cluster back until the
 /// wait is over.
-struct Borrowed<'e> {
+struct BorrowedCluster<'e> {
     cluster: Option<ClusterRef<'e>>,
-    pace: &'e (dyn TimeSource + Sync),
+    time_source: &'e (dyn TimeSource + Sync),
     may_continue: bool,
     resumed: Receiver<(ClusterRef<'e>, bool)>,
     return_to: Sender<Returned<'e>>,
@@ -198,7 +202,7 @@ struct Borrowed<'e> {
 
 const RUNNING: &str = "a fault has the cluster except while it waits";
 
-impl<'e> Borrowed<'e> {
+impl<'e> BorrowedCluster<'e> {
     fn return_cluster(&mut self, reason: Suspension) {
         let cluster = self.cluster.take().expect(RUNNING);
         assert!(self.return_to.send((cluster, reason)).is_ok(), "the schedule has panicked");
@@ -213,7 +217,7 @@ impl<'e> Borrowed<'e> {
     }
 }
 
-impl Cluster for Borrowed<'_> {
+impl Cluster for BorrowedCluster<'_> {
     fn nodes(&self) -> Vec<NodeId> {
         self.get().nodes()
     }
@@ -254,7 +258,7 @@ impl Cluster for Borrowed<'_> {
         self.get_mut().clients()
     }
 
-    fn steps(&self) -> Option<&dyn Steps> {
+    fn steps(&self) -> Option<&dyn StepControl> {
         self.get().steps()
     }
 
@@ -263,12 +267,12 @@ impl Cluster for Borrowed<'_> {
     }
 
     fn now(&self) -> Duration {
-        self.pace.now()
+        self.time_source.now()
     }
 
     fn wait(&mut self, time: Duration, active: &ActiveFault) -> bool {
         if self.may_continue {
-            let until = self.pace.now() + time;
+            let until = self.time_source.now() + time;
             self.return_cluster(Suspension::Waiting { until, active: Box::new(active.clone()) });
             let (cluster, may_continue) = self.resumed.recv().expect("the schedule ends after its last task");
             self.cluster = Some(cluster);

@@ -34,7 +34,7 @@ enum Reaper {
     Tracer {
         exit_status: Arc<SharedExitStatus>,
         pidfd: Pidfd,
-        nudger: Nudger,
+        restarter: WaitRestarter,
     },
 }
 
@@ -60,11 +60,11 @@ impl Child {
         mut child: std::process::Child,
         exit_status: Arc<SharedExitStatus>,
         pidfd: Pidfd,
-        nudger: Nudger,
+        restarter: WaitRestarter,
     ) -> Self {
         let pid = pid_of(&child);
         let (stdin, stdout) = (child.stdin.take(), child.stdout.take());
-        Self { stdin, stdout, pid, reaper: Reaper::Tracer { exit_status, pidfd, nudger } }
+        Self { stdin, stdout, pid, reaper: Reaper::Tracer { exit_status, pidfd, restarter } }
     }
 
     /// The process id.
@@ -124,25 +124,25 @@ impl Child {
         }
     }
 
-    /// Returns the nudger that restarts the waits of this process, or `None` if the waits are not traced.
+    /// Returns the handle that restarts the waits of this process, or `None` if the waits are not traced.
     #[cfg(target_arch = "x86_64")]
-    pub(super) fn nudger(&self) -> Option<Nudger> {
+    pub(super) fn restarter(&self) -> Option<WaitRestarter> {
         match &self.reaper {
             Reaper::Direct(_) => None,
-            Reaper::Tracer { nudger, .. } => Some(nudger.clone()),
+            Reaper::Tracer { restarter, .. } => Some(restarter.clone()),
         }
     }
 }
 
-/// Makes a tracer restart all waits that it traces, so that the waits use the current state of the clock. To notify the
-/// tracer, the nudger sends a signal to one of the traced processes.
+/// Makes a tracer restart all waits that it traces, so that the waits use the current state of the clock. The tracer
+/// is blocked in `waitpid`, so it is notified by a signal to one of the traced processes, which it intercepts.
 #[derive(Clone, Debug)]
 #[cfg_attr(not(target_arch = "x86_64"), expect(dead_code, reason = "waits are traced only on x86-64"))]
-pub(super) struct Nudger(Arc<Mutex<Pidfd>>);
+pub(super) struct WaitRestarter(Arc<Mutex<Pidfd>>);
 
 #[cfg(target_arch = "x86_64")]
-impl Nudger {
-    /// Creates a nudger that sends its signals to this process until the tracer chooses another process.
+impl WaitRestarter {
+    /// Creates a restarter that sends its signals to this process until the tracer chooses another process.
     pub(super) fn new(process: Pidfd) -> Self {
         Self(Arc::new(Mutex::new(process)))
     }
@@ -164,13 +164,12 @@ impl Nudger {
         }
     }
 
-    /// The value that the nudger sends with its SIGSTOP signal: "nudge" in ASCII. The tracer recognizes the nudger's
-    /// signals by this value.
+    /// An arbitrary value that is sent with the SIGSTOP. The tracer distinguishes it from a real SIGSTOP by this value.
     pub(super) const MARK: usize = 0x6e_7564_6765;
 
     /// Makes the tracer restart the waits. If the process that receives the signal is paused, its waits restart when
     /// the process is resumed. If this process has ended, the function does nothing.
-    pub(super) fn nudge(&self) -> io::Result<()> {
+    pub(super) fn restart_waits(&self) -> io::Result<()> {
         match self.0.lock().unwrap_or_else(PoisonError::into_inner).queue(Signal::SIGSTOP, Self::MARK) {
             Err(error) if error.raw_os_error() == Some(libc::ESRCH) => Ok(()),
             other => other,

@@ -87,15 +87,15 @@ pub mod stepped {
         None
     }
 
-    pub fn settle() {}
+    pub fn wait_until_idle() {}
 
-    pub fn stand() {}
+    pub fn freeze_time() {}
 
-    pub fn pace(_is_paced: bool) {}
+    pub fn limit_to_real_time(_is_limited: bool) {}
 
     pub fn skip(_time: std::time::Duration) {}
 
-    pub(crate) fn withhold(_replies: i64) {}
+    pub(crate) fn add_withheld_replies(_replies: i64) {}
 
     pub(crate) fn reading_ns(_machine: usize, _id: i32) -> Option<i64> {
         None

@@ -6,7 +6,7 @@
 //!
 //! - [`NodeClock`] starts the programs of one node, each as a [`Child`]. `NodeClock` also skews and restores each
 //!   [`Clock`] of the node.
-//! - [`Probe`](probe::Probe) is a small program that runs with the same clocks as the node and reports their readings.
+//! - [`ProbeProcess`](probe::ProbeProcess) is a small program that runs with the same clocks as the node and reports their readings.
 //!   The readings of the probe prove whether a clock fault has an effect.
 //! - [`test()`] checks whether this machine supports a [`ClockLevel`].
 //!
@@ -41,8 +41,9 @@
 //!   code that runs at this time.
 //! - The level of a process is fixed when it starts, because a seccomp filter cannot be added to a running process or
 //!   removed from it.
-//! - Direct system calls for the time, the processor's time-stamp counter and file timestamps show the real time, and
-//!   their use cannot be noticed. Whatever else does not follow the clocks must be reported by `node/unreached.rs`.
+//! - Direct system calls for the time, the CPU's time-stamp counter and file timestamps show the real time, and
+//!   their use cannot be noticed. Whatever else does not follow the clocks must be reported by `node/unhooked.rs`.
+//! - An assumption about undocumented behaviour of the kernel or of a runtime belongs in `node/assumptions.rs`, with a test.
 //! - `node/` supports only x86-64; other machines use `elsewhere.rs`.
 //!
 //! # Where to start reading
@@ -52,7 +53,7 @@
 //! | what a fault does to a clock | `node/mod.rs`, then `node/page.rs` and `mapping.rs` |
 //! | how a process gets the hook | `node/launch.rs`, then `inject.rs` (with `vdso.rs`, `tracee.rs`) and `hook.rs` |
 //! | how timeouts are adjusted | `node/tracer.rs`, then `filter.rs` and `waits.rs` |
-//! | how a stepped run stops all clocks | `node/stepped/mod.rs` |
+//! | how a stepped run controls all clocks | `node/stepped/mod.rs`, then `stepper.rs` and `idle.rs` |
 //! | how it is verified | `probe.rs`; for real programs `nemesis/tests/sandbox/clock/` |
 
 use std::fmt;
@@ -177,7 +178,7 @@ pub enum ClockChange {
     },
 }
 
-/// Returns the size of the step of the time of day, for the effect of a fault; `None` unless all changes are steps.
+/// Returns how far these changes make the time of day jump, as the history records it; `None` unless all changes are steps.
 pub fn step_ms(changes: impl IntoIterator<Item = (Clock, ClockChange)>) -> Option<i64> {
     let mut size_ms = None;
     for (clock, change) in changes {
@@ -187,8 +188,8 @@ pub fn step_ms(changes: impl IntoIterator<Item = (Clock, ClockChange)>) -> Optio
     size_ms
 }
 
-/// In a stepped run, a machine may compute for this processor time without a pause while the clocks almost stand still. The start
-/// of a JVM takes a few seconds. Any further computing takes as long as on a real machine.
+/// The CPU limit of a stepped run. A node may use this much CPU time without becoming idle, while almost no stepped time passes.
+/// The start of a JVM takes a few seconds. Beyond the limit, computing takes as long as on a real machine.
 pub const FREE_COMPUTING: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Something that only the tracer of a node can see.
@@ -215,7 +216,7 @@ pub struct ClusterTime {
     speed: u32,
     /// The readings of the machine's clocks, by id, at which they equal those of the cluster.
     origins_ns: [i64; 16],
-    /// In a stepped run, each machine has its own correct time. This is the position of its control page.
+    /// In a stepped run, the unskewed clocks of the nodes differ slightly. This is the index of the control page with these clocks.
     machine: usize,
 }
 

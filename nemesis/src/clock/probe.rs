@@ -19,7 +19,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::{Child, Clock, ClockChange, ClockLevel, ClusterTime, NodeClock};
-use crate::os::{Defect, MissingCapability, TrialError};
+use crate::os::{Defect, MissingCapability, ProbeError};
 
 /// The first command-line argument that makes the binary of the harness run as a probe.
 pub const ARGUMENT: &str = "clock-probe";
@@ -42,7 +42,7 @@ pub fn main() -> ExitCode {
     if let Some(argument) = std::env::args().nth(2) {
         let level = if argument == "waits" { ClockLevel::Waits } else { ClockLevel::Reads };
         let result = self_test(level).map_err(|error| {
-            error.downcast().map_or_else(|error| missing(level, &error), TrialError::Defect)
+            error.downcast().map_or_else(|error| missing(level, &error), ProbeError::Defect)
         });
         let result = postcard::to_stdvec(&result).expect("a result encodes into memory");
         return ExitCode::from(u8::from(io::stdout().write_all(&result).is_err()));
@@ -217,7 +217,7 @@ impl ClockReading {
 /// # Errors
 ///
 /// The machine cannot skew the clocks of a process at this level, or the clock hook has a defect.
-pub fn test(level: ClockLevel) -> Result<(), TrialError> {
+pub fn test(level: ClockLevel) -> Result<(), ProbeError> {
     if !cfg!(target_arch = "x86_64") {
         let help = "use an x86-64 machine, or run without clock faults";
         return Err(MissingCapability::new(&UNSUPPORTED, help).into());
@@ -229,7 +229,7 @@ pub fn test(level: ClockLevel) -> Result<(), TrialError> {
     postcard::from_bytes(&output.stdout).map_err(|_| missing(level, &no_result))?
 }
 
-fn missing(level: ClockLevel, what: &dyn std::fmt::Display) -> TrialError {
+fn missing(level: ClockLevel, what: &dyn std::fmt::Display) -> ProbeError {
     let help = "clock faults need ptrace of child processes and a seccomp filter; a container may forbid either, and \
                 kernel.yama.ptrace_scope must be below 3";
     MissingCapability::new(&format!("failed to skew {level}: {what}"), help).into()

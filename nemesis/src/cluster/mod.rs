@@ -26,7 +26,7 @@ mod steps;
 pub use active::{ActiveFault, Flip, Paused, Slowed};
 pub(crate) use active::{SkewedClock, Storm};
 pub use maintenance::{Compacted, Maintenance, VersionChange};
-pub use steps::{Request, Steps};
+pub use steps::{Request, StepControl};
 
 /// Starts, stops and lists the OS processes of the nodes.
 pub trait Processes {
@@ -230,7 +230,7 @@ pub trait Cluster {
     fn nodes(&self) -> Vec<NodeId>;
 
     /// The messages and clocks of a stepped run.
-    fn steps(&self) -> Option<&dyn Steps> {
+    fn steps(&self) -> Option<&dyn StepControl> {
         None
     }
     /// The leader of the highest known term; `None` if this leader is down or not known.
@@ -263,8 +263,8 @@ pub trait Cluster {
     fn clients(&mut self) -> Option<&mut dyn Clients> {
         None
     }
-    /// The counters of the run so far. This method must be fast, because the nemesis calls it every
-    /// few milliseconds while a step waits for a condition.
+    /// The counters of the run so far. This method must be fast, because the nemesis calls it every few milliseconds while an
+    /// instruction waits for a condition.
     fn counts(&self) -> CounterValues {
         CounterValues::default()
     }
@@ -320,8 +320,8 @@ pub enum ClusterError {
         /// The answer of the system, or a note that it did not answer.
         reason: String,
     },
-    /// The step ended while a request was pending.
-    #[error("no answer before the end of the step")]
+    /// The fault was due to be healed while a request was pending.
+    #[error("no answer before the fault had to end")]
     Unanswered,
     /// The operating system refused the action.
     #[error("failed to {action} {node}: {source}")]

@@ -1,4 +1,7 @@
-//! The control over the messages and clocks of a stepped run.
+//! The interface through which a script controls the steps of a stepped run.
+//!
+//! A step gives one node one input: a delivery, a loss or a timeout. Step commands such as `elect` are built from these, so they work
+//! for any system: they see roles, terms and commits, but never the content of a message.
 
 use std::time::Duration;
 
@@ -8,7 +11,7 @@ use evidence::timeline::NodeState;
 use crate::clock::stepped::{ThreadCommand, ThreadReport};
 use crate::net::Link;
 
-/// What a script lets a client send.
+/// A client request that a script can cause.
 #[derive(Clone, Copy, Debug)]
 pub enum Request {
     /// A write of the workload.
@@ -17,28 +20,30 @@ pub enum Request {
     Read,
 }
 
-/// Each method that acts returns when the cluster is idle again, and its logs have been read.
-pub trait Steps {
-    /// Names the move to which the next step belongs.
-    fn announce(&self, line: String);
+/// Control of the messages and clocks of a stepped run. Each method that takes a step returns when the cluster is idle again, and
+/// the logs of the affected node have been read.
+pub trait StepControl {
+    /// Labels the next recorded step with the line of the script that causes it.
+    fn label_next_step(&self, line: String);
 
     /// Stops or resumes the automatic delivery on a link. Returns the number of segments that wait.
     fn hold(&self, link: Link, is_held: bool) -> usize;
 
-    /// Like [`hold`](Self::hold) for only the busy connections of a link, which no move delivers either.
+    /// Like [`hold`](Self::hold), but only for the connections that have data in flight, so that others overtake them. Even
+    /// [`deliver`](Self::deliver) skips a stalled connection.
     fn stall(&self, link: Link, is_stalled: bool) -> usize;
 
     /// The number of segments that could be delivered.
     fn waiting(&self, link: Link) -> usize;
 
-    /// Delivers the first segment, or all that are due at once.
+    /// Delivers the first segment of a link. With `all`, delivers in one step all that no fault delays.
     fn deliver(&self, link: Link, all: bool);
 
-    /// Resets the connections whose segments wait.
+    /// Drops the segments that wait on a link, and resets their connections.
     fn lose(&self, link: Link);
 
-    /// Lets time pass for one node only; for all, if the promises of the system rely on the rates of clocks, or
-    /// if a fault skews this one. Returns whether it has passed for all.
+    /// Lets time pass for one node only. It passes for all nodes instead if the promises of the system rely on bounded clock
+    /// drift, or if a fault skews the clock of this node. Returns whether it has passed for all.
     fn advance(&self, node: NodeId, time: Duration) -> bool;
 
     /// Lets a new client send a request to the node, and does not wait for the answer.
@@ -47,10 +52,10 @@ pub trait Steps {
     /// Pauses a thread of the node or continues it, and returns the state of that thread.
     fn command_thread(&self, node: NodeId, command: &ThreadCommand) -> ThreadReport;
 
-    /// The role and the term that the node has last shown.
+    /// The role and the term that the node has last reported.
     fn state(&self, node: NodeId) -> NodeState;
 
-    /// The number of times that the node has sought election.
+    /// The number of campaigns and pre-vote rounds that the node has begun.
     fn timeouts(&self, node: NodeId) -> u64;
 
     /// A number that rises when the node commits; `None` if the node does not answer.

@@ -24,9 +24,9 @@ const PAGE: u64 = PAGE_BYTES as u64;
 
 /// Counts the bytes of all existing pages. All clones of an account share one counter.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Account(Arc<AtomicU64>);
+pub(super) struct ByteCounter(Arc<AtomicU64>);
 
-impl Account {
+impl ByteCounter {
     pub(super) fn used_bytes(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -36,11 +36,11 @@ impl Account {
 #[derive(Debug)]
 pub(super) struct CachedPage {
     bytes: [u8; PAGE_BYTES],
-    account: Account,
+    account: ByteCounter,
 }
 
 impl CachedPage {
-    fn new(account: &Account) -> Self {
+    fn new(account: &ByteCounter) -> Self {
         account.0.fetch_add(PAGE, Ordering::Relaxed);
         Self { bytes: [0; PAGE_BYTES], account: account.clone() }
     }
@@ -102,7 +102,7 @@ impl Content {
     }
 
     /// Writes bytes and extends the file if necessary. Returns the numbers of the changed pages.
-    pub(super) fn write(&mut self, offset: u64, bytes: &[u8], account: &Account) -> Vec<u64> {
+    pub(super) fn write(&mut self, offset: u64, bytes: &[u8], account: &ByteCounter) -> Vec<u64> {
         let mut touched = Vec::new();
         for (number, within, part) in parts(offset, bytes.len()) {
             touched.push(number);
@@ -181,7 +181,7 @@ impl Content {
         from: &Self,
         number: u64,
         sectors: &BTreeSet<usize>,
-        account: &Account,
+        account: &ByteCounter,
     ) {
         let Some(last) = sectors.last() else { return };
         let page = self.pages.entry(number).or_insert_with(|| Arc::new(CachedPage::new(account)));
@@ -263,7 +263,7 @@ mod tests {
         /// changes.
         #[test]
         fn reads_match_a_vector_of_bytes(changes in changes()) {
-            let account = Account::default();
+            let account = ByteCounter::default();
             let (mut content, mut plain) = (Content::default(), Vec::<u8>::new());
             for change in changes {
                 let (copy, before) = (content.clone(), plain.clone());
@@ -291,7 +291,7 @@ mod tests {
 
     #[test]
     fn a_torn_page_has_old_and_new_sectors() {
-        let account = Account::default();
+        let account = ByteCounter::default();
         let (mut old, mut new) = (Content::default(), Content::default());
         old.write(0, &[1; 1000], &account);
         new.write(0, &[2; 3000], &account);

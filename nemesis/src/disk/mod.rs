@@ -45,7 +45,7 @@ pub use self_test::{DEVICE, self_test};
 pub use tree::FileId;
 
 /// The delay of a sync on a disk that hangs, which is longer than any run. The heal ends every delay.
-pub const HANG: Duration = Duration::from_hours(24);
+pub(crate) const HANG: Duration = Duration::from_hours(24);
 
 /// The operations with which faults change and check a disk. Paths are relative to the root of the mount. The directory
 /// `data` in this root contains the node's data, and paths in rules are relative to `data`.

@@ -17,7 +17,7 @@ use super::state::DATA;
 use super::{FaultyDisk, Mode, Unsynced, probe};
 use crate::Rng;
 use crate::net::become_root_of;
-use crate::os::{Defect, MissingCapability, TrialError, in_child, may_fork};
+use crate::os::{Defect, MissingCapability, ProbeError, in_child, may_fork};
 
 /// The path of the FUSE device.
 pub const DEVICE: &str = "/dev/fuse";
@@ -28,7 +28,7 @@ const CAPACITY_BYTES: u64 = 1 << 20;
 /// # Errors
 ///
 /// A step of the test failed. The error contains the step and a possible solution.
-pub fn self_test() -> Result<(), TrialError> {
+pub fn self_test() -> Result<(), ProbeError> {
     may_fork()?;
     let directory = tempfile::tempdir()
         .map_err(|error| missing(format!("failed to create a temporary directory: {error}")))?;
@@ -37,11 +37,11 @@ pub fn self_test() -> Result<(), TrialError> {
     outcome.ok_or_else(|| Defect("the test of the disk ended without a result".to_owned()))?
 }
 
-fn missing(what: impl Into<String>) -> TrialError {
+fn missing(what: impl Into<String>) -> ProbeError {
     MissingCapability { reason: what.into(), help: "run without disk faults".to_owned() }.into()
 }
 
-fn try_in_own_namespace(at: &Path) -> Result<(), TrialError> {
+fn try_in_own_namespace(at: &Path) -> Result<(), ProbeError> {
     let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
     unshare_mounts()
         .and_then(|()| {
@@ -66,7 +66,7 @@ fn try_in_own_namespace(at: &Path) -> Result<(), TrialError> {
 
 /// Verifies that a power loss discards a new file and the unsynced tail of an older file, and keeps the synced data.
 /// The receipt of a power loss cannot show this, because only the disk knows which data of a node is synced.
-fn test_power_loss(disk: &Disk, at: &Path) -> Result<(), TrialError> {
+fn test_power_loss(disk: &Disk, at: &Path) -> Result<(), ProbeError> {
     let paths = ["log", "new"].map(|name| format!("{DATA}/{name}"));
     let [log, new] = &paths;
     probe::write(at, log, &[0x55; 4096], true)

@@ -96,7 +96,7 @@ impl SharedDisk {
     /// Makes all operations that wait because of a freeze fail with EIO.
     pub(super) fn fail_held(&self) {
         let held = std::mem::take(&mut self.lock().held);
-        stepped::withhold(-(held.len() as i64));
+        stepped::add_withheld_replies(-(held.len() as i64));
         held.into_iter().for_each(|fail| fail(Errno::EIO));
     }
 
@@ -185,7 +185,7 @@ impl DiskState {
             Ok(value) => answer(Ok(value)),
             Err(NotExecuted::Failed(errno)) => answer(Err(errno)),
             Err(NotExecuted::Held) => {
-                stepped::withhold(1);
+                stepped::add_withheld_replies(1);
                 self.held.push(Box::new(move |errno| answer(Err(errno))));
             }
         }

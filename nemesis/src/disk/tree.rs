@@ -29,7 +29,7 @@ use std::time::{Duration, Instant, SystemTime};
 use fuser::FileType;
 use nix::errno::Errno;
 
-use super::content::{Account, Content};
+use super::content::{ByteCounter, Content};
 use nix::unistd::{getegid, geteuid};
 
 /// The inode number of the root, as defined by FUSE.
@@ -52,7 +52,7 @@ pub struct FileId(pub u64);
 pub(super) struct Tree {
     pub(super) inodes: HashMap<u64, Inode>,
     next: u64,
-    pub(super) account: Account,
+    pub(super) account: ByteCounter,
     pub(super) capacity_bytes: u64,
     /// The number of writes that failed because the disk was full. Failures caused by a fault are not counted.
     pub(super) refused_by_capacity: u64,
@@ -113,7 +113,7 @@ impl Tree {
         Self {
             inodes: HashMap::from([(ROOT, root)]),
             next: ROOT + 1,
-            account: Account::default(),
+            account: ByteCounter::default(),
             capacity_bytes,
             refused_by_capacity: 0,
             names_changed: None,

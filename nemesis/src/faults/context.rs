@@ -1,6 +1,6 @@
 //! What the code of a fault works with: the cluster, the record of its changes, and the evidence for its receipt.
 //!
-//! While a fault waits in a method of [`FaultContext`], other steps of the schedule can run.
+//! While a fault waits in a method of [`FaultContext`], other instructions of the schedule can run.
 
 use std::time::Duration;
 
@@ -14,19 +14,19 @@ pub(super) struct FaultContext<'a> {
     pub(super) cluster: &'a mut dyn Cluster,
     /// Each change is recorded here before it is made, so that an injection that fails halfway can be healed.
     pub(super) active: &'a mut ActiveFault,
-    pub(super) proof: Proof,
+    pub(super) proof: ReceiptBuilder,
 }
 
 /// The evidence collected so far. A fault counts as installed only if all required evidence was found.
 #[derive(Debug, Default)]
-pub(super) struct Proof {
+pub(super) struct ReceiptBuilder {
     evidence: Vec<Observation>,
     /// Observations that contradict the required state. The receipt lists these observations last, because reports
     /// quote the last observation.
     contrary: Vec<Observation>,
 }
 
-impl Proof {
+impl ReceiptBuilder {
     /// Adds an observation.
     pub(super) fn note(&mut self, observation: Observation) {
         self.evidence.push(observation);
@@ -57,7 +57,7 @@ impl Proof {
 
 impl<'a> FaultContext<'a> {
     pub(super) fn new(cluster: &'a mut dyn Cluster, active: &'a mut ActiveFault) -> Self {
-        Self { cluster, active, proof: Proof::default() }
+        Self { cluster, active, proof: ReceiptBuilder::default() }
     }
 
     /// Records that the fault begins to act now, after its preparations. Only the first call has an effect.

@@ -87,7 +87,7 @@ pub(super) const LOSE_MAJORITY: Fault = Fault {
     opt_in_reason: Some("the updates that were acknowledged after the backup are lost"),
     targets: &[Target::Majority, Target::All],
     params: &[Param::number("backup_age_ms", [0, 600_000], &[200, 500, 1000])
-        .about("the time between the backup and the loss; at most the rest of the step")],
+        .about("the time between the backup and the loss; at most the remaining duration of the fault")],
     affected_nodes: |size, _| size,
     takes_down: true,
     mechanism: Mechanism::Custom(lose, None),
@@ -241,7 +241,7 @@ fn lose(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut R
     };
     let took_ms = (backup.ended_ns - backup.began_ns) / 1_000_000;
     cx.proof.note(Response.saw(format!("taken in {took_ms} ms")).of("to the backup").on(asked));
-    // If the step ends during this wait, the nodes are lost earlier. The rest of the injection does not wait.
+    // If the heal is due during this wait, the nodes are lost earlier. The rest of the injection does not wait.
     cx.wait(injection.params.millis("backup_age_ms"));
     cx.acts_now();
     cx.active.backup = Some(backup);

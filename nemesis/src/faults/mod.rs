@@ -305,7 +305,7 @@ impl Fault {
         Ok(cx.proof.receipt(if has_acted { Outcome::Installed } else { Outcome::Skipped }))
     }
 
-    /// The interval at which [`pulse`](Self::pulse) is called while the fault is in force; `None` if the fault acts
+    /// The interval at which [`repeat_fault`](Self::repeat_fault) is called while the fault is in force; `None` if the fault acts
     /// only once.
     pub fn period(&self, params: &Params) -> Option<Duration> {
         self.repeat.map(|_| params.millis("period_ms"))
@@ -316,7 +316,7 @@ impl Fault {
     /// # Errors
     ///
     /// The cluster refused the action.
-    pub fn pulse(&self, cluster: &mut dyn Cluster, active: &mut ActiveFault) -> FaultResult {
+    pub fn repeat_fault(&self, cluster: &mut dyn Cluster, active: &mut ActiveFault) -> FaultResult {
         self.repeat.map_or(Ok(()), |repeat| repeat(&mut FaultContext::new(cluster, active)))
     }
 }

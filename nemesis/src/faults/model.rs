@@ -16,13 +16,13 @@ pub enum FaultModel {
     Kill,
     /// The targets shut down.
     Stop,
-    /// The connections over these links are reset, and again with each [pulse](super::Fault::pulse).
+    /// The connections over these links are reset, and again with each [repetition](super::Fault::repeat_fault).
     Reset(BTreeSet<Link>),
     /// The targets are paused.
     Pause,
     /// The clients of the targets are paused.
     PauseClients,
-    /// The targets are killed and restarted, and again with each [pulse](super::Fault::pulse).
+    /// The targets are killed and restarted, and again with each [repetition](super::Fault::repeat_fault).
     Restart,
     /// The targets run only for this percentage of the time.
     Slow(u64),
@@ -56,7 +56,7 @@ pub enum FaultModel {
         /// The nodes that may be chosen as the successor.
         to: Vec<NodeId>,
     },
-    /// This removal or transfer is requested, and must have no effect until the end of its step.
+    /// This removal or transfer is requested, and must have no effect until its heal.
     Abandoned(Box<FaultModel>),
     /// The disks of the targets get this rule.
     Disk(disk::DiskRule),

@@ -12,7 +12,7 @@ use crate::target::{Target, TargetError};
 ///
 /// A run leaves out the opt-in faults of a group, because even a correct system may fail under an opt-in fault.
 pub const GROUPS: &[(&str, &str)] = &[
-    ("all", "a random selection of all faults, drawn from the seed"),
+    ("all", "a random selection of all faults, which depends on the seed"),
     ("process", "nodes are killed, paused, restarted, slowed, or crash at a chosen point"),
     ("partitions", "links are cut, in all topologies that are possible with this number of nodes"),
     (

@@ -1,7 +1,7 @@
 //! Tests which kind of sandbox this machine permits, and whether it works.
 //!
 //! A child process creates the sandbox with the same code as a run. It sends a packet that must be delivered and a packet
-//! that a rule must block. If a step fails, the child process reports this step.
+//! that a rule must block. If a stage of the setup fails, the child process reports it.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};

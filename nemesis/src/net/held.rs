@@ -1,8 +1,9 @@
-//! The TCP segments that wait in the switch of a stepped run.
+//! Holds TCP segments in the switch during a stepped run, until a step delivers them.
 //!
-//! The timers of TCP run in real time, so a stepped run must never need one. Therefore no segment is dropped: a cut link keeps
-//! all until its heal, as if they had been retransmitted then. On an open link, handshakes and acknowledgements pass, and only
-//! data waits. Bytes stay in order, and can be lost only together with their connection.
+//! The kernel's TCP timers run in real time, so a stepped run must never depend on one, such as the retransmission timer.
+//! Therefore no segment is dropped: a cut link queues all of them until its heal, as if they had been retransmitted then. On an
+//! open link, handshakes and acknowledgements pass at once, and only data is queued. The bytes of a connection stay in order,
+//! and are lost only if the connection is reset.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,11 +17,11 @@ use rand_pcg::Pcg64Mcg;
 use super::packet::{self, Segment};
 use super::{Link, Network};
 
-/// The longest time of a message without a fault.
+/// The maximum latency of a message on a link without faults.
 pub const LATENCY_MAX: Duration = Duration::from_millis(3);
 
-/// Draws the time of the messages that enter a link at `now`. It does not depend on earlier messages, so one more of them does not
-/// change the rest of a replay. It is at least 1 ms, because nodes that answer each other endlessly would keep the time still.
+/// Draws the latency of the messages that enter a link at `now`. It does not depend on earlier messages, so an additional message
+/// does not change the rest of a replay. It is at least 1 ms, or else time would never advance while nodes answer each other.
 pub(super) fn latency(seed: u64, link: usize, now: Duration) -> Duration {
     let mut rng = Pcg64Mcg::seed_from_u64(seed ^ ((link as u64) << 32) ^ now.as_millis() as u64);
     Duration::from_millis(rng.random_range(1..=LATENCY_MAX.as_millis() as u64))
@@ -41,18 +42,18 @@ struct Queue {
     sent: u64,
     /// Whether new segments do not end [`Network::await_segments`].
     is_unwatched: bool,
-    stall: Option<Stall>,
+    stall: Option<HeldConnections>,
 }
 
-/// The connections of a link that the others overtake, by their ports, and their segments. While there is none, the next one
-/// that sends data stalls.
+/// The connections that `hold:connections=…` has stalled, by their ports, and their segments. The other connections of the link
+/// overtake them. While `ports` is empty, the next connection that sends data is stalled.
 #[derive(Default)]
-struct Stall {
+struct HeldConnections {
     ports: Vec<(u16, u16)>,
     segments: VecDeque<(Instant, Segment, Vec<u8>)>,
 }
 
-/// What waits on a link.
+/// The state of the queue of a link.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Waiting {
     /// The number of segments.
@@ -72,7 +73,8 @@ impl HeldSegments {
         }
     }
 
-    /// Keeps a segment if it `must_wait`, or if it would overtake data of its connection. Returns whether it does.
+    /// Queues a segment if it `must_wait`, or if it would overtake queued data of its connection. Returns whether it was taken;
+    /// otherwise the caller delivers it.
     pub(super) fn keep(
         &self,
         link: usize,
@@ -82,6 +84,7 @@ impl HeldSegments {
         must_wait: bool,
     ) -> bool {
         let queue = &mut self.links.lock()[link];
+        // Data, SYN, FIN and RST keep their order within a connection. A pure acknowledgement may overtake them.
         let is_ordered = segment.is_retransmitted || segment.is_reset;
         if let Some(stall) = &mut queue.stall {
             if stall.ports.is_empty() && segment.bytes > 0 {
@@ -96,7 +99,7 @@ impl HeldSegments {
         if !must_wait && !is_behind {
             return false;
         }
-        // A run that takes long in real time gets retransmissions.
+        // If a segment waits long in real time, the sender's kernel retransmits it. Such a duplicate is not queued again.
         if !is_ordered || queue.segments.iter().all(|(_, other, _)| *other != segment) {
             queue.sent += u64::from(segment.bytes > 0);
             queue.segments.push_back((due, segment, packet.to_vec()));
@@ -114,7 +117,7 @@ impl HeldSegments {
 }
 
 impl Network {
-    /// Returns what waits on a link.
+    /// Returns the state of the queue of a link.
     pub fn waiting(&self, link: Link) -> Waiting {
         let table = self.table();
         let ends = [link.from, link.to].map(|end| self.number(end));
@@ -131,8 +134,9 @@ impl Network {
         }
     }
 
-    /// Whether a segment is the reset that a machine without power will send when it returns. What it has sent before is on its way.
-    /// If that waited too, a heartbeat of a dead leader would arrive long after its death, without any fault of the network.
+    /// Whether a segment is a reset from a node without power, which must wait until the power returns. Segments from before the
+    /// power loss are in flight and do arrive. If they waited too, a heartbeat of a crashed leader would arrive long after the
+    /// crash, without any network fault.
     fn waits_for_power(&self, link: Link, segment: &Segment) -> bool {
         segment.is_reset && self.table().is_off[self.number(link.from)].load(Ordering::SeqCst)
     }
@@ -162,7 +166,8 @@ impl Network {
         released
     }
 
-    /// Waits until a segment or a heal may have changed what [`waiting`](Self::waiting) returns, at most until this time. Returns `false` at that time.
+    /// Waits until a segment or a heal may have changed the result of [`waiting`](Self::waiting). Returns `false` if nothing has
+    /// changed by the time `until`.
     pub fn await_segments(&self, until: Instant) -> bool {
         let held = &self.table().held;
         let mut has_changed = held.has_changed.lock();
@@ -214,7 +219,8 @@ impl Network {
             };
             reset.push(*ports);
             links[table.link(to, from)].segments.retain(|(_, other, _)| other.ports != (ports.1, ports.0));
-            // The receiver gets a reset in place of the data. The sender learns of it when it answers the challenge.
+            // The receiver gets a reset in place of the data. The sender is made to send a challenge ACK (RFC 5961), to which the
+            // receiver's kernel responds with a reset.
             nix::unistd::write(&networks[to].tun, &packet::reset_instead(packet).unwrap_or_default())?;
             nix::unistd::write(&networks[from].tun, &packet::challenge(destination, source))?;
         }

@@ -17,7 +17,7 @@ use procfs_core::FromRead;
 use procfs_core::net::InterfaceDeviceStatus;
 
 use super::netlink;
-use super::step::{InStep, SetupStep, StepError};
+use super::setup::{InStage, SetupError, SetupStage};
 
 /// The name of the interface in every namespace.
 pub(super) const NAME: &str = "tun0";
@@ -37,23 +37,23 @@ mod ioctl {
     nix::ioctl_write_ptr_bad!(set_mtu, libc::SIOCSIFMTU, ifreq);
 }
 
-pub(super) fn open_tun(path: &Path) -> Result<File, StepError> {
-    File::options().read(true).write(true).open(path).step(SetupStep::OpenTun)
+pub(super) fn open_tun(path: &Path) -> Result<File, SetupError> {
+    File::options().read(true).write(true).open(path).stage(SetupStage::OpenTun)
 }
 
 /// Enables `lo`, and creates `tun0` with this address, in the network namespace of the current thread. Returns the
 /// descriptor of `tun0`.
-pub(super) fn create(tun: &Path, address: Ipv4Addr, mtu: u16) -> Result<OwnedFd, StepError> {
+pub(super) fn create(tun: &Path, address: Ipv4Addr, mtu: u16) -> Result<OwnedFd, SetupError> {
     disable_ipv6();
     let tun = open_tun(tun)?;
     let flags = (libc::IFF_TUN | libc::IFF_NO_PI) as libc::c_short;
     // SAFETY: TUNSETIFF reads and writes an ifreq. The argument is an ifreq and outlives the call.
     unsafe { ioctl::attach_tun(tun.as_raw_fd(), &request(NAME, |r| r.ifru_flags = flags)) }
-        .step(SetupStep::AttachTun)?;
+        .stage(SetupStage::AttachTun)?;
     // Reads must not block, because the switch reads until there are no more packets.
-    fcntl(&tun, FcntlArg::F_SETFL(OFlag::O_RDWR | OFlag::O_NONBLOCK)).step(SetupStep::AttachTun)?;
-    configure(address, mtu).step(SetupStep::ConfigureInterface)?;
-    set_queue_length().step(SetupStep::QueueLength)?;
+    fcntl(&tun, FcntlArg::F_SETFL(OFlag::O_RDWR | OFlag::O_NONBLOCK)).stage(SetupStage::AttachTun)?;
+    configure(address, mtu).stage(SetupStage::ConfigureInterface)?;
+    set_queue_length().stage(SetupStage::QueueLength)?;
     Ok(tun.into())
 }
 

@@ -30,7 +30,7 @@ const RESET_WITHIN: Duration = Duration::from_millis(300);
 
 /// The segments that are kept for one link.
 #[derive(Default)]
-pub(super) struct KeptSegments {
+pub(super) struct DroppedSegments {
     connections: HashMap<(u16, u16), KeptConnection>,
     /// The number of segments that were kept so far. This number records the order in which the link dropped the
     /// segments.
@@ -57,7 +57,7 @@ impl KeptConnection {
     }
 }
 
-impl KeptSegments {
+impl DroppedSegments {
     /// Called when the link drops a packet. Keeps the packet if it is a TCP segment.
     pub(super) fn dropped(&mut self, bytes: &[u8]) {
         let Some(Segment { ports, is_retransmitted, .. }) = packet::segment(bytes) else { return };
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn the_latest_segment_of_each_kind_is_kept_in_order() {
-        let mut kept = KeptSegments::default();
+        let mut kept = DroppedSegments::default();
         for packet in [segment(1, b"a"), segment(1, b""), segment(1, b"b"), segment(2, b"")] {
             kept.dropped(&packet);
         }
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn the_segments_of_a_connection_that_continues_are_discarded() {
-        let mut kept = KeptSegments::default();
+        let mut kept = DroppedSegments::default();
         kept.dropped(&segment(1, b"a"));
         kept.dropped(&segment(2, b"a"));
         kept.passed(&segment(1, b""));
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn datagrams_are_not_kept() {
-        let mut kept = KeptSegments::default();
+        let mut kept = DroppedSegments::default();
         let mut datagram = segment(1, b"a");
         datagram[9] = 17;
         kept.dropped(&datagram);
@@ -167,7 +167,7 @@ mod tests {
             packet[33] = 0x04;
             packet
         };
-        let (mut kept, now) = (KeptSegments::default(), Duration::ZERO);
+        let (mut kept, now) = (DroppedSegments::default(), Duration::ZERO);
         (1..=3).for_each(|port| kept.dropped(&segment(port, b"a")));
         kept.take(now);
         let packets = [reset(1), reset(1), segment(2, b"b"), reset(2), reset(4)];
@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn the_number_of_connections_is_limited_and_the_oldest_is_discarded_first() {
-        let mut kept = KeptSegments::default();
+        let mut kept = DroppedSegments::default();
         for port in 0..=255 {
             kept.dropped(&segment(port, b"a"));
         }

@@ -16,18 +16,18 @@ pub(super) const QUEUE_BYTES_MAX: u64 = 128 * 1024;
 
 /// What happens to a packet.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Fate {
+pub enum PacketAction {
     /// The link is down.
     Blocked,
     /// The packet is lost at random.
     Lost,
     /// The packet is sent. If the packet is duplicated, the copy is sent as well.
-    Sent(Passage, Option<Passage>),
+    Sent(Transmission, Option<Transmission>),
 }
 
 /// How one copy of a packet is sent.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Passage {
+pub enum Transmission {
     /// The copy is dropped because the queue of the link is full.
     Overflowed,
     /// The copy is delivered.
@@ -46,7 +46,7 @@ pub enum Passage {
 }
 
 /// The state that a link keeps from one packet to the next.
-pub struct LinkMemory {
+pub struct LinkRuleState {
     rng: Pcg64Mcg,
     /// For `bandwidth`: the time at which all queued packets will have been sent.
     idle_at: Duration,
@@ -60,7 +60,7 @@ pub struct LinkMemory {
     flap: Option<(Flap, Duration)>,
 }
 
-impl LinkMemory {
+impl LinkRuleState {
     /// Returns an idle link that draws its random choices from `rng`.
     pub fn new(rng: Pcg64Mcg) -> Self {
         let (idle_at, last_due) = (Duration::ZERO, Duration::ZERO);
@@ -81,28 +81,30 @@ impl LinkMemory {
     }
 
     /// Decides what happens to a packet of `bytes` bytes that the switch receives at the time `now`.
-    pub fn decide(&mut self, rule: &Rule, now: Duration, bytes: usize) -> Fate {
+    pub fn decide(&mut self, rule: &Rule, now: Duration, bytes: usize) -> PacketAction {
         if self.is_down(rule, now) {
-            return Fate::Blocked;
+            return PacketAction::Blocked;
         }
         if self.loses(rule) {
-            return Fate::Lost;
+            return PacketAction::Lost;
         }
         let twice = self.chance(rule.duplicate);
         let first = self.travel(rule, now, bytes);
         let second = twice.then(|| self.travel(rule, now, bytes));
-        Fate::Sent(first, second)
+        PacketAction::Sent(first, second)
     }
 
     /// Decides how to send a packet that was dropped earlier and is redelivered now. The packet is not corrupted or
     /// reordered, so that its connection recovers reliably.
-    pub(super) fn travel_late(&mut self, rule: &Rule, now: Duration, bytes: usize) -> Passage {
+    pub(super) fn travel_late(&mut self, rule: &Rule, now: Duration, bytes: usize) -> Transmission {
         let rule = Rule { corrupt: 0.0, alter: 0.0, reorder: 0.0, ..*rule };
         self.travel(&rule, now, bytes)
     }
 
-    fn travel(&mut self, rule: &Rule, now: Duration, bytes: usize) -> Passage {
-        let Some(sent_at) = self.transmit(rule.bandwidth, now, bytes) else { return Passage::Overflowed };
+    fn travel(&mut self, rule: &Rule, now: Duration, bytes: usize) -> Transmission {
+        let Some(sent_at) = self.transmit(rule.bandwidth, now, bytes) else {
+            return Transmission::Overflowed;
+        };
         let mut at = sent_at + rule.delay;
         if !rule.jitter.is_zero() {
             let shift_s = rule.jitter.as_secs_f64() * self.deviation(rule.spread);
@@ -118,7 +120,7 @@ impl LinkMemory {
             at = at.max(self.last_due);
             self.last_due = at;
         }
-        Passage::Due { at, corrupt, alter, reordered }
+        Transmission::Due { at, corrupt, alter, reordered }
     }
 
     /// A random deviation from the mean delay, in units of the jitter.
@@ -197,24 +199,24 @@ mod tests {
     const GAP: Duration = Duration::from_micros(100);
     const BYTES: usize = 1000;
 
-    fn fates(rule: &Rule) -> Vec<(Duration, Fate)> {
-        let mut link = LinkMemory::new(Pcg64Mcg::seed_from_u64(1));
+    fn actions(rule: &Rule) -> Vec<(Duration, PacketAction)> {
+        let mut link = LinkRuleState::new(Pcg64Mcg::seed_from_u64(1));
         (0..PACKETS).map(|nth| GAP * nth).map(|now| (now, link.decide(rule, now, BYTES))).collect()
     }
 
-    fn share(rule: &Rule, wanted: impl Fn(&Fate) -> bool) -> f64 {
-        fates(rule).iter().filter(|(_, fate)| wanted(fate)).count() as f64 / f64::from(PACKETS)
+    fn share(rule: &Rule, wanted: impl Fn(&PacketAction) -> bool) -> f64 {
+        actions(rule).iter().filter(|(_, action)| wanted(action)).count() as f64 / f64::from(PACKETS)
     }
 
     /// The delays of the packets that arrive exactly once.
     fn travels(rule: &Rule) -> Vec<Duration> {
-        fates(rule).iter().filter_map(|&(now, fate)| due(fate).map(|at| at - now)).collect()
+        actions(rule).iter().filter_map(|&(now, action)| due(action).map(|at| at - now)).collect()
     }
 
-    fn due(fate: Fate) -> Option<Duration> {
-        match fate {
-            Fate::Sent(Passage::Due { at, .. }, None) => Some(at),
-            Fate::Sent(..) | Fate::Blocked | Fate::Lost => None,
+    fn due(action: PacketAction) -> Option<Duration> {
+        match action {
+            PacketAction::Sent(Transmission::Due { at, .. }, None) => Some(at),
+            PacketAction::Sent(..) | PacketAction::Blocked | PacketAction::Lost => None,
         }
     }
 
@@ -225,21 +227,22 @@ mod tests {
 
     #[test]
     fn a_blocked_link_passes_nothing() {
-        assert!(fates(&Rule::BLOCK).iter().all(|(_, fate)| *fate == Fate::Blocked));
+        assert!(actions(&Rule::BLOCK).iter().all(|(_, action)| *action == PacketAction::Blocked));
     }
 
     #[test]
     fn the_share_of_affected_packets_matches_the_probability() {
-        let lost = share(&Rule { loss: 0.2, ..Rule::default() }, |fate| *fate == Fate::Lost);
+        let lost = share(&Rule { loss: 0.2, ..Rule::default() }, |action| *action == PacketAction::Lost);
         assert!((lost - 0.2).abs() < 0.02, "{lost}");
-        let twice =
-            share(&Rule { duplicate: 0.1, ..Rule::default() }, |fate| matches!(fate, Fate::Sent(_, Some(_))));
+        let twice = share(&Rule { duplicate: 0.1, ..Rule::default() }, |action| {
+            matches!(action, PacketAction::Sent(_, Some(_)))
+        });
         assert!((twice - 0.1).abs() < 0.02, "{twice}");
-        let flipped = share(&Rule { corrupt: 0.1, ..Rule::default() }, |fate| {
-            matches!(fate, Fate::Sent(Passage::Due { corrupt: Some(_), .. }, None))
+        let flipped = share(&Rule { corrupt: 0.1, ..Rule::default() }, |action| {
+            matches!(action, PacketAction::Sent(Transmission::Due { corrupt: Some(_), .. }, None))
         });
         assert!((flipped - 0.1).abs() < 0.02, "{flipped}");
-        let all = share(&Rule { loss: 1.0, ..Rule::default() }, |fate| *fate == Fate::Lost);
+        let all = share(&Rule { loss: 1.0, ..Rule::default() }, |action| *action == PacketAction::Lost);
         assert!((all - 1.0).abs() < f64::EPSILON, "{all}");
     }
 
@@ -262,7 +265,7 @@ mod tests {
     fn fifo_keeps_the_order_that_jitter_breaks() {
         let rule = Rule { jitter: Duration::from_millis(5), ..Rule::default() };
         let ordered = |rule: &Rule| {
-            fates(rule).iter().filter_map(|&(_, fate)| due(fate)).collect::<Vec<_>>().is_sorted()
+            actions(rule).iter().filter_map(|&(_, action)| due(action)).collect::<Vec<_>>().is_sorted()
         };
         assert!(!ordered(&rule));
         assert!(ordered(&Rule { fifo: true, ..rule }));
@@ -281,25 +284,29 @@ mod tests {
     fn bandwidth_paces_packets_and_overflows_when_its_queue_is_full() {
         // The test sends packets at 80 Mbit/s.
         let rule = Rule { bandwidth: Some(8_000_000), ..Rule::default() };
-        let fates = fates(&rule);
-        let dues = fates.iter().filter_map(|&(_, fate)| due(fate)).collect::<Vec<_>>();
+        let actions = actions(&rule);
+        let dues = actions.iter().filter_map(|&(_, action)| due(action)).collect::<Vec<_>>();
         assert!(dues.windows(2).all(|pair| pair[1] - pair[0] >= Duration::from_micros(999)));
-        let overflowed =
-            fates.iter().filter(|(_, fate)| *fate == Fate::Sent(Passage::Overflowed, None)).count();
+        let overflowed = actions
+            .iter()
+            .filter(|(_, action)| *action == PacketAction::Sent(Transmission::Overflowed, None))
+            .count();
         assert_eq!(overflowed + dues.len(), PACKETS as usize);
         // In one second, the link sends 1 MB. At the end of this second, its queue is full, and the queued packets are
         // sent later.
         let expected = (1_000_000 + QUEUE_BYTES_MAX) as usize / BYTES;
         assert!(dues.len().abs_diff(expected) <= 2, "{} of {expected}", dues.len());
-        let waits = fates.iter().filter_map(|&(now, fate)| due(fate).map(|at| at - now));
+        let waits = actions.iter().filter_map(|&(now, action)| due(action).map(|at| at - now));
         assert!(waits.max().expect("packets passed") <= Duration::from_millis(132));
     }
 
     #[test]
     fn a_higher_bandwidth_takes_effect_immediately() {
-        let mut link = LinkMemory::new(Pcg64Mcg::seed_from_u64(1));
+        let mut link = LinkRuleState::new(Pcg64Mcg::seed_from_u64(1));
         let slow = Rule { bandwidth: Some(1_000), ..Rule::default() };
-        while link.decide(&slow, Duration::ZERO, BYTES) != Fate::Sent(Passage::Overflowed, None) {}
+        while link.decide(&slow, Duration::ZERO, BYTES) != PacketAction::Sent(Transmission::Overflowed, None)
+        {
+        }
         let fast = Rule { bandwidth: Some(1_000_000_000), ..Rule::default() };
         let at = due(link.decide(&fast, GAP, BYTES)).expect("the queue is empty at the new speed");
         assert!(at < GAP + Duration::from_millis(1), "{at:?}");
@@ -308,14 +315,14 @@ mod tests {
     #[test]
     fn the_same_seed_results_in_the_same_decisions() {
         let rule = Rule { loss: 0.3, duplicate: 0.3, corrupt: 0.3, reorder: 0.3, ..Rule::default() };
-        assert_eq!(fates(&rule), fates(&rule));
+        assert_eq!(actions(&rule), actions(&rule));
     }
 
     #[test]
     fn bursts_lose_the_same_share_in_longer_sequences() {
         for (loss, burst) in [(0.2, 5), (0.05, 20), (0.5, 2)] {
-            let fates = fates(&Rule { loss, loss_burst: burst, ..Rule::default() });
-            let lost = fates.iter().map(|(_, fate)| *fate == Fate::Lost).collect::<Vec<_>>();
+            let actions = actions(&Rule { loss, loss_burst: burst, ..Rule::default() });
+            let lost = actions.iter().map(|(_, action)| *action == PacketAction::Lost).collect::<Vec<_>>();
             let share = lost.iter().filter(|&&lost| lost).count() as f64 / f64::from(PACKETS);
             // Successive packets are not independent, so the deviation depends on the number of bursts and not on the
             // number of packets.
@@ -326,7 +333,9 @@ mod tests {
             let mean = total as f64 / f64::from(count);
             assert!((mean / f64::from(burst) - 1.0).abs() < 0.4, "{mean} of {burst}");
         }
-        let rare = share(&Rule { loss: 0.9, loss_burst: 2, ..Rule::default() }, |fate| *fate == Fate::Lost);
+        let rare = share(&Rule { loss: 0.9, loss_burst: 2, ..Rule::default() }, |action| {
+            *action == PacketAction::Lost
+        });
         assert!((rare - 0.9).abs() < 0.02, "{rare}");
     }
 
@@ -349,10 +358,10 @@ mod tests {
     fn a_flapping_link_is_down_first_and_then_up() {
         let ms = Duration::from_millis;
         let rule = Rule { flap: Some(Flap { down: ms(200), up: ms(300) }), ..Rule::default() };
-        let fates = fates(&rule);
-        for (now, fate) in fates {
+        let actions = actions(&rule);
+        for (now, action) in actions {
             let down = now.as_millis() % 500 < 200;
-            assert_eq!(fate == Fate::Blocked, down, "at {now:?}");
+            assert_eq!(action == PacketAction::Blocked, down, "at {now:?}");
         }
     }
 }

@@ -27,7 +27,7 @@ mod relay;
 mod rule;
 mod rules;
 mod sandbox;
-mod step;
+mod setup;
 mod supervise;
 mod switch;
 mod switched;
@@ -43,5 +43,5 @@ pub use rule::{Flap, Rule, Spread};
 pub use rules::{Endpoint, Link, LinkCounters, UnroutedPackets};
 
 pub use sandbox::{Request, Sandbox, SandboxError, SandboxKind, enter, prepare};
-pub use step::{SetupStep, StepError};
+pub use setup::{SetupError, SetupStage};
 pub use tcp::{Resets, Tcp, TcpStacks, TcpState};

@@ -12,7 +12,7 @@ use std::thread;
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::unistd::{getegid, geteuid};
 
-use super::step::{InStep, SetupStep, StepError};
+use super::setup::{InStage, SetupError, SetupStage};
 
 /// The namespaces of a sandbox, except the user namespace.
 const SANDBOX: CloneFlags = CloneFlags::CLONE_NEWNET
@@ -23,13 +23,13 @@ const SANDBOX: CloneFlags = CloneFlags::CLONE_NEWNET
 
 /// Moves this process to new namespaces, with its current privileges. The new pid namespace applies only to child
 /// processes that start later.
-pub(super) fn unshare_as_root() -> Result<(), StepError> {
-    unshare(SANDBOX).step(SetupStep::Namespaces)
+pub(super) fn unshare_as_root() -> Result<(), SetupError> {
+    unshare(SANDBOX).stage(SetupStage::Namespaces)
 }
 
 /// Like [`unshare_as_root`], but also creates a user namespace in which this user is root. The kernel refuses the user
 /// namespace if the process has several threads.
-pub(super) fn unshare_as_user() -> Result<(), StepError> {
+pub(super) fn unshare_as_user() -> Result<(), SetupError> {
     become_root_of(SANDBOX)
 }
 
@@ -40,18 +40,18 @@ pub(crate) fn become_machine(name: &str) -> io::Result<()> {
 }
 
 /// Moves this process to new namespaces of these types, and to a new user namespace in which this user is root.
-pub(crate) fn become_root_of(namespaces: CloneFlags) -> Result<(), StepError> {
+pub(crate) fn become_root_of(namespaces: CloneFlags) -> Result<(), SetupError> {
     let (uid, gid) = (geteuid(), getegid());
-    unshare(namespaces.union(CloneFlags::CLONE_NEWUSER)).step(SetupStep::UserNamespaces)?;
+    unshare(namespaces.union(CloneFlags::CLONE_NEWUSER)).stage(SetupStage::UserNamespaces)?;
     // An ordinary user can write a group map only after disabling `setgroups`.
-    fs::write("/proc/self/setgroups", "deny").step(SetupStep::MapIds)?;
-    fs::write("/proc/self/uid_map", format!("0 {uid} 1")).step(SetupStep::MapIds)?;
-    fs::write("/proc/self/gid_map", format!("0 {gid} 1")).step(SetupStep::MapIds)
+    fs::write("/proc/self/setgroups", "deny").stage(SetupStage::MapIds)?;
+    fs::write("/proc/self/uid_map", format!("0 {uid} 1")).stage(SetupStage::MapIds)?;
+    fs::write("/proc/self/gid_map", format!("0 {gid} 1")).stage(SetupStage::MapIds)
 }
 
 /// Moves only the current thread to a new network namespace.
-pub(super) fn unshare_network() -> Result<(), StepError> {
-    unshare(CloneFlags::CLONE_NEWNET).step(SetupStep::NodeNamespace)
+pub(super) fn unshare_network() -> Result<(), SetupError> {
+    unshare(CloneFlags::CLONE_NEWNET).stage(SetupStage::NodeNamespace)
 }
 
 pub(super) fn current_network() -> io::Result<File> {

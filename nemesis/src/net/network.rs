@@ -26,7 +26,7 @@ use super::relay::{AddressKind, Relay};
 use super::rule::Rule;
 use super::rules::{Endpoint, Link, LinkCounters, Table, UnroutedPackets};
 use super::sandbox::{Sandbox, SandboxKind};
-use super::step::{InStep, SetupStep, StepError};
+use super::setup::{InStage, SetupError, SetupStage};
 use super::switched::SwitchedNetwork;
 use super::tcp::{self, Resets, Tcp, TcpStacks, TcpState};
 use super::{interface, namespace, packet};
@@ -82,14 +82,14 @@ pub enum NetworkError {
     },
     /// The switch or the relay could not be started.
     #[error(transparent)]
-    Start(#[from] StepError),
-    /// The kernel refused a step.
+    Start(#[from] SetupError),
+    /// The kernel refused a stage of the setup.
     #[error("failed to connect {endpoint}: {source}")]
-    Step {
+    Setup {
         /// The endpoint whose interface could not be created.
         endpoint: Endpoint,
-        /// The failed step.
-        source: StepError,
+        /// The failed stage.
+        source: SetupError,
     },
 }
 
@@ -100,7 +100,7 @@ impl NetworkError {
             Self::Node(_) => "use fewer nodes",
             Self::Mtu(_) => "most networks use 1500",
             Self::Capture { .. } => "check that the directory exists, is writable and has space",
-            Self::Start(source) | Self::Step { source, .. } => source.help(),
+            Self::Start(source) | Self::Setup { source, .. } => source.help(),
         }
     }
 }
@@ -150,13 +150,13 @@ impl Network {
             hosts.push(host);
         }
         let (kind, tcp) = (sandbox.kind(), options.tcp.clone());
-        let table = Arc::new(Table::new(hosts.len()).step(SetupStep::StartSwitch)?);
+        let table = Arc::new(Table::new(hosts.len()).stage(SetupStage::StartSwitch)?);
         let forwarder = if kind.has_namespaces() {
             Forwarder::Switch(SwitchedNetwork::start(&sandbox.tun, &hosts, options, Arc::clone(&table))?)
         } else {
             let hosts = hosts.iter().map(|&(_, host)| host).collect();
             Forwarder::Relay(
-                Relay::start(hosts, options.seed, Arc::clone(&table)).step(SetupStep::StartRelay)?,
+                Relay::start(hosts, options.seed, Arc::clone(&table)).stage(SetupStage::StartRelay)?,
             )
         };
         let inner =
@@ -186,7 +186,7 @@ impl Network {
         }
     }
 
-    /// Lets the relay perform the calls that [`intercept`](super::intercept) hands over for a node.
+    /// Lets the relay handle the socket calls of a node, which the filter of [`intercept`](super::intercept) reports.
     pub(crate) fn serve_sockets(&self, node: NodeId, listener: CallListener) -> io::Result<()> {
         match &self.inner.forwarder {
             Forwarder::Relay(relay) => relay.serve(self.number(node.into()), listener),
@@ -201,7 +201,7 @@ impl Network {
         let mark = self.mark(node);
         let join = move || match &namespace {
             Some(namespace) => namespace::enter_network(namespace),
-            // The signal matters only if all processes of the harness are killed at once.
+            // The guardian normally kills the nodes. The signal matters only if all processes of the harness are killed at once.
             None => mark.apply().and_then(|()| Ok(set_pdeathsig(Signal::SIGKILL)?)),
         };
         // SAFETY: the closure runs between fork and exec. It makes only system calls, and does not allocate memory.
@@ -231,7 +231,7 @@ impl Network {
     /// blocks the link, the switch delivers no further packet.
     pub fn set(&self, from: impl Into<Endpoint>, to: impl Into<Endpoint>, rule: Rule) {
         self.inner.table.set(self.link(from.into(), to.into()), rule);
-        self.notice_rules();
+        self.notify_rule_change();
     }
 
     /// The current rule of the link `from` → `to`.
@@ -245,14 +245,14 @@ impl Network {
     }
 
     /// The counters of packets that belong to no link.
-    pub fn strays(&self) -> UnroutedPackets {
+    pub fn unrouted_packets(&self) -> UnroutedPackets {
         *self.inner.table.unrouted()
     }
 
     /// Sets all links to the default rule at the same time.
     pub fn clear(&self) {
         self.inner.table.clear();
-        self.notice_rules();
+        self.notify_rule_change();
     }
 
     /// Sends a datagram from a socket in the namespace of `from` to a socket in the namespace of `to`. Returns whether
@@ -311,8 +311,8 @@ impl Network {
         }
     }
 
-    /// Waits until the `open` connections over the links have been reset. The switch resets a connection when it sees a
-    /// segment, so their sources are made to send one.
+    /// Waits until the `open` connections over the links have been reset. The switch resets a connection only when it sees a
+    /// segment, so each source is made to send a challenge ACK (RFC 5961).
     fn challenge(&self, links: &[Link], mut open: Vec<Connection>) -> io::Result<Resets> {
         let deadline = Instant::now() + RESETS_WITHIN;
         let found = open.len();
@@ -347,7 +347,7 @@ impl Network {
         Ok(all)
     }
 
-    /// What the nodes have tried, but the network does not provide, with the reason.
+    /// The features that nodes have tried to use and the network lacks, each with an explanation for the report.
     pub fn unsupported(&self) -> BTreeSet<(&'static str, &'static str)> {
         if let Forwarder::Relay(relay) = &self.inner.forwarder {
             return relay.unsupported();
@@ -356,7 +356,7 @@ impl Network {
         if self.inner.hosts[1..].iter().any(|&(node, _)| self.has_tried_ipv6(node)) {
             all.insert(("IPv6", "a node tried it, but the network of the harness has only IPv4"));
         }
-        if self.strays().unknown + self.strays().spoofed > 0 {
+        if self.unrouted_packets().unknown + self.unrouted_packets().spoofed > 0 {
             all.insert(("other addresses", "the switch dropped packets from or to an address of no node"));
         }
         all
@@ -381,9 +381,9 @@ impl Network {
         }
     }
 
-    fn notice_rules(&self) {
+    fn notify_rule_change(&self) {
         if let Forwarder::Relay(relay) = &self.inner.forwarder {
-            relay.notice_rules();
+            relay.notify_rule_change();
         }
     }
 

@@ -158,7 +158,7 @@ impl Rule {
 
     /// Whether the rule `before` had a reason to drop packets that this rule does not have. Always false if this rule
     /// blocks the link.
-    pub(super) fn eases(&self, before: &Self) -> bool {
+    pub(super) fn drops_less_than(&self, before: &Self) -> bool {
         let removed = (before.block && !self.block)
             || (before.flap.is_some() && self.flap.is_none())
             || (before.loss > 0.0 && self.loss <= 0.0);
@@ -215,13 +215,16 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_eases_if_it_removes_a_reason_to_drop_packets_and_does_not_block() {
+    fn a_rule_drops_less_if_it_removes_a_reason_to_drop_packets_and_does_not_block() {
         let lossy = Rule { loss: 0.5, ..Rule::OPEN };
-        assert!(Rule::OPEN.eases(&Rule::BLOCK));
-        assert!(Rule::OPEN.eases(&lossy));
-        assert!(lossy.eases(&lossy.and(Rule::BLOCK)), "the link is no longer cut, but still loses packets");
-        assert!(!Rule::BLOCK.eases(&lossy.and(Rule::BLOCK)), "the link is still cut");
-        assert!(!lossy.eases(&lossy));
-        assert!(!Rule::BLOCK.eases(&Rule::OPEN));
+        assert!(Rule::OPEN.drops_less_than(&Rule::BLOCK));
+        assert!(Rule::OPEN.drops_less_than(&lossy));
+        assert!(
+            lossy.drops_less_than(&lossy.and(Rule::BLOCK)),
+            "the link is no longer cut, but still loses packets"
+        );
+        assert!(!Rule::BLOCK.drops_less_than(&lossy.and(Rule::BLOCK)), "the link is still cut");
+        assert!(!lossy.drops_less_than(&lossy));
+        assert!(!Rule::BLOCK.drops_less_than(&Rule::OPEN));
     }
 }

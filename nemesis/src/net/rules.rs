@@ -125,9 +125,9 @@ pub(super) struct Table {
     pub(super) wake: EventFd,
     counted: Vec<Mutex<LinkCounters>>,
     unrouted: Mutex<UnroutedPackets>,
-    /// Whether the machine at each port is without power.
+    /// Whether the node at each port has lost its power.
     pub(super) is_off: Vec<AtomicBool>,
-    /// The TCP port of the harness that a machine reaches even then, so that its TCP parameters can be read.
+    /// The TCP port of the harness that a node can reach even without power, so that its TCP parameters can be verified.
     pub(super) probe_port: AtomicU16,
     /// The segments that wait in a stepped run.
     pub(super) held: super::held::HeldSegments,
@@ -161,7 +161,7 @@ impl Table {
 
     pub(super) fn set(&self, link: usize, rule: Rule) {
         let before = std::mem::replace(&mut self.rules.write()[link], rule);
-        if rule.eases(&before) {
+        if rule.drops_less_than(&before) {
             self.ease([link]);
         }
     }
@@ -172,7 +172,8 @@ impl Table {
 
     pub(super) fn clear(&self) {
         let mut rules = self.rules.write();
-        let eased = (0..rules.len()).filter(|&link| Rule::OPEN.eases(&rules[link])).collect::<Vec<_>>();
+        let eased =
+            (0..rules.len()).filter(|&link| Rule::OPEN.drops_less_than(&rules[link])).collect::<Vec<_>>();
         rules.fill(Rule::OPEN);
         drop(rules);
         self.ease(eased);
@@ -182,6 +183,7 @@ impl Table {
         std::mem::take(&mut *self.eased.lock())
     }
 
+    /// Makes the switch redeliver the segments that it has dropped on these links.
     pub(super) fn ease(&self, links: impl IntoIterator<Item = usize>) {
         self.eased.lock().extend(links);
         self.held.notify();

@@ -30,7 +30,7 @@ use nix::unistd::{ForkResult, Pid, fork, geteuid, pipe2, setpgid};
 use procfs_core::process::Stat;
 
 use super::network::{Network, NetworkError, NetworkOptions};
-use super::step::{InStep, SetupStep, StepError};
+use super::setup::{InStage, SetupError, SetupStage};
 use super::{interface, namespace, supervise};
 use crate::os::{MissingCapability, ProcessMark, in_child, thread_count};
 
@@ -39,7 +39,7 @@ const TUN: &str = "/dev/net/tun";
 /// The options of the sandbox.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// The TUN device, usually `/dev/net/tun`. If another one does not work, that is an error, and no reason for the relay.
+    /// The TUN device, usually `/dev/net/tun`. If the user names another one, there is no fallback to the relay.
     pub tun: PathBuf,
     /// Addresses of the *host* on which to listen, so that services in the sandbox can be reached from outside.
     pub host_listeners: Vec<SocketAddr>,
@@ -77,8 +77,8 @@ impl std::fmt::Display for SandboxKind {
         f.pad(match self {
             Self::Root => "as root",
             Self::User => "in a user namespace",
-            Self::Loopback => "on loopback, with a relay",
-            Self::Cooperative => "on loopback, with a relay that only raft-kv can use",
+            Self::Loopback => "on loopback addresses, with a TCP relay",
+            Self::Cooperative => "on loopback addresses, with a TCP relay that only raft-kv can use",
         })
     }
 }
@@ -103,11 +103,11 @@ pub enum SandboxError {
         /// The path of the device.
         path: PathBuf,
         /// The error.
-        source: StepError,
+        source: SetupError,
     },
-    /// The kernel refused a step.
+    /// The kernel refused a stage of the setup.
     #[error(transparent)]
-    Step(#[from] StepError),
+    Setup(#[from] SetupError),
 }
 
 impl SandboxError {
@@ -117,7 +117,7 @@ impl SandboxError {
             Self::Threads(_) => "this is a bug in harness; please report it",
             Self::Listen { .. } => "use another port, or stop the program that uses it",
             Self::Tun { source, .. } => source.help(),
-            Self::Step(error) => error.help(),
+            Self::Setup(error) => error.help(),
         }
     }
 }
@@ -163,8 +163,8 @@ pub fn enter(request: &Request) -> Result<Sandbox, SandboxError> {
     prepare(request)?()
 }
 
-/// Finds the sandbox that this machine allows, and returns the function that [`enter`]s it. The trials wait for the kernel with a time
-/// limit, so they must end before time is stepped.
+/// Finds the kind of sandbox that this machine allows, and returns the function that [`enter`]s it. Probing waits for the kernel
+/// with real time limits, so a stepped run must call this before it takes control of time.
 pub fn prepare(request: &Request) -> Result<impl FnOnce() -> Result<Sandbox, SandboxError>, SandboxError> {
     single_threaded()?;
     let (kind, refusals) = choose(&request.tun)?;
@@ -172,8 +172,8 @@ pub fn prepare(request: &Request) -> Result<impl FnOnce() -> Result<Sandbox, San
 }
 
 /// Returns the first kind of sandbox that works, or else the last one. A process cannot leave its namespaces, and AppArmor
-/// refuses only the steps after `unshare`. So a child process tries each kind.
-pub(super) fn choose(tun: &Path) -> Result<(SandboxKind, Refusals), StepError> {
+/// refuses only the stages after `unshare`. So a child process tries each kind.
+pub(super) fn choose(tun: &Path) -> Result<(SandboxKind, Refusals), SetupError> {
     use SandboxKind::{Cooperative, Loopback, Root, User};
     let mut kinds = vec![Root, User, Loopback, Cooperative];
     kinds.retain(|&kind| (kind != Root || geteuid().is_root()) && (kind.has_namespaces() || tun == TUN));
@@ -182,7 +182,7 @@ pub(super) fn choose(tun: &Path) -> Result<(SandboxKind, Refusals), StepError> {
     for kind in kinds {
         let killed =
             || Err(MissingCapability::new(&"the process that tried it was killed", "see the kernel log"));
-        match in_child(|| attempt(kind, tun)).step(SetupStep::Fork)?.unwrap_or_else(killed) {
+        match in_child(|| attempt(kind, tun)).stage(SetupStage::Fork)?.unwrap_or_else(killed) {
             Ok(()) => return Ok((kind, refusals)),
             Err(missing) => refusals.push((kind, missing)),
         }
@@ -190,12 +190,12 @@ pub(super) fn choose(tun: &Path) -> Result<(SandboxKind, Refusals), StepError> {
     Ok((last, refusals))
 }
 
-/// Performs the steps that a machine may refuse.
+/// Performs the stages of the setup that a machine may refuse.
 fn attempt(kind: SandboxKind, tun: &Path) -> Result<(), MissingCapability> {
     if !kind.has_namespaces() {
         let intercepted = super::intercept().and_then(|_| open_memory_of_child());
         return intercepted
-            .step(SetupStep::Intercept)
+            .stage(SetupStage::Intercept)
             .map_err(|error| MissingCapability::new(&error, error.help()));
     }
     let request = Request { tun: tun.to_owned(), host_listeners: Vec::new() };
@@ -203,7 +203,7 @@ fn attempt(kind: SandboxKind, tun: &Path) -> Result<(), MissingCapability> {
     let network = sandbox.network(&[NodeId(1)], NetworkOptions::default());
     let network = network.map_err(|error| MissingCapability::new(&error, error.help()))?;
     start_node(&network)
-        .step(SetupStep::StartNode)
+        .stage(SetupStage::StartNode)
         .map_err(|error| MissingCapability::new(&error, error.help()))
 }
 
@@ -216,7 +216,7 @@ fn start_node(network: &Network) -> io::Result<()> {
             refused => Err(refused),
         },
     )?;
-    // Everything that a machine may refuse precedes the search for the program.
+    // The calls that a machine may refuse all precede `exec`. So `ENOENT` for a missing program shows that they have succeeded.
     let mut command = std::process::Command::new("/proc/self/no-such-program");
     network.command_in(NodeId(1), &mut command)?;
     match command.status() {
@@ -225,6 +225,7 @@ fn start_node(network: &Network) -> io::Result<()> {
     }
 }
 
+/// Tests whether this process may open the memory of a child, which the relay needs for the arguments of system calls.
 fn open_memory_of_child() -> io::Result<()> {
     // SAFETY: the child only waits for its end.
     let ForkResult::Parent { child } = unsafe { fork() }? else {
@@ -239,6 +240,8 @@ fn open_memory_of_child() -> io::Result<()> {
 }
 
 pub(super) fn enter_as(kind: SandboxKind, request: &Request) -> Result<Sandbox, SandboxError> {
+    // The forks below rely on this, and the caller of `prepare` may have started a thread since its check.
+    single_threaded()?;
     // Open the TUN device only to check whether it works, so that an error is reported now and not when the network is
     // created.
     if kind.has_namespaces() {
@@ -259,10 +262,10 @@ pub(super) fn enter_as(kind: SandboxKind, request: &Request) -> Result<Sandbox, 
     }
     let mark = ProcessMark::draw();
 
-    let mask = supervise::block_signals().step(SetupStep::Fork)?;
-    let (alive, held_open) = pipe2(OFlag::O_CLOEXEC).step(SetupStep::Fork)?;
+    let mask = supervise::block_signals().stage(SetupStage::Fork)?;
+    let (alive, held_open) = pipe2(OFlag::O_CLOEXEC).stage(SetupStage::Fork)?;
     // SAFETY: the process has only one thread, so the child may run any code.
-    match unsafe { fork() }.step(SetupStep::Fork)? {
+    match unsafe { fork() }.stage(SetupStage::Fork)? {
         ForkResult::Parent { child } => {
             // The listeners must be closed in this process. Otherwise their addresses would stay in use after the inner
             // process has closed them.
@@ -274,11 +277,11 @@ pub(super) fn enter_as(kind: SandboxKind, request: &Request) -> Result<Sandbox, 
             let warnings = if kind.has_namespaces() {
                 become_init(&alive)?
             } else {
-                become_guardian(&alive, mark).step(SetupStep::Fork)?;
-                mark.apply().step(SetupStep::Mark)?;
+                become_guardian(&alive, mark).stage(SetupStage::Fork)?;
+                mark.apply().stage(SetupStage::Mark)?;
                 Vec::new()
             };
-            mask.thread_set_mask().step(SetupStep::Fork)?;
+            mask.thread_set_mask().stage(SetupStage::Fork)?;
             crate::os::memory::volunteer();
             let tun = std::path::absolute(&request.tun).unwrap_or_else(|_| request.tun.clone());
             Ok(Sandbox { host_listeners, warnings, refusals: Vec::new(), tun, mark, kind })
@@ -287,15 +290,15 @@ pub(super) fn enter_as(kind: SandboxKind, request: &Request) -> Result<Sandbox, 
 }
 
 /// Makes this process the pid 1 of the sandbox. On success, this function returns only in the child of this process.
-fn become_init(parent_alive: &OwnedFd) -> Result<Vec<String>, StepError> {
-    set_pdeathsig(Signal::SIGKILL).step(SetupStep::Fork)?;
+fn become_init(parent_alive: &OwnedFd) -> Result<Vec<String>, SetupError> {
+    set_pdeathsig(Signal::SIGKILL).stage(SetupStage::Fork)?;
     // The parent may have ended before the call of `set_pdeathsig`. `getppid` cannot detect this case, because the
     // parent is outside this pid namespace.
-    if supervise::has_ended(parent_alive).step(SetupStep::Fork)? {
+    if supervise::has_ended(parent_alive).stage(SetupStage::Fork)? {
         std::process::exit(128 + Signal::SIGKILL as i32);
     }
     let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
-    mount(None::<&str>, "/", None::<&str>, private, None::<&str>).step(SetupStep::MountPrivate)?;
+    mount(None::<&str>, "/", None::<&str>, private, None::<&str>).stage(SetupStage::MountPrivate)?;
     let mut warnings = Vec::new();
     // The kernel refuses a new `/proc` if parts of the existing one are hidden, as in many containers.
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
@@ -305,7 +308,7 @@ fn become_init(parent_alive: &OwnedFd) -> Result<Vec<String>, StepError> {
         ));
     }
     // SAFETY: pid 1 has only one thread, so the child may run any code.
-    match unsafe { fork() }.step(SetupStep::Fork)? {
+    match unsafe { fork() }.stage(SetupStage::Fork)? {
         ForkResult::Parent { child } => supervise::leave_with(child, None),
         ForkResult::Child => Ok(warnings),
     }
@@ -328,7 +331,7 @@ fn become_guardian(parent_alive: &OwnedFd, mark: ProcessMark) -> io::Result<()> 
         supervise::leave_with(child, Some(mark));
     }
     set_pdeathsig(Signal::SIGKILL)?;
-    // Yama lets a process read the memory only of its descendants, so nodes that run in the background must remain such.
+    // Yama lets a process read the memory only of its descendants. As a subreaper, the harness adopts nodes that daemonize.
     Ok(set_child_subreaper(true)?)
 }
 

@@ -21,8 +21,8 @@ use nix::unistd::{read, write};
 use parking_lot::Mutex;
 
 use super::capture::{Capture, CaptureState};
-use super::kept::KeptSegments;
-use super::link::{Fate, LinkMemory, Passage};
+use super::kept::DroppedSegments;
+use super::link::{LinkRuleState, PacketAction, Transmission};
 use super::packet;
 use super::rule::Rule;
 use super::rules::{LinkCounters, Table};
@@ -49,9 +49,9 @@ pub(super) struct Port {
 }
 
 struct LinkState {
-    link: LinkMemory,
+    link: LinkRuleState,
     waiting_bytes: usize,
-    kept: KeptSegments,
+    kept: DroppedSegments,
 }
 
 pub(super) struct Switch {
@@ -75,8 +75,8 @@ impl Switch {
         capture: Option<Capture<File>>,
         captured: Arc<Mutex<CaptureState>>,
     ) -> Self {
-        let links = LinkMemory::for_all(ports.len(), seed)
-            .map(|link| LinkState { link, waiting_bytes: 0, kept: KeptSegments::default() })
+        let links = LinkRuleState::for_all(ports.len(), seed)
+            .map(|link| LinkState { link, waiting_bytes: 0, kept: DroppedSegments::default() })
             .collect();
         let (waiting, started) = (BTreeMap::new(), Instant::now());
         Self { ports, links, table, waiting, sequence: 0, seed, started, capture, captured }
@@ -180,7 +180,8 @@ impl Switch {
         let rules = table.rules();
         let counted = &mut *table.counted(number);
         counted.seen += 1;
-        // The kernel of a machine without power still runs, but nobody must hear it. Datagrams pass for the probes of other faults.
+        // After a simulated power loss, the node's network stack still runs, but no peer may get a response from it. UDP and
+        // the probe port still pass, because other faults use them to verify their effect.
         let is_silenced = |port: usize| {
             let probe = table.probe_port.load(Ordering::Relaxed);
             let is_probe = |segment: packet::Segment| segment.ports.0 == probe || segment.ports.1 == probe;
@@ -192,7 +193,8 @@ impl Switch {
             counted.blocked += 1;
             let reset = packet::reset_for(packet).and_then(|reset| write(&self.ports[from].tun, &reset).ok());
             counted.refused += u64::from(reset.is_some());
-            // No keepalive of the peer will find the dead connection in stepped time, so it gets a reset when the link returns.
+            // TCP keepalives run in real time, so in a stepped run the peer would never detect the dead connection. Queue a reset
+            // for it instead.
             if stepped::is_on()
                 && let Some(reset) = packet::reset_instead(packet)
                 && let Some(segment) = packet::segment(&reset)
@@ -201,18 +203,19 @@ impl Switch {
             }
             return;
         }
+        // A stepped run never drops a TCP segment (see `held`). A loss becomes a delay, and a cut link queues the segment.
         if stepped::is_on()
             && let Some(segment) = packet::segment(packet)
         {
             let rule = &rules[number];
             let is_cut = rule.block || is_silenced(to);
             let delay = match self.links[number].link.decide(rule, now, packet.len()) {
-                Fate::Sent(Passage::Due { at, .. }, _) => at - now,
+                PacketAction::Sent(Transmission::Due { at, .. }, _) => at - now,
                 _ => rule.flap.map_or(rule.delay, |flap| flap.down),
             };
             counted.blocked += u64::from(is_cut);
             counted.delayed += u64::from(!delay.is_zero());
-            // An answer to a client wakes no node, so it needs no step of its own.
+            // A response to a client is no input of a node, so it needs no step of its own.
             let must_wait = is_cut || (segment.bytes > 0 && (self.ports[to].is_node || !delay.is_zero()));
             if !table.held.keep(
                 number,
@@ -233,14 +236,14 @@ impl Switch {
             counted.blocked += 1;
             return;
         }
-        let fate = self.links[number].link.decide(&rules[number], now, packet.len());
-        match fate {
-            Fate::Blocked => {
+        let action = self.links[number].link.decide(&rules[number], now, packet.len());
+        match action {
+            PacketAction::Blocked => {
                 counted.blocked += 1;
                 counted.flapped += u64::from(!rules[number].block);
             }
-            Fate::Lost => counted.lost += 1,
-            Fate::Sent(first, second) => {
+            PacketAction::Lost => counted.lost += 1,
+            PacketAction::Sent(first, second) => {
                 self.links[number].kept.passed(packet);
                 if let Some(second) = second {
                     counted.duplicated += 1;
@@ -273,8 +276,8 @@ impl Switch {
             let counted = &mut *table.counted(number);
             for mut packet in self.links[number].kept.take(now) {
                 counted.redelivered += 1;
-                let passage = self.links[number].link.travel_late(rule, now, packet.len());
-                self.send(counted, number, &mut packet, passage, now);
+                let transmission = self.links[number].link.travel_late(rule, now, packet.len());
+                self.send(counted, number, &mut packet, transmission, now);
             }
         }
     }
@@ -285,10 +288,10 @@ impl Switch {
         counted: &mut LinkCounters,
         link: usize,
         packet: &mut [u8],
-        passage: Passage,
+        transmission: Transmission,
         now: Duration,
     ) {
-        let Passage::Due { at, corrupt, alter, reordered } = passage else {
+        let Transmission::Due { at, corrupt, alter, reordered } = transmission else {
             counted.overflowed += 1;
             return;
         };

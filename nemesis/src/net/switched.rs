@@ -16,7 +16,7 @@ use socket2::Socket;
 use super::capture::{Capture, CaptureState};
 use super::network::{NetworkError, NetworkOptions};
 use super::rules::{Endpoint, Table};
-use super::step::{InStep, SetupStep, StepError};
+use super::setup::{InStage, SetupError, SetupStage};
 use super::switch::{Port, Switch};
 use super::tcp::Tcp;
 use super::{interface, namespace};
@@ -48,12 +48,12 @@ impl SwitchedNetwork {
         let (mut networks, mut ports) = (Vec::new(), Vec::new());
         for &(endpoint, host) in hosts {
             let (address, failed) =
-                (Ipv4Addr::new(10, 77, 0, host), |source| NetworkError::Step { endpoint, source });
+                (Ipv4Addr::new(10, 77, 0, host), |source| NetworkError::Setup { endpoint, source });
             let (namespace, port) = namespace::on_own_thread(|| connect(tun, endpoint, address, mtu, &tcp))
-                .step(SetupStep::NodeNamespace)
+                .stage(SetupStage::NodeNamespace)
                 .flatten()
                 .map_err(failed)?;
-            let tun = port.try_clone().step(SetupStep::AttachTun).map_err(failed)?;
+            let tun = port.try_clone().stage(SetupStage::AttachTun).map_err(failed)?;
             networks.push(EndpointNetwork { address, namespace, tun });
             ports.push(Port { address, tun: port, is_node: endpoint != Endpoint::Harness });
         }
@@ -64,12 +64,12 @@ impl SwitchedNetwork {
         let capture = pcap.map(create).transpose()?;
         let has_capture = capture.is_some();
         let switch = Switch::new(ports, seed, table, capture, Arc::clone(&captured));
-        let stop = Arc::new(EventFd::from_flags(EfdFlags::EFD_CLOEXEC).step(SetupStep::StartSwitch)?);
+        let stop = Arc::new(EventFd::from_flags(EfdFlags::EFD_CLOEXEC).stage(SetupStage::StartSwitch)?);
         let thread = thread::Builder::new().name("switch".into()).spawn({
             let stop = Arc::clone(&stop);
             move || switch.run(&stop)
         });
-        let switch = Some(thread.step(SetupStep::StartSwitch)?);
+        let switch = Some(thread.stage(SetupStage::StartSwitch)?);
         Ok(Self { networks, captured: has_capture.then_some(captured), stop, switch })
     }
 
@@ -119,13 +119,13 @@ fn connect(
     address: Ipv4Addr,
     mtu: u16,
     tcp: &Tcp,
-) -> Result<(File, OwnedFd), StepError> {
+) -> Result<(File, OwnedFd), SetupError> {
     match endpoint {
         Endpoint::Node(_) => namespace::unshare_network()?,
         Endpoint::Harness => {}
     }
     let port = interface::create(tun, address, mtu)?;
-    tcp.apply(address).step(SetupStep::Tcp)?;
-    let namespace = namespace::current_network().step(SetupStep::NodeNamespace)?;
+    tcp.apply(address).stage(SetupStage::Tcp)?;
+    let namespace = namespace::current_network().stage(SetupStage::NodeNamespace)?;
     Ok((namespace, port))
 }

@@ -34,7 +34,7 @@ const RTAX_CC_ALGO: u16 = 16;
 const RECEIVE_WINDOW: u32 = 44;
 const SLOW_START: &str = "/proc/sys/net/ipv4/tcp_slow_start_after_idle";
 
-/// The settings of a stepped run's own namespaces that keep TCP from acting on real time, and from discarding a segment that has waited.
+/// The sysctls `net.ipv4.tcp_*` of a stepped run. They keep TCP from acting on real time, and from discarding a delayed segment.
 const STEPPED: [(&str, &str); 9] = [
     ("timestamps", "0"),
     ("early_retrans", "0"),
@@ -188,9 +188,9 @@ pub trait TcpStacks {
     fn is_refused(&self, link: Link) -> io::Result<bool>;
     /// Resets the connections over each link at its source, including idle ones.
     fn reset(&self, links: &[Link]) -> io::Result<Resets>;
-    /// Without power, the node neither sends nor answers, so its peers keep their connections.
+    /// Simulates a power loss, or ends it. Without power, the node neither sends nor answers, so its peers keep their connections.
     fn set_power(&self, node: NodeId, is_on: bool);
-    /// Removes the connections that the kernel of a node without power still has. Its peers learn nothing.
+    /// Resets the connections of a node without power on its side only, which leaves them half-open at its peers.
     fn forget(&self, node: NodeId) -> io::Result<Resets>;
 }
 

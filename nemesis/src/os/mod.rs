@@ -13,5 +13,5 @@ pub(crate) use mark::ProcessMark;
 pub use node_processes::{NodeProcess, NodeProcesses};
 pub(crate) use pidfd::Pidfd;
 pub use throttle::{ListPids, Throttle};
-pub use trial::{DEFECT_HELP, Defect, MissingCapability, TrialError};
+pub use trial::{DEFECT_HELP, Defect, MissingCapability, ProbeError};
 pub(crate) use trial::{in_child, may_fork, read_to_end, thread_count};

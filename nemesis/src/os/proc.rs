@@ -43,7 +43,7 @@ pub struct Stat {
 }
 
 impl Stat {
-    /// The processor time. Linux reports it in ticks of 10 ms, whatever the frequency of its timer is.
+    /// The CPU time. Linux reports it in ticks of 10 ms, whatever the frequency of its timer is.
     pub fn cpu(self) -> std::time::Duration {
         std::time::Duration::from_millis(10 * self.cpu_ticks)
     }
@@ -78,7 +78,7 @@ pub fn resident_bytes() -> Option<u64> {
 /// # Errors
 ///
 /// As for [`stat`].
-pub fn mappings(pid: Pid, name: &str) -> io::Result<Vec<MemoryMap>> {
+pub(crate) fn mappings(pid: Pid, name: &str) -> io::Result<Vec<MemoryMap>> {
     let Some(number) = in_proc(pid)? else { return Ok(Vec::new()) };
     let all = parse::<MemoryMaps>(format!("/proc/{number}/maps"))?.into_iter().flatten();
     let has_name = |map: &MemoryMap| matches!(&map.pathname, MMapPath::Path(path) if path.to_string_lossy().contains(name));

@@ -42,7 +42,7 @@ pub struct Defect(pub String);
 
 /// Why the test of a capability has failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum TrialError {
+pub enum ProbeError {
     /// The machine lacks the capability.
     #[error(transparent)]
     Missing(#[from] MissingCapability),
@@ -51,7 +51,7 @@ pub enum TrialError {
     Defect(#[from] Defect),
 }
 
-impl TrialError {
+impl ProbeError {
     /// What the user can do.
     pub fn help(&self) -> &str {
         match self {
@@ -82,10 +82,11 @@ pub(crate) fn thread_count() -> usize {
 }
 
 /// Runs a test in a child process, which may change its namespaces. Returns `None` if the child ends without a result.
-/// The caller must have only one thread.
+/// Fails if the process has more than one thread.
 pub(crate) fn in_child<T: Serialize + DeserializeOwned>(test: impl FnOnce() -> T) -> io::Result<Option<T>> {
     // Even on a busy machine, a test ends within this limit.
     const LIMIT: Duration = Duration::from_secs(20);
+    may_fork().map_err(io::Error::other)?;
     let (reader, mut writer) = io::pipe()?;
     io::stdout().flush()?;
     // SAFETY: the process has only one thread, so the child may run any code.

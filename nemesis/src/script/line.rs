@@ -1,4 +1,5 @@
-//! The lines of a scenario, and the steps that are drawn from them.
+//! The two forms of a line: a [`Line`] as a scenario has it, with ranges and with times in election timeouts, and the
+//! [`Instruction`] that [`Line::draw`] makes of it, with fixed numbers and times in milliseconds.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,10 +12,10 @@ use crate::Rng;
 use crate::faults::{Fault, Params};
 use crate::target::Target;
 
-/// One step of a script. Its times are in milliseconds on the clocks of the nodes.
+/// One line of a script. Its times are in milliseconds on the clocks of the nodes.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Step {
-    /// Starts a fault. If its proof takes long, the script continues meanwhile.
+pub enum Instruction {
+    /// Starts a fault. The script continues while the injection waits for evidence that it took effect.
     Inject(Injection),
     /// Heals the faults with these numbers, counted from 1; without numbers, all.
     Heal(BTreeSet<usize>),
@@ -22,33 +23,34 @@ pub enum Step {
     Wait(u64),
     /// Waits until the condition holds, at most for this time.
     Until(Condition, u64),
-    /// Conducts a stepped run, while the fault `hold` is in force.
-    Move(Move),
-    /// An `until` or a move that may miss its aim, even in a named scenario.
-    Optional(Box<Step>),
+    /// Controls the steps of a stepped run, while the fault `hold` is in force.
+    StepCommand(StepCommand),
+    /// An `until` or a step command that may time out or fail without making the run of a named scenario unknown.
+    Optional(Box<Instruction>),
 }
 
-impl Step {
-    /// Marks the step as optional, if it can miss its aim.
+impl Instruction {
+    /// Wraps the instruction in [`Optional`](Self::Optional), if it is one that can time out or fail.
     #[must_use]
     pub fn optional(self) -> Self {
         match self {
-            Self::Until(..) | Self::Move(Move::Elect { .. } | Move::Deliver { until_commit: true, .. }) => {
-                Self::Optional(Box::new(self))
-            }
+            Self::Until(..)
+            | Self::StepCommand(
+                StepCommand::Elect { .. } | StepCommand::Deliver { until_commit: true, .. },
+            ) => Self::Optional(Box::new(self)),
             _ => self,
         }
     }
 
-    /// The step without the mark `optional`.
+    /// The instruction without its prefix `optional`.
     pub fn unmarked(&self) -> &Self {
-        if let Self::Optional(step) = self { step } else { self }
+        if let Self::Optional(instruction) = self { instruction } else { self }
     }
 }
 
 /// What a script does with the messages and clocks of a stepped run.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Move {
+pub enum StepCommand {
     /// Makes a node the leader.
     Elect {
         /// The node.
@@ -56,26 +58,26 @@ pub enum Move {
         /// The nodes that get its requests; by default, all.
         voters: Option<Target>,
     },
-    /// Delivers what waits on some links.
+    /// Delivers the messages that wait on some links.
     Deliver {
-        /// The links, or the nodes between which they are.
+        /// The links, or a group of nodes that stands for all links among them.
         links: Target,
         /// The number of round trips; by default, until nothing waits.
         trips: Option<u64>,
         /// Whether it stops when the leader among these nodes commits.
         until_commit: bool,
     },
-    /// Loses what waits on these links.
+    /// Drops the messages that wait on these links, by resetting their connections.
     Lose(Target),
     /// Sends this number of writes to each of these nodes.
     Write(u64, Target),
-    /// Asks each of these nodes for the key of the last such write.
+    /// Sends each of these nodes a read of the key of the last `write`.
     Read(Target),
     /// Advances only the clocks of these nodes, by this time.
     Advance(u64, Target),
 }
 
-impl Move {
+impl StepCommand {
     /// Its targets, the main one first.
     pub fn targets(&self) -> Vec<&Target> {
         match self {
@@ -89,7 +91,7 @@ impl Move {
     }
 }
 
-impl fmt::Display for Move {
+impl fmt::Display for StepCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Elect { candidate, voters: None } => write!(f, "elect {candidate}"),
@@ -124,17 +126,18 @@ pub enum Condition {
     Injected,
     /// No heal is in progress.
     Healed,
-    /// A new write has succeeded, or the faults spare no majority. It waits beyond the limit of the checker `availability`.
+    /// A new write has succeeded. If `availability` is checked, the wait outlasts the limit of that checker, and also ends if
+    /// the faults leave no connected majority.
     Served,
-    /// The status of each node shows the highest index that any node had at the last step other than `wait`.
+    /// Each node reports at least the highest index that any node had at the last injection, heal or `until`.
     CaughtUp,
-    /// A counter has risen since the last step other than `wait`.
+    /// A counter has increased since the last injection, heal or `until`.
     Counted {
         /// The name of the counter.
         counter: &'static str,
-        /// The least rise.
+        /// The minimum increase.
         times: u64,
-        /// The nodes that must each have this rise. `None`: all nodes together.
+        /// The nodes that must each have this increase. `None`: the whole cluster.
         by: Option<Target>,
     },
 }
@@ -156,7 +159,7 @@ pub enum Line {
     Inject(Injection, Vec<(String, Amount)>),
     /// `any` or `any TARGET`: a random fault.
     Any(Option<Target>),
-    /// `-`: no fault, in the place and with the number of one.
+    /// `-`: a placeholder for a fault, as in a choice. It injects nothing, but counts when `heal` numbers the faults.
     Nothing,
     /// `heal` or `heal 1 3`.
     Heal(BTreeSet<usize>),
@@ -166,32 +169,33 @@ pub enum Line {
     Await(Condition, Amount),
     /// `crash-point TARGET`: a crash before a disk operation. Each repetition takes the next one.
     CrashPoint(Target),
-    /// `bare-majority`: the healthiest nodes are cut off, all other faults are healed, and the rest must serve.
+    /// `bare-majority`: cuts off the nodes that faults have affected least recently, and heals all other faults. The remaining
+    /// nodes are just a majority, so each of them is needed to serve.
     BareMajority,
-    /// `until 4 answers by TARGET within 2`: the rise, the counter, the nodes and the limit.
+    /// `until 4 answers by TARGET within 2`: the increase, the counter, the nodes and the limit.
     Until(Amount, &'static Counter, Option<Target>, Amount),
     /// `elect`, `deliver`, `lose`, `write`, `read` or `advance`, with the range of its number if it has one.
-    Move(Move, Option<Amount>),
+    StepCommand(StepCommand, Option<Amount>),
     /// `rounds 4..8`: this number of drawn elections, each with its writes, deliveries and crashes.
     Rounds(Amount),
-    /// `optional` before an `until` or a move that may miss its aim, or before a fault that a run may have to leave out.
+    /// `optional` before an `until` or a step command that may fail, or before a fault that a run may have to leave out.
     Optional(Box<Line>),
     /// `expect …` or `assert …`.
     Expect(Expectation),
 }
 
-/// A bound that may apply only under some settings.
+/// An `expect` or `assert` line: a bound on a counter, which may apply only under some settings.
 #[derive(Clone, Debug)]
 pub struct Expectation {
     /// The bound.
     pub bound: Bound,
     /// The settings, each with whether it must be on.
-    pub when: Vec<(Switch, bool)>,
+    pub when: Vec<(ConditionSetting, bool)>,
 }
 
-/// A setting on which an expectation can depend.
+/// A setting that can follow `if` in an expectation.
 #[derive(Clone, Copy, Debug)]
-pub enum Switch {
+pub enum ConditionSetting {
     /// `--pre-vote`.
     PreVote,
     /// `--check-quorum`.
@@ -203,7 +207,7 @@ pub enum Switch {
 pub struct Amount {
     pub(super) min: f64,
     pub(super) max: f64,
-    /// The factor for both ends; `None` for the election timeout.
+    /// The factor for `min` and `max`: 1 for a count or `ms`, 1000 for `s`, and `None` for the election timeout.
     pub(super) unit: Option<u64>,
 }
 
@@ -224,8 +228,9 @@ impl Line {
         }
     }
 
-    /// Draws the ranges, and converts the times. Returns `None` for a line that is no definite step.
-    pub fn draw(&self, election_ms: u64, rng: &mut Rng) -> Option<Step> {
+    /// Draws the ranges, and converts times to milliseconds. Returns `None` for an expectation, a placeholder, or a line that the
+    /// planner must expand, such as `any`.
+    pub fn draw(&self, election_ms: u64, rng: &mut Rng) -> Option<Instruction> {
         let mut draw = |amount: &Amount| amount.draw(election_ms, rng);
         Some(match self {
             Self::Inject(injection, amounts) => {
@@ -233,26 +238,29 @@ impl Line {
                 for (name, amount) in amounts {
                     injection.params.set_nearest(injection.fault.params, name, draw(amount));
                 }
-                Step::Inject(injection)
+                Instruction::Inject(injection)
             }
-            Self::Heal(numbers) => Step::Heal(numbers.clone()),
-            Self::Wait(time) => Step::Wait(draw(time)),
-            Self::Await(condition, limit) => Step::Until(condition.clone(), draw(limit)),
-            Self::Until(times, counter, by, limit) => Step::Until(
+            Self::Heal(numbers) => Instruction::Heal(numbers.clone()),
+            Self::Wait(time) => Instruction::Wait(draw(time)),
+            Self::Await(condition, limit) => Instruction::Until(condition.clone(), draw(limit)),
+            Self::Until(times, counter, by, limit) => Instruction::Until(
                 Condition::Counted { counter: counter.name, times: draw(times), by: by.clone() },
                 draw(limit),
             ),
-            Self::Move(step, amount) => {
-                let mut step = step.clone();
-                match (&mut step, amount.as_ref().map(draw)) {
-                    (Move::Deliver { trips, .. }, drawn) => *trips = drawn,
-                    (Move::Write(number, _) | Move::Advance(number, _), Some(drawn)) => *number = drawn,
+            Self::StepCommand(command, amount) => {
+                let mut command = command.clone();
+                match (&mut command, amount.as_ref().map(draw)) {
+                    (StepCommand::Deliver { trips, .. }, drawn) => *trips = drawn,
+                    (StepCommand::Write(number, _) | StepCommand::Advance(number, _), Some(drawn)) => {
+                        *number = drawn;
+                    }
                     _ => {}
                 }
-                Step::Move(step)
+                Instruction::StepCommand(command)
             }
+            // On a fault, `optional` matters only to the planner.
             Self::Optional(line) if line.is_fault() => return line.draw(election_ms, rng),
-            Self::Optional(line) => Step::Optional(Box::new(line.draw(election_ms, rng)?)),
+            Self::Optional(line) => Instruction::Optional(Box::new(line.draw(election_ms, rng)?)),
             Self::Rounds(_)
             | Self::CrashPoint(_)
             | Self::BareMajority
@@ -263,7 +271,7 @@ impl Line {
     }
 }
 
-impl fmt::Display for Step {
+impl fmt::Display for Instruction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Inject(Injection { fault, params, target }) if params.is_empty() => {
@@ -276,8 +284,8 @@ impl fmt::Display for Step {
                 f.write_str("heal")?;
                 numbers.iter().try_for_each(|number| write!(f, " {number}"))
             }
-            Self::Move(step) => step.fmt(f),
-            Self::Optional(step) => write!(f, "optional {step}"),
+            Self::StepCommand(command) => command.fmt(f),
+            Self::Optional(instruction) => write!(f, "optional {instruction}"),
             Self::Wait(time_ms) => write!(f, "wait {time_ms}ms"),
             Self::Until(condition, limit_ms) => write!(f, "until {condition} within {limit_ms}ms"),
         }

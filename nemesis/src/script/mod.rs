@@ -1,4 +1,4 @@
-//! Scripts: what the nemesis does, step by step.
+//! The language of scenarios and plans: what the nemesis does, one instruction per line.
 //!
 //! ```text
 //! partition @old
@@ -7,9 +7,12 @@
 //! heal 1
 //! ```
 //!
-//! A scenario has [lines](Line) with choices and ranges. Drawing them gives a [`Script`], whose steps leave nothing open but
-//! the nodes. Random faults and shrunk failures are scripts too. A plan stores each step as its line, so one parser reads
-//! scenarios and plans. `docs/scenarios.md` describes the notation.
+//! A scenario describes many runs: its [lines](Line) may contain choices and ranges. The planner draws these from the seed, and
+//! gets a [`Script`] of [instructions](Instruction). Their targets, such as `leader`, are resolved only during the run. Random
+//! faults and shrunk failures are scripts too, so one [executor](crate::actor) runs them all.
+//!
+//! Every instruction prints as a line that parses to the same instruction. A plan stores that line, so one parser reads scenarios
+//! and plans. `docs/scenarios.md` describes the notation.
 
 mod line;
 mod parse;
@@ -20,7 +23,7 @@ use evidence::history::NodeId;
 use evidence::text::ParseError;
 use serde::{Deserialize, Serialize};
 
-pub use line::{Condition, Expectation, Injection, Line, Move, Step, Switch};
+pub use line::{Condition, ConditionSetting, Expectation, Injection, Instruction, Line, StepCommand};
 pub use parse::{SyntaxError, alternatives};
 
 use crate::Rng;
@@ -41,14 +44,14 @@ pub struct Script {
     /// The names of nodes, which targets use as `@name`.
     #[serde(default, skip_serializing_if = "Roles::is_empty")]
     pub roles: Roles,
-    /// The steps, in order.
-    pub steps: Vec<Step>,
+    /// The instructions, in order. The field has the name of its key in scenarios and plans.
+    pub steps: Vec<Instruction>,
 }
 
-/// Why a step is not possible.
+/// Why an instruction cannot be executed in its script, or on a cluster of this size.
 #[derive(Debug, thiserror::Error)]
-pub enum StepError {
-    /// A target is not possible.
+pub enum InstructionError {
+    /// A target is invalid for this script or cluster.
     #[error(transparent)]
     Target(#[from] TargetError),
     /// A heal has this number, but fewer faults precede it.
@@ -77,7 +80,7 @@ impl Schedule {
             .max()
     }
 
-    /// The node that the boot must not start, because the first step is `kill:before=boot`.
+    /// The initial member that does not start with the others, because the first instruction is `kill:before=boot`.
     pub fn late_founder(&self) -> Option<NodeId> {
         self.0.first()?.late_founder()
     }
@@ -119,31 +122,39 @@ impl fmt::Display for Schedule {
 impl Script {
     /// The injections, which heals number from 1.
     pub fn injections(&self) -> impl Iterator<Item = &Injection> {
-        self.steps.iter().filter_map(|step| match step {
-            Step::Inject(injection) => Some(injection),
+        self.steps.iter().filter_map(|instruction| match instruction {
+            Instruction::Inject(injection) => Some(injection),
             _ => None,
         })
     }
 
-    /// The expected length. The start and each `until` count as an election, which takes one and a half timeouts on average.
-    /// So an election timeout of 0 gives the least length.
+    /// Estimates the duration. The start, each `until` and each `elect` count as one election, which takes one and a half timeouts
+    /// on average. So an election timeout of 0 gives a lower bound.
     pub fn length_ms(&self, election_ms: u64) -> u64 {
         let event_ms = election_ms * 3 / 2;
-        let lengths = self.steps.iter().map(|step| match step.unmarked() {
-            Step::Wait(time_ms) => *time_ms,
-            Step::Until(..) | Step::Move(Move::Elect { .. }) => event_ms,
-            Step::Inject(_) | Step::Heal(_) | Step::Move(_) | Step::Optional(_) => 0,
+        let lengths = self.steps.iter().map(|instruction| match instruction.unmarked() {
+            Instruction::Wait(time_ms) => *time_ms,
+            Instruction::Until(..) | Instruction::StepCommand(StepCommand::Elect { .. }) => event_ms,
+            Instruction::Inject(_)
+            | Instruction::Heal(_)
+            | Instruction::StepCommand(_)
+            | Instruction::Optional(_) => 0,
         });
         event_ms + lengths.sum::<u64>()
     }
 
-    /// The targets that choose nodes: the definitions of the roles, and the ends of all other targets.
+    /// The targets that select nodes: the definitions of the roles, and the targets of injections and `until`. A target that
+    /// names links contributes their ends.
     pub fn targets_mut(&mut self) -> Vec<&mut Target> {
         let mut targets: Vec<_> = self.roles.values_mut().collect();
-        for step in &mut self.steps {
-            let step = if let Step::Optional(step) = step { &mut **step } else { step };
-            if let Step::Inject(Injection { target, .. })
-            | Step::Until(Condition::Counted { by: Some(target), .. }, _) = step
+        for instruction in &mut self.steps {
+            let instruction = if let Instruction::Optional(instruction) = instruction {
+                &mut **instruction
+            } else {
+                instruction
+            };
+            if let Instruction::Inject(Injection { target, .. })
+            | Instruction::Until(Condition::Counted { by: Some(target), .. }, _) = instruction
             {
                 targets.extend(target.ends_mut());
             }
@@ -151,37 +162,39 @@ impl Script {
         targets
     }
 
-    /// Checks a step of this script that follows `faults` injections, for a cluster of `size` nodes.
+    /// Checks an instruction of this script that follows `faults` injections, for a cluster of `size` nodes.
     ///
     /// # Errors
     ///
-    /// The step is not possible.
-    pub fn check(&self, step: &Step, faults: usize, size: u16) -> Result<(), StepError> {
-        match step {
-            Step::Inject(Injection { fault, .. }) if size < fault.nodes_min => {
-                Err(StepError::TooFewNodes(fault.nodes_min))
+    /// Its target or its fault needs another cluster, or it refers to a role or a fault that does not exist.
+    pub fn check(&self, instruction: &Instruction, faults: usize, size: u16) -> Result<(), InstructionError> {
+        match instruction {
+            Instruction::Inject(Injection { fault, .. }) if size < fault.nodes_min => {
+                Err(InstructionError::TooFewNodes(fault.nodes_min))
             }
-            Step::Inject(Injection { target, .. })
-            | Step::Until(Condition::Counted { by: Some(target), .. }, _) => {
+            Instruction::Inject(Injection { target, .. })
+            | Instruction::Until(Condition::Counted { by: Some(target), .. }, _) => {
                 Ok(target.check_with(&self.roles, size.into())?)
             }
-            Step::Heal(numbers) => match numbers.iter().find(|number| !(1..=faults).contains(number)) {
-                Some(&number) => Err(StepError::NoSuchFault(number)),
-                None => Ok(()),
-            },
-            Step::Wait(_) | Step::Until(..) => Ok(()),
-            Step::Optional(step) => self.check(step, faults, size),
-            Step::Move(step) => Ok(step
+            Instruction::Heal(numbers) => {
+                match numbers.iter().find(|number| !(1..=faults).contains(number)) {
+                    Some(&number) => Err(InstructionError::NoSuchFault(number)),
+                    None => Ok(()),
+                }
+            }
+            Instruction::Wait(_) | Instruction::Until(..) => Ok(()),
+            Instruction::Optional(instruction) => self.check(instruction, faults, size),
+            Instruction::StepCommand(command) => Ok(command
                 .targets()
                 .iter()
                 .try_for_each(|target| target.check_with(&self.roles, size.into()))?),
         }
     }
 
-    /// The node of its first step, if that is `kill:before=boot`.
+    /// The target of the first instruction, if that is `kill:before=boot`.
     pub fn late_founder(&self) -> Option<NodeId> {
         match self.steps.first()? {
-            Step::Inject(Injection { params, target: Target::Nodes(nodes), .. })
+            Instruction::Inject(Injection { params, target: Target::Nodes(nodes), .. })
                 if nodes.len() == 1 && params.optional_word(faults::BEFORE.name).is_some() =>
             {
                 nodes.iter().next().copied()
@@ -190,36 +203,40 @@ impl Script {
         }
     }
 
-    /// Whether it holds messages, and so needs a stepped run.
-    pub fn conducts(&self) -> bool {
+    /// Whether the script injects `hold`, and so needs a stepped run.
+    pub fn has_hold(&self) -> bool {
         self.injections().any(|injection| injection.fault.needs == Needs::Steps)
     }
 
-    /// Returns a move during which no `hold` is in force. The checkers would not know that it has moved clocks and lost messages.
-    pub fn move_without_hold(&self) -> Option<&Step> {
+    /// Returns the first step command outside of a `hold`. That is invalid: only the record of `hold` tells the checkers that
+    /// clocks may have been advanced and messages lost.
+    pub fn step_command_without_hold(&self) -> Option<&Instruction> {
         let mut holds = Vec::new();
         let mut faults = 0;
-        for step in &self.steps {
-            match step.unmarked() {
-                Step::Inject(injection) => {
+        for instruction in &self.steps {
+            match instruction.unmarked() {
+                Instruction::Inject(injection) => {
                     faults += 1;
                     if injection.fault.needs == Needs::Steps {
                         holds.push(faults);
                     }
                 }
-                Step::Heal(numbers) => holds.retain(|hold| !numbers.is_empty() && !numbers.contains(hold)),
-                Step::Move(_) if holds.is_empty() => return Some(step),
+                Instruction::Heal(numbers) => {
+                    holds.retain(|hold| !numbers.is_empty() && !numbers.contains(hold));
+                }
+                Instruction::StepCommand(_) if holds.is_empty() => return Some(instruction),
                 _ => {}
             }
         }
         None
     }
 
-    /// Adapts the heals after the fault with this number has been left out.
+    /// Renumbers the heals after the fault with this number has been removed from the script.
     pub fn forget_fault(&mut self, forgotten: usize) {
-        self.steps.retain(|step| *step != Step::Heal([forgotten].into()));
-        for step in &mut self.steps {
-            if let Step::Heal(numbers) = step {
+        // A heal of only this fault must be removed, because a heal without numbers would heal all faults.
+        self.steps.retain(|instruction| *instruction != Instruction::Heal([forgotten].into()));
+        for instruction in &mut self.steps {
+            if let Instruction::Heal(numbers) = instruction {
                 numbers.remove(&forgotten);
                 *numbers = numbers
                     .iter()
@@ -230,27 +247,28 @@ impl Script {
     }
 }
 
-impl Serialize for Step {
+impl Serialize for Instruction {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
 }
 
-impl<'de> Deserialize<'de> for Step {
+impl<'de> Deserialize<'de> for Instruction {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
     }
 }
 
-impl std::str::FromStr for Step {
+impl std::str::FromStr for Instruction {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
         let refuse = |reason: &dyn fmt::Display| ParseError(format!("`{text}`: {reason}"));
         let line = parse::line(text).map_err(|error| refuse(&error))?;
         let draw = |election_ms| line.draw(election_ms, &mut Rng::new(0, 0));
+        // A plan has absolute times. A line whose result depends on the election timeout has a time without a unit.
         match draw(1) {
-            Some(step) if draw(1000).as_ref() == Some(&step) => Ok(step),
+            Some(instruction) if draw(1000).as_ref() == Some(&instruction) => Ok(instruction),
             _ => Err(refuse(
                 &"a plan has only faults, heals and waits, and each time and `within` needs its unit",
             )),

@@ -3,15 +3,15 @@
 //! ```text
 //! line   = FAULT {":" NAME "=" VALUE} TARGET | "any" [TARGET] | "-" | "heal" {NUMBER} | "wait" amount
 //!        | "until" ("injected" | "healed" | "served" | "caught-up" | [amount] COUNTER ["by" TARGET]) ["within" amount]
-//!        | ("expect" | "assert") COUNTER [(">=" | "<=") NUMBER] ["if" switch {"," switch}] ["because" TEXT]
+//!        | ("expect" | "assert") COUNTER [(">=" | "<=") NUMBER] ["if" SETTING {"," SETTING}] ["because" TEXT]
 //!        | "elect" TARGET ["by" TARGET] | "deliver" [amount] TARGET ["until commit"] | "lose" TARGET
 //!        | ("write" | "advance") amount "at" TARGET | "read" "at" TARGET
 //!        | "rounds" amount | "crash-point" TARGET | "bare-majority" | "optional" line
 //! amount = NUMBER [".." NUMBER] ["t" | "ms" | "s"]
 //! ```
 //!
-//! A choice `{a|b}` can stand for any part of a line. So the choices are multiplied out first, and each result is parsed. A
-//! mistake in a rare choice then shows when the file is read.
+//! A choice `{a|b}` can stand for any part of a line. So the choices are expanded first, and each combination is parsed. A
+//! mistake in a rarely drawn choice is thus reported when the file is read.
 
 use evidence::Bound;
 use evidence::timeline::{COUNTERS, Counter};
@@ -21,13 +21,13 @@ use winnow::error::StrContext::Label;
 use winnow::token::{rest, take_till, take_until};
 use winnow::{Parser, Result};
 
-use super::line::{Amount, Condition, Expectation, Injection, Line, Move, Switch};
+use super::line::{Amount, Condition, ConditionSetting, Expectation, Injection, Line, StepCommand};
 use crate::faults::{self, Params};
 use crate::target::Target;
 
-/// The default limit of `until`, in election timeouts: four elections with the longest timeout.
+/// The default limit of `until`, in minimum election timeouts: four elections, each after a randomized timeout of twice that.
 const LIMIT: f64 = 8.0;
-/// A successor also needs requests of clients, so it gets twice the usual time of a failover.
+/// The default limit of `until successor`. It is longer, because the new leader must also serve requests of clients.
 const SUCCESSOR_LIMIT: f64 = 24.0;
 /// The largest amount: a day in milliseconds.
 const NUMBER_MAX: f64 = 86_400_000.0;
@@ -53,7 +53,7 @@ struct UnknownCounter(String);
 /// One of them has a mistake.
 pub fn alternatives(text: &str) -> Result<Vec<Line>, SyntaxError> {
     let mut lines = Vec::new();
-    // Each character keeps its position in the text.
+    // Each character keeps its offset in `text`, so that an error in an expansion points to the line that the user wrote.
     let mut pending: Vec<Vec<_>> = vec![text.char_indices().collect()];
     while let Some(characters) = pending.pop() {
         let find = |wanted| characters.iter().position(|(_, character)| *character == wanted);
@@ -68,6 +68,7 @@ pub fn alternatives(text: &str) -> Result<Vec<Line>, SyntaxError> {
                 lines.push(line(&plain).map_err(moved)?);
             }
             (Some(open), Some(close)) if open < close && lines.len() < ALTERNATIVES_MAX => {
+                // `pending` is a stack, so pushing in reverse keeps the written order.
                 for option in characters[open + 1..close].rsplit(|(_, character)| *character == '|') {
                     pending.push([&characters[..open], option, &characters[close + 1..]].concat());
                 }
@@ -100,12 +101,15 @@ fn statement(input: &mut &str) -> Result<Line> {
         return unmarked(input);
     }
     let line = unmarked
-        .verify(|line| matches!(line, Line::Await(..) | Line::Until(..) | Line::Move(..) | Line::Inject(..)))
-        .context(Label("a fault, `until`, or a move such as `elect`"))
+        .verify(|line| {
+            matches!(line, Line::Await(..) | Line::Until(..) | Line::StepCommand(..) | Line::Inject(..))
+        })
+        .context(Label("a fault, `until`, or a step command such as `elect`"))
         .parse_next(input)?;
     Ok(Line::Optional(Box::new(line)))
 }
 
+/// Parses a line after its optional prefix `optional`.
 fn unmarked(input: &mut &str) -> Result<Line> {
     if keyword(input, "-") {
         Ok(Line::Nothing)
@@ -130,13 +134,14 @@ fn unmarked(input: &mut &str) -> Result<Line> {
     } else if let Some(name) =
         ["elect", "deliver", "lose", "write", "read", "advance"].into_iter().find(|name| keyword(input, name))
     {
-        conduct(input, name)
+        step_command(input, name)
     } else {
         injection(input)
     }
 }
 
-fn conduct(input: &mut &str, name: &str) -> Result<Line> {
+/// Parses the arguments of the step command `name`. Its number is a placeholder until [`Line::draw`] draws it.
+fn step_command(input: &mut &str, name: &str) -> Result<Line> {
     let links = |input: &mut &str| {
         alt((take_until(1.., " until"), rest)).try_map(|text: &str| text.trim().parse()).parse_next(input)
     };
@@ -144,27 +149,27 @@ fn conduct(input: &mut &str, name: &str) -> Result<Line> {
     if name == "write" || name == "advance" || (name == "deliver" && input.starts_with(char::is_numeric)) {
         number = Some(amount(input, (name != "advance").then_some(1))?);
     }
-    let step = match name {
-        "elect" => Move::Elect {
+    let command = match name {
+        "elect" => StepCommand::Elect {
             candidate: nodes(input)?,
             voters: keyword(input, "by").then(|| nodes(input)).transpose()?,
         },
-        "deliver" => Move::Deliver {
+        "deliver" => StepCommand::Deliver {
             links: links(input)?,
             trips: None,
             until_commit: opt(" until commit").parse_next(input)?.is_some(),
         },
-        "lose" => Move::Lose(links(input)?),
+        "lose" => StepCommand::Lose(links(input)?),
         _ => {
             (space0, "at ", space0).context(Label("`at` and a target")).parse_next(input)?;
             match name {
-                "write" => Move::Write(0, nodes(input)?),
-                "read" => Move::Read(nodes(input)?),
-                _ => Move::Advance(0, nodes(input)?),
+                "write" => StepCommand::Write(0, nodes(input)?),
+                "read" => StepCommand::Read(nodes(input)?),
+                _ => StepCommand::Advance(0, nodes(input)?),
             }
         }
     };
-    Ok(Line::Move(step, number))
+    Ok(Line::StepCommand(command, number))
 }
 
 fn nodes(input: &mut &str) -> Result<Target> {
@@ -186,9 +191,9 @@ fn number(input: &mut &str) -> Result<f64> {
     (digit1, opt(('.', digit1))).take().parse_to().parse_next(input)
 }
 
-/// `usual` is the unit of an amount that names none.
-fn amount(input: &mut &str, usual: Option<u64>) -> Result<Amount> {
-    let unit = alt(("ms".value(Some(1)), "s".value(Some(1000)), "t".value(None), "".value(usual)));
+/// `default` is the unit of an amount that names none.
+fn amount(input: &mut &str, default: Option<u64>) -> Result<Amount> {
+    let unit = alt(("ms".value(Some(1)), "s".value(Some(1000)), "t".value(None), "".value(default)));
     (number, opt(preceded("..", number)), unit)
         .map(|(min, max, unit)| Amount { min, max: max.unwrap_or(min), unit })
         .verify(|amount| {
@@ -206,9 +211,10 @@ fn injection(input: &mut &str) -> Result<Line> {
     while opt(':').parse_next(input)?.is_some() {
         let set = |(name, value): (&str, &str)| match (|input: &mut &str| amount(input, Some(1))).parse(value)
         {
+            // A range, or a number with a unit, is drawn later. A plain number or a word is set at once.
             Ok(amount) if value.parse::<f64>().is_err() => {
                 amounts.push((name.to_owned(), amount));
-                // A time in election timeouts is limited when it is drawn. Any other value must be in range.
+                // A time in election timeouts is clamped when it is drawn. Any other value must be in the setting's range.
                 let ends =
                     amount.unit.map(|unit| [amount.min, amount.max].map(|end| (end * unit as f64) as i64));
                 faults::check_range(fault.params, name, ends)
@@ -250,15 +256,15 @@ fn until(input: &mut &str) -> Result<Line> {
     if counter.is_by_node() && keyword(input, "by") {
         by = Some(nodes(input)?);
     }
-    let usual = if counter.name.starts_with("successor") { SUCCESSOR_LIMIT } else { LIMIT };
-    Ok(Line::Until(times, counter, by, limit(input, usual)?))
+    let default = if counter.name.starts_with("successor") { SUCCESSOR_LIMIT } else { LIMIT };
+    Ok(Line::Until(times, counter, by, limit(input, default)?))
 }
 
-fn limit(input: &mut &str, usual: f64) -> Result<Amount> {
+fn limit(input: &mut &str, default: f64) -> Result<Amount> {
     if keyword(input, "within") {
         amount(input, None)
     } else {
-        Ok(Amount { min: usual, max: usual, unit: None })
+        Ok(Amount { min: default, max: default, unit: None })
     }
 }
 
@@ -271,8 +277,11 @@ fn expectation(input: &mut &str, is_asserted: bool) -> Result<Line> {
     }
     let mut when = Vec::new();
     if keyword(input, "if") {
-        let switch = alt(("pre-vote".value(Switch::PreVote), "check-quorum".value(Switch::CheckQuorum)));
-        let setting = (switch, alt(("=on".value(true), "=off".value(false))));
+        let name = alt((
+            "pre-vote".value(ConditionSetting::PreVote),
+            "check-quorum".value(ConditionSetting::CheckQuorum),
+        ));
+        let setting = (name, alt(("=on".value(true), "=off".value(false))));
         when = separated(1.., setting, ',')
             .context(Label("settings such as pre-vote=on,check-quorum=off"))
             .parse_next(input)?;

@@ -1,8 +1,7 @@
-//! The target of a fault. The plan contains a symbolic target, which is resolved to nodes when the step runs.
+//! The target of a fault. The plan contains a symbolic target, which is resolved to nodes when the fault is injected.
 //!
-//! For instance, the plan contains `leader` and not the number of a node, because the leader is not known before the
-//! run. If a target cannot be resolved, for instance because there is no leader, the step is skipped and the reason is
-//! recorded.
+//! For instance, the plan contains `leader` and not the number of a node, because the leader is not known before the run. If a
+//! target cannot be resolved, for instance because there is no leader, the injection is skipped and the reason is recorded.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -104,13 +103,13 @@ static NAMES: [(&str, Target); 9] = [
 /// The notation and meaning of each target, in the order in which `harness list` shows them.
 pub const ABOUT: &[(&str, &str)] = &[
     ("one", "any one node"),
-    ("leader", "the leader of the highest known term when the step runs"),
+    ("leader", "the leader of the highest known term when the line runs"),
     ("follower", "any one node except the leader"),
     ("followers", "all nodes except the leader"),
     ("minority", "the largest random minority, which may include the leader"),
     (
         "healthiest",
-        "the largest minority of the leader and the nodes that were hurt longest ago; never the one that was hurt last",
+        "as many nodes as a minority can have: first the leader, then those whose last fault is oldest; never the node that a fault hit last",
     ),
     ("majority", "the smallest random majority"),
     ("all", "all nodes"),
@@ -135,7 +134,7 @@ impl Target {
     }
 
     /// Like [`ends`](Self::ends), for changes.
-    pub fn ends_mut(&mut self) -> Vec<&mut Self> {
+    pub(crate) fn ends_mut(&mut self) -> Vec<&mut Self> {
         match self {
             Self::Links(links) => links.iter_mut().flat_map(|link| [&mut link.from, &mut link.to]).collect(),
             nodes => vec![nodes],

@@ -1,6 +1,6 @@
 //! Resolves targets that contain roles and links.
 //!
-//! A role is a name for nodes, such as `old = "leader"`. It is assigned when the first step that targets it begins, and
+//! A role is a name for nodes, such as `old = "leader"`. It is assigned when the first instruction that targets it begins, and
 //! keeps its nodes for the rest of the script. A random choice prefers nodes without a role, so that two roles that are both
 //! defined as `follower` get different nodes.
 
@@ -17,7 +17,7 @@ pub type Roles = BTreeMap<String, Target>;
 /// The nodes of the roles that are assigned.
 pub(crate) type Assigned = BTreeMap<String, Vec<NodeId>>;
 
-/// The state of a run from which the target of one step is resolved.
+/// The state of a run from which the target of one instruction is resolved.
 pub(crate) struct Resolver<'a> {
     pub(crate) all: Vec<NodeId>,
     pub(crate) leader: Option<NodeId>,

@@ -6,6 +6,25 @@
 //! Unlike libtest, this runner can also report a test as ignored when it finds out that the machine lacks something.
 //!
 //! The command line and the output are those of libtest-mimic, so `cargo test` and nextest work as usual.
+//!
+//! A test program sets `harness = false` in its `Cargo.toml`, and calls [`main`]:
+//!
+//! ```standalone_crate
+//! use std::process::ExitCode;
+//! use std::time::Duration;
+//!
+//! use test_runner::{apply, case};
+//!
+//! #[apply(case)]
+//! fn a_test_may_change_the_state_of_its_process() {
+//!     std::env::set_current_dir("/").expect("the root directory exists");
+//! }
+//!
+//! fn main() -> ExitCode {
+//!     // The second argument is for tests that start this program in another role, for example as a node.
+//!     test_runner::main(Duration::from_secs(60), |_role, _arguments| ExitCode::FAILURE)
+//! }
+//! ```
 
 use std::io::{Read, Seek};
 use std::path::PathBuf;

@@ -35,7 +35,7 @@ impl TimeSource for SimulatedPace {
     }
 }
 
-/// Parses scripts with `|` between them, and `;` between their steps.
+/// Parses scripts with `|` between them, and `;` between their lines.
 fn schedule(text: &str) -> Schedule {
     let roles = json!({"a": "n2", "b": "one", "c": "one"});
     let script =
@@ -143,7 +143,10 @@ fn stopping_heals_active_faults_and_skips_the_remaining_steps() {
     let ran = run(&mut cluster, steps, 4000);
     ran.result.expect("no error");
     assert_eq!(ran.lines[2], "10000 inject kill  skipped");
-    assert_eq!(ran.records[2].receipt.evidence[1].seen, "the run ended before this step was due");
+    assert_eq!(
+        ran.records[2].receipt.evidence[1].seen,
+        "the run ended before this line of the scenario was due"
+    );
     let healed =
         ran.lines[3..].iter().map(|line| line.split_once(' ').expect("a time").1).collect::<Vec<_>>();
     assert_eq!(
@@ -275,8 +278,8 @@ fn other_steps_begin_and_end_at_their_time_while_a_removal_is_pending() {
             "4000 heal partition n1 installed",
             "5000 inject pause n4 installed",
             "5500 heal pause n4 installed",
-            // The duration of the step `remove-member` is over. So the fault stops waiting for the removal, and the
-            // nemesis heals the fault.
+            // The duration of the fault `remove-member` is over. So the fault stops waiting for the removal, and the nemesis
+            // heals the fault.
             "6500 inject remove-member n3 indeterminate",
             "6500 heal remove-member n3 installed",
         ]

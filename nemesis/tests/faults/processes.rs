@@ -194,7 +194,7 @@ fn a_node_stays_paused_for_the_other_fault() {
 fn pulse(cluster: &mut TestCluster, active: &mut ActiveFault, times: usize) {
     let fault = nemesis::faults::find("restart-storm").expect("it exists");
     for _ in 0..times {
-        fault.pulse(cluster, active).expect("nothing is refused");
+        fault.repeat_fault(cluster, active).expect("nothing is refused");
     }
 }
 
@@ -257,7 +257,7 @@ fn slow_reduces_the_processor_time_of_exactly_the_targets() {
     assert!(slow < fast, "n2 used {slow} ticks, n1 {fast}");
 
     let receipt = healed(&mut cluster, &mut active);
-    // A busy process enters state T only when it next gets a processor. On an overloaded machine, too few samples show that
+    // A busy process enters state T only when it next gets a CPU. On an overloaded machine, too few samples show that
     // state, and the receipt rightly says indeterminate. The ticks above are the proof here.
     let was_sampled = receipt.outcome == Outcome::Installed;
     let expected = if was_sampled { Outcome::Installed } else { Outcome::Indeterminate };

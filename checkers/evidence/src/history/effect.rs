@@ -62,7 +62,7 @@ pub struct FaultEffect {
     /// Whether a former leader has a request for the removal, which it may still forward after the heal.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stale_request: bool,
-    /// Nodes that have too little processor time, are restarted repeatedly, or have links that delay, lose or alter
+    /// Nodes that have too little CPU time, are restarted repeatedly, or have links that delay, lose or alter
     /// packets.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub impaired: BTreeSet<NodeId>,

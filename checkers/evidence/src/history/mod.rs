@@ -167,9 +167,9 @@ pub enum Op {
         /// The name that the client has given to the lease.
         key: String,
     },
-    /// A transaction over lists: all steps take effect atomically.
+    /// A transaction over lists: all micro-operations take effect atomically.
     Txn {
-        /// The steps, in order. The reply contains the results of the reads.
+        /// The micro-operations, in order. The reply contains the results of the reads.
         ops: Vec<MicroOp>,
     },
     /// Receive the next events of all registers. If no event arrives in time, the result is `fail`.
@@ -274,7 +274,7 @@ impl fmt::Display for Op {
     }
 }
 
-/// One step of a transaction, written as in Jepsen. An append is `["append","x",1]`. A read is `["r","x",null]` in a
+/// One micro-operation of a transaction, written as in Jepsen. An append is `["append","x",1]`. A read is `["r","x",null]` in a
 /// request and `["r","x",[1,2]]` in a reply.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(into = "RawMicroOp", try_from = "RawMicroOp")]
@@ -461,7 +461,7 @@ pub enum Reply {
     Expired,
     /// The transaction took effect.
     Txn {
-        /// The steps of the transaction, with the results of its reads.
+        /// The micro-operations of the transaction, with the results of its reads.
         ops: Vec<MicroOp>,
     },
     /// All events from the requested revision up to the last event in this reply.
@@ -628,7 +628,7 @@ pub enum Event {
         node: NodeId,
         /// The last time at which the node was seen asleep, had answered, or was under a fault.
         began: Time,
-        /// The processor time that it has used since.
+        /// The CPU time that it has used since.
         cpu_ms: u64,
     },
     /// The system does not follow stepped time. The run ends.
@@ -638,13 +638,13 @@ pub enum Event {
         /// The reason.
         text: String,
     },
-    /// The machine was overloaded: a computation of the harness waited for a processor most of the time.
+    /// The machine was overloaded: a computation of the harness waited for a CPU most of the time.
     Overload {
         /// The end of the measurement.
         time: Time,
         /// The end of the previous measurement.
         began: Time,
-        /// The real time of the computation, divided by its processor time.
+        /// The real time of the computation, divided by its CPU time.
         slowdown: u32,
     },
     /// A phase of the run begins.

@@ -453,7 +453,7 @@ impl Op {
     }
 }
 
-/// Returns whether a step in the reply to a transaction matches the step in the request. The reply repeats each append
+/// Returns whether a micro-operation in the reply to a transaction matches the one in the request. The reply repeats each append
 /// unchanged, and each read with its result.
 fn answers(requested: &MicroOp, answered: &MicroOp) -> bool {
     match (requested, answered) {

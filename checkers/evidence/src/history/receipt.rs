@@ -46,7 +46,7 @@ pub struct Observation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Source {
-    /// The target of the step, and the nodes to which it was resolved.
+    /// The target of the fault, and the nodes to which it was resolved.
     Target,
     /// The settings of the fault.
     Params,
@@ -56,7 +56,7 @@ pub enum Source {
     Until,
     /// A condition for which a scenario has waited in vain.
     Expired,
-    /// Like `Expired`, for a wait or a move that is optional.
+    /// Like `Expired`, for a wait or a step command that is optional.
     Waived,
     /// A write after the loss of the leader, without which the faults would have outlasted the limit of `availability`.
     Failover,

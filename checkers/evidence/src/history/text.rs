@@ -128,7 +128,7 @@ pub struct HistoryReader {
 }
 
 /// The number of bytes of text that one thread parses at a time. With this size, the parsed events are still in the
-/// processor cache when their invocations and completions are paired.
+/// CPU cache when their invocations and completions are paired.
 const BLOCK: usize = 1 << 18;
 
 impl HistoryReader {

@@ -574,7 +574,7 @@ impl Trace {
     }
 
     /// Returns whether the trace contains a [`TraceEvent::Exit`].
-    pub fn records_exits(&self) -> bool {
+    pub(crate) fn records_exits(&self) -> bool {
         self.lines.iter().any(|line| matches!(line.event, TraceEvent::Exit))
     }
 

@@ -89,21 +89,21 @@ impl Values {
             | Op::Enqueue { value, .. } => self.show(*value),
             Op::Cas { from, to, .. } => format!("{} {}", self.show(*from), self.show(*to)),
             Op::Watch { from } => format!("from {from}"),
-            Op::Txn { ops } => self.steps(ops),
+            Op::Txn { ops } => self.micro_ops(ops),
             Op::Other(other) if other.value != Edn::Nil => other.value.shown(),
             _ => return op.name().to_owned(),
         };
         format!("{} {arguments}", op.name())
     }
 
-    /// Formats the steps of a transaction, for example `append x 1, r y [1, 2]`.
-    pub fn steps(&self, ops: &[MicroOp]) -> String {
-        let step = |op: &MicroOp| match op {
+    /// Formats the micro-operations of a transaction, for example `append x 1, r y [1, 2]`.
+    pub fn micro_ops(&self, ops: &[MicroOp]) -> String {
+        let micro_op = |op: &MicroOp| match op {
             MicroOp::Append { key, value } => format!("append {key} {}", self.show(*value)),
             MicroOp::Read { key, values: None } => format!("r {key}"),
             MicroOp::Read { key, values: Some(values) } => format!("r {key} {}", self.list(values)),
         };
-        ops.iter().map(step).collect::<Vec<_>>().join(", ")
+        ops.iter().map(micro_op).collect::<Vec<_>>().join(", ")
     }
 
     /// Formats an operation with its result: `read → 5`.
@@ -113,7 +113,7 @@ impl Values {
             Some(Completion::Fail { .. }) => return format!("{request} ✗"),
             Some(Completion::Info { .. }) | None => return format!("{request} ?"),
             Some(Completion::Ok(reply)) => match reply {
-                Reply::Txn { ops } => return format!("txn {}", self.steps(ops)),
+                Reply::Txn { ops } => return format!("txn {}", self.micro_ops(ops)),
                 Reply::Read { value } | Reply::Dequeue { value } => self.show(*value),
                 Reply::ReadList { values } => self.list(values),
                 Reply::NotSwapped { seen } => format!("saw {}", self.show(*seen)),

@@ -34,6 +34,17 @@ impl Exception {
     /// All exceptions.
     pub const ALL: &[Self] = <Self as strum::VariantArray>::VARIANTS;
 
+    /// Names one use of it in plain words, for reports.
+    pub fn phrase(self) -> &'static str {
+        match self {
+            Self::UnhealthyPeriod => "side effect of a fault, such as a delay or an election",
+            Self::Load => "timing deviation that machine load can explain",
+            Self::ExpectedExit => "expected exit of a node",
+            Self::OptionalStep => "optional fault or wait that did not happen",
+            Self::Quirk => "declared deviation from Raft, or event without a log pattern",
+        }
+    }
+
     /// Describes what is excused, and within which limits.
     pub fn about(self) -> &'static str {
         match self {
@@ -44,13 +55,13 @@ impl Exception {
                 "only in real time: lateness within the extended limit of an overloaded machine, or a rule about timers that is broken fewer than three times, or at most twice as often as it is kept"
             }
             Self::ExpectedExit => {
-                "a node ends on purpose: because of a fault of its own disk or clock, after its removal, or to attempt its boot or its join again"
+                "a node exits on purpose: because of a fault of its own disk or clock, after its removal, or to attempt its boot or its join again"
             }
             Self::OptionalStep => {
-                "an injection, a wait or a move has missed its aim, and the plan does not require it"
+                "a fault did not take effect, or a wait or a step command did not succeed, and the plan does not require it"
             }
             Self::Quirk => {
-                "a quirk that the description or the preset of its library declares, or an event for which they have no pattern"
+                "a deviation from Raft that the description or the preset of its library declares, or an event for which they have no log pattern"
             }
         }
     }

@@ -135,7 +135,7 @@ pub struct Expectations {
     /// The number of the first injection of the last scenario. The run must get that far.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_scenario: Option<usize>,
-    /// Whether each wait and move that is not marked as optional must reach its aim, as in a named scenario.
+    /// Whether each wait and step command that is not marked as optional must succeed, as in a named scenario.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub every_step: bool,
 
@@ -410,7 +410,7 @@ pub struct Bound {
     pub value: u64,
     /// Whether the counter must stay at or below the value.
     pub is_upper: bool,
-    /// Whether a run outside of the bound is invalid. Otherwise it has missed its aim, and is unknown.
+    /// Whether a run outside of the bound is invalid. Otherwise it has not exercised its scenario, and is unknown.
     pub is_asserted: bool,
     /// The reason for this bound; may be empty.
     pub because: String,

@@ -1,13 +1,17 @@
-//! Time on an overloaded machine.
+//! Time limits on an overloaded machine.
 //!
-//! Nodes that wait for a processor miss their heartbeats and start slowly, so even a correct system is late. Time limits
-//! therefore count overloaded time only in part. An overload explains nothing but lateness: no panic, no forbidden event. Only a
-//! severe overload explains a node that still does not serve when the extended limit has passed.
+//! Nodes that wait for a CPU miss their heartbeats and start slowly, so even a correct system is late. To notice this, the
+//! harness regularly times a short computation. Its *slowdown* is its real time divided by its CPU time, and a slowdown of at
+//! least [`SLOWDOWN`] is recorded as an [`Event::Overload`]. Time limits count overloaded time only in part: 10 s, of which 5 s
+//! were overloaded, count as 6 s.
+//!
+//! An overload explains nothing but lateness: no panic, and no forbidden event. A node that still does not serve at the end of
+//! the extended limit is a violation, unless the overload was [severe](was_severe). The verdict is then unknown.
 
 use crate::history::{Event, History, Time};
 
-/// The lowest slowdown that counts as an overload. Overloaded time is divided by this number, so a time limit is extended to at
-/// most this multiple.
+/// The lowest slowdown that counts as an overload. Overloaded time is divided by this number, whatever the measured slowdown was.
+/// So a time limit is extended to at most this multiple, and a cluster that hangs still exceeds it.
 pub const SLOWDOWN: u32 = 5;
 
 /// Returns how much of a period of `length` counts towards a time limit, if the machine was `overloaded` for a part of it.
@@ -18,6 +22,7 @@ pub fn counted(length: Time, overloaded: Time) -> Time {
 
 /// Returns how much of the time between `from` and `until` counts towards a time limit.
 pub fn counted_between(history: &History, from: Time, until: Time) -> Time {
+    // Each measurement begins where the previous one has ended, so the sum counts no time twice.
     let overlaps = history.incidents().iter().map(|(_, event)| match *event {
         Event::Overload { time, began, .. } => time.min(until).saturating_sub(began.max(from)),
         _ => 0,
@@ -44,10 +49,14 @@ pub fn extended(history: &History, limit: Time) -> Time {
     (0..overloads.len()).map(from_overload).max().unwrap_or(limit)
 }
 
-/// A slowdown at which no extension of a limit helps, because the timeouts of clients and nodes are not extended.
+/// The slowdown from which a longer limit does not help. The timeouts of clients and nodes are not extended, so requests and
+/// elections may then time out again and again in a correct system.
 const SEVERE_SLOWDOWN: u32 = 3 * SLOWDOWN;
 
-/// Whether the overload was severe for at least half of the time between `from` and `until`. Fast clocks multiply the slowdown by `speed`.
+/// Whether the overload was severe for at least half of the time between `from` and `until`.
+///
+/// With clocks that run `speed` times faster, the timeouts of the nodes are that much shorter in real time. So the slowdown is
+/// multiplied by `speed`.
 pub fn was_severe(history: &History, from: Time, until: Time, speed: u32) -> bool {
     let mut severe: Time = 0;
     for (_, event) in history.incidents() {

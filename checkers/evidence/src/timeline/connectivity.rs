@@ -60,7 +60,7 @@ pub struct StablePeriod {
     pub disturbed: bool,
     /// Nodes whose processes run.
     pub running: BTreeSet<NodeId>,
-    /// Nodes with a skewed clock, a faulty disk, lost data or too little processor time.
+    /// Nodes with a skewed clock, a faulty disk, lost data or too little CPU time.
     pub faulty: BTreeSet<NodeId>,
     /// The faulty nodes, once for each of their faults.
     faults: Vec<NodeId>,
@@ -215,7 +215,7 @@ impl StablePeriod {
     }
 
     /// Returns whether the given nodes are a majority of the voters in every configuration in use.
-    pub fn is_majority(&self, nodes: &BTreeSet<NodeId>) -> bool {
+    pub(crate) fn is_majority(&self, nodes: &BTreeSet<NodeId>) -> bool {
         let of = |voters: &BTreeSet<NodeId>| 2 * voters.intersection(nodes).count() > voters.len();
         self.configurations.iter().all(of)
     }

@@ -17,8 +17,9 @@ pub struct Counter {
     pub name: &'static str,
     /// What it counts, in one line.
     pub about: &'static str,
-    /// Whether runs with faults aim at it. Every report then says how often it was covered, also if never.
-    pub is_aim: bool,
+    /// One such event in plain words, if it is among those that faults are meant to provoke. Reports show only these
+    /// counters by default.
+    pub phrase: Option<&'static str>,
     /// The events that the traces must contain.
     pub needs: TraceCoverage,
     /// What a system without a trace must show in addition.
@@ -62,7 +63,7 @@ pub const COUNTERS: &[Counter] = &[
     },
     Counter {
         name: "outage_ms",
-        about: "like write_gap_ms, but without the gaps that ended before the first fault",
+        about: "like `write_gap_ms`, but without the gaps that ended before the first fault",
         needs: TraceCoverage::Nothing,
         ..counter(Value(|state| Some(state.outage? / MILLISECOND)))
     },
@@ -96,33 +97,31 @@ pub const COUNTERS: &[Counter] = &[
     },
     Counter {
         name: "successor_writes",
-        about: "faults on a leader during which its successor acknowledged a write",
+        about: "faults on a leader during which a new leader acknowledged a write",
         ..counter(Onsets(|state| {
-            state.forced_succession().is_some_and(|succession| !succession.written.is_empty())
+            state.forced_failover().is_some_and(|failover| !failover.written.is_empty())
         }))
     },
     Counter {
         name: "successors",
-        about: "those of them during which a client then asked the old leader for the same key",
-        is_aim: true,
-        ..counter(Onsets(|state| state.forced_succession().is_some_and(|succession| succession.is_asked)))
+        about: "failovers in which the new leader acknowledged a write, and a client then asked the old leader for the same key",
+        phrase: Some("failover with a request to the old leader"),
+        ..counter(Onsets(|state| state.forced_failover().is_some_and(|failover| failover.is_asked)))
     },
     Counter {
         name: "deposed_reads",
         about: "old leaders that still led when they got a read of a key that their successor had written (Raft thesis, 6.4)",
-        ..counter(Onsets(|state| {
-            state.succession.as_ref().is_some_and(|succession| succession.is_read_as_leader)
-        }))
+        ..counter(Onsets(|state| state.failover.as_ref().is_some_and(|failover| failover.is_read_as_leader)))
     },
     Counter {
         name: "two_leaders",
         about: "periods in which several nodes considered themselves leader, which is correct in different terms",
-        is_aim: true,
+        phrase: Some("overlap of an old and a new leader (legal in different terms)"),
         ..counter(Onsets(|state| state.leaders().count() > 1))
     },
     Counter {
         name: "two_leaders_ms",
-        about: "the length of these periods, until the final heal",
+        about: "time in which several nodes considered themselves leader, until the final heal",
         ..counter(Duration(|state| !state.is_healed && state.leaders().count() > 1))
     },
     Counter {
@@ -178,7 +177,7 @@ pub const COUNTERS: &[Counter] = &[
         name: "split_votes",
         about: "terms with several candidates",
         observables: &[Observable::Candidate],
-        is_aim: true,
+        phrase: Some("term with several candidates"),
         ..counter(Events(is_second_candidate))
     },
     Counter {
@@ -186,7 +185,7 @@ pub const COUNTERS: &[Counter] = &[
         about: "nodes that sought election although the leader was connected with a majority (Raft thesis, 4.2.3 and 9.6)",
         needs: TraceCoverage::Leadership,
         observables: &[Observable::Candidate],
-        is_aim: true,
+        phrase: Some("campaign against a healthy leader"),
         ..counter(Events(is_challenge))
     },
     Counter {
@@ -208,7 +207,7 @@ pub const COUNTERS: &[Counter] = &[
     // Logs and snapshots.
     Counter {
         name: "commits",
-        about: "rises of the commit index of a node",
+        about: "increases of the commit index of a node",
         needs: TraceCoverage::Everything,
         ..counter(Events(|_, _, event| matches!(event, TraceEvent::Commit { .. })))
     },
@@ -222,7 +221,7 @@ pub const COUNTERS: &[Counter] = &[
         name: "truncations",
         about: "removals of conflicting entries from the end of a log (Raft paper, 5.3)",
         observables: &[Observable::Truncation],
-        is_aim: true,
+        phrase: Some("log truncation"),
         ..counter(Events(|_, _, event| matches!(event, TraceEvent::Truncate { .. })))
     },
     Counter {
@@ -249,7 +248,7 @@ pub const COUNTERS: &[Counter] = &[
         name: "installed_snapshots",
         about: "snapshots that a node received from its leader (Raft paper, 7)",
         observables: &[Observable::SnapshotInstalled],
-        is_aim: true,
+        phrase: Some("snapshot installation"),
         ..counter(Events(|_, _, event| {
             matches!(event, TraceEvent::Snapshot { origin: SnapshotOrigin::Installed, .. })
         }))
@@ -263,7 +262,7 @@ pub const COUNTERS: &[Counter] = &[
     // Machines.
     Counter {
         name: "exits",
-        about: "ends of nodes, for any reason",
+        about: "exits of nodes, for any reason",
         ..counter(Events(|_, _, event| matches!(event, TraceEvent::Exit)))
     },
     Counter {
@@ -288,7 +287,7 @@ pub const COUNTERS: &[Counter] = &[
 
 /// The defaults of a counter: it needs logs that show the leaders.
 const fn counter(counting: Counting) -> Counter {
-    Counter { name: "", about: "", is_aim: false, needs: TraceCoverage::Leaders, observables: &[], counting }
+    Counter { name: "", about: "", phrase: None, needs: TraceCoverage::Leaders, observables: &[], counting }
 }
 
 pub(super) fn position(name: &str) -> usize {

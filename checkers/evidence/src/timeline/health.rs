@@ -1,6 +1,8 @@
-//! The definition of a healthy period, for all checkers of liveness and timers.
+//! When each node and each link was healthy. All checkers of liveness and timers share this definition.
 //!
-//! A node or a link is **healthy** while no fault acts on it. [`Impact`] says what a fault acts on, and [`Health`] says when:
+//! A late timer or an outage is a bug only if no fault explains it. To ignore everything during any fault would hide the
+//! interesting bugs, so a fault explains only what it can cause: a node or a link is **healthy** while no fault acts on *it*.
+//! [`Impact`] says what a fault acts on, and [`Health`] says when. The effects of a fault outlast its heal:
 //!
 //! ```text
 //!          inject           heal
@@ -10,12 +12,14 @@
 //! ```
 //!
 //! The *backlog* consists of the packets and syncs that the fault has delayed; most faults have none. While a node *settles*, it
-//! reads what has arrived in the meantime. *Backoff* keeps a connection silent, but makes no timer late.
+//! handles the messages that have queued up for it. *Backoff* is the wait until the next retransmission or reconnection: it
+//! keeps a connection silent, but makes no timer late.
 //!
 //! The rules about timers have tight limits, so they wait for all of this. The limits on service are long enough to include
 //! settling and reconnecting, so their [periods](Health::periods) begin at the heal.
 //!
-//! The constants here are times of the nodes. [`Health`] converts them to the clock of the history.
+//! The constants here are times on the clocks of the nodes, which run faster with `--speed`. [`Health`] converts them to the
+//! clock of the history.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +32,7 @@ const MILLISECOND: Time = 1_000_000;
 /// The time after a heal or a boot within which a node has handled the messages that waited for it.
 const SETTLING: Time = 1000 * MILLISECOND;
 
-/// The longest time by which one fault delays a packet or a sync.
+/// The backlog that is assumed for a link that loses or queues packets, and the longest one that is assumed for a slow disk.
 const BACKLOG_MAX: Time = 10_000 * MILLISECOND;
 
 /// A period on the clock of the history, including both ends.
@@ -46,7 +50,7 @@ impl Window {
         Self { from: until.saturating_sub(length), until }
     }
 
-    /// Whether the windows have a moment in common.
+    /// Whether the windows have a point in time in common.
     pub fn overlaps(self, other: Self) -> bool {
         self.from <= other.until && other.from <= self.until
     }
@@ -61,7 +65,7 @@ impl Window {
 pub struct Impact {
     /// Nodes that are down or paused.
     pub halted: BTreeSet<NodeId>,
-    /// Nodes with a skewed clock, a faulty disk, lost data or too little processor time.
+    /// Nodes with a skewed clock, a faulty disk, lost data or too little CPU time.
     pub degraded: BTreeSet<NodeId>,
     /// Nodes that were asked to give up their membership or their leadership.
     pub dismissed: BTreeSet<NodeId>,
@@ -74,9 +78,11 @@ pub struct Impact {
 }
 
 impl Impact {
-    /// Classifies the effect of a fault. `slight_delays` is the sum of those that are already in force.
+    /// Classifies the effect of a fault. `slight_delays` is the sum of the slight delays that are already in force, and
+    /// `election` is the election timeout.
     pub(super) fn of(effect: &FaultEffect, slight_delays: Time, election: Time) -> Self {
         // Raft works if a round trip takes an order of magnitude less than the election timeout (Raft paper, §5.6).
+        // That is a twentieth for each direction. Delays add up, so several slight ones can exceed it together.
         if let Some(delay) = effect.delay()
             && slight_delays.saturating_add(delay) <= election / 20
         {
@@ -86,6 +92,7 @@ impl Impact {
         for nodes in [&effect.skewed, &effect.faulty_disk, &effect.lost_unsynced, &effect.wiped] {
             degraded.extend(nodes);
         }
+        // A fault on packets lists the nodes of its links as impaired too. Their timers and disks still work, so they stay healthy.
         if effect.impaired_links.is_empty() {
             degraded.extend(&effect.impaired);
         }
@@ -118,11 +125,11 @@ impl Impact {
 /// A period in which a fault acts. Most faults have one, from their injection to their heal.
 #[derive(Clone, Debug)]
 pub struct Episode {
-    /// The fault, or the death of a node.
+    /// The fault, or an unexpected exit of a node.
     pub fault: Disturbance,
     /// What it acts on.
     pub impact: Impact,
-    /// When it acts, without its aftermath.
+    /// When it acts, without the backlog, the settling and the backoff that follow.
     pub window: Window,
     /// The time after `window` for which delayed packets or syncs may still be on their way.
     backlog: Time,
@@ -138,7 +145,7 @@ pub struct Health<'a> {
 }
 
 impl<'a> Health<'a> {
-    /// Derives the health from the recorded effects of the faults, and never from their names.
+    /// Derives the health from the recorded effects of the faults, and never from their names. So a new fault needs no change here.
     pub fn of(evidence: &'a Evidence) -> Self {
         let expected = &evidence.expectations;
         let speed = Time::from(expected.speed.unwrap_or(1).max(1));
@@ -147,6 +154,7 @@ impl<'a> Health<'a> {
             MajorityService::NotJudged(_) => expected.raft.map_or(0, |raft| raft.election_ms),
         };
         let faults = disturbances(evidence);
+        // The faults are ordered by their start, so all that can be in force at the start of one have been classified before it.
         let mut episodes: Vec<Episode> = Vec::new();
         for fault in &faults {
             let earlier = episodes.iter().filter(|episode| episode.window.until >= fault.began);
@@ -165,7 +173,7 @@ impl<'a> Health<'a> {
         Self { evidence, episodes, settling: SETTLING / speed }
     }
 
-    /// Returns the faults that act at some time in the window, without their aftermath.
+    /// Returns the faults that act at some time in the window. Backlog, settling and backoff are not included.
     pub fn in_force(&self, window: Window) -> impl Iterator<Item = &Episode> + Clone {
         self.episodes.iter().filter(move |episode| episode.window.overlaps(window))
     }
@@ -175,8 +183,9 @@ impl<'a> Health<'a> {
         self.episodes.iter().filter(move |episode| self.until_settled(episode).overlaps(window))
     }
 
-    /// Like [`Self::acting`], but until the connections are back. TCP and programs double the time between their attempts,
-    /// so a connection can stay silent for as long again as the fault has lasted. A simulated one has no backoff.
+    /// Like [`Self::acting`], but until the connections work again. TCP and programs double the time between their attempts. So
+    /// if a fault ends just after an attempt, the next one comes about as long after the heal as the fault has lasted. The
+    /// network of the simulation has no backoff.
     pub fn acting_on_connections(&self, window: Window) -> impl Iterator<Item = &Episode> {
         let is_simulated = self.evidence.expectations.raft.is_some_and(|raft| raft.simulated);
         self.episodes.iter().filter(move |episode| {
@@ -206,10 +215,17 @@ impl<'a> Health<'a> {
     }
 }
 
-/// Returns when a fault acts.
+/// Returns when a fault acts: from its injection to its heal, except for a clock step.
 ///
-/// After a step, a clock runs at its normal rate. So the step moves only the timers that are pending, and by at most its size,
-/// and the heal is another step. Only a system that relies on its clocks can suffer from the offset in between.
+/// A stepped clock is set once and then runs at its normal rate. So the step moves only the timers that are pending, and by at
+/// most its size. The heal is the opposite step. In between, timers work normally, and only a system that relies on the time of
+/// its clocks can be affected by the offset. For other systems, the fault is two short episodes:
+///
+/// ```text
+///                inject                 heal
+/// step forward   |=|                    |=|-- size of the step --|
+/// step back      |=|-- size --|         |=|
+/// ```
 fn windows(fault: &Disturbance, relies_on_clocks: bool, speed: Time) -> Vec<Window> {
     let whole = Window { from: fault.began, until: fault.ended.unwrap_or(Time::MAX) };
     let Some(step_ms) = fault.effect.clock_step_ms.filter(|_| !relies_on_clocks) else { return vec![whole] };
@@ -218,16 +234,19 @@ fn windows(fault: &Disturbance, relies_on_clocks: bool, speed: Time) -> Vec<Wind
     let step = Window { until: fault.injected, ..whole }.extended(delay(step_ms.saturating_neg()));
     let heal = Window { from: fault.healing.map_or(whole.until, |(began, _)| began), ..whole }
         .extended(delay(step_ms));
+    // If the fault is healed before the first step has worn off, the two episodes merge.
     if step.until < heal.from { vec![step, heal] } else { vec![Window { from: step.from, ..heal }] }
 }
 
 /// Returns for how long after its heal a packet or a sync that the fault has delayed may still be on its way.
 fn backlog(fault: &Disturbance, all: &[Disturbance], longest: Time) -> Time {
     let links = &fault.effect.impaired_links;
+    // A slow disk may just have begun a sync. Other faults without slow links have no delay.
     if links.is_empty() {
         return fault.effect.delay().unwrap_or(0).min(longest);
     }
-    // The delays on one link add up. A link that loses or queues packets states none.
+    // The delays of overlapping faults on one link add up. A fault that loses or queues packets states no delay, so `longest`
+    // is assumed for it.
     let sharing = all.iter().filter(|other| {
         !other.effect.impaired_links.is_disjoint(links)
             && other.touches(fault.began, fault.ended.unwrap_or(Time::MAX))

@@ -1,12 +1,16 @@
-//! The timeline of a run: its leaders, members, links and faults at each moment, and the named [counters](COUNTERS) on them.
+//! The timeline of a run: its leaders, members, links and faults over time, and the named [counters](COUNTERS) on them.
+//!
+//! A scenario waits for events while it runs (`until truncation`), and reports count the same events afterwards (`truncations`).
+//! Two implementations could disagree, so both use one state machine, which consumes the events of a run in the order of time:
 //!
 //! ```text
 //! trace events, requests, answers, faults ─▶ ClusterState ─▶ each counter ─▶ CounterValues
 //! ```
 //!
 //! During a run, the harness feeds a timeline with what it observes, and the nemesis waits for its counters. Afterwards,
-//! [`Timeline::of`] feeds one from the evidence, for expectations, coverage, comparisons and the search. So
-//! `until truncation` in a scenario and `truncations` in a report mean the same. [`Health`] says when nodes and links were healthy.
+//! [`Timeline::of`] feeds one from the evidence, for expectations, coverage, comparisons and the search.
+//!
+//! [`Health`] is a second view of a recorded run: it says when nodes and links were free of faults.
 
 pub mod connectivity;
 mod counters;
@@ -20,37 +24,37 @@ use std::collections::BTreeMap;
 pub use counters::{COUNTERS, Counter};
 pub use health::{Episode, Health, Impact, Window};
 pub use leadership::{LeadershipInterval, leadership_intervals};
-pub use state::{ClusterState, Moment, NodeState};
+pub use state::{ClusterState, NodeState, TimelineEvent};
 
 use crate::history::{NodeId, Time};
 use crate::trace::TraceEvent;
 use counters::Counting;
 
-/// The number of occurrences of each aim whose times are kept. A run can have thousands.
+/// The number of occurrences of each key event whose times are kept. A run can have thousands.
 const MARKS_MAX: u64 = 10;
 
 /// The state of a cluster, and what has been counted so far.
 #[derive(Debug)]
 pub struct Timeline {
-    /// The state after the last moment.
+    /// The state after the last event.
     pub state: ClusterState,
-    /// The first occurrences of the counters that are [aims](Counter::is_aim).
+    /// The first occurrences of the counters that have a [phrase](Counter::phrase).
     pub marks: Vec<(Time, &'static Counter)>,
     counts: CounterValues,
     /// For each counter of a condition that holds now, the time until which it has been counted.
     since: [Option<Time>; COUNTERS.len()],
 }
 
-/// The counters at one moment. The difference between two of these shows what happened between them.
+/// The counters at one point in time. The difference between two of these shows what happened between them.
 #[derive(Clone, Debug, Default)]
 pub struct CounterValues {
     /// The values in the order of [`COUNTERS`], by the node that they belong to, if any. Times are in nanoseconds.
     values: BTreeMap<Option<NodeId>, [u64; COUNTERS.len()]>,
-    /// The time of the last moment.
+    /// The time of the last event.
     pub now: Time,
-    /// The latest time at which a write was requested that has been acknowledged.
+    /// The latest invocation time of any acknowledged write. The cluster has committed an entry after this time.
     pub last_write_request: Time,
-    /// The index in the last status of each node that has reported one since its start.
+    /// The log index that each node has last reported in its status. A node that has not reported one since its start is absent.
     pub reached: BTreeMap<NodeId, u64>,
 }
 
@@ -66,12 +70,12 @@ impl CounterValues {
         rows.map(|(_, row)| row[position]).sum()
     }
 
-    /// Whether the node has reached the highest index that any node had reported at an earlier moment.
+    /// Whether the node has reached the highest index that any node had reported in `earlier`.
     pub fn has_caught_up(&self, node: NodeId, earlier: &Self) -> bool {
         self.reached.get(&node) >= earlier.reached.values().max()
     }
 
-    /// Adds to a counter that no moment shows, such as `packets`.
+    /// Adds to a counter that is not derived from events, such as `packets`.
     ///
     /// # Panics
     ///
@@ -96,7 +100,7 @@ impl Timeline {
         }
     }
 
-    /// Returns the counters after the last moment.
+    /// Returns the counters after the last event.
     pub fn counts(&self) -> CounterValues {
         CounterValues {
             now: self.state.now,
@@ -105,26 +109,30 @@ impl Timeline {
         }
     }
 
-    /// Adds the next moment. Time never runs backwards: an earlier time counts as the current one.
-    pub fn follow(&mut self, time: Time, moment: Moment<'_>) {
+    /// Adds the next event. Time never runs backwards: an event with an earlier time is treated as happening now.
+    pub fn follow(&mut self, time: Time, event: TimelineEvent<'_>) {
         self.state.now = self.state.now.max(time);
-        match moment {
-            Moment::Traced(node, event) => {
+        // Counters of events see the state before the event. For example, a step-down is a new role of a node that was leader.
+        match event {
+            TimelineEvent::Traced(node, event) => {
                 self.count_event(node, event);
                 if let TraceEvent::Progress(status) = event {
                     self.counts.reached.extend(status.reached().map(|index| (node, index)));
                 } else if event.ends_process() {
+                    // A restarted node may have lost entries, so its old status no longer shows that it has caught up.
                     self.counts.reached.remove(&node);
                 }
             }
-            Moment::Answer { node, .. } => self.counts.add("answers", node, 1),
-            Moment::Request(..) | Moment::Incident(_) => {}
+            TimelineEvent::Answer { node, .. } => self.counts.add("answers", node, 1),
+            TimelineEvent::Request(..) | TimelineEvent::Incident(_) => {}
         }
-        if self.state.follow(moment) {
+        // Counters of conditions see the state after the event. Most events cannot change a condition, and skip their evaluation.
+        if self.state.follow(event) {
             self.count_conditions();
         }
     }
 
+    /// Increments each counter of trace events that accepts this one.
     fn count_event(&mut self, node: NodeId, event: &TraceEvent) {
         for (position, counter) in COUNTERS.iter().enumerate() {
             if let Counting::Events(is_counted) = counter.counting
@@ -135,6 +143,7 @@ impl Timeline {
         }
     }
 
+    /// Evaluates the conditions on the state, such as "several nodes consider themselves leader".
     fn count_conditions(&mut self) {
         let now = self.state.now;
         for (position, counter) in COUNTERS.iter().enumerate() {
@@ -142,6 +151,8 @@ impl Timeline {
                 continue;
             };
             let holds = condition(&self.state);
+            // `since` is set if the condition held at the previous evaluation. It can have changed only now, so all the time
+            // in between counts towards its duration.
             match (counter.counting, self.since[position]) {
                 (Counting::Onsets(_), None) if holds => self.count(position, None),
                 (Counting::Duration(_), Some(since)) => self.counts.row(None)[position] += now - since,
@@ -154,7 +165,7 @@ impl Timeline {
     fn count(&mut self, position: usize, node: Option<NodeId>) {
         let counter = &COUNTERS[position];
         self.counts.row(node)[position] += 1;
-        if counter.is_aim && self.counts.get(counter.name, None) <= MARKS_MAX {
+        if counter.phrase.is_some() && self.counts.get(counter.name, None) <= MARKS_MAX {
             self.marks.push((self.state.now, counter));
         }
     }

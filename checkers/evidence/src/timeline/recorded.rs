@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::counters::{COUNTERS, Counting};
 use super::leadership::untraced_exits;
-use super::state::Moment;
+use super::state::TimelineEvent;
 use super::{CounterValues, Timeline};
 use crate::history::{Event, FaultPhase, Phase, Time, is_write};
 use crate::trace::TraceEvent;
@@ -18,9 +18,9 @@ impl Timeline {
         let last = history.phase_start(Phase::Drive).map_or(Time::MAX, |_| history.last_time());
         let end = history.phase_start(Phase::FinalReads).unwrap_or(last);
         let mut timeline = Self::new(&evidence.expectations.nodes);
-        for (time, moment) in moments(evidence).into_iter().take_while(|(time, _)| *time <= end) {
-            timeline.follow(time, moment);
-            if let Moment::Incident(Event::Phase { phase: Phase::Drive, .. }) = moment {
+        for (time, event) in events(evidence).into_iter().take_while(|(time, _)| *time <= end) {
+            timeline.follow(time, event);
+            if let TimelineEvent::Incident(Event::Phase { phase: Phase::Drive, .. }) = event {
                 timeline.counts = CounterValues::default();
                 timeline.marks.clear();
             }
@@ -33,11 +33,11 @@ impl Timeline {
     /// Returns the counters just before each of these times. Their differences show what happened in the periods between.
     pub fn counts_at(evidence: &Evidence, times: &BTreeSet<Time>) -> BTreeMap<Time, CounterValues> {
         let mut timeline = Self::new(&evidence.expectations.nodes);
-        let mut moments = moments(evidence).into_iter().peekable();
+        let mut events = events(evidence).into_iter().peekable();
         let mut counts = BTreeMap::new();
         for &end in times {
-            while let Some((time, moment)) = moments.next_if(|(time, _)| *time < end) {
-                timeline.follow(time, moment);
+            while let Some((time, event)) = events.next_if(|(time, _)| *time < end) {
+                timeline.follow(time, event);
             }
             counts.insert(end, timeline.counts());
         }
@@ -71,23 +71,23 @@ impl Timeline {
     }
 }
 
-/// Returns the moments of the history and of all traces, in the order of their times.
-fn moments(evidence: &Evidence) -> Vec<(Time, Moment<'_>)> {
-    let mut moments = Vec::new();
+/// Returns the events of the history and of all traces, in the order of their times.
+fn events(evidence: &Evidence) -> Vec<(Time, TimelineEvent<'_>)> {
+    let mut events = Vec::new();
     for (_, event) in evidence.history.incidents() {
         let time = match event {
             // A fault acts before its evidence is complete.
             Event::Fault { began, phase: FaultPhase::Inject, .. } => *began,
             _ => event.time(),
         };
-        moments.push((time, Moment::Incident(event)));
+        events.push((time, TimelineEvent::Incident(event)));
     }
     for operation in evidence.history.operations() {
         let Some(node) = operation.node else { continue };
-        moments.push((operation.invoked_at, Moment::Request(node, &operation.op)));
+        events.push((operation.invoked_at, TimelineEvent::Request(node, &operation.op)));
         if let (Some(time), Some(_)) = (operation.completed_at, operation.reply()) {
             let write = is_write(operation).then_some((&operation.op, operation.invoked_at));
-            moments.push((time, Moment::Answer { node, write }));
+            events.push((time, TimelineEvent::Answer { node, write }));
         }
     }
     for trace in &evidence.traces {
@@ -95,12 +95,12 @@ fn moments(evidence: &Evidence) -> Vec<(Time, Moment<'_>)> {
         let mut latest = 0;
         for (time, event) in evidence.timed(trace) {
             latest = time.max(latest);
-            moments.push((latest, Moment::Traced(trace.node(), event)));
+            events.push((latest, TimelineEvent::Traced(trace.node(), event)));
         }
         for time in untraced_exits(evidence, trace) {
-            moments.push((time, Moment::Traced(trace.node(), &TraceEvent::Exit)));
+            events.push((time, TimelineEvent::Traced(trace.node(), &TraceEvent::Exit)));
         }
     }
-    moments.sort_by_key(|(time, _)| *time);
-    moments
+    events.sort_by_key(|(time, _)| *time);
+    events
 }

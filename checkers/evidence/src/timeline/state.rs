@@ -1,4 +1,10 @@
-//! The state of a cluster at one moment: which nodes lead, which faults are in force, and which links work.
+//! The state of a cluster at one point in time: which nodes lead, which faults are in force, and which links work.
+//!
+//! Whether an event is interesting depends on its context. For example, a campaign is disruptive only if a leader is connected
+//! with a majority. [`ClusterState`] accumulates this context from the events so far, and the counters are predicates on it.
+//!
+//! It never looks ahead, so it works during a run as well as afterwards. Roles are what each node has last reported, so several
+//! nodes can be leader at once, in different terms.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +14,7 @@ use crate::trace::{Role, Term, TraceEvent};
 
 /// Something that happens in a run.
 #[derive(Clone, Copy, Debug)]
-pub enum Moment<'a> {
+pub enum TimelineEvent<'a> {
     /// An event in the trace or the log of a node.
     Traced(NodeId, &'a TraceEvent),
     /// A client sends an operation to a node.
@@ -24,19 +30,20 @@ pub enum Moment<'a> {
     Incident(&'a Event),
 }
 
-/// What the moments so far have shown.
+/// The state of the cluster after the events so far.
 #[derive(Debug, Default)]
 pub struct ClusterState {
-    /// The time of the last moment.
+    /// The time of the last event.
     pub now: Time,
     /// The role and the term of each node.
     pub nodes: BTreeMap<NodeId, NodeState>,
     /// The highest term that has had a leader, and that node, even if it no longer leads.
     pub newest: Option<(Term, NodeId)>,
-    /// The members, the running nodes and the links that the faults in force leave.
+    /// The members, the running nodes and the working links under the faults in force.
     pub links: StablePeriod,
     faults: Vec<FaultInForce>,
-    pub(super) succession: Option<Succession>,
+    /// The change of the leader whose progress is being followed.
+    pub(super) failover: Option<FailoverProgress>,
     /// The nodes that have campaigned in each term.
     pub(super) candidates: BTreeMap<Term, BTreeSet<NodeId>>,
     /// The term in which the boot ended, and the highest term of any node.
@@ -44,12 +51,15 @@ pub struct ClusterState {
     pub(crate) highest_term: Term,
     /// Whether the recovery phase has begun.
     pub(super) is_healed: bool,
+    /// The times of the last won election, the last heal and the last acknowledged write.
     pub(super) last_election: Time,
     pub(super) last_heal: Option<Time>,
     pub(super) last_write: Time,
+    /// The latest invocation time of any acknowledged write.
     pub(super) last_write_request: Time,
-    /// The longest time between two acknowledged writes, and the longest one that has ended after the first fault.
+    /// The longest time between two acknowledged writes.
     pub(super) write_gap: Time,
+    /// The longest such gap that has ended after the first injection; `None` before that injection.
     pub(super) outage: Option<Time>,
 }
 
@@ -64,21 +74,26 @@ pub struct NodeState {
 
 #[derive(Debug)]
 struct FaultInForce {
-    /// The number of the injection, the fault and its targets, which the heal repeats.
+    /// The number of the injection, the name of the fault and its targets. The event of the heal has the same three.
     identity: (Option<usize>, String, Vec<NodeId>),
     began: Time,
     effect: FaultEffect,
 }
 
-/// How far a new leader has replaced the old one. Only a request for a key that the successor has written can show a stale read.
+/// How far a failover has come towards the situation in which a stale read can occur.
+///
+/// A deposed leader can return a stale value only if a new leader was elected, a key was then written through another node, and
+/// a client then asked the old leader for this key (Raft thesis, §6.4). Counters report these stages, so that a scenario can
+/// keep its fault in force until they have happened.
 #[derive(Debug)]
-pub(super) struct Succession {
+pub(super) struct FailoverProgress {
     old: NodeId,
     elected_at: Time,
     /// The keys that were written through other nodes since the election.
     pub written: BTreeSet<String>,
-    /// Whether the old leader has got a request for one of them, and whether it has got a read of one while it still led.
+    /// Whether the old leader has received a request for one of these keys.
     pub is_asked: bool,
+    /// Whether it has received a read of one of them while it still considered itself leader.
     pub is_read_as_leader: bool,
 }
 
@@ -115,49 +130,51 @@ impl ClusterState {
         self.nodes.iter().filter(|(_, node)| node.leads()).map(|(&id, node)| (id, node.term))
     }
 
-    /// Returns the one of them with the highest term. It may be cut off or paused.
+    /// Returns the leader with the highest term. It may be cut off or paused.
     pub fn leader(&self) -> Option<(NodeId, Term)> {
         self.leaders().max_by_key(|&(_, term)| term)
     }
 
-    /// Returns the last change of the leader, while a fault that preceded it is in force on the old leader.
-    pub(super) fn forced_succession(&self) -> Option<&Succession> {
-        self.succession.as_ref().filter(|succession| self.has_fault(succession.old, succession.elected_at))
+    /// Returns the failover if a fault may have forced it: the fault began before the election, and still acts on the old leader.
+    pub(super) fn forced_failover(&self) -> Option<&FailoverProgress> {
+        self.failover.as_ref().filter(|failover| self.has_fault(failover.old, failover.elected_at))
     }
 
+    /// Whether a fault that began no later than `since` is in force, and targets the node or cuts one of its outgoing links.
     fn has_fault(&self, node: NodeId, since: Time) -> bool {
         self.faults.iter().any(|FaultInForce { identity: (.., targets), began, effect }| {
             *began <= since && (targets.contains(&node) || effect.cut.iter().any(|&(from, _)| from == node))
         })
     }
 
-    /// Updates the state. Returns `false` for the frequent moments that change no role, fault or succession.
-    pub(super) fn follow(&mut self, moment: Moment<'_>) -> bool {
-        match moment {
-            Moment::Traced(node, event) => self.follow_trace(node, event),
-            Moment::Request(node, op) => {
-                let Some(succession) = &mut self.succession else { return false };
-                if succession.old != node || !succession.written.contains(op.key().unwrap_or_default()) {
+    /// Updates the state. Returns `false` if no role, fault or stage of a failover has changed, which is true of most events.
+    pub(super) fn follow(&mut self, event: TimelineEvent<'_>) -> bool {
+        match event {
+            TimelineEvent::Traced(node, event) => self.follow_trace(node, event),
+            TimelineEvent::Request(node, op) => {
+                let Some(failover) = &mut self.failover else { return false };
+                if failover.old != node || !failover.written.contains(op.key().unwrap_or_default()) {
                     return false;
                 }
-                succession.is_asked = true;
-                succession.is_read_as_leader |= self.nodes[&node].leads() && op.is_read();
+                failover.is_asked = true;
+                failover.is_read_as_leader |= self.nodes[&node].leads() && op.is_read();
                 true
             }
-            Moment::Answer { write: None, .. } => false,
-            Moment::Answer { node, write: Some((op, requested_at)) } => {
+            TimelineEvent::Answer { write: None, .. } => false,
+            TimelineEvent::Answer { node, write: Some((op, requested_at)) } => {
                 self.end_write_gap();
                 self.last_write_request = self.last_write_request.max(requested_at);
-                let Some(succession) = &mut self.succession else { return false };
-                succession.old != node && succession.written.insert(op.key().unwrap_or_default().to_owned())
+                let Some(failover) = &mut self.failover else { return false };
+                failover.old != node && failover.written.insert(op.key().unwrap_or_default().to_owned())
             }
-            Moment::Incident(event) => {
+            TimelineEvent::Incident(event) => {
                 self.follow_incident(event);
                 true
             }
         }
     }
 
+    /// Ends the current time without an acknowledged write. It is also called at the end of a run, so that a final outage counts.
     pub(super) fn end_write_gap(&mut self) {
         let gap = self.now - self.last_write;
         self.write_gap = self.write_gap.max(gap);
@@ -166,6 +183,7 @@ impl ClusterState {
     }
 
     fn follow_trace(&mut self, node: NodeId, event: &TraceEvent) -> bool {
+        // A node's vote for itself marks a campaign.
         if let TraceEvent::Vote { term, candidate } = *event
             && candidate == node
         {
@@ -174,6 +192,7 @@ impl ClusterState {
         let Some(next) = self.nodes.entry(node).or_default().after(event) else { return false };
         self.nodes.insert(node, next);
         self.highest_term = self.highest_term.max(next.term);
+        // Only a leader of a higher term is a new election: not one that resumes its term, or an old one whose log is read late.
         if next.leads() && self.newest.is_none_or(|(term, _)| term < next.term) {
             self.follow_election(node, next.term);
         }
@@ -183,14 +202,16 @@ impl ClusterState {
     fn follow_election(&mut self, leader: NodeId, term: Term) {
         self.last_election = self.now;
         let Some((_, old)) = self.newest.replace((term, leader)) else {
-            // The first election belongs to the boot, even if its line is read after the first request.
+            // The first election belongs to the boot, even if its log line is read after the first request.
             self.first_term = term;
             return;
         };
-        self.succession.take_if(|succession| succession.old == leader);
-        // A leader that is cut off stays the old one, however often the others change their leader without a fault.
-        if old != leader && (self.has_fault(old, self.now) || self.forced_succession().is_none()) {
-            self.succession = Some(Succession {
+        // If the old leader is elected again, its state is no longer stale.
+        self.failover.take_if(|failover| failover.old == leader);
+        // While a fault isolates the old leader, the others may change their leader again by themselves. The isolated node is
+        // still the one that can serve stale reads, so such an election does not replace the failover.
+        if old != leader && (self.has_fault(old, self.now) || self.forced_failover().is_none()) {
+            self.failover = Some(FailoverProgress {
                 old,
                 elected_at: self.now,
                 written: BTreeSet::new(),
@@ -204,6 +225,7 @@ impl ClusterState {
         match event {
             Event::Fault { began, injection, fault, phase, nodes, receipt, effect, .. } => {
                 let identity = (*injection, fault.clone(), nodes.clone());
+                // An injection without evidence of its effect may still have had one, so only a skipped one is not in force.
                 if *phase == FaultPhase::Inject && receipt.outcome != Outcome::Skipped {
                     self.outage.get_or_insert(0);
                     self.faults.push(FaultInForce { identity, began: *began, effect: (**effect).clone() });
@@ -212,16 +234,19 @@ impl ClusterState {
                     self.last_heal = Some(self.now);
                 }
             }
+            // Clients begin here. The elections and the time without writes during the boot are not counted.
             Event::Phase { phase: Phase::Drive, .. } => {
                 self.first_term = self.highest_term;
                 self.last_write = self.now;
             }
+            // In every later phase, all faults have been healed.
             Event::Phase { .. } => {
                 self.is_healed = true;
                 self.faults.clear();
             }
             _ => return,
         }
+        // Faults overlap, so a heal cannot simply restore its links. Derive them again from all faults that are in force.
         let nodes: Vec<_> = self.nodes.keys().copied().collect();
         let effects: Vec<_> = self.faults.iter().map(|fault| fault.effect.clone()).collect();
         self.links = StablePeriod::under(&nodes, &effects, 0);

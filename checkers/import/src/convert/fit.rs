@@ -13,7 +13,7 @@ const ADVICE: &str = "if no model fits this workload, use the checker of its Jep
 
 /// Returns whether the model knows this kind of operation.
 fn is_known(model: ModelName, operation: &RecordedOperation<'_>) -> bool {
-    model.knows(operation.function) || (model == ModelName::ListAppend && operation.steps().is_some())
+    model.knows(operation.function) || (model == ModelName::ListAppend && operation.micro_ops().is_some())
 }
 
 /// Returns a line of the operation and the reason, if the operation prevents the model from judging the recording.
@@ -50,9 +50,9 @@ fn answers(model: ModelName, operation: &RecordedOperation<'_>, reply: &Edn) -> 
         reply == request || *reply == Edn::Nil || word == "true" || word.eq_ignore_ascii_case("ok")
     };
     match (model, function) {
-        // Some tools record the steps only in the completion.
-        _ if model == ModelName::ListAppend && (function == "txn" || operation.steps().is_some()) => {
-            *request == Edn::Nil || has_same_steps(request, reply)
+        // Some tools record the micro-operations only in the completion.
+        _ if model == ModelName::ListAppend && (function == "txn" || operation.micro_ops().is_some()) => {
+            *request == Edn::Nil || has_same_micro_ops(request, reply)
         }
         (_, "dequeue") => true,
         _ if operation.is_read() => true,
@@ -68,7 +68,7 @@ fn answers(model: ModelName, operation: &RecordedOperation<'_>, reply: &Edn) -> 
 }
 
 /// Returns whether two transactions differ only in the results of their reads.
-fn has_same_steps(request: &Edn, reply: &Edn) -> bool {
+fn has_same_micro_ops(request: &Edn, reply: &Edn) -> bool {
     let is_same = |(asked, answered): (&Edn, &Edn)| match (asked.elements(), answered.elements()) {
         (Some([name, key, ..]), Some([same_name, same_key, _]))
             if matches!(name.word(), Some("r" | "read")) =>
@@ -79,8 +79,8 @@ fn has_same_steps(request: &Edn, reply: &Edn) -> bool {
         (Some([name, key, Edn::Nil]), Some([same_name, same_key, _])) => (name, key) == (same_name, same_key),
         _ => asked == answered,
     };
-    let steps = request.elements().zip(reply.elements());
-    steps.is_some_and(|(asked, answered)| {
+    let micro_ops = request.elements().zip(reply.elements());
+    micro_ops.is_some_and(|(asked, answered)| {
         asked.len() == answered.len() && asked.iter().zip(answered).all(is_same)
     })
 }

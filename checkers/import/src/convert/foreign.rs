@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use super::survey::{Shape, Survey};
+use super::stats::{OperationStats, Shape};
 
 /// A workload without a model.
 #[derive(Clone, Copy)]
@@ -43,24 +43,25 @@ pub(crate) const REGISTER_TRANSACTIONS: ForeignWorkload = ForeignWorkload {
 
 impl ForeignWorkload {
     /// Returns the workload that the operations show, including those that failed.
-    pub(crate) fn of(survey: &Survey<'_>) -> Option<ForeignWorkload> {
-        let has_step = |names: &[&str]| names.iter().any(|name| survey.steps.contains(*name));
-        let has_lists = survey.has_step_with_collection || has_step(&["append"]) || survey.has(&["append"]);
-        let returns_maps = survey.replies.contains(&Shape::Map);
-        let returns_collections = returns_maps || survey.replies.contains(&Shape::Collection);
-        let counts = survey.has(&["inc", "increment", "dec", "decrement", "subtract"]);
-        if survey.has(&["transfer"]) || survey.has_only_reads() && returns_maps {
+    pub(crate) fn of(stats: &OperationStats<'_>) -> Option<ForeignWorkload> {
+        let has_micro_op = |names: &[&str]| names.iter().any(|name| stats.micro_ops.contains(*name));
+        let has_lists =
+            stats.has_micro_op_with_collection || has_micro_op(&["append"]) || stats.has(&["append"]);
+        let returns_maps = stats.replies.contains(&Shape::Map);
+        let returns_collections = returns_maps || stats.replies.contains(&Shape::Collection);
+        let counts = stats.has(&["inc", "increment", "dec", "decrement", "subtract"]);
+        if stats.has(&["transfer"]) || stats.has_only_reads() && returns_maps {
             Some(BANK)
-        } else if survey.has(&["generate"]) {
+        } else if stats.has(&["generate"]) {
             Some(UNIQUE_IDS)
-        } else if survey.has(&["send", "poll", "assign", "subscribe"]) || has_step(&["send", "poll"]) {
+        } else if stats.has(&["send", "poll", "assign", "subscribe"]) || has_micro_op(&["send", "poll"]) {
             Some(LOG)
-        } else if has_step(&["w", "write"]) || !survey.steps.is_empty() && !has_lists {
+        } else if has_micro_op(&["w", "write"]) || !stats.micro_ops.is_empty() && !has_lists {
             Some(REGISTER_TRANSACTIONS)
-        } else if survey.has(&["read-at"]) || survey.has_timestamped_rows || counts && returns_collections {
+        } else if stats.has(&["read-at"]) || stats.has_timestamped_rows || counts && returns_collections {
             Some(MONOTONIC)
-        } else if survey.has_final
-            && (counts || survey.has(&["add"]) && survey.has_read_results)
+        } else if stats.has_final
+            && (counts || stats.has(&["add"]) && stats.has_read_results)
             && !returns_collections
         {
             // Maelstrom marks the final reads if only these must be complete.

@@ -3,8 +3,8 @@
 mod fit;
 pub(crate) mod foreign;
 pub(crate) mod model;
+pub(crate) mod stats;
 mod strings;
-pub(crate) mod survey;
 
 use std::collections::BTreeMap;
 use std::mem::{Discriminant, discriminant};
@@ -19,7 +19,7 @@ use rustc_hash::FxHashMap;
 use crate::read::{RecordedOperation, RecordedOutcome, Recording};
 use foreign::{ForeignWorkload, REGISTER_TRANSACTIONS};
 use model::ModelName;
-use survey::{RecordedAction, Shape, Survey, accesses};
+use stats::{OperationStats, RecordedAction, Shape, accesses};
 
 /// The error in exported histories that marks a compare-and-set that did not find the expected value.
 pub(crate) const NOT_SWAPPED: &str = "not-swapped";
@@ -39,23 +39,23 @@ impl Recording {
     /// Converts the recording by the model that its operations show. An operation that the model does not support becomes
     /// an [`Op::Other`]. To get a verdict, use [`judge`](crate::judge), which also looks for doubtful events.
     pub fn to_history(&self) -> History {
-        let survey = Survey::of(self);
-        let model = ModelName::of(&survey, self.workload.as_deref());
-        convert(self, &survey, model, !survey.steps.is_empty()).history
+        let stats = OperationStats::of(self);
+        let model = ModelName::of(&stats, self.workload.as_deref());
+        convert(self, &stats, model, !stats.micro_ops.is_empty()).history
     }
 }
 
 /// Converts a recording. `as_transactions` is whether reads and appends become transactions.
 pub(crate) fn convert(
     recording: &Recording,
-    survey: &Survey<'_>,
+    stats: &OperationStats<'_>,
     model: ModelName,
     as_transactions: bool,
 ) -> Converted {
     let mut converter =
-        Converter { model, survey, values: Values::default(), keys: FxHashMap::default(), problem: None };
+        Converter { model, stats, values: Values::default(), keys: FxHashMap::default(), problem: None };
     // If clients write only nil, the tool did not record the values.
-    if model == ModelName::Register && survey.requests == (true, true) {
+    if model == ModelName::Register && stats.requests == (true, true) {
         converter.values.number(&Edn::Nil);
     }
     let mut builder = HistoryBuilder::new(&recording.name, recording.operation_count());
@@ -63,7 +63,7 @@ pub(crate) fn convert(
         builder.import(event, line, is_final).expect("the events are paired and sorted");
     };
     let (mut misfit, mut has_versions) = (recording.contradiction.clone(), false);
-    let is_foreign = ForeignWorkload::of(survey).is_some();
+    let is_foreign = ForeignWorkload::of(stats).is_some();
     // The completions of the open operations by time, with their lines.
     let mut open = BTreeMap::new();
     recording.for_each_operation(&mut |operation| {
@@ -136,7 +136,7 @@ fn without_reply(outcome: &RecordedOutcome) -> Completion {
 /// Interprets the values of operations. Its functions return `None` if a value does not fit the model.
 struct Converter<'a> {
     model: ModelName,
-    survey: &'a Survey<'a>,
+    stats: &'a OperationStats<'a>,
     values: Values,
     /// The type of each key.
     keys: FxHashMap<String, Discriminant<Edn>>,
@@ -198,8 +198,8 @@ impl Converter<'_> {
         };
         // A tool that records no results writes nil for every reply. Otherwise, nil is a counter that does not exist yet.
         let has_results = match object {
-            Object::Set => self.survey.has_read_results,
-            Object::Counter => self.survey.replies.iter().any(|shape| *shape != Shape::Nil),
+            Object::Set => self.stats.has_read_results,
+            Object::Counter => self.stats.replies.iter().any(|shape| *shape != Shape::Nil),
             _ => true,
         };
         let reply = match (&op, &operation.outcome) {
@@ -230,7 +230,7 @@ impl Converter<'_> {
             (Object::List, Op::Read { .. }) if matches!(reply, Edn::Text(_)) => {
                 // A store without lists appends to strings.
                 let text = reply.word()?;
-                let pieces = self.survey.pieces.get(&operation.key);
+                let pieces = self.stats.pieces.get(&operation.key);
                 let pieces = pieces
                     .map_or(Some(Vec::from_iter(Some(text).filter(|text| !text.is_empty()))), |all| {
                         all.split(text)
@@ -247,7 +247,7 @@ impl Converter<'_> {
             }
             (Object::Counter, Op::Read { .. }) if !is_nil && reply.integer().is_none() => return None,
             (Object::Counter, Op::Add { .. })
-                if self.survey.has_update_results && reply.integer().is_some() =>
+                if self.stats.has_update_results && reply.integer().is_some() =>
             {
                 Reply::Read { value: self.values.held(reply) }
             }

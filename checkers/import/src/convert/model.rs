@@ -7,7 +7,7 @@ use checkers::history::Object;
 use checkers::text::ParseError;
 
 use super::foreign::ForeignWorkload;
-use super::survey::{Shape, Survey};
+use super::stats::{OperationStats, Shape};
 
 /// What the system under test promises about its operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -77,17 +77,17 @@ impl ModelName {
     /// Returns the model that the operations of a recording show. The functions and the shape of the values determine the
     /// model. If several models fit, the function returns the one that promises the least about their order, because a
     /// correct system must not cause an alarm.
-    pub(crate) fn of(survey: &Survey<'_>, workload: Option<&str>) -> ModelName {
+    pub(crate) fn of(stats: &OperationStats<'_>, workload: Option<&str>) -> ModelName {
         // In the workloads of the harness, queues keep their order.
         if workload == Some("queue") {
             return ModelName::FifoQueue;
         }
-        if !survey.steps.is_empty() {
+        if !stats.micro_ops.is_empty() {
             return ModelName::ListAppend;
         }
-        let has = |names: &[&str]| survey.has(names);
+        let has = |names: &[&str]| stats.has(names);
         let (reads_collections, only_reads) =
-            (survey.replies.contains(&Shape::Collection), survey.has_only_reads());
+            (stats.replies.contains(&Shape::Collection), stats.has_only_reads());
         if has(&["drain"]) {
             ModelName::TotalQueue
         } else if has(&["enqueue", "dequeue"]) {
@@ -100,7 +100,7 @@ impl ModelName {
             ModelName::ListAppend
         } else if has(&["add", "broadcast"]) {
             // Maelstrom marks the final reads if only these must be complete.
-            let is_eventual = has(&["broadcast"]) || survey.has_final;
+            let is_eventual = has(&["broadcast"]) || stats.has_final;
             match (reads_collections, is_eventual) {
                 (true, true) => ModelName::SetFull,
                 (true, false) => ModelName::Set,
@@ -108,9 +108,9 @@ impl ModelName {
             }
         } else if has(&["inc", "increment", "dec", "decrement", "subtract"]) {
             ModelName::Counter
-        } else if !has(&["cas", "delete", "get", "put"]) && reads_collections && !survey.writes_collection {
+        } else if !has(&["cas", "delete", "get", "put"]) && reads_collections && !stats.writes_collection {
             ModelName::Set
-        } else if only_reads && survey.replies.iter().eq(&[Shape::Zero]) {
+        } else if only_reads && stats.replies.iter().eq(&[Shape::Zero]) {
             ModelName::Counter
         } else {
             ModelName::Register

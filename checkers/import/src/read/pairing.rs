@@ -298,9 +298,10 @@ fn number(name: &Edn) -> Option<u32> {
 
 /// Returns the name of an operation whose name was not recorded. Elle accepts transactions without a name.
 fn function_of(value: &Edn) -> &'static str {
-    let is_step =
-        |step: &Edn| step.elements().is_some_and(|parts| parts.len() == 3 && parts[0].word().is_some());
-    let is_transaction = value.elements().is_some_and(|steps| steps.iter().all(is_step));
+    let is_micro_op = |micro_op: &Edn| {
+        micro_op.elements().is_some_and(|parts| parts.len() == 3 && parts[0].word().is_some())
+    };
+    let is_transaction = value.elements().is_some_and(|micro_ops| micro_ops.iter().all(is_micro_op));
     if is_transaction { "txn" } else { "unnamed" }
 }
 

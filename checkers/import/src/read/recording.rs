@@ -204,7 +204,7 @@ impl Recording {
     }
 
     /// Finds out whether the values contain keys. In histories of `jepsen.independent`, each value has the form
-    /// `[key value]`. Without keys, the value of a read is nil, and only a compare-and-set and a transaction with two steps
+    /// `[key value]`. Without keys, the value of a read is nil, and only a compare-and-set and a transaction with two micro-operations
     /// are pairs. Tests of stores with versions record each value as `[version value]`, and the version of a request is nil.
     pub(super) fn count_wrappers(&mut self) {
         let key = |pair: &Pair, is_inner: bool| {
@@ -213,7 +213,7 @@ impl Recording {
                 unwrap(&mut request);
             }
             let is_swap = matches!(&*self.store.functions[pair.function as usize], "cas" | "compare-and-set");
-            let key = steps(&request).is_none().then(|| unwrap(&mut request))??;
+            let key = micro_ops(&request).is_none().then(|| unwrap(&mut request))??;
             (!is_swap || request.pair().is_some()).then_some(key)
         };
         if self.pairs.iter().all(|pair| key(pair, false).is_some()) {
@@ -236,9 +236,9 @@ impl RecordedOperation<'_> {
         if let RecordedOutcome::Ok(value) = &self.outcome { Some(value) } else { None }
     }
 
-    /// Returns the steps of a transaction, with the results if it took effect. Returns `None` for another operation.
-    pub(crate) fn steps(&self) -> Option<&[Edn]> {
-        steps(self.reply().unwrap_or(&self.request))
+    /// Returns the micro-operations of a transaction, with the results if it took effect. Returns `None` for another operation.
+    pub(crate) fn micro_ops(&self) -> Option<&[Edn]> {
+        micro_ops(self.reply().unwrap_or(&self.request))
     }
 
     /// Returns whether the operation is a read of one object.
@@ -251,11 +251,11 @@ impl RecordedOperation<'_> {
     }
 }
 
-/// Returns the steps of a value such as `[[:r x nil] [:w x 1]]`. Returns `None` if the value is not a transaction.
-pub(crate) fn steps(value: &Edn) -> Option<&[Edn]> {
-    let is_step = |step: &Edn| {
-        let name = step.elements().and_then(<[Edn]>::first).and_then(Edn::word);
+/// Returns the micro-operations of a value such as `[[:r x nil] [:w x 1]]`. Returns `None` if the value is not a transaction.
+pub(crate) fn micro_ops(value: &Edn) -> Option<&[Edn]> {
+    let is_micro_op = |micro_op: &Edn| {
+        let name = micro_op.elements().and_then(<[Edn]>::first).and_then(Edn::word);
         matches!(name, Some("r" | "read" | "w" | "write" | "append" | "send" | "poll"))
     };
-    value.elements().filter(|steps| !steps.is_empty() && steps.iter().all(is_step))
+    value.elements().filter(|micro_ops| !micro_ops.is_empty() && micro_ops.iter().all(is_micro_op))
 }

@@ -5,7 +5,7 @@ use checkers::history::{Completion, MicroOp, Reply};
 use checkers::{Budget, Evidence, Expectations, History, LINEARIZABLE, Verdict};
 use history_import::Format;
 use history_import::Recording;
-use history_import::{Question, judge};
+use history_import::{CheckOptions, judge};
 
 use crate::registers::{Shape, cases, for_all};
 
@@ -190,8 +190,8 @@ fn porcupine_strings_are_split_into_the_written_values() {
     }
     let ambiguous = text("\"cab\"").replace("\"c\"", "\"a\"").replacen("\"ab\"", "\"b\"", 2);
     let ambiguous = ambiguous.replace("\"cab\"", "\"abab\"");
-    let judged = judge(Recording::parse(&ambiguous, "history").expect("a history"), &Question::default());
-    assert_eq!(judged.expect("the question fits").verdict(), Verdict::Unknown);
+    let judged = judge(Recording::parse(&ambiguous, "history").expect("a history"), &CheckOptions::default());
+    assert_eq!(judged.expect("the options fit").verdict(), Verdict::Unknown);
 }
 
 #[test]
@@ -339,8 +339,8 @@ fn a_counter_that_is_nil_after_additions_has_lost_them() {
         {:type :invoke, :process 0, :f :add, :value 2} {:type :ok, :process 0, :f :add, :value 5}
         {:type :invoke, :process 0, :f :read} {:type :ok, :process 0, :f :read, :value nil}";
     let recording = history_import::Recording::parse(text, "counter.edn").expect("well-formed");
-    let assessment = history_import::judge(recording, &Default::default()).expect("a counter");
-    assert_eq!(assessment.verdict(), checkers::Verdict::Invalid);
+    let outcome = history_import::judge(recording, &Default::default()).expect("a counter");
+    assert_eq!(outcome.verdict(), checkers::Verdict::Invalid);
 }
 
 #[test]

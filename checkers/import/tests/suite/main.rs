@@ -3,10 +3,10 @@
 // The generator of histories is shared with the tests of the checkers, which know the crate by this name.
 extern crate checkers as history_checker;
 
-#[path = "../../../tests/suite/histories/dice.rs"]
-#[allow(unreachable_pub, dead_code, reason = "shared with the tests of the checkers")]
-mod dice;
 mod imports;
+#[path = "../../../tests/suite/histories/rng.rs"]
+#[allow(unreachable_pub, dead_code, reason = "shared with the tests of the checkers")]
+mod rng;
 
 mod models;
 mod random;

@@ -1,7 +1,7 @@
 //! Small histories for each rule of each model.
 
 use checkers::{Finding, Verdict};
-use history_import::{MODELS, ModelName, Question, Recording, judge};
+use history_import::{CheckOptions, MODELS, ModelName, Recording, judge};
 
 /// Reads a history in which each line is a process, the type of an event, and an operation with its value:
 /// `0 ok read [1 2]`. Several events can share a line if they are separated by `|`.
@@ -17,11 +17,11 @@ fn recording(text: &str) -> Recording {
 
 /// Judges a history by a model.
 fn judged(model: ModelName, text: &str) -> Finding {
-    judged_with(model, text, &Question::default())
+    judged_with(model, text, &CheckOptions::default())
 }
 
-fn judged_with(model: ModelName, text: &str, question: &Question) -> Finding {
-    check(recording(text), model, question)
+fn judged_with(model: ModelName, text: &str, options: &CheckOptions) -> Finding {
+    check(recording(text), model, options)
 }
 
 /// Checks that a history violates the model, and that the summary contains the given text.
@@ -37,9 +37,9 @@ fn has_verdict(model: ModelName, text: &str, verdict: Verdict) {
     assert_eq!(finding.verdict(), verdict, "{finding:#?}");
 }
 
-fn check(recording: Recording, model: ModelName, question: &Question) -> Finding {
-    judge(recording, &Question { model: Some(model), ..question.clone() })
-        .expect("the question fits")
+fn check(recording: Recording, model: ModelName, options: &CheckOptions) -> Finding {
+    judge(recording, &CheckOptions { model: Some(model), ..options.clone() })
+        .expect("the options fit")
         .findings
         .remove(0)
 }
@@ -101,11 +101,11 @@ mod set {
         let text =
             "0 invoke add 1 | 1 invoke read | 1 ok read [7] | 0 ok add 1 | 1 invoke read | 1 ok read [7 1]";
         let verdict = |initial: Option<&str>| {
-            let question = Question {
+            let options = CheckOptions {
                 initial: initial.map(|text| text.parse().expect("a value")),
-                ..Question::default()
+                ..CheckOptions::default()
             };
-            judged_with(ModelName::Set, text, &question).verdict()
+            judged_with(ModelName::Set, text, &options).verdict()
         };
         assert_eq!(verdict(None), Verdict::Unknown);
         assert_eq!(verdict(Some("[7]")), Verdict::Valid);
@@ -155,7 +155,7 @@ mod set_full {
         let judged = |reads: &[String]| {
             let add = "{:process 0, :type :invoke, :f :add, :value 0}\n{:process 0, :type :ok, :f :add, :value 0}\n";
             let recording = Recording::parse(&format!("{add}{}", reads.concat()), "h").expect("a history");
-            check(recording, MODEL, &Question::default()).verdict()
+            check(recording, MODEL, &CheckOptions::default()).verdict()
         };
         let mark = ", :final? true";
         assert_eq!(judged(&[read(1, mark, "[]"), read(2, mark, "[0]")]), Verdict::Invalid);
@@ -289,8 +289,8 @@ fn no_model_judges_a_workload_of_another_tool() {
         ("0 invoke txn [[:append 1 7] [:w 2 7]] | 0 ok txn [[:append 1 7] [:w 2 7]]", "Elle"),
     ] {
         for model in MODELS.iter().map(|&(model, ..)| Some(model)).chain([None]) {
-            let judged = judge(recording(text), &Question { model, ..Question::default() })
-                .expect("the question fits");
+            let judged = judge(recording(text), &CheckOptions { model, ..CheckOptions::default() })
+                .expect("the options fit");
             let summary = &judged.findings[0].summary;
             assert!(
                 judged.verdict() == Verdict::Unknown && summary.contains(tool),

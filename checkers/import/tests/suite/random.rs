@@ -1,11 +1,11 @@
 //! Random small histories. The tests compare the fast checks of the models with the general search on these histories.
 
-use crate::dice::Dice;
+use crate::rng::SeededRng;
 use checkers::history::{Edn, Event};
 use checkers::linearizable::{Call, has_order};
-use checkers::model::{Plain, SequentialSpec};
+use checkers::model::{SequentialSpec, SpecModel};
 use checkers::{Budget, History, LINEARIZABLE, Verdict};
-use history_import::{MODELS, ModelName, Question, Recording, judge};
+use history_import::{CheckOptions, MODELS, ModelName, Recording, judge};
 
 #[derive(Debug, PartialEq)]
 enum Outcome {
@@ -105,17 +105,17 @@ impl SequentialSpec for Object {
 /// Generates a history. The operations take effect at random moments of their intervals. In most histories, one
 /// reply is replaced by another one, so about half of the histories are invalid.
 fn history(
-    dice: &mut Dice,
+    rng: &mut SeededRng,
     start: &Object,
-    request: impl Fn(&mut Dice, u64) -> (&'static str, Edn),
+    request: impl Fn(&mut SeededRng, u64) -> (&'static str, Edn),
 ) -> Vec<Generated> {
-    let count = 3 + dice.below(6);
+    let count = 3 + rng.below(6);
     let mut moments = Vec::new();
     for operation in 0..count {
-        let (invoked, spread) = (dice.below(40), 1 + dice.below(20));
-        let effect = invoked + dice.below(spread);
+        let (invoked, spread) = (rng.below(40), 1 + rng.below(20));
+        let effect = invoked + rng.below(spread);
         moments
-            .extend([invoked, effect, effect + dice.below(spread)].into_iter().zip([operation; 3]).zip(0..3));
+            .extend([invoked, effect, effect + rng.below(spread)].into_iter().zip([operation; 3]).zip(0..3));
     }
     moments.sort_unstable_by_key(|&((time, operation), step)| (time, operation, step));
     let moment = |operation: u64, step: u64| {
@@ -125,8 +125,8 @@ fn history(
     let mut object = start.clone();
     let mut operations = Vec::new();
     for &((_, operation), _) in moments.iter().filter(|&&(_, step)| step == 1) {
-        let (function, request) = request(dice, operation);
-        let fate = dice.below(10);
+        let (function, request) = request(rng, operation);
+        let fate = rng.below(10);
         let mut reply = Edn::Nil;
         if fate > 1 {
             reply = object.invoke(&(function.to_owned(), request.clone()));
@@ -139,14 +139,14 @@ fn history(
         let (invoked, completed) = (moment(operation, 0), moment(operation, 2));
         operations.push(Generated { function, request, outcome, invoked, completed, more: String::new() });
     }
-    if dice.below(3) > 0 {
-        falsify(dice, &mut operations);
+    if rng.below(3) > 0 {
+        falsify(rng, &mut operations);
     }
     operations
 }
 
 /// Replaces the result of a read or of a dequeue.
-fn falsify(dice: &mut Dice, operations: &mut [Generated]) {
+fn falsify(rng: &mut SeededRng, operations: &mut [Generated]) {
     let mut replies: Vec<&mut Edn> = Vec::new();
     for operation in operations {
         if let (Outcome::Ok(reply), "read" | "dequeue") = (&mut operation.outcome, operation.function) {
@@ -156,16 +156,16 @@ fn falsify(dice: &mut Dice, operations: &mut [Generated]) {
     if replies.is_empty() {
         return;
     }
-    let mut pick = || dice.below(replies.len() as u64) as usize;
+    let mut pick = || rng.below(replies.len() as u64) as usize;
     let (changed, other) = (pick(), pick());
     let other = replies[other].clone();
     let reply = &mut *replies[changed];
     *reply = match reply {
-        Edn::Integer(number) if dice.below(2) == 0 => {
-            Edn::Integer(number.wrapping_add(1 - 2 * i128::from(dice.below(2))))
+        Edn::Integer(number) if rng.below(2) == 0 => {
+            Edn::Integer(number.wrapping_add(1 - 2 * i128::from(rng.below(2))))
         }
-        Edn::Sequence(elements) if dice.below(2) == 0 && !elements.is_empty() => {
-            elements.remove(dice.below(elements.len() as u64) as usize);
+        Edn::Sequence(elements) if rng.below(2) == 0 && !elements.is_empty() => {
+            elements.remove(rng.below(elements.len() as u64) as usize);
             Edn::Sequence(elements.clone())
         }
         _ => other,
@@ -177,11 +177,11 @@ fn compare(
     model: ModelName,
     start: &Object,
     initial: Option<&str>,
-    request: impl Fn(&mut Dice, u64) -> (&'static str, Edn),
+    request: impl Fn(&mut SeededRng, u64) -> (&'static str, Edn),
 ) {
     let (mut valid, mut invalid) = (0, 0);
     for seed in 0..cases() {
-        let operations = history(&mut Dice::new(seed), start, &request);
+        let operations = history(&mut SeededRng::new(seed), start, &request);
         // Dividing the times makes some of them equal, and such operations are concurrent.
         let mut agrees = |verdict: Verdict, divisor: u64| {
             let calls =
@@ -200,7 +200,8 @@ fn compare(
                         invoked: operation.invoked / divisor,
                     }
                 });
-            let expected = has_order(&Plain(start.clone()), &calls.collect::<Vec<_>>(), Budget::default());
+            let expected =
+                has_order(&SpecModel(start.clone()), &calls.collect::<Vec<_>>(), Budget::default());
             (valid, invalid) = (
                 valid + u64::from(verdict == Verdict::Valid),
                 invalid + u64::from(verdict == Verdict::Invalid),
@@ -208,14 +209,14 @@ fn compare(
             let is_right = verdict == Verdict::Unknown || Some(verdict == Verdict::Valid) == expected;
             assert!(is_right, "seed {seed}, divisor {divisor}: {verdict} for {operations:#?}");
         };
-        let question = Question {
+        let options = CheckOptions {
             model: Some(model),
             initial: initial.and_then(|text| text.parse().ok()),
-            ..Question::default()
+            ..CheckOptions::default()
         };
-        let assessment = judge(recording(&operations), &question).expect("the question fits");
-        agrees(assessment.verdict(), 1);
-        let history = assessment.evidence.history;
+        let outcome = judge(recording(&operations), &options).expect("the options fit");
+        agrees(outcome.verdict(), 1);
+        let history = outcome.evidence.history;
         if model != ModelName::UnorderedQueue && *history.values() == Default::default() {
             let mut events = history.to_events();
             for event in &mut events {
@@ -236,31 +237,31 @@ fn integer(number: u64) -> Edn {
 
 #[test]
 fn sets_agree_with_the_search() {
-    compare(ModelName::Set, &Object::Set(Vec::new()), Some("[]"), |dice, _| match dice.below(2) {
+    compare(ModelName::Set, &Object::Set(Vec::new()), Some("[]"), |rng, _| match rng.below(2) {
         0 => ("read", Edn::Nil),
-        _ => ("add", integer(dice.below(4))),
+        _ => ("add", integer(rng.below(4))),
     });
 }
 
 #[test]
 fn counters_agree_with_the_search() {
     for amounts in [&[1][..], &[-2], &[1, 2, 5], &[1, -1, 3]] {
-        compare(ModelName::Counter, &Object::Counter(0), Some("0"), |dice, _| match dice.below(2) {
+        compare(ModelName::Counter, &Object::Counter(0), Some("0"), |rng, _| match rng.below(2) {
             0 => ("read", Edn::Nil),
-            _ => ("add", Edn::Integer(amounts[dice.below(amounts.len() as u64) as usize])),
+            _ => ("add", Edn::Integer(amounts[rng.below(amounts.len() as u64) as usize])),
         });
     }
 }
 
 #[test]
 fn queues_agree_with_the_search() {
-    let unique = |dice: &mut Dice, number: u64| match dice.below(2) {
+    let unique = |rng: &mut SeededRng, number: u64| match rng.below(2) {
         0 => ("dequeue", Edn::Nil),
         _ => ("enqueue", integer(number)),
     };
-    let repeated = |dice: &mut Dice, _: u64| match dice.below(2) {
+    let repeated = |rng: &mut SeededRng, _: u64| match rng.below(2) {
         0 => ("dequeue", Edn::Nil),
-        _ => ("enqueue", integer(dice.below(2))),
+        _ => ("enqueue", integer(rng.below(2))),
     };
     compare(ModelName::FifoQueue, &Object::Fifo(Vec::new()), None, unique);
     compare(ModelName::FifoQueue, &Object::Fifo(Vec::new()), None, repeated);
@@ -269,17 +270,17 @@ fn queues_agree_with_the_search() {
 }
 
 /// Generates a value of any shape.
-fn value(dice: &mut Dice, depth: u64) -> Edn {
+fn value(rng: &mut SeededRng, depth: u64) -> Edn {
     const WORDS: [&str; 8] = ["r", "w", "append", "val", "sts", "amount", "2018-12-05T22:15:09.1", "1.5"];
-    let word = |dice: &mut Dice| WORDS[dice.below(8) as usize].to_owned();
-    match dice.below(if depth == 0 { 7 } else { 11 }) {
+    let word = |rng: &mut SeededRng| WORDS[rng.below(8) as usize].to_owned();
+    match rng.below(if depth == 0 { 7 } else { 11 }) {
         0 => Edn::Nil,
-        1..=3 => integer(dice.below(4)),
-        4 => Edn::Integer([i128::MIN, i128::MAX, -1, 1 << 90][dice.below(4) as usize]),
-        5 => Edn::Text(word(dice)),
-        6 => Edn::Keyword(word(dice)),
-        7..=9 => Edn::Sequence((0..dice.below(4)).map(|_| value(dice, depth - 1)).collect()),
-        _ => Edn::Map((0..dice.below(4)).map(|_| (value(dice, 0), value(dice, depth - 1))).collect()),
+        1..=3 => integer(rng.below(4)),
+        4 => Edn::Integer([i128::MIN, i128::MAX, -1, 1 << 90][rng.below(4) as usize]),
+        5 => Edn::Text(word(rng)),
+        6 => Edn::Keyword(word(rng)),
+        7..=9 => Edn::Sequence((0..rng.below(4)).map(|_| value(rng, depth - 1)).collect()),
+        _ => Edn::Map((0..rng.below(4)).map(|_| (value(rng, 0), value(rng, depth - 1))).collect()),
     }
 }
 
@@ -290,24 +291,25 @@ fn no_value_causes_a_panic() {
         "read-at",
     ];
     for seed in 0..cases() / 2 {
-        let dice = &mut Dice::new(seed);
+        let rng = &mut SeededRng::new(seed);
         let mut operations =
-            history(dice, &Object::Bag(Vec::new()), |dice, _| (FUNCTIONS[dice.below(12) as usize], Edn::Nil));
+            history(rng, &Object::Bag(Vec::new()), |rng, _| (FUNCTIONS[rng.below(12) as usize], Edn::Nil));
         // Most models refuse a history with an unknown operation, so all operations get one of two names.
-        let names = [0; 2].map(|_| FUNCTIONS[dice.below(12) as usize]);
+        let names = [0; 2].map(|_| FUNCTIONS[rng.below(12) as usize]);
         for operation in &mut operations {
-            (operation.function, operation.request) = (names[dice.below(2) as usize], value(dice, 3));
-            let key = if dice.below(4) == 0 { value(dice, 1) } else { Edn::Nil };
-            operation.more = format!(":final? {} :key {key}", dice.below(20) == 0);
+            (operation.function, operation.request) = (names[rng.below(2) as usize], value(rng, 3));
+            let key = if rng.below(4) == 0 { value(rng, 1) } else { Edn::Nil };
+            operation.more = format!(":final? {} :key {key}", rng.below(20) == 0);
             if let Outcome::Ok(reply) = &mut operation.outcome {
-                *reply = if dice.below(2) == 0 { operation.request.clone() } else { value(dice, 3) };
+                *reply = if rng.below(2) == 0 { operation.request.clone() } else { value(rng, 3) };
             }
         }
-        let initial = (dice.below(2) == 0).then(|| value(dice, 2).to_string().parse().expect("a value"));
+        let initial = (rng.below(2) == 0).then(|| value(rng, 2).to_string().parse().expect("a value"));
         for &(model, ..) in MODELS {
-            let question = Question { model: Some(model), initial: initial.clone(), ..Question::default() };
-            if let Ok(assessment) = judge(recording(&operations), &question) {
-                assert!(!assessment.findings[0].summary.contains("panicked"), "{model}: {operations:#?}");
+            let options =
+                CheckOptions { model: Some(model), initial: initial.clone(), ..CheckOptions::default() };
+            if let Ok(outcome) = judge(recording(&operations), &options) {
+                assert!(!outcome.findings[0].summary.contains("panicked"), "{model}: {operations:#?}");
             }
         }
     }

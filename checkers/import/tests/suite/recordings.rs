@@ -2,16 +2,16 @@
 
 use checkers::Verdict;
 use history_import::Recording;
-use history_import::{Assessment, MODELS, ModelName, Question, judge};
+use history_import::{CheckOptions, CheckOutcome, MODELS, ModelName, judge};
 
-fn judged(text: &str, question: &Question) -> Assessment {
+fn judged(text: &str, options: &CheckOptions) -> CheckOutcome {
     let recording = Recording::parse(text, "h").unwrap_or_else(|error| panic!("{error}\n{text}"));
-    judge(recording, question).expect("the question fits the model")
+    judge(recording, options).expect("the options fit the model")
 }
 
 /// Judges a history by the model that its operations show.
 fn verdict(text: &str) -> (&'static str, Verdict) {
-    let judged = judged(text, &Question::default());
+    let judged = judged(text, &CheckOptions::default());
     (judged.model.name(), judged.verdict())
 }
 
@@ -150,7 +150,7 @@ fn elements_may_appear_late_if_only_final_reads_are_complete() {
 #[test]
 fn queues_keep_their_order_only_if_the_user_says_so() {
     let text = sequence(&[("enqueue", "5", "5"), ("enqueue", "6", "6"), ("dequeue", "nil", "6")]);
-    let by = |model| judged(&text, &Question { model: Some(model), ..Question::default() }).verdict();
+    let by = |model| judged(&text, &CheckOptions { model: Some(model), ..CheckOptions::default() }).verdict();
     assert_eq!(by(ModelName::UnorderedQueue), Verdict::Valid);
     assert_eq!(by(ModelName::FifoQueue), Verdict::Invalid);
 }
@@ -158,7 +158,7 @@ fn queues_keep_their_order_only_if_the_user_says_so() {
 /// Checks the verdict of a history, and a part of its summary.
 #[track_caller]
 fn says(model: ModelName, text: &str, verdict: Verdict, summary: &str) {
-    let judged = judged(text, &Question { model: Some(model), ..Question::default() });
+    let judged = judged(text, &CheckOptions { model: Some(model), ..CheckOptions::default() });
     let finding = &judged.findings[0];
     assert!(finding.verdict() == verdict && finding.summary.contains(summary), "{text}{finding:#?}");
 }
@@ -218,7 +218,7 @@ fn doubtful_events_are_not_silently_valid() {
 #[test]
 fn values_are_shown_as_recorded() {
     let text = sequence(&[("write", "\"a b\"", "nil"), ("write", "-7", "nil"), ("read", "nil", "\"a b\"")]);
-    let judged = judged(&text, &Question::default());
+    let judged = judged(&text, &CheckOptions::default());
     let summary = &judged.findings[0].summary;
     assert!(summary.contains("\"a b\"") && summary.contains("-7") && !summary.contains("92233"), "{summary}");
 }
@@ -273,10 +273,10 @@ fn no_combination_of_values_and_models_panics() {
         "put",
         "unheard-of",
     ];
-    let mut dice = 1_u64;
+    let mut rng = 1_u64;
     let mut below = |limit: usize| {
-        dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (dice >> 33) as usize % limit
+        rng = rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (rng >> 33) as usize % limit
     };
     for _ in 0..3_000 {
         let mut text = String::new();
@@ -289,9 +289,9 @@ fn no_combination_of_values_and_models_panics() {
         let model = MODELS[below(MODELS.len())].0;
         for model in [None, Some(model)] {
             let recording = Recording::parse(&text, "h").expect("a history");
-            let assessment =
-                judge(recording, &Question { model, ..Question::default() }).expect("the question fits");
-            assert!(!assessment.findings[0].summary.contains("panicked"), "{text}");
+            let outcome = judge(recording, &CheckOptions { model, ..CheckOptions::default() })
+                .expect("the options fit");
+            assert!(!outcome.findings[0].summary.contains("panicked"), "{text}");
         }
         let again = Recording::parse(&history_import::to_edn(&recording.to_history()), "h")
             .expect("the export can be read");

@@ -2,7 +2,7 @@
 
 use checkers::transactions::{Level, boundary};
 use checkers::{Budget, Finding, Verdict};
-use history_import::{Assessment, ModelName, Question, Recording};
+use history_import::{CheckOptions, CheckOutcome, ModelName, Recording};
 
 /// Reads a history in which each line contains a process and a transaction. The transactions follow each other, except
 /// that those on the same line overlap.
@@ -21,11 +21,11 @@ fn recording(lines: &[&[(u32, &str)]]) -> String {
     text
 }
 
-fn assess(text: &str, level: Level) -> Assessment {
+fn assess(text: &str, level: Level) -> CheckOutcome {
     let (model, level) = (Some(ModelName::ListAppend), Some(level));
     let recording = Recording::parse(text, "history").expect("a history");
-    history_import::judge(recording, &Question { model, level, ..Question::default() })
-        .expect("the question fits")
+    history_import::judge(recording, &CheckOptions { model, level, ..CheckOptions::default() })
+        .expect("the options fit")
 }
 
 fn judge(text: &str, level: &str) -> Finding {
@@ -33,7 +33,7 @@ fn judge(text: &str, level: &str) -> Finding {
 }
 
 fn levels(text: &str) -> Option<String> {
-    let Assessment { evidence, findings, .. } = assess(text, Level::STRICT_SERIALIZABLE);
+    let CheckOutcome { evidence, findings, .. } = assess(text, Level::STRICT_SERIALIZABLE);
     boundary(&evidence, &findings, Budget::default()).map(|levels| levels.to_string())
 }
 

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use checkers::Verdict;
 use history_import::Recording;
-use history_import::{ModelName, Question, judge};
+use history_import::{CheckOptions, ModelName, judge};
 
-use crate::dice::Dice;
+use crate::rng::SeededRng;
 
 /// A value that no client writes.
 const UNWRITTEN: u64 = 999;
@@ -24,11 +24,11 @@ fn update(function: &'static str, value: String) -> Operation {
 }
 
 /// Returns the operations of a correct store, in the order of their effects. The first operation is often a read.
-fn operations(model: ModelName, dice: &mut Dice) -> Vec<Operation> {
+fn operations(model: ModelName, rng: &mut SeededRng) -> Vec<Operation> {
     let mut store: BTreeMap<u64, VecDeque<u64>> = BTreeMap::new();
-    let (keys, repeats) = (1 + dice.below(3), dice.one_in(2));
+    let (keys, repeats) = (1 + rng.below(3), rng.one_in(2));
     let operation = |number: u64| {
-        let key = dice.below(keys);
+        let key = rng.below(keys);
         let read = |function, request: String, reply: &dyn Fn(&[u64]) -> String, values: &[u64]| {
             let wrong = Some(reply(&[values, &[UNWRITTEN]].concat()));
             Operation { function, request, reply: reply(values), wrong }
@@ -47,7 +47,7 @@ fn operations(model: ModelName, dice: &mut Dice) -> Vec<Operation> {
         let last = |values: &[u64]| values.last().map_or("nil".to_owned(), u64::to_string);
         let all = |values: &[u64]| format!("{values:?}");
         let sum = |values: &[u64]| values.iter().sum::<u64>().to_string();
-        if dice.one_in(2) {
+        if rng.one_in(2) {
             let values = store.entry(key).or_default();
             if matches!(model, ModelName::FifoQueue | ModelName::UnorderedQueue) {
                 return keyed("dequeue", &last, values.pop_front().as_slice());
@@ -61,7 +61,7 @@ fn operations(model: ModelName, dice: &mut Dice) -> Vec<Operation> {
             };
         }
         let can_repeat = matches!(model, ModelName::Register | ModelName::Counter);
-        let value = if can_repeat && repeats { 1 + dice.below(3) } else { number + 1 };
+        let value = if can_repeat && repeats { 1 + rng.below(3) } else { number + 1 };
         store.entry(key).or_default().push_back(value);
         match model {
             ModelName::Register => update("write", format!("[{key} {value}]")),
@@ -103,14 +103,14 @@ fn no_read_of_an_unwritten_value_is_valid() {
         ModelName::UnorderedQueue,
     ];
     for model in models {
-        let question = Question { model: Some(model), ..Question::default() };
+        let options = CheckOptions { model: Some(model), ..CheckOptions::default() };
         let verdict = |text: &str| {
             let recording = Recording::parse(text, "h").expect("a history");
-            judge(recording, &question).expect("the question fits the model").verdict()
+            judge(recording, &options).expect("the options fit the model").verdict()
         };
         let mut valid = 0;
         for seed in 0..30 {
-            let operations = operations(model, &mut Dice::new(seed));
+            let operations = operations(model, &mut SeededRng::new(seed));
             let correct = verdict(&history(&operations, None));
             assert_ne!(correct, Verdict::Invalid, "{model}, seed {seed}");
             valid += usize::from(correct == Verdict::Valid);

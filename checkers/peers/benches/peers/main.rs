@@ -3,7 +3,7 @@
 //! table in `docs/measurements.md`.
 //!
 //! Each measurement runs in its own process. The process generates the history from a seed, judges it repeatedly for a
-//! limited time, and reports the median of the processor time. It also reports the peak of the heap memory that judging
+//! limited time, and reports the median of the CPU time. It also reports the peak of the heap memory that judging
 //! needed in addition to the history. Before each repetition, the process returns its free memory to the system. If a
 //! process exceeds the time or memory limit, the table contains "no answer". If a verdict is wrong, the benchmark
 //! fails.
@@ -87,7 +87,7 @@ fn table(options: &Options) -> String {
 }
 
 /// Measures one cell of the table in a separate process that ends when it exceeds a limit. The limits apply to
-/// processor time and memory, not to elapsed time. So a busy machine gives the same results.
+/// CPU time and memory, not to elapsed time. So a busy machine gives the same results.
 fn run(row: &Row, checker: &str, options: &Options) -> Cell {
     let this = std::env::current_exe().expect("the running program has a path");
     let output = Command::new("sh")

@@ -192,17 +192,17 @@ fn calls(history: &History) -> Vec<Call<Register>> {
 const REPEAT_FOR: Duration = Duration::from_secs(1);
 const REPEATS_MAX: usize = 11;
 
-/// Returns the processor time of all threads of this process. Other processes on the machine have little effect on this
+/// Returns the CPU time of all threads of this process. Other processes on the machine have little effect on this
 /// time.
 pub(crate) fn processor_time() -> Duration {
     clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID).expect("every process has a CPU-time clock").into()
 }
 
-/// The exit status of a process that exceeded its limit of processor time.
+/// The exit status of a process that exceeded its limit of CPU time.
 pub(crate) const NO_ANSWER: i32 = 3;
 
-/// Ends this process when judging has used more processor time than `limit`. A system limit (`setrlimit`) is not used,
-/// because the kernel then counts processor time in whole ticks, which are longer than most measurements.
+/// Ends this process when judging has used more CPU time than `limit`. A system limit (`setrlimit`) is not used,
+/// because the kernel then counts CPU time in whole ticks, which are longer than most measurements.
 fn end_after(limit: Duration) {
     let started = processor_time();
     std::thread::spawn(move || {

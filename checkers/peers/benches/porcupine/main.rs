@@ -5,7 +5,7 @@
 //! run `cargo bench --bench porcupine` in `checkers/peers`. If the program `go` is missing, the table has no column for
 //! Porcupine.
 //!
-//! Each time is the processor time of one check, from the parsed operations to the verdict. The column "with
+//! Each time is the CPU time of one check, from the parsed operations to the verdict. The column "with
 //! counterexample" is the time of our complete check, which also finds, verifies and explains a counterexample. The
 //! benchmark fails if two checkers disagree on a history.
 
@@ -112,10 +112,10 @@ fn files(checkout: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// The processor time for which a measurement is repeated.
+/// The CPU time for which a measurement is repeated.
 const REPEAT_FOR: Duration = Duration::from_millis(50);
 
-/// Measures the mean processor time of all threads of this process, after one run without measurement.
+/// Measures the mean CPU time of all threads of this process, after one run without measurement.
 fn measure(check: impl Fn() -> Option<bool>) -> Measured {
     let now = || Duration::from(clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID).expect("the clock exists"));
     let mut started = now();

@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// repeatFor is the processor time for which a measurement is repeated.
+// repeatFor is the CPU time for which a measurement is repeated.
 const repeatFor = 50 * time.Millisecond
 
-// processorTime returns the processor time of all threads of this process.
+// processorTime returns the CPU time of all threads of this process.
 func processorTime() time.Duration {
 	var usage syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {

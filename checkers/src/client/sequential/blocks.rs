@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use evidence::history::{Operation, ProcessId, Values};
 
-use super::super::graph::{CycleStep, Graph};
+use super::super::graph::{CycleEdge, Graph};
 use crate::finding::AnomalyKind;
 use crate::model::{Held, Model, Register, RegisterView};
 
@@ -44,7 +44,7 @@ pub(super) enum BlockReason {
     BackInBlock { earlier: usize, later: usize, earlier_value: Held, later_value: Held },
     /// A cycle of blocks: each block must come before the next block, and the last block before the first. `values`
     /// contains the first value of each block of the register.
-    Cycle { steps: Vec<CycleStep<BlockOrder>>, values: Vec<Held> },
+    Cycle { edges: Vec<CycleEdge<BlockOrder>>, values: Vec<Held> },
 }
 
 /// The reason why one block must come before another block.
@@ -127,12 +127,12 @@ impl Stages {
         let Some(order) = graph.order() else {
             let component = &graph.components()[0];
             let mut work = 4_000_000;
-            let steps = graph.cycle(component, &mut work).or_else(|| {
+            let edges = graph.cycle(component, &mut work).or_else(|| {
                 let inside = |node: usize, _| component.binary_search(&node).is_ok();
                 graph.path(component[0], component[0], inside, &mut { u64::MAX })
             });
-            let steps = steps.expect("every node of a component lies on a cycle");
-            return Err(BlockReason::Cycle { steps, values });
+            let edges = edges.expect("every node of a component lies on a cycle");
+            return Err(BlockReason::Cycle { edges, values });
         };
         let mut rank = vec![0; order.len()];
         order.iter().enumerate().for_each(|(position, &block)| rank[block] = position);
@@ -254,9 +254,9 @@ impl BlockReason {
             BlockReason::BackInBlock { earlier, later, .. } => {
                 format!("{} came before {} in one process", phrase(*earlier), phrase(*later))
             }
-            BlockReason::Cycle { steps, values } => {
+            BlockReason::Cycle { edges, values } => {
                 let names: Vec<String> =
-                    steps.iter().take(6).map(|step| Values::default().show(values[step.from])).collect();
+                    edges.iter().take(6).map(|edge| Values::default().show(values[edge.from])).collect();
                 format!("the values {} must each come before the next, in a cycle,", names.join(", "))
             }
         }
@@ -267,9 +267,9 @@ impl BlockReason {
             BlockReason::FromNowhere { reader, .. } => vec![*reader],
             BlockReason::TwoSuccessors { first, second, .. } => vec![*first, *second],
             BlockReason::BackInBlock { earlier, later, .. } => vec![*earlier, *later],
-            BlockReason::Cycle { steps, .. } => steps
+            BlockReason::Cycle { edges, .. } => edges
                 .iter()
-                .flat_map(|step| match step.reason {
+                .flat_map(|edge| match edge.reason {
                     BlockOrder::Process { earlier, later } => vec![earlier, later],
                     BlockOrder::Initial => Vec::new(),
                 })
@@ -298,18 +298,18 @@ impl BlockReason {
                     "but {earlier} replaced {later} by compare-and-set, and no operation wrote {later} again"
                 )]
             }
-            BlockReason::Cycle { steps, values } => {
-                let reason = |step: &CycleStep<BlockOrder>| {
+            BlockReason::Cycle { edges, values } => {
+                let reason = |edge: &CycleEdge<BlockOrder>| {
                     let (from, to) =
-                        (Values::default().show(values[step.from]), Values::default().show(values[step.to]));
-                    match step.reason {
+                        (Values::default().show(values[edge.from]), Values::default().show(values[edge.to]));
+                    match edge.reason {
                         BlockOrder::Process { earlier, later } => {
                             format!("{from} before {to}: {} came before {}", phrase(earlier), phrase(later))
                         }
                         BlockOrder::Initial => format!("{from} before {to}: the register starts as nil"),
                     }
                 };
-                steps.iter().map(reason).collect()
+                edges.iter().map(reason).collect()
             }
         }
     }

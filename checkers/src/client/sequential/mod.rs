@@ -57,7 +57,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
         .collect();
     if operations.iter().all(|operation| operation.reply().is_none()) {
         return Finding::unknown(
-            UnknownReason::MissedAim,
+            UnknownReason::NotExercised,
             "no operation succeeded, so there is nothing to check",
         );
     }

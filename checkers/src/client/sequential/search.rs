@@ -125,16 +125,16 @@ struct Search<'a, M: Model> {
     /// key has operations with an unknown effect.
     pending_reads: Vec<Option<HashMap<Held, (u32, u32)>>>,
     memo: HashSet<Box<[u32]>>,
-    stack: Vec<SequentialStep>,
+    stack: Vec<SequentialCall>,
     /// The number of operations that returned and are not in the order yet.
     left: usize,
 }
 
-struct SequentialStep {
+struct SequentialCall {
     process: usize,
     state_before: u32,
     /// The index of the process among the processes that could come next; `None` if the search does not try
-    /// alternatives to this step.
+    /// alternatives to this call.
     rank: Option<usize>,
 }
 
@@ -195,7 +195,7 @@ impl<'a, M: ObjectModel> Search<'a, M> {
                 return Searched::OutOfBudget { configurations };
             }
             let choices = self.choices();
-            if let Some(taken) = (rank..choices.len()).find(|&rank| self.try_step(choices[rank], rank)) {
+            if let Some(taken) = (rank..choices.len()).find(|&rank| self.try_call(choices[rank], rank)) {
                 assert!(taken >= rank);
                 self.order_pure_operations();
                 rank = 0;
@@ -207,9 +207,9 @@ impl<'a, M: ObjectModel> Search<'a, M> {
             }
         }
         let mut position = vec![0; self.processes.len()];
-        let order = self.stack.iter().map(|step| {
-            position[step.process] += 1;
-            self.processes[step.process][position[step.process] - 1].id
+        let order = self.stack.iter().map(|call| {
+            position[call.process] += 1;
+            self.processes[call.process][position[call.process] - 1].id
         });
         Searched::Ordered(order.collect())
     }
@@ -242,7 +242,7 @@ impl<'a, M: ObjectModel> Search<'a, M> {
 
     /// Appends the next operation of a process to the order if the model allows the operation and the resulting
     /// configuration is new. Returns whether the operation was appended.
-    fn try_step(&mut self, process: usize, rank: usize) -> bool {
+    fn try_call(&mut self, process: usize, rank: usize) -> bool {
         let Some(state) = self.step(process) else { return false };
         let item = &self.processes[process][self.position[process]];
         let before = self.state[item.key];
@@ -306,13 +306,13 @@ impl<'a, M: ObjectModel> Search<'a, M> {
             item.writes.iter().for_each(|held| pending_reads.entry(*held).or_default().1 -= 1);
         }
         self.position[process] += 1;
-        self.stack.push(SequentialStep { process, state_before, rank });
+        self.stack.push(SequentialCall { process, state_before, rank });
     }
 
-    /// Undoes the last choice of the search: removes the chosen step and all steps after it from the order. Returns the
-    /// `rank` of the chosen step; `None` if the search has no choice left to undo.
+    /// Undoes the last choice of the search: removes the chosen call and all calls after it from the order. Returns the
+    /// `rank` of the chosen call; `None` if the search has no choice left to undo.
     fn backtrack(&mut self) -> Option<usize> {
-        while let Some(SequentialStep { process, state_before, rank }) = self.stack.pop() {
+        while let Some(SequentialCall { process, state_before, rank }) = self.stack.pop() {
             self.position[process] -= 1;
             let item = &self.processes[process][self.position[process]];
             self.state[item.key] = state_before;

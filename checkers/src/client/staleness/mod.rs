@@ -96,7 +96,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     } else if let Some(why) = undecided.first() {
         Finding::unknown(UnknownReason::Undecided, why.clone())
     } else if ages.is_empty() {
-        Finding::unknown(UnknownReason::MissedAim, "no read succeeded, so there is nothing to check")
+        Finding::unknown(UnknownReason::NotExercised, "no read succeeded, so there is nothing to check")
     } else {
         let limit = bound.map_or_else(String::new, |bound| format!(", the limit is {}", seconds(bound)));
         let summary = format!(

@@ -6,14 +6,14 @@ use std::rc::Rc;
 use super::dependencies::{Dependencies, Dependency, Edge, VersionPair};
 use super::hidden;
 use super::observed::Observations;
-use super::rules::{LevelRules, Sees};
+use super::rules::{LevelRules, Visibility};
 use super::transaction::{TransactionId, Transactions};
-use crate::client::graph::CycleStep;
+use crate::client::graph::CycleEdge;
 
 /// A cycle of transactions: each transaction must come before the next, and the last before the first.
 #[derive(Clone, Debug)]
 pub(super) struct Cycle {
-    pub(super) steps: Vec<CycleStep<Dependency>>,
+    pub(super) edges: Vec<CycleEdge<Dependency>>,
     /// The transactions that lie on cycles together with this one, in ascending order.
     pub(super) component: Rc<[TransactionId]>,
 }
@@ -32,7 +32,7 @@ pub(super) fn forbidden(
 ) -> Vec<Cycle> {
     let dependencies = Dependencies::of(transactions, observed, pairs, rules);
     let cycles = in_graph(&dependencies, work);
-    if !cycles.is_empty() || rules.sees == Sees::Nothing {
+    if !cycles.is_empty() || rules.sees == Visibility::Nothing {
         return cycles;
     }
     hidden::find(transactions, observed, pairs, rules, &dependencies, work)
@@ -51,7 +51,7 @@ fn in_graph(dependencies: &Dependencies, work: &mut u64) -> Vec<Cycle> {
         let component: Rc<[TransactionId]> = component.into();
         let mut limit = COMPONENT_WORK;
         let inside = |node: usize, _: Edge| nodes.binary_search(&node).is_ok();
-        let mut cycles: Vec<Vec<CycleStep<Dependency>>> = Vec::new();
+        let mut cycles: Vec<Vec<CycleEdge<Dependency>>> = Vec::new();
         for &start in nodes.iter().filter(|node| dependencies.owners[**node].is_some()) {
             if limit == 0 && !cycles.is_empty() {
                 break;
@@ -60,30 +60,30 @@ fn in_graph(dependencies: &Dependencies, work: &mut u64) -> Vec<Cycle> {
             let mut unlimited = u64::MAX;
             let allowed = if cycles.is_empty() { &mut unlimited } else { &mut limit };
             if let Some(path) = paths.shortest(dependencies, start, start, inside, allowed) {
-                let steps = dependencies.steps(&path);
-                if !cycles.iter().any(|other| is_rotation(other, &steps)) {
-                    cycles.push(steps);
+                let edges = dependencies.cycle_edges(&path);
+                if !cycles.iter().any(|other| is_rotation(other, &edges)) {
+                    cycles.push(edges);
                 }
             }
             limit = limit.saturating_sub(u64::MAX - unlimited);
         }
         *work = work.saturating_sub(COMPONENT_WORK - limit);
         cycles.sort_by_key(Vec::len);
-        found.extend(cycles.into_iter().map(|steps| Cycle { steps, component: component.clone() }));
+        found.extend(cycles.into_iter().map(|edges| Cycle { edges, component: component.clone() }));
     }
     found
 }
 
 /// Joins consecutive dependencies that concern versions of the same key. For example, if T1 missed a version of T2, and T3
 /// wrote a later version, T1 also missed the version of T3. `one_point` has the meaning of [`LevelRules::one_point`].
-pub(super) fn shortened(steps: &[CycleStep<Dependency>], one_point: bool) -> Vec<CycleStep<Dependency>> {
-    let mut steps = steps.to_vec();
+pub(super) fn shortened(edges: &[CycleEdge<Dependency>], one_point: bool) -> Vec<CycleEdge<Dependency>> {
+    let mut edges = edges.to_vec();
     let mut position = 0;
-    while position < steps.len() && steps.len() > 2 {
-        let next = (position + 1) % steps.len();
-        let is_anti = |step: &CycleStep<Dependency>| matches!(step.reason, Dependency::ReadWrite { .. });
-        let after_next = is_anti(&steps[(position + 2) % steps.len()]);
-        let joined = match (steps[position].reason, steps[next].reason) {
+    while position < edges.len() && edges.len() > 2 {
+        let next = (position + 1) % edges.len();
+        let is_anti = |edge: &CycleEdge<Dependency>| matches!(edge.reason, Dependency::ReadWrite { .. });
+        let after_next = is_anti(&edges[(position + 2) % edges.len()]);
+        let joined = match (edges[position].reason, edges[next].reason) {
             (
                 Dependency::WriteWrite { earlier, later: middle },
                 Dependency::WriteWrite { earlier: same, later },
@@ -96,27 +96,27 @@ pub(super) fn shortened(steps: &[CycleStep<Dependency>], one_point: bool) -> Vec
             }
             _ => None,
         };
-        let (from, to) = (steps[position].from, steps[next].to);
+        let (from, to) = (edges[position].from, edges[next].to);
         match joined {
             Some(reason) if from != to => {
-                steps[position] = CycleStep { from, to, reason };
-                steps.remove(next);
-                position = position.min(steps.len() - 1);
+                edges[position] = CycleEdge { from, to, reason };
+                edges.remove(next);
+                position = position.min(edges.len() - 1);
             }
             _ => position += 1,
         }
     }
-    steps
+    edges
 }
 
-fn is_rotation(a: &[CycleStep<Dependency>], b: &[CycleStep<Dependency>]) -> bool {
-    a.len() == b.len() && a.contains(&b[0]) && b.iter().all(|step| a.contains(step))
+fn is_rotation(a: &[CycleEdge<Dependency>], b: &[CycleEdge<Dependency>]) -> bool {
+    a.len() == b.len() && a.contains(&b[0]) && b.iter().all(|edge| a.contains(edge))
 }
 
 /// A search for shortest paths, which reuses its memory.
 pub(super) struct PathSearch {
     /// For each node, the number of the search that reached it last, and the edge through which it was reached.
-    reached: Vec<(u32, Option<CycleStep<Edge>>)>,
+    reached: Vec<(u32, Option<CycleEdge<Edge>>)>,
     settled: Vec<u32>,
     search: u32,
 }
@@ -135,7 +135,7 @@ impl PathSearch {
         to: usize,
         allowed: impl Fn(usize, Edge) -> bool,
         work: &mut u64,
-    ) -> Option<Vec<CycleStep<Edge>>> {
+    ) -> Option<Vec<CycleEdge<Edge>>> {
         self.search += 1;
         // Edges that continue a dependency have length 0, so they are examined before all others.
         let mut queue = VecDeque::from([from]);
@@ -160,7 +160,7 @@ impl PathSearch {
                 if self.reached[next].0 == self.search && has_length {
                     continue;
                 }
-                self.reached[next] = (self.search, Some(CycleStep { from: node, to: next, reason: edge }));
+                self.reached[next] = (self.search, Some(CycleEdge { from: node, to: next, reason: edge }));
                 if has_length {
                     queue.push_back(next);
                 } else {
@@ -171,13 +171,13 @@ impl PathSearch {
         None
     }
 
-    fn path(&self, from: usize, to: usize) -> Vec<CycleStep<Edge>> {
+    fn path(&self, from: usize, to: usize) -> Vec<CycleEdge<Edge>> {
         let mut path = Vec::new();
         let mut end = to;
         while path.is_empty() || end != from {
-            let step = self.reached[end].1.expect("every node of the path was reached");
-            end = step.from;
-            path.push(step);
+            let edge = self.reached[end].1.expect("every node of the path was reached");
+            end = edge.from;
+            path.push(edge);
         }
         path.reverse();
         path

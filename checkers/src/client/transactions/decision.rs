@@ -13,9 +13,9 @@ use super::cycles::{Cycle, forbidden, shortened};
 use super::dependencies::{Dependencies, Dependency, VersionPair};
 use super::names::severity;
 use super::observed::Observations;
-use super::rules::{LevelRules, Sees};
+use super::rules::{LevelRules, Visibility};
 use super::transaction::Transactions;
-use crate::client::graph::CycleStep;
+use crate::client::graph::CycleEdge;
 use crate::finding::Budget;
 
 /// Whether a level allows a history.
@@ -36,7 +36,7 @@ pub(super) fn decide(
     work: &mut u64,
 ) -> Decision {
     // The levels in which transactions see others are expensive to check, and strong snapshot isolation implies them all.
-    if rules.sees != Sees::Nothing {
+    if rules.sees != Visibility::Nothing {
         let stronger = LevelRules::of(Level { isolation: Isolation::Snapshot, order: Order::RealTime });
         let mut share = *work / 2;
         *work -= share;
@@ -58,15 +58,15 @@ pub(super) fn decide(
                 break;
             }
             // The system can have used any of these orders, so only the mildest anomaly is certain.
-            let opposite = unread_pairs(observed, &cycle.steps).filter_map(|pair| corrections.get(&pair));
-            let mildest = opposite.chain([cycle]).max_by_key(|cycle| severity(&cycle.steps));
+            let opposite = unread_pairs(observed, &cycle.edges).filter_map(|pair| corrections.get(&pair));
+            let mildest = opposite.chain([cycle]).max_by_key(|cycle| severity(&cycle.edges));
             return Decision::Forbidden(mildest.unwrap_or(cycle).clone());
         }
         if rules.separate_writers && observed.keys.iter().any(|versions| versions.unordered.len() > 1) {
             pairs.extend(guess(observed, &Dependencies::of(transactions, observed, &pairs, rules)));
             cycles = forbidden(transactions, observed, &pairs, rules, work);
         }
-        if cycles.is_empty() && (*work > 0 || rules.sees == Sees::Nothing) {
+        if cycles.is_empty() && (*work > 0 || rules.sees == Visibility::Nothing) {
             return Decision::Allowed;
         }
         is_forced &= correct(observed, cycles, &mut corrections);
@@ -99,9 +99,9 @@ fn correct(
     let before = corrections.len();
     let mut arbitrary = None;
     for cycle in cycles {
-        let steps = shortened(&cycle.steps, false);
+        let edges = shortened(&cycle.edges, false);
         let guessed: Vec<_> =
-            unread_pairs(observed, &steps).filter(|pair| !corrections.contains_key(pair)).collect();
+            unread_pairs(observed, &edges).filter(|pair| !corrections.contains_key(pair)).collect();
         let Some(&(earlier, later)) = guessed.first() else { continue };
         if guessed.len() == 1 {
             corrections.entry((later, earlier)).or_insert(cycle);
@@ -119,9 +119,9 @@ fn correct(
 /// Returns the pairs of versions whose order a cycle needs, although no read shows it.
 pub(super) fn unread_pairs(
     observed: &Observations,
-    steps: &[CycleStep<Dependency>],
+    edges: &[CycleEdge<Dependency>],
 ) -> impl Iterator<Item = VersionPair> {
-    steps.iter().filter_map(|step| match step.reason {
+    edges.iter().filter_map(|edge| match edge.reason {
         Dependency::WriteWrite { earlier, later } if !observed.was_read(earlier) => Some((earlier, later)),
         _ => None,
     })

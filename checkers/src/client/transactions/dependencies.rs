@@ -6,9 +6,9 @@
 use std::collections::HashMap;
 
 use super::observed::{Observations, ReadId, VersionId, Versions};
-use super::rules::{LevelRules, Sees};
+use super::rules::{LevelRules, Visibility};
 use super::transaction::{Key, TransactionId, Transactions};
-use crate::client::graph::{CycleStep, Graph};
+use crate::client::graph::{CycleEdge, Graph};
 
 /// Two versions of the same key, the earlier one first.
 pub(super) type VersionPair = (VersionId, VersionId);
@@ -107,11 +107,11 @@ impl Dependencies {
     }
 
     /// Converts a path between nodes to dependencies between transactions.
-    pub(super) fn steps(&self, path: &[CycleStep<Edge>]) -> Vec<CycleStep<Dependency>> {
-        let mut steps = Vec::new();
+    pub(super) fn cycle_edges(&self, path: &[CycleEdge<Edge>]) -> Vec<CycleEdge<Dependency>> {
+        let mut edges = Vec::new();
         let mut open: Option<(TransactionId, Dependency)> = None;
-        for step in path {
-            match (step.reason.label, &mut open, self.owners[step.from]) {
+        for edge in path {
+            match (edge.reason.label, &mut open, self.owners[edge.from]) {
                 (Label::Reason(reason), _, Some(from)) => open = Some((from, reason)),
                 (Label::Missed(version), Some((_, Dependency::ReadWrite { missed, .. })), _) => {
                     *missed = version;
@@ -119,13 +119,13 @@ impl Dependencies {
                 (Label::ReadBy(reader), Some((_, Dependency::WriteRead { read, .. })), _) => *read = reader,
                 _ => {}
             }
-            if let Some(to) = self.owners[step.to]
+            if let Some(to) = self.owners[edge.to]
                 && let Some((from, reason)) = open.take()
             {
-                steps.push(CycleStep { from, to, reason });
+                edges.push(CycleEdge { from, to, reason });
             }
         }
-        steps
+        edges
     }
 }
 
@@ -155,7 +155,7 @@ impl Builder<'_> {
     }
 
     fn add_transactions(&mut self) {
-        let visible = matches!(self.rules.sees, Sees::History | Sees::HistoryAndVersions);
+        let visible = matches!(self.rules.sees, Visibility::History | Visibility::HistoryAndVersions);
         if self.rules.one_point {
             return;
         }
@@ -177,7 +177,7 @@ impl Builder<'_> {
         } else {
             self.dependencies.commit(writer)
         };
-        let visible = self.rules.sees == Sees::HistoryAndVersions;
+        let visible = self.rules.sees == Visibility::HistoryAndVersions;
         self.add(from, to, Label::Reason(Dependency::WriteWrite { earlier, later }), visible);
     }
 
@@ -191,12 +191,13 @@ impl Builder<'_> {
     }
 
     fn add_reads(&mut self) {
-        let sees_elements = matches!(self.rules.sees, Sees::EarlierReads | Sees::Writers | Sees::History);
+        let sees_elements =
+            matches!(self.rules.sees, Visibility::EarlierReads | Visibility::Writers | Visibility::History);
         let shown = if sees_elements { self.add_shown() } else { HashMap::new() };
         let mut previous: Option<(TransactionId, usize)> = None;
         for (id, read) in self.observed.reads.iter().enumerate() {
             let start = self.dependencies.start(read.reader);
-            let (end, tested) = if self.rules.sees == Sees::EarlierReads {
+            let (end, tested) = if self.rules.sees == Visibility::EarlierReads {
                 let before = previous.filter(|(reader, _)| *reader == read.reader).map(|(_, node)| node);
                 let node = self.helper();
                 self.dependencies.owners[node] = Some(read.reader);

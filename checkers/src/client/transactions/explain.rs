@@ -9,7 +9,7 @@ use super::dependencies::Dependency;
 use super::names;
 use super::observed::{Observations, ReadAnomaly, ReadAnomalyKind, VersionId};
 use super::transaction::{TransactionId, Transactions, Value};
-use crate::client::graph::CycleStep;
+use crate::client::graph::CycleEdge;
 use crate::finding::{Anomaly, AnomalyKind};
 
 /// The data from which the texts of anomalies are built.
@@ -19,9 +19,9 @@ pub(super) struct Explainer<'a> {
     pub(super) observed: &'a Observations,
 }
 
-/// The maximum number of steps of a cycle that a text shows. For a longer cycle, the text shows the first steps and the
-/// last step.
-const STEPS_MAX: usize = 6;
+/// The maximum number of edges of a cycle that a text shows. For a longer cycle, the text shows the first edges and the
+/// last edge.
+const EDGES_MAX: usize = 6;
 /// The maximum number of characters of a transaction or a list that a text shows.
 const SHOWN_MAX: usize = 120;
 
@@ -85,49 +85,49 @@ impl Explainer<'_> {
     }
 
     /// Explains a cycle.
-    pub(super) fn cycle(&self, steps: &[CycleStep<Dependency>]) -> Anomaly {
-        let steps = ending_with_the_most_surprising(steps);
-        let last = steps.len() - 1;
-        let shown: Vec<usize> = (0..steps.len())
-            .filter(|&i| steps.len() <= STEPS_MAX || i < STEPS_MAX - 1 || i == last)
+    pub(super) fn cycle(&self, edges: &[CycleEdge<Dependency>]) -> Anomaly {
+        let edges = ending_with_the_most_surprising(edges);
+        let last = edges.len() - 1;
+        let shown: Vec<usize> = (0..edges.len())
+            .filter(|&i| edges.len() <= EDGES_MAX || i < EDGES_MAX - 1 || i == last)
             .collect();
-        let gap = (shown.len() < steps.len())
-            .then(|| format!("  … and {} in between", count(steps.len() - shown.len(), "more transaction")));
+        let gap = (shown.len() < edges.len())
+            .then(|| format!("  … and {} in between", count(edges.len() - shown.len(), "more transaction")));
 
-        let headline = if steps.len() == 2 {
+        let headline = if edges.len() == 2 {
             "T1 and T2 must each come before the other".to_owned()
         } else {
-            format!("T1 to T{} must each come before the next, and T{} before T1", steps.len(), steps.len())
+            format!("T1 to T{} must each come before the next, and T{} before T1", edges.len(), edges.len())
         };
         let mut text = vec![headline];
         for &position in &shown {
             if position == last {
                 text.extend(gap.clone());
             }
-            text.push(self.line(position, steps[position].from));
+            text.push(self.line(position, edges[position].from));
         }
-        let number = |transaction| steps.iter().position(|step| step.from == transaction).unwrap_or_default();
+        let number = |transaction| edges.iter().position(|edge| edge.from == transaction).unwrap_or_default();
         for &position in &shown {
-            let (this, next) = (position + 1, (position + 1) % steps.len() + 1);
-            let reason = self.reason(&steps[position], &number);
+            let (this, next) = (position + 1, (position + 1) % edges.len() + 1);
+            let reason = self.reason(&edges[position], &number);
             text.push(if position == last {
                 format!("however, T{this} < T{next}, because {reason}: a contradiction")
             } else {
                 format!("T{this} < T{next}, because {reason}")
             });
         }
-        if unread_pairs(self.observed, &steps).next().is_some() {
+        if unread_pairs(self.observed, &edges).next().is_some() {
             text.push("no read shows the order of these appends, but every other order leads to a contradiction too".to_owned());
         }
-        let transactions: Vec<TransactionId> = shown.iter().map(|&position| steps[position].from).collect();
-        names::of_cycle(self.observed, &steps, text, self.events(&transactions))
+        let transactions: Vec<TransactionId> = shown.iter().map(|&position| edges[position].from).collect();
+        names::of_cycle(self.observed, &edges, text, self.events(&transactions))
     }
 
-    fn reason(&self, step: &CycleStep<Dependency>, number: &dyn Fn(TransactionId) -> usize) -> String {
-        let (this, next) = (number(step.from) + 1, number(step.to) + 1);
+    fn reason(&self, edge: &CycleEdge<Dependency>, number: &dyn Fn(TransactionId) -> usize) -> String {
+        let (this, next) = (number(edge.from) + 1, number(edge.to) + 1);
         let key = |version: VersionId| &self.transactions.keys[self.observed.versions[version].key];
         let value = |version: VersionId| self.value(self.observed.versions[version].value);
-        match step.reason {
+        match edge.reason {
             Dependency::WriteWrite { earlier, later } => {
                 let key = key(later);
                 let (earlier_value, later_value) = (value(earlier), value(later));
@@ -149,14 +149,14 @@ impl Explainer<'_> {
                 format!("T{this} did not see T{next}'s append of {} to {}", value(missed), key(missed))
             }
             Dependency::Process => {
-                format!("process {} invoked T{this} first", self.transactions.list[step.from].process)
+                format!("process {} invoked T{this} first", self.transactions.list[edge.from].process)
             }
             Dependency::RealTime if !self.history.has_times() => {
                 format!("T{this} completed before T{next} began")
             }
             Dependency::RealTime => {
-                let over = self.transactions.list[step.from].completed.unwrap_or(0);
-                let began = self.transactions.list[step.to].invoked;
+                let over = self.transactions.list[edge.from].completed.unwrap_or(0);
+                let began = self.transactions.list[edge.to].invoked;
                 format!(
                     "T{this} completed at {}, {} before T{next} began",
                     seconds(over),
@@ -171,8 +171,8 @@ impl Explainer<'_> {
     fn line(&self, number: usize, index: TransactionId) -> String {
         let (operation, values) = (self.operation(index), self.history.values());
         let node = operation.node.map_or_else(String::new, |node| format!(" {node}"));
-        let steps = match (&operation.op, operation.reply()) {
-            (_, Some(Reply::Txn { ops })) | (Op::Txn { ops }, _) => values.steps(ops),
+        let micro_ops = match (&operation.op, operation.reply()) {
+            (_, Some(Reply::Txn { ops })) | (Op::Txn { ops }, _) => values.micro_ops(ops),
             (op, Some(_)) => format!(
                 "{} on {}",
                 values.result(op, operation.completion.as_ref()),
@@ -186,7 +186,7 @@ impl Explainer<'_> {
             "  T{} = p{}{node}: {}{failed}  {period}({lines})",
             number + 1,
             operation.process.0,
-            clip(steps)
+            clip(micro_ops)
         )
     }
 
@@ -207,8 +207,8 @@ impl Explainer<'_> {
     }
 }
 
-/// Rotates a cycle so that the step with the most surprising reason comes last.
-fn ending_with_the_most_surprising(steps: &[CycleStep<Dependency>]) -> Vec<CycleStep<Dependency>> {
+/// Rotates a cycle so that the edge with the most surprising reason comes last.
+fn ending_with_the_most_surprising(edges: &[CycleEdge<Dependency>]) -> Vec<CycleEdge<Dependency>> {
     let surprise = |reason: Dependency| match reason {
         Dependency::ReadWrite { .. } => 4,
         Dependency::RealTime => 3,
@@ -217,9 +217,9 @@ fn ending_with_the_most_surprising(steps: &[CycleStep<Dependency>]) -> Vec<Cycle
         Dependency::WriteWrite { .. } => 0,
     };
     let most_surprising =
-        (0..steps.len()).max_by_key(|&i| surprise(steps[i].reason)).expect("a cycle has steps");
-    let mut rotated = steps.to_vec();
-    rotated.rotate_left((most_surprising + 1) % steps.len());
+        (0..edges.len()).max_by_key(|&i| surprise(edges[i].reason)).expect("a cycle has edges");
+    let mut rotated = edges.to_vec();
+    rotated.rotate_left((most_surprising + 1) % edges.len());
     rotated
 }
 

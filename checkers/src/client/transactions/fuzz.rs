@@ -9,14 +9,14 @@ use evidence::level::{Isolation, Level};
 use super::decision::{Decision, decide};
 use super::observed::Observations;
 use super::oracle;
-use super::rules::{LevelRules, Sees, SessionRule};
+use super::rules::{LevelRules, SessionRule, Visibility};
 use super::serial::{self, Serial};
-use super::transaction::{CommitOutcome, Transaction, Transactions, TxnStep, Value};
+use super::transaction::{CommitOutcome, Transaction, Transactions, TxnMicroOp, Value};
 use crate::finding::Budget;
 
-struct Dice(u64);
+struct SeededRng(u64);
 
-impl Dice {
+impl SeededRng {
     fn below(&mut self, limit: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -33,76 +33,76 @@ impl Dice {
 /// The elements of both lists.
 type State = [Vec<Value>; 2];
 
-/// Generates two to five transactions with one to three steps over two keys. Transactions take effect one after the
+/// Generates two to five transactions with one to three micro-operations over two keys. Transactions take effect one after the
 /// other, but their reads can return older states.
 fn history(seed: u64) -> Transactions {
-    let mut dice = Dice(seed.wrapping_mul(0x2545_f491_4f6c_dd1d));
+    let mut rng = SeededRng(seed.wrapping_mul(0x2545_f491_4f6c_dd1d));
     let mut transactions = Transactions { keys: vec!["x".into(), "y".into()], ..Transactions::default() };
     let mut fresh = 0;
     let mut states = vec![State::default()];
-    let (stale, split) = (dice.below(5), dice.below(3));
-    let count = 2 + dice.below(4).max(dice.below(4));
+    let (stale, split) = (rng.below(5), rng.below(3));
+    let count = 2 + rng.below(4).max(rng.below(4));
     for index in 0..count {
         let mut state = states.last().expect("there is an initial state").clone();
-        let outcome = match dice.below(8) {
+        let outcome = match rng.below(8) {
             0 => CommitOutcome::Aborted,
             1 => CommitOutcome::Unknown,
             _ => CommitOutcome::Committed,
         };
-        let mut snapshot = states[states.len() - 1 - dice.below(states.len().min(stale + 1))].clone();
-        let mut steps = Vec::new();
-        for _ in 0..=dice.below(3).max(dice.below(3)) {
-            let key = dice.below(2);
-            if dice.below(5) < 2 {
+        let mut snapshot = states[states.len() - 1 - rng.below(states.len().min(stale + 1))].clone();
+        let mut micro_ops = Vec::new();
+        for _ in 0..=rng.below(3).max(rng.below(3)) {
+            let key = rng.below(2);
+            if rng.below(5) < 2 {
                 fresh += 1;
                 state[key].push(fresh);
                 snapshot[key].push(fresh);
-                steps.push(TxnStep::Append { key, value: fresh });
+                micro_ops.push(TxnMicroOp::Append { key, value: fresh });
                 continue;
             }
             let mut seen = snapshot[key].clone();
-            if dice.below(6) < 2 * split {
+            if rng.below(6) < 2 * split {
                 // The transaction sees a different state in each read.
-                seen.clone_from(&states[dice.below(states.len())][key]);
+                seen.clone_from(&states[rng.below(states.len())][key]);
             }
-            if dice.one_in(10) && seen.len() > 1 {
+            if rng.one_in(10) && seen.len() > 1 {
                 seen.swap(0, 1);
             }
             let elements = (outcome == CommitOutcome::Committed).then_some(seen);
-            steps.push(TxnStep::ReadList { key, elements });
+            micro_ops.push(TxnMicroOp::ReadList { key, elements });
         }
         // An aborted transaction rarely has an effect.
         let takes_effect = match outcome {
-            CommitOutcome::Committed => !dice.one_in(20),
-            CommitOutcome::Aborted => dice.one_in(8),
-            CommitOutcome::Unknown => dice.one_in(2),
+            CommitOutcome::Committed => !rng.one_in(20),
+            CommitOutcome::Aborted => rng.one_in(8),
+            CommitOutcome::Unknown => rng.one_in(2),
         };
         if takes_effect {
             states.push(state);
         }
         let moment = |time: usize| time as u64;
-        let (invoked, returned) = (20 * (index + 3) - dice.below(50), 20 * (index + 3) + dice.below(50));
+        let (invoked, returned) = (20 * (index + 3) - rng.below(50), 20 * (index + 3) + rng.below(50));
         transactions.list.push(Transaction {
             process: 0,
             operation: 0,
             invoked: moment(invoked),
             completed: Some(moment(returned)),
             outcome,
-            steps,
+            micro_ops,
         });
     }
     transactions.list.sort_by_key(|transaction| transaction.invoked);
-    assign_processes(&mut transactions, &mut dice);
+    assign_processes(&mut transactions, &mut rng);
     transactions
 }
 
 /// Assigns each transaction to a process that is idle when the transaction begins.
-fn assign_processes(transactions: &mut Transactions, dice: &mut Dice) {
+fn assign_processes(transactions: &mut Transactions, rng: &mut SeededRng) {
     // The time at which each process completed its last transaction. After an unknown outcome, a process ends.
     let mut idle_since: Vec<Option<u64>> = Vec::new();
     for transaction in &mut transactions.list {
         let is_idle = |since: &Option<u64>| since.is_some_and(|since| since < transaction.invoked);
-        let idle = idle_since.iter().position(is_idle).filter(|_| !dice.one_in(4));
+        let idle = idle_since.iter().position(is_idle).filter(|_| !rng.one_in(4));
         let process = idle.unwrap_or(idle_since.len());
         idle_since.resize(idle_since.len().max(process + 1), None);
         idle_since[process] = transaction.returned();
@@ -178,33 +178,33 @@ fn a_history_satisfies_all_levels_that_a_satisfied_level_implies() {
 /// Each list is used only for a short time, so its last appends are often unread.
 #[test]
 fn a_long_history_without_final_reads_is_decided() {
-    let mut dice = Dice(1);
+    let mut rng = SeededRng(1);
     let mut transactions = Transactions { keys: vec!["x".into(); 412], ..Transactions::default() };
     let mut lists = vec![Vec::new(); transactions.keys.len()];
     for index in 0..2_000 {
-        let mut step = |_| {
-            let key = index / 5 + dice.below(12);
-            if dice.one_in(2) {
+        let mut micro_op = |_| {
+            let key = index / 5 + rng.below(12);
+            if rng.one_in(2) {
                 let value = lists[key].len() as Value;
                 lists[key].push(value);
-                TxnStep::Append { key, value }
+                TxnMicroOp::Append { key, value }
             } else {
-                TxnStep::ReadList { key, elements: Some(lists[key].clone()) }
+                TxnMicroOp::ReadList { key, elements: Some(lists[key].clone()) }
             }
         };
-        let steps = (0..3).map(&mut step).collect();
+        let micro_ops = (0..3).map(&mut micro_op).collect();
         let moment = |time: usize| time as u64;
         transactions.list.push(Transaction {
             process: 0,
             operation: 0,
-            invoked: moment(100 * (index + 10) - dice.below(900)),
-            completed: Some(moment(100 * (index + 10) + dice.below(900))),
+            invoked: moment(100 * (index + 10) - rng.below(900)),
+            completed: Some(moment(100 * (index + 10) + rng.below(900))),
             outcome: CommitOutcome::Committed,
-            steps,
+            micro_ops,
         });
     }
     transactions.list.sort_by_key(|transaction| transaction.invoked);
-    assign_processes(&mut transactions, &mut dice);
+    assign_processes(&mut transactions, &mut rng);
     for level in Level::all() {
         let observed = Observations::of(&transactions, level.isolation);
         assert!(is_allowed(&transactions, &observed, LevelRules::of(level)), "{level}");
@@ -240,9 +240,9 @@ fn broken_rules_are_detected() {
         ("lost updates are allowed", "snapshot-isolation", &|rules, _, _| rules.separate_writers = false),
         ("anti-dependencies are ignored", "serializable", &|rules, _, _| rules.anti_dependencies = false),
         ("circular reads are allowed", "read-committed", &|rules, _, _| rules.reads = false),
-        ("what writers saw is ignored", "causal", &|rules, _, _| rules.sees = Sees::Writers),
+        ("what writers saw is ignored", "causal", &|rules, _, _| rules.sees = Visibility::Writers),
         ("the order of writes is ignored", "parallel-snapshot-isolation", &|rules, _, _| {
-            rules.sees = Sees::History;
+            rules.sees = Visibility::History;
         }),
         ("two versions of a list are swapped", "serializable", &|_, _, observed| {
             for versions in observed.keys.iter_mut().filter(|versions| versions.ordered.len() > 1) {

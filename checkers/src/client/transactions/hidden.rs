@@ -9,9 +9,9 @@ use std::rc::Rc;
 use super::cycles::{Cycle, PathSearch};
 use super::dependencies::{Dependencies, Dependency, Edge, VersionPair};
 use super::observed::{Observations, ReadId, VersionId};
-use super::rules::{LevelRules, Sees, SessionRule};
+use super::rules::{LevelRules, SessionRule, Visibility};
 use super::transaction::{Key, TransactionId, Transactions};
-use crate::client::graph::CycleStep;
+use crate::client::graph::CycleEdge;
 
 /// The maximum number of cycles that one search returns.
 const CYCLES_MAX: usize = 500;
@@ -105,13 +105,13 @@ pub(super) fn find(
         let visible = |_, edge: Edge| edge.visible;
         let start = dependencies.commit(writer);
         let Some(path) = paths.shortest(dependencies, start, end, visible, limit) else { break };
-        let mut steps = dependencies.steps(&path);
+        let mut edges = dependencies.cycle_edges(&path);
         let reason = Dependency::ReadWrite { read, missed: version };
-        steps.push(CycleStep { from: reader, to: writer, reason });
+        edges.push(CycleEdge { from: reader, to: writer, reason });
         let component = component_of[reader].expect("only reads in components are examined");
-        cycles.push(Cycle { steps, component: components[component].clone() });
+        cycles.push(Cycle { edges, component: components[component].clone() });
     }
-    cycles.sort_by_key(|cycle| cycle.steps.len());
+    cycles.sort_by_key(|cycle| cycle.edges.len());
     cycles
 }
 
@@ -126,7 +126,7 @@ fn suspicious(
     let serializable = LevelRules {
         one_point: true,
         anti_dependencies: true,
-        sees: Sees::Nothing,
+        sees: Visibility::Nothing,
         sessions: SessionRule { own_writes, ..SessionRule::default() },
         ..rules
     };

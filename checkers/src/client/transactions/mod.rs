@@ -3,7 +3,7 @@
 //!
 //! Transactions over registers are out of scope, because their reads do not show the order of the writes.
 //!
-//! [`Level`] defines the levels. The check has these steps:
+//! [`Level`] defines the levels. The check has these stages:
 //!
 //! 1. [`transaction`] reads the transactions of a history.
 //! 2. [`observed`] determines which version each read returned, and what the reads show about the order of the versions.
@@ -62,7 +62,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     let committed = transactions.list.iter().filter(|transaction| transaction.has_committed()).count();
     if committed == 0 {
         return Finding::unknown(
-            UnknownReason::MissedAim,
+            UnknownReason::NotExercised,
             "no transaction succeeded, so there is nothing to check",
         );
     }
@@ -114,6 +114,6 @@ pub fn boundary(evidence: &Evidence, findings: &[Finding], budget: Budget) -> Op
 /// Returns the number of edges that a search may examine. A search examines the whole history for each order of the appends
 /// that it tries, so long histories get a larger limit.
 fn work(budget: Budget, transactions: &Transactions) -> u64 {
-    let steps: usize = transactions.list.iter().map(|transaction| transaction.steps.len()).sum();
-    budget.configurations.saturating_mul(30_000 + 2 * steps as u64) / 10_000
+    let micro_ops: usize = transactions.list.iter().map(|transaction| transaction.micro_ops.len()).sum();
+    budget.configurations.saturating_mul(30_000 + 2 * micro_ops as u64) / 10_000
 }

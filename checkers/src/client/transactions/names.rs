@@ -15,19 +15,19 @@ use evidence::history::EventRef;
 
 use super::dependencies::Dependency;
 use super::observed::{Observations, VersionId};
-use crate::client::graph::CycleStep;
+use crate::client::graph::CycleEdge;
 use crate::finding::{Anomaly, AnomalyKind};
 
 /// Creates the anomaly of a cycle. Its title is for example `G-single-realtime` or `G2-item (write skew)`.
 pub(super) fn of_cycle(
     observed: &Observations,
-    steps: &[CycleStep<Dependency>],
+    edges: &[CycleEdge<Dependency>],
     text: Vec<String>,
     events: Vec<EventRef>,
 ) -> Anomaly {
     use AnomalyKind::{G0, G1c, G2Item, GNonadjacent, GSingle};
-    let kind = [G0, G1c, GSingle, GNonadjacent, G2Item][severity(steps)];
-    let has = |reason| steps.iter().any(|step| step.reason == reason);
+    let kind = [G0, G1c, GSingle, GNonadjacent, G2Item][severity(edges)];
+    let has = |reason| edges.iter().any(|edge| edge.reason == reason);
     let order = if has(Dependency::RealTime) {
         "-realtime"
     } else if has(Dependency::Process) {
@@ -35,44 +35,44 @@ pub(super) fn of_cycle(
     } else {
         ""
     };
-    let known = pattern(observed, steps).map_or_else(String::new, |pattern| format!(" ({pattern})"));
+    let known = pattern(observed, edges).map_or_else(String::new, |pattern| format!(" ({pattern})"));
     Anomaly { title: format!("{}{order}{known}", kind.title()), ..Anomaly::new(kind, text, events) }
 }
 
 /// Returns the position in the table above. The first anomaly is the most severe one.
-pub(super) fn severity(steps: &[CycleStep<Dependency>]) -> usize {
-    let is_anti = |step: &&CycleStep<Dependency>| matches!(step.reason, Dependency::ReadWrite { .. });
-    let next = steps.iter().cycle().skip(1);
-    match steps.iter().filter(is_anti).count() {
-        0 if steps.iter().all(|step| !matches!(step.reason, Dependency::WriteRead { .. })) => 0,
+pub(super) fn severity(edges: &[CycleEdge<Dependency>]) -> usize {
+    let is_anti = |edge: &&CycleEdge<Dependency>| matches!(edge.reason, Dependency::ReadWrite { .. });
+    let next = edges.iter().cycle().skip(1);
+    match edges.iter().filter(is_anti).count() {
+        0 if edges.iter().all(|edge| !matches!(edge.reason, Dependency::WriteRead { .. })) => 0,
         0 => 1,
         1 => 2,
-        _ if steps.iter().zip(next).all(|(step, next)| !(is_anti(&step) && is_anti(&next))) => 3,
+        _ if edges.iter().zip(next).all(|(edge, next)| !(is_anti(&edge) && is_anti(&next))) => 3,
         _ => 4,
     }
 }
 
 /// Returns the name of a well-known pattern that the cycle has.
-fn pattern(observed: &Observations, steps: &[CycleStep<Dependency>]) -> Option<&'static str> {
+fn pattern(observed: &Observations, edges: &[CycleEdge<Dependency>]) -> Option<&'static str> {
     use Dependency::{ReadWrite, WriteRead, WriteWrite};
     let key = |version: VersionId| observed.versions[version].key;
     let read_key = |read: usize| observed.reads[read].key;
-    match steps {
+    match edges {
         // One transaction read a version, another one overwrote it, and the first one overwrote that.
         [
-            CycleStep { reason: ReadWrite { missed, .. }, .. },
-            CycleStep { reason: WriteWrite { earlier, .. }, .. },
+            CycleEdge { reason: ReadWrite { missed, .. }, .. },
+            CycleEdge { reason: WriteWrite { earlier, .. }, .. },
         ]
         | [
-            CycleStep { reason: WriteWrite { earlier, .. }, .. },
-            CycleStep { reason: ReadWrite { missed, .. }, .. },
+            CycleEdge { reason: WriteWrite { earlier, .. }, .. },
+            CycleEdge { reason: ReadWrite { missed, .. }, .. },
         ] if key(*missed) == key(*earlier) => Some("lost update"),
         [
-            CycleStep { reason: ReadWrite { read: a, .. }, .. },
-            CycleStep { reason: ReadWrite { read: b, .. }, .. },
+            CycleEdge { reason: ReadWrite { read: a, .. }, .. },
+            CycleEdge { reason: ReadWrite { read: b, .. }, .. },
         ] => Some(if read_key(*a) == read_key(*b) { "lost update" } else { "write skew" }),
         [a, b, c, d] => {
-            let kinds = [a, b, c, d].map(|step| match step.reason {
+            let kinds = [a, b, c, d].map(|edge| match edge.reason {
                 WriteRead { .. } => 'w',
                 ReadWrite { .. } => 'r',
                 _ => '-',

@@ -6,7 +6,7 @@
 
 use evidence::level::{Isolation, Level, Order};
 
-use super::transaction::{CommitOutcome, Key, Transactions, TxnStep, Value};
+use super::transaction::{CommitOutcome, Key, Transactions, TxnMicroOp, Value};
 
 /// Returns whether the transactions satisfy a level. The elements of each list must be unique.
 pub(super) fn satisfies(transactions: &Transactions, level: Level) -> bool {
@@ -55,8 +55,9 @@ struct OrderedRead {
 
 impl<'a> CommitOrder<'a> {
     fn new(transactions: &'a Transactions, level: Level, order: &'a [usize]) -> CommitOrder<'a> {
-        let writes =
-            |place: &usize, key| transactions.list[order[*place]].steps.iter().any(|step| writes(step, key));
+        let writes = |place: &usize, key| {
+            transactions.list[order[*place]].micro_ops.iter().any(|micro_op| writes(micro_op, key))
+        };
         let writers = |key| (0..order.len()).filter(|place| writes(place, key)).collect();
         CommitOrder {
             transactions,
@@ -66,8 +67,8 @@ impl<'a> CommitOrder<'a> {
         }
     }
 
-    fn steps(&self, place: usize) -> &'a [TxnStep] {
-        &self.transactions.list[self.order[place]].steps
+    fn micro_ops(&self, place: usize) -> &'a [TxnMicroOp] {
+        &self.transactions.list[self.order[place]].micro_ops
     }
 
     fn is_allowed(&self) -> bool {
@@ -113,20 +114,21 @@ impl<'a> CommitOrder<'a> {
 
     /// Returns the elements that the first writers of a list appended.
     fn list(&self, key: Key, writers: usize) -> Vec<Value> {
-        let steps = self.writers[key][..writers].iter().flat_map(|&writer| self.steps(writer));
-        steps.filter_map(|step| written(step, key)).collect()
+        let micro_ops = self.writers[key][..writers].iter().flat_map(|&writer| self.micro_ops(writer));
+        micro_ops.filter_map(|micro_op| written(micro_op, key)).collect()
     }
 
     /// Adds the reads of a transaction, each with all its possible versions. Returns false if a read has none.
     fn add_reads(&self, reader: usize, reads: &mut Vec<Vec<OrderedRead>>) -> bool {
-        let steps = self.steps(reader);
-        steps.iter().enumerate().all(|(position, step)| {
-            let TxnStep::ReadList { key, .. } = *step else { return true };
-            let own: Vec<Value> = steps[..position].iter().filter_map(|step| written(step, key)).collect();
+        let micro_ops = self.micro_ops(reader);
+        micro_ops.iter().enumerate().all(|(position, micro_op)| {
+            let TxnMicroOp::ReadList { key, .. } = *micro_op else { return true };
+            let own: Vec<Value> =
+                micro_ops[..position].iter().filter_map(|micro_op| written(micro_op, key)).collect();
             let writers = &self.writers[key];
             let earlier = writers.iter().filter(|writer| **writer < reader).count();
-            let possible: Vec<usize> = match step {
-                TxnStep::ReadList { elements: Some(seen), .. } => {
+            let possible: Vec<usize> = match micro_op {
+                TxnMicroOp::ReadList { elements: Some(seen), .. } => {
                     let is_seen =
                         |versions: &usize| *seen == [self.list(key, *versions), own.clone()].concat();
                     // After its own append, a transaction reads its own version of the list.
@@ -142,17 +144,19 @@ impl<'a> CommitOrder<'a> {
 
     /// Returns whether the reads of a transaction are possible if it can read uncommitted and intermediate states.
     fn is_dirty_but_possible(&self, reader: usize) -> bool {
-        let steps = self.steps(reader);
+        let micro_ops = self.micro_ops(reader);
         let all = &self.transactions.list;
         let writers_of = |key, value| {
-            (0..all.len())
-                .filter(move |&writer| all[writer].steps.iter().any(|step| written(step, key) == Some(value)))
+            (0..all.len()).filter(move |&writer| {
+                all[writer].micro_ops.iter().any(|micro_op| written(micro_op, key) == Some(value))
+            })
         };
-        steps.iter().enumerate().all(|(position, step)| {
-            let TxnStep::ReadList { key, .. } = *step else { return true };
-            let own: Vec<Value> = steps[..position].iter().filter_map(|step| written(step, key)).collect();
-            match step {
-                TxnStep::ReadList { elements: Some(seen), .. } => {
+        micro_ops.iter().enumerate().all(|(position, micro_op)| {
+            let TxnMicroOp::ReadList { key, .. } = *micro_op else { return true };
+            let own: Vec<Value> =
+                micro_ops[..position].iter().filter_map(|micro_op| written(micro_op, key)).collect();
+            match micro_op {
+                TxnMicroOp::ReadList { elements: Some(seen), .. } => {
                     let is_known = |value: &Value| writers_of(key, *value).next().is_some();
                     let took_effect =
                         |value: &&Value| writers_of(key, **value).any(|writer| self.order.contains(&writer));
@@ -160,7 +164,8 @@ impl<'a> CommitOrder<'a> {
                     let before = self.writers[key].iter().filter(|writer| **writer < reader).count();
                     let list = self.list(key, self.writers[key].len());
                     let own_version = [self.list(key, before), own.clone()].concat();
-                    let own_later = steps[position..].iter().filter_map(|step| written(step, key));
+                    let own_later =
+                        micro_ops[position..].iter().filter_map(|micro_op| written(micro_op, key));
                     seen.iter().all(is_known)
                         && own_later.into_iter().all(|value| !seen.contains(&value))
                         && if own.is_empty() {
@@ -263,15 +268,15 @@ impl<'a> CommitOrder<'a> {
     }
 }
 
-fn written(step: &TxnStep, key: Key) -> Option<Value> {
-    match *step {
-        TxnStep::Append { key: to, value } if to == key => Some(value),
+fn written(micro_op: &TxnMicroOp, key: Key) -> Option<Value> {
+    match *micro_op {
+        TxnMicroOp::Append { key: to, value } if to == key => Some(value),
         _ => None,
     }
 }
 
-fn writes(step: &TxnStep, key: Key) -> bool {
-    written(step, key).is_some()
+fn writes(micro_op: &TxnMicroOp, key: Key) -> bool {
+    written(micro_op, key).is_some()
 }
 
 /// Tries every combination of the possible versions of all reads.

@@ -81,10 +81,10 @@ pub(super) fn violations(
     let cycles = if is_cheap { certain_cycles(transactions, &observed, level, budget) } else { Vec::new() };
     let direct =
         listed(&observed.anomalies, |anomaly| anomaly.kind).map(|anomaly| explainer.anomaly(anomaly));
-    let all = direct.chain(cycles.iter().map(|cycle| explainer.cycle(&cycle.steps)));
+    let all = direct.chain(cycles.iter().map(|cycle| explainer.cycle(&cycle.edges)));
     let anomalies: Vec<Anomaly> = listed(all, |anomaly| anomaly.kind).collect();
     Ok(match cycle {
-        Some(cycle) if anomalies.is_empty() => (vec![explainer.cycle(&cycle.steps)], 1),
+        Some(cycle) if anomalies.is_empty() => (vec![explainer.cycle(&cycle.edges)], 1),
         _ => (anomalies, observed.anomalies.len() + cycles.len()),
     })
 }
@@ -108,12 +108,12 @@ fn certain_cycles(
             let rules = LevelRules::of(weaker);
             for cycle in forbidden(transactions, observed, &[], rules, &mut work) {
                 let is_known = |other: &Cycle| {
-                    let mut members = other.steps.iter().map(|step| step.from);
+                    let mut members = other.edges.iter().map(|edge| edge.from);
                     members.all(|member| cycle.component.binary_search(&member).is_ok())
                 };
-                if cycle.steps.len() > 1 && !found.iter().any(is_known) {
-                    let steps = shortened(&cycle.steps, rules.one_point);
-                    found.push(Cycle { steps, ..cycle });
+                if cycle.edges.len() > 1 && !found.iter().any(is_known) {
+                    let edges = shortened(&cycle.edges, rules.one_point);
+                    found.push(Cycle { edges, ..cycle });
                 }
             }
         }

@@ -27,7 +27,7 @@ pub(super) struct LevelRules {
     pub(super) separate_writers: bool,
     /// Whether a read comes before the commit of the next version.
     pub(super) anti_dependencies: bool,
-    pub(super) sees: Sees,
+    pub(super) sees: Visibility,
     pub(super) sessions: SessionRule,
     /// Whether a transaction starts after those that completed before its invocation, and sees them.
     pub(super) real_time: bool,
@@ -35,7 +35,7 @@ pub(super) struct LevelRules {
 
 /// The transactions that a transaction sees through a read. No read may return an older version than theirs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Sees {
+pub(super) enum Visibility {
     /// The level has no such condition.
     Nothing,
     /// For each read, the writers of the versions that earlier reads of the transaction returned.
@@ -65,14 +65,14 @@ impl LevelRules {
     pub(super) fn of(level: Level) -> LevelRules {
         use Isolation as I;
         let sees = match level.isolation {
-            I::MonotonicAtomicView => Sees::EarlierReads,
+            I::MonotonicAtomicView => Visibility::EarlierReads,
             I::ReadAtomic | I::ReadYourWrites | I::MonotonicReads | I::MonotonicWrites | I::Pram => {
-                Sees::Writers
+                Visibility::Writers
             }
-            I::WritesFollowReads | I::Causal => Sees::History,
-            I::ParallelSnapshot => Sees::HistoryAndVersions,
+            I::WritesFollowReads | I::Causal => Visibility::History,
+            I::ParallelSnapshot => Visibility::HistoryAndVersions,
             I::ReadUncommitted | I::ReadCommitted | I::Prefix | I::Snapshot | I::Serializable => {
-                Sees::Nothing
+                Visibility::Nothing
             }
         };
         let none = SessionRule::default();

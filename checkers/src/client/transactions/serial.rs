@@ -8,7 +8,7 @@ use evidence::history::Time;
 use rustc_hash::FxHashMap;
 
 use super::observed::{Observations, VersionId};
-use super::transaction::{Key, Transaction, TransactionId, Transactions, TxnStep};
+use super::transaction::{Key, Transaction, TransactionId, Transactions, TxnMicroOp};
 use crate::finding::Budget;
 
 /// The result of the search.
@@ -155,7 +155,9 @@ pub(super) fn excerpt(
     }
     let keep = |id: TransactionId| {
         let mut transaction: Transaction = transactions.list[id].clone();
-        transaction.steps.retain(|step| is_whole[id] || matches!(step, TxnStep::Append { .. }));
+        transaction
+            .micro_ops
+            .retain(|micro_op| is_whole[id] || matches!(micro_op, TxnMicroOp::Append { .. }));
         transaction
     };
     let kept: Vec<TransactionId> = (0..is_kept.len()).filter(|&id| is_kept[id]).collect();

@@ -27,7 +27,7 @@ pub(super) struct Transaction {
     /// The time when the client received the reply or gave up.
     pub(super) completed: Option<Time>,
     pub(super) outcome: CommitOutcome,
-    pub(super) steps: Vec<TxnStep>,
+    pub(super) micro_ops: Vec<TxnMicroOp>,
 }
 
 /// The outcome of a transaction.
@@ -39,9 +39,9 @@ pub(super) enum CommitOutcome {
     Unknown,
 }
 
-/// One step of a transaction.
+/// One micro-operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum TxnStep {
+pub(super) enum TxnMicroOp {
     Append {
         key: Key,
         value: Value,
@@ -59,7 +59,7 @@ impl Transaction {
     }
 
     pub(super) fn writes(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step, TxnStep::Append { .. }))
+        self.micro_ops.iter().any(|micro_op| matches!(micro_op, TxnMicroOp::Append { .. }))
     }
 
     /// Returns the time after which the transaction has no further effect. `None` if its outcome is unknown, because
@@ -86,7 +86,7 @@ impl Transactions {
                     found.keys.len() - 1
                 })
             };
-            let Some(steps) = steps(operation, &mut number) else {
+            let Some(micro_ops) = micro_ops(operation, &mut number) else {
                 if operation.failed() || matches!(operation.op, Op::Watch { .. }) {
                     continue;
                 }
@@ -109,29 +109,32 @@ impl Transactions {
                 invoked,
                 completed,
                 outcome,
-                steps,
+                micro_ops,
             });
         }
         Ok(found)
     }
 }
 
-/// Returns the steps of an operation on lists; `None` for another operation.
-fn steps<'h>(operation: &'h Operation, number: &mut impl FnMut(&'h str) -> Key) -> Option<Vec<TxnStep>> {
+/// Returns the micro-operations of an operation on lists; `None` for another operation.
+fn micro_ops<'h>(
+    operation: &'h Operation,
+    number: &mut impl FnMut(&'h str) -> Key,
+) -> Option<Vec<TxnMicroOp>> {
     if let (Op::Txn { .. }, Some(Reply::Txn { ops })) | (Op::Txn { ops }, _) =
         (&operation.op, operation.reply())
     {
-        let step = |op: &'h MicroOp| match (number(op.key()), op) {
-            (key, &MicroOp::Append { value, .. }) => TxnStep::Append { key, value },
-            (key, MicroOp::Read { values, .. }) => TxnStep::ReadList { key, elements: values.clone() },
+        let micro_op = |op: &'h MicroOp| match (number(op.key()), op) {
+            (key, &MicroOp::Append { value, .. }) => TxnMicroOp::Append { key, value },
+            (key, MicroOp::Read { values, .. }) => TxnMicroOp::ReadList { key, elements: values.clone() },
         };
-        return Some(ops.iter().map(step).collect());
+        return Some(ops.iter().map(micro_op).collect());
     }
     let key = number(operation.op.key()?);
     Some(match (&operation.op, operation.reply()) {
-        (&Op::Append { value, .. }, _) => vec![TxnStep::Append { key, value }],
+        (&Op::Append { value, .. }, _) => vec![TxnMicroOp::Append { key, value }],
         (Op::Read { .. }, Some(Reply::ReadList { values })) => {
-            vec![TxnStep::ReadList { key, elements: Some(values.clone()) }]
+            vec![TxnMicroOp::ReadList { key, elements: Some(values.clone()) }]
         }
         (Op::Read { .. }, None) => Vec::new(),
         _ => return None,

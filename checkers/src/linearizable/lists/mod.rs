@@ -357,17 +357,17 @@ mod tests {
     use stateright::semantics::SequentialSpec;
 
     use super::*;
-    use crate::linearizable::fuzz::{Dice, brute_force};
+    use crate::linearizable::fuzz::{SeededRng, brute_force};
     use crate::model::Model;
 
     /// Generates a random history of concurrent clients. The function first generates a linearizable history and then
     /// changes the results of up to two reads.
     fn history(seed: u64, repeats: bool) -> Vec<Call<List>> {
-        let mut dice = Dice(seed << 16);
-        let clients = 2 + dice.below(3) as usize;
-        let operations = 3 + dice.below(5) as usize;
-        let info_percent = [0, 20, 50][dice.below(3) as usize];
-        let writes = dice.below(3);
+        let mut rng = SeededRng(seed << 16);
+        let clients = 2 + rng.below(3) as usize;
+        let operations = 3 + rng.below(5) as usize;
+        let info_percent = [0, 20, 50][rng.below(3) as usize];
+        let writes = rng.below(3);
         let mut list = List::default();
         let mut calls: Vec<Call<List>> = Vec::new();
         // For each client, its open call, and the reply if the call has taken effect.
@@ -375,17 +375,17 @@ mod tests {
         let mut lost: Vec<usize> = Vec::new();
         let mut time = 0;
         while calls.len() < operations || open.iter().any(Option::is_some) {
-            time += u64::from(dice.below(4) > 0);
-            if !lost.is_empty() && dice.below(4) == 0 {
-                let late = lost.swap_remove(dice.below(lost.len() as u64) as usize);
+            time += u64::from(rng.below(4) > 0);
+            if !lost.is_empty() && rng.below(4) == 0 {
+                let late = lost.swap_remove(rng.below(lost.len() as u64) as usize);
                 list.apply_unknown(&calls[late].op.clone());
             }
-            let client = dice.below(clients as u64) as usize;
+            let client = rng.below(clients as u64) as usize;
             open[client] = match open[client].take() {
                 None if calls.len() < operations => {
-                    let value = if repeats { dice.below(4) } else { calls.len() as u64 };
+                    let value = if repeats { rng.below(4) } else { calls.len() as u64 };
                     let key = String::new();
-                    let op = match dice.below(6) {
+                    let op = match rng.below(6) {
                         0..=2 => Op::Read { key },
                         3 if writes > 0 => Op::Write { key, value },
                         _ => Op::Append { key, value },
@@ -394,8 +394,8 @@ mod tests {
                     Some((calls.len() - 1, None))
                 }
                 None => None,
-                Some((call, None)) if dice.below(100) < info_percent => {
-                    lost.extend((dice.below(2) == 0).then_some(call));
+                Some((call, None)) if rng.below(100) < info_percent => {
+                    lost.extend((rng.below(2) == 0).then_some(call));
                     None
                 }
                 Some((call, None)) => Some((call, Some(list.invoke(&calls[call].op)))),
@@ -406,19 +406,19 @@ mod tests {
                 }
             };
         }
-        for _ in 0..dice.below(3) {
-            falsify(&mut calls, &mut dice);
+        for _ in 0..rng.below(3) {
+            falsify(&mut calls, &mut rng);
         }
         calls
     }
 
     /// Replaces, removes, exchanges or adds an element in the result of a read.
-    fn falsify(calls: &mut [Call<List>], dice: &mut Dice) {
+    fn falsify(calls: &mut [Call<List>], rng: &mut SeededRng) {
         let limit = calls.len() as u64;
-        let other = dice.below(limit + 1);
-        let Some(Reply::ReadList { values }) = &mut calls[dice.below(limit) as usize].ret else { return };
-        let (first, second) = (dice.below(limit) as usize, dice.below(limit) as usize);
-        match dice.below(4) {
+        let other = rng.below(limit + 1);
+        let Some(Reply::ReadList { values }) = &mut calls[rng.below(limit) as usize].ret else { return };
+        let (first, second) = (rng.below(limit) as usize, rng.below(limit) as usize);
+        match rng.below(4) {
             0 if first < values.len() => values[first] = other,
             1 if first < values.len() => drop(values.remove(first)),
             2 if first.max(second) < values.len() => values.swap(first, second),

@@ -12,7 +12,7 @@ use evidence::history::trace::{LogIndex, Place, Role, Term, TraceEvent};
 
 use crate::finding::AnomalyKind;
 use crate::raft::Anomalies;
-use crate::raft::lineage::{EntryId, Lineage};
+use crate::raft::leader_logs::{EntryId, LeaderLogs};
 
 /// A change of the commit index of a node.
 #[derive(Clone, Copy)]
@@ -106,13 +106,13 @@ impl<'a> Commits<'a> {
 
     /// Checks the commits of followers. All nodes must have left a trace.
     pub(super) fn judge_followers(&self, evidence: &Evidence, anomalies: &mut Anomalies<'_>) {
-        let lineage = LazyCell::new(|| Lineage::of(evidence));
+        let leader_logs = LazyCell::new(|| LeaderLogs::of(evidence));
         for &Commit { entry: (index, entry_term), place, term, at_ns, .. } in &self.of_followers {
             let Some(of_leader) = self.of_leaders.get(&term) else { continue };
             let includes = |known: &Commit<'_>| {
                 let is_same = |held| held == entry_term;
                 known.entry.0 >= index
-                    && (is_same(known.entry.1) || lineage.term(known.entry, index).is_none_or(is_same))
+                    && (is_same(known.entry.1) || leader_logs.term(known.entry, index).is_none_or(is_same))
             };
             // The leader of the same term almost always has the commit, so it comes first.
             let leaders = [of_leader].into_iter().chain(self.of_leaders.values());

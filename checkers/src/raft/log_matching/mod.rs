@@ -13,7 +13,7 @@ mod removals;
 use std::cell::OnceCell;
 
 use self::removals::Removals;
-use super::log_view::{Attachment, LogView};
+use super::log_view::{AppendPosition, LogView};
 use super::{Anomalies, entry_map};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
 use crate::raft::{NO_ENTRIES, NO_TRUNCATION};
@@ -53,9 +53,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             .with_checked("truncations", truncations)
             .without("equal terms mean equal entries", NO_ENTRIES);
     }
-    let lineage = OnceCell::new();
+    let leader_logs = OnceCell::new();
     for trace in &evidence.traces {
-        let mut removals = Removals::new(&lineage);
+        let mut removals = Removals::new(&leader_logs);
         let mut log = LogView::default();
         for (place, event) in trace.events() {
             check.event(&log, place, event);
@@ -129,14 +129,14 @@ impl<'a> KnownEntries<'a> {
     /// Checks that new entries follow the last entry of the log, and that the last entry has the term that the append
     /// event claims (Raft paper, §5.3).
     fn attach(&mut self, log: &LogView, place: Place<'a>, first_index: LogIndex, prev_term: Term) {
-        let problem = match log.attachment(first_index) {
-            Attachment::After(term) if term != prev_term => {
+        let problem = match log.append_position(first_index) {
+            AppendPosition::After(term) if term != prev_term => {
                 format!(
                     "claims to follow an entry of term {prev_term}, but the previous entry has term {term}"
                 )
             }
-            Attachment::After(_) | Attachment::Unknown => return,
-            Attachment::Apart { last } => format!("does not follow the last entry of its log, {last}"),
+            AppendPosition::After(_) | AppendPosition::Unknown => return,
+            AppendPosition::Apart { last } => format!("does not follow the last entry of its log, {last}"),
         };
         let what = format!("appended entry {first_index}, which {problem}");
         self.anomalies.add(AnomalyKind::EntryAppendedAtTheWrongPlace, place, &what, &[]);

@@ -9,20 +9,20 @@ use evidence::history::trace::{LogIndex, Place, Term, TraceEvent};
 
 use crate::finding::AnomalyKind;
 use crate::raft::Anomalies;
-use crate::raft::lineage::Lineage;
+use crate::raft::leader_logs::LeaderLogs;
 use crate::raft::log_view::LogView;
 
 /// The state of one node.
 pub(super) struct Removals<'a, 'l> {
     /// Built at the first truncation, because many runs have none.
-    lineage: &'l OnceCell<Lineage<'a>>,
+    leader_logs: &'l OnceCell<LeaderLogs<'a>>,
     term: Term,
     commit: Option<(LogIndex, Place<'a>)>,
 }
 
 impl<'a, 'l> Removals<'a, 'l> {
-    pub(super) fn new(lineage: &'l OnceCell<Lineage<'a>>) -> Self {
-        Self { lineage, term: 0, commit: None }
+    pub(super) fn new(leader_logs: &'l OnceCell<LeaderLogs<'a>>) -> Self {
+        Self { leader_logs, term: 0, commit: None }
     }
 
     /// Checks an event. `log` is the log before the event.
@@ -51,9 +51,9 @@ impl<'a, 'l> Removals<'a, 'l> {
             anomalies.add(AnomalyKind::CommittedEntryRemoved, place, &what, &proof);
             return;
         }
-        let lineage = self.lineage.get_or_init(|| Lineage::of(anomalies.evidence));
-        if let (Some(held), Some((elected, end))) = (log.term(index), lineage.leader(term))
-            && lineage.term(end, index) == Some(held)
+        let leader_logs = self.leader_logs.get_or_init(|| LeaderLogs::of(anomalies.evidence));
+        if let (Some(held), Some((elected, end))) = (log.term(index), leader_logs.leader(term))
+            && leader_logs.term(end, index) == Some(held)
         {
             let leader = elected.node();
             let what = format!(

@@ -29,7 +29,7 @@ pub(crate) struct LogView {
 
 /// The place of new entries relative to the end of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Attachment {
+pub(super) enum AppendPosition {
     /// The new entries directly follow the last entry, which has the given term.
     After(Term),
     /// The new entries do not directly follow the last entry.
@@ -43,7 +43,7 @@ pub(super) enum Attachment {
 
 /// What a log holds at an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Holding {
+pub(crate) enum EntryAtIndex {
     /// The log holds an entry of this term.
     Term(Term),
     /// The log ends before this index.
@@ -88,20 +88,22 @@ impl LogView {
         }
     }
 
-    pub(super) fn attachment(&self, first_index: LogIndex) -> Attachment {
+    pub(super) fn append_position(&self, first_index: LogIndex) -> AppendPosition {
         match self.last {
-            None => Attachment::Unknown,
-            Some(last) if last + 1 != first_index => Attachment::Apart { last },
-            Some(0) => Attachment::After(0),
-            Some(last) => self.terms.get(last).map_or(Attachment::Unknown, Attachment::After),
+            None => AppendPosition::Unknown,
+            Some(last) if last + 1 != first_index => AppendPosition::Apart { last },
+            Some(0) => AppendPosition::After(0),
+            Some(last) => self.terms.get(last).map_or(AppendPosition::Unknown, AppendPosition::After),
         }
     }
 
-    pub(crate) fn holding(&self, index: LogIndex) -> Holding {
+    pub(crate) fn entry_at(&self, index: LogIndex) -> EntryAtIndex {
         match (self.terms.get(index), self.last) {
-            (Some(term), _) => Holding::Term(term),
-            (None, Some(last)) if index > last && index > self.snapshot_index => Holding::Missing { last },
-            (None, _) => Holding::Unknown,
+            (Some(term), _) => EntryAtIndex::Term(term),
+            (None, Some(last)) if index > last && index > self.snapshot_index => {
+                EntryAtIndex::Missing { last }
+            }
+            (None, _) => EntryAtIndex::Unknown,
         }
     }
 

@@ -7,9 +7,9 @@ use evidence::history::trace::{LogIndex, Place, Trace, TraceEvent};
 
 use crate::finding::AnomalyKind;
 use crate::raft::Anomalies;
-use crate::raft::lineage::{EntryId, KnownMembers, Lineage};
+use crate::raft::leader_logs::{EntryId, KnownMembers, LeaderLogs};
 
-pub(super) fn judge(lineage: &Lineage<'_>, trace: &Trace, anomalies: &mut Anomalies<'_>) {
+pub(super) fn judge(leader_logs: &LeaderLogs<'_>, trace: &Trace, anomalies: &mut Anomalies<'_>) {
     let mut in_use: Option<KnownMembers<'_>> = None;
     // The last entry of the log or of the snapshot, if it is known.
     let mut end: Option<EntryId> = None;
@@ -19,7 +19,7 @@ pub(super) fn judge(lineage: &Lineage<'_>, trace: &Trace, anomalies: &mut Anomal
     for (place, event) in trace.events() {
         if begins_action(event)
             && let (Some((did, changed)), Some(used), Some(end)) = (change.take(), in_use, end)
-            && let Some(latest) = lineage.contradiction(end, &used)
+            && let Some(latest) = leader_logs.contradiction(end, &used)
         {
             let what = format!("{did} and then used {used} instead of {latest}");
             let source = latest.source();
@@ -41,7 +41,7 @@ pub(super) fn judge(lineage: &Lineage<'_>, trace: &Trace, anomalies: &mut Anomal
             }
             TraceEvent::Truncate { from_index } => {
                 let last = from_index.saturating_sub(1);
-                end = end.and_then(|end| Some((last, lineage.term(end, last)?)));
+                end = end.and_then(|end| Some((last, leader_logs.term(end, last)?)));
                 // The use of a truncated configuration is a separate anomaly.
                 in_use = in_use.filter(|used| used.index < from_index);
                 change = Some(("truncated its log", place));
@@ -49,7 +49,9 @@ pub(super) fn judge(lineage: &Lineage<'_>, trace: &Trace, anomalies: &mut Anomal
             TraceEvent::Commit { index, entry_term, .. } => committed = (index, entry_term),
             // The restore of a boot comes before the first configuration, and does not change the log.
             TraceEvent::Restore { index, .. } if in_use.is_some() => {
-                end = end.filter(|_| committed.0 == index).and_then(|end| installed(lineage, end, committed));
+                end = end
+                    .filter(|_| committed.0 == index)
+                    .and_then(|end| installed(leader_logs, end, committed));
                 change = Some(("installed a snapshot", place));
             }
             TraceEvent::Members { index, ref voters, ref learners } => {
@@ -74,7 +76,7 @@ fn begins_action(event: &TraceEvent) -> bool {
 
 /// Returns the end of a log after the installation of a snapshot. A log that contains the last entry of the snapshot
 /// keeps its later entries (Raft paper, §7).
-fn installed(lineage: &Lineage<'_>, end: EntryId, snapshot: EntryId) -> Option<EntryId> {
-    let keeps = end.0 > snapshot.0 && lineage.term(end, snapshot.0)? == snapshot.1;
+fn installed(leader_logs: &LeaderLogs<'_>, end: EntryId, snapshot: EntryId) -> Option<EntryId> {
+    let keeps = end.0 > snapshot.0 && leader_logs.term(end, snapshot.0)? == snapshot.1;
     Some(if keeps { end } else { snapshot })
 }

@@ -18,7 +18,7 @@ use evidence::text::{count, names};
 use evidence::{Evidence, TraceCoverage};
 
 use super::Anomalies;
-use super::lineage::{KnownMembers, Lineage};
+use super::leader_logs::{KnownMembers, LeaderLogs};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 
 pub(crate) const CHECKER: Checker = Checker {
@@ -36,9 +36,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         changes += MemberView::default().judge(trace, &mut anomalies);
     }
     if changes > 0 {
-        let lineage = Lineage::of(evidence);
+        let leader_logs = LeaderLogs::of(evidence);
         for trace in &evidence.traces {
-            latest::judge(&lineage, trace, &mut anomalies);
+            latest::judge(&leader_logs, trace, &mut anomalies);
         }
     }
     let valid = format!("{} of the membership, one voter at a time", count(changes, "change"));

@@ -8,32 +8,32 @@ use history_checker::history::{Op, Reply};
 use history_checker::linearizable::Call;
 use history_checker::model::Register;
 
-use super::dice::Dice;
 use super::load::{Load, perform};
+use super::rng::SeededRng;
 
 /// Generates the history for a seed.
 pub fn draw(seed: u64) -> Vec<Call<Register>> {
     // Scramble the seed first, so that consecutive seeds give independent sequences of random numbers.
-    let mut dice = Dice::new(Dice::new(seed).roll());
+    let mut rng = SeededRng::new(SeededRng::new(seed).roll());
     let mut calls = perform(Load {
-        operations: 4 + dice.below(14) as usize,
-        clients: 2 + dice.below(4) as usize,
-        cas: dice.percent(60),
-        values: dice.percent(60).then(|| 2 + dice.below(3)),
-        reports_seen: dice.percent(50),
-        never_return_percent: [0, 10, 30][dice.below(3) as usize],
+        operations: 4 + rng.below(14) as usize,
+        clients: 2 + rng.below(4) as usize,
+        cas: rng.percent(60),
+        values: rng.percent(60).then(|| 2 + rng.below(3)),
+        reports_seen: rng.percent(50),
+        never_return_percent: [0, 10, 30][rng.below(3) as usize],
         violation: false,
-        seed: dice.roll(),
+        seed: rng.roll(),
     });
-    if dice.percent(67) {
-        for _ in 0..=dice.below(2) {
-            falsify(&mut calls, &mut dice);
+    if rng.percent(67) {
+        for _ in 0..=rng.below(2) {
+            falsify(&mut calls, &mut rng);
         }
     }
-    if dice.percent(25) {
+    if rng.percent(25) {
         // Round the times, so that some neighboring times become equal. The rounding can make more operations
         // concurrent, but never fewer.
-        let grain = 2 + dice.below(3);
+        let grain = 2 + rng.below(3);
         for call in &mut calls {
             call.invoked /= grain;
             call.returned = call.returned.map(|returned| returned / grain);
@@ -43,19 +43,19 @@ pub fn draw(seed: u64) -> Vec<Call<Register>> {
 }
 
 /// Changes the reply of a read to another value of the history, or inverts the outcome of a compare-and-set.
-fn falsify(calls: &mut [Call<Register>], dice: &mut Dice) {
-    let source = dice.below(calls.len() as u64) as usize;
+fn falsify(calls: &mut [Call<Register>], rng: &mut SeededRng) {
+    let source = rng.below(calls.len() as u64) as usize;
     let other = match calls[source].op {
         Op::Write { value, .. } | Op::Cas { to: value, .. } => Some(value),
         _ => None,
     };
-    let call = dice.below(calls.len() as u64) as usize;
+    let call = rng.below(calls.len() as u64) as usize;
     let call = &mut calls[call];
     call.ret = match call.ret.take() {
         Some(Reply::Read { .. }) => Some(Reply::Read { value: other }),
-        Some(Reply::Swapped) if dice.percent(50) => Some(Reply::Mismatch),
+        Some(Reply::Swapped) if rng.percent(50) => Some(Reply::Mismatch),
         Some(Reply::Swapped) => Some(Reply::NotSwapped { seen: other }),
-        Some(Reply::NotSwapped { .. } | Reply::Mismatch) if dice.percent(50) => Some(Reply::Swapped),
+        Some(Reply::NotSwapped { .. } | Reply::Mismatch) if rng.percent(50) => Some(Reply::Swapped),
         same => same,
     };
 }

@@ -13,7 +13,7 @@ use history_checker::history::{Completion, Event, Op, ProcessId, Reply, Time};
 use history_checker::linearizable::Call;
 use history_checker::model::{Register, SequentialSpec};
 
-use super::dice::Dice;
+use super::rng::SeededRng;
 
 /// The parameters of a history.
 #[derive(Clone, Copy, Debug)]
@@ -80,7 +80,7 @@ pub fn perform_for(load: Load, emit: impl FnMut(usize, Event)) -> bool {
     let mut run = Run {
         load,
         emit,
-        dice: Dice::new(load.seed),
+        rng: SeededRng::new(load.seed),
         upcoming: BinaryHeap::new(),
         scheduled: 0,
         register: Register::default(),
@@ -92,7 +92,7 @@ pub fn perform_for(load: Load, emit: impl FnMut(usize, Event)) -> bool {
         written: 0,
     };
     for client in 0..load.clients {
-        let time = run.dice.below(1_000);
+        let time = run.rng.below(1_000);
         run.schedule(time, Action::Invoke { client });
     }
     // Each event gets a unique time.
@@ -134,7 +134,7 @@ struct InFlight {
 struct Run<F> {
     load: Load,
     emit: F,
-    dice: Dice,
+    rng: SeededRng,
     upcoming: BinaryHeap<Reverse<(u64, u64, Action)>>,
     scheduled: u64,
     register: Register,
@@ -157,7 +157,7 @@ impl<F: FnMut(usize, Event)> Run<F> {
     fn fresh_value(&mut self) -> u64 {
         self.written += 1;
         match self.load.values {
-            Some(values) => 1 + self.dice.below(values),
+            Some(values) => 1 + self.rng.below(values),
             None => self.written,
         }
     }
@@ -165,10 +165,10 @@ impl<F: FnMut(usize, Event)> Run<F> {
     fn draw(&mut self, client: usize) -> Op {
         let key = String::new();
         let expected = match self.load.values {
-            Some(values) => Some(1 + self.dice.below(values)),
+            Some(values) => Some(1 + self.rng.below(values)),
             None => self.clients[client].last_value,
         };
-        match (self.dice.below(if self.load.cas { 3 } else { 2 }), expected) {
+        match (self.rng.below(if self.load.cas { 3 } else { 2 }), expected) {
             (0, _) => Op::Read { key },
             (2, Some(from)) => Op::Cas { key, from, to: self.fresh_value() },
             _ => Op::Write { key, value: self.fresh_value() },
@@ -186,7 +186,7 @@ impl<F: FnMut(usize, Event)> Run<F> {
 
     fn invoke(&mut self, client: usize, time: u64, stamp: Time) {
         let mut op = self.draw(client);
-        let mut returns = !self.dice.percent(self.load.never_return_percent);
+        let mut returns = !self.rng.percent(self.load.never_return_percent);
         let call = self.invoked;
         self.invoked += 1;
         if let Some(stale_read) = &mut self.stale_read {
@@ -195,11 +195,11 @@ impl<F: FnMut(usize, Event)> Run<F> {
         }
         let process = ProcessId(self.clients[client].process);
         (self.emit)(call, Event::Invoke { time: stamp, process, node: None, op: op.clone() });
-        let takes_effect = returns || self.dice.percent(50);
+        let takes_effect = returns || self.rng.percent(50);
         let in_flight = InFlight { client, op, invoked: stamp, returns, takes_effect, reply: None };
         self.in_flight.insert(call, in_flight);
-        let wait = 1 + self.dice.below(500);
-        let late = if returns { 1 } else { 1 + self.dice.below(20) };
+        let wait = 1 + self.rng.below(500);
+        let late = if returns { 1 } else { 1 + self.rng.below(20) };
         self.schedule(time + wait * late, Action::Effect { call });
         if !returns {
             self.clients[client].pending_call = Some(call);
@@ -215,7 +215,7 @@ impl<F: FnMut(usize, Event)> Run<F> {
             in_flight.reply = Some(if is_unreported { Reply::Mismatch } else { reply });
         }
         if in_flight.returns {
-            let wait = 1 + self.dice.below(500);
+            let wait = 1 + self.rng.below(500);
             self.schedule(time + wait, Action::Return { call });
         } else {
             self.in_flight.remove(&call);
@@ -240,7 +240,7 @@ impl<F: FnMut(usize, Event)> Run<F> {
         };
         let process = ProcessId(client_state.process);
         (self.emit)(call, Event::Complete { time: stamp, process, completion: Completion::Ok(reply) });
-        let pause = self.dice.below(100);
+        let pause = self.rng.below(100);
         self.schedule(time + pause, Action::Invoke { client });
     }
 }

@@ -34,7 +34,7 @@ use crate::kv::{Txn, TxnOutcome};
 use crate::raft::{Index, MemberChange, Members, NodeId, RejectReason, Role, Term};
 
 /// The maximum number of client requests that wait for the node's main loop. The API rejects further requests.
-pub const API_REQUESTS_MAX: usize = 1024;
+pub(crate) const API_REQUESTS_MAX: usize = 1024;
 
 /// The ids of the cluster and the node, which the header of each reply contains.
 #[derive(Clone, Copy, Debug)]

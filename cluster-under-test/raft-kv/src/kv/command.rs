@@ -147,7 +147,7 @@ impl Txn {
     }
 
     /// Whether the transaction only reads keys, so that it needs no log entry.
-    pub fn is_read_only(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         self.success.iter().chain(&self.failure).all(|op| match op {
             TxnOp::Range { .. } => true,
             TxnOp::Put { .. } | TxnOp::DeleteRange { .. } => false,

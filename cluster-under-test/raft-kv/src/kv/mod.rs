@@ -85,7 +85,7 @@ impl Kv {
     }
 
     /// Returns the total size of all keys and values, in bytes.
-    pub fn size_bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         self.size_bytes
     }
 
@@ -95,7 +95,7 @@ impl Kv {
     }
 
     /// Empties the session table. Only a planted bug uses this function.
-    pub fn forget_sessions(&mut self) {
+    pub(crate) fn forget_sessions(&mut self) {
         self.sessions = Sessions::default();
     }
 

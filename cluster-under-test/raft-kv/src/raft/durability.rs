@@ -16,7 +16,7 @@ use super::{Entry, Envelope, HardState, Index, NodeId, Output, Raft, Snapshot, T
 
 /// An action that is performed when a write is durable.
 #[derive(Debug)]
-pub(super) enum Promise {
+pub(super) enum AfterSync {
     /// Send a message that depends on the write.
     Send(Envelope),
     /// Send a vote for `candidate`.
@@ -42,7 +42,7 @@ pub(super) struct PendingWrites {
     pub(super) durable: Index,
     /// For each pending write: its `seq`, and the index up to which the log is durable after this write.
     pending_ends: VecDeque<(u64, Index)>,
-    promises: Vec<(u64, Promise)>,
+    promises: Vec<(u64, AfterSync)>,
 }
 
 impl PendingWrites {
@@ -116,7 +116,7 @@ impl PendingWrites {
     }
 
     /// Records that all writes up to `seq` are durable. Returns the actions that waited for these writes.
-    fn persisted(&mut self, seq: u64) -> Vec<Promise> {
+    fn persisted(&mut self, seq: u64) -> Vec<AfterSync> {
         assert!(seq <= self.issued, "only what was handed out becomes durable");
         self.persisted = self.persisted.max(seq);
         while let Some((_, index)) = self.pending_ends.pop_front_if(|(reached, _)| *reached <= seq) {
@@ -129,7 +129,7 @@ impl PendingWrites {
 
 impl Raft {
     /// Performs an action as soon as the write `seq` is durable.
-    pub(super) fn promise(&mut self, seq: u64, promise: Promise) {
+    pub(super) fn promise(&mut self, seq: u64, promise: AfterSync) {
         if seq <= self.disk.persisted {
             self.perform(promise);
         } else {
@@ -153,17 +153,17 @@ impl Raft {
         self.advance_commit();
     }
 
-    fn perform(&mut self, promise: Promise) {
+    fn perform(&mut self, promise: AfterSync) {
         match promise {
             // Do not send a reply from an earlier term. The receiver would ignore the reply, and this node's log may
             // have changed in the meantime.
-            Promise::Send(envelope) if envelope.term == self.term => {
+            AfterSync::Send(envelope) if envelope.term == self.term => {
                 self.outputs.push(Output::Send(envelope));
             }
-            Promise::Vote { term, candidate } if term == self.term => self.send_vote(candidate),
-            Promise::Campaign { term } if term == self.term => self.request_votes(),
-            Promise::Send(_) | Promise::Vote { .. } | Promise::Campaign { .. } => {}
-            Promise::Trace(event) => self.trace(event),
+            AfterSync::Vote { term, candidate } if term == self.term => self.send_vote(candidate),
+            AfterSync::Campaign { term } if term == self.term => self.request_votes(),
+            AfterSync::Send(_) | AfterSync::Vote { .. } | AfterSync::Campaign { .. } => {}
+            AfterSync::Trace(event) => self.trace(event),
         }
     }
 }

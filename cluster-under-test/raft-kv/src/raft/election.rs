@@ -11,7 +11,7 @@
 use rand::Rng;
 use rand_pcg::Pcg32;
 
-use super::durability::Promise;
+use super::durability::AfterSync;
 use super::events::{TraceEvent, traced};
 use super::replication::LeaderState;
 use super::rules::LogEnd;
@@ -145,7 +145,7 @@ impl Raft {
         self.set_state(RoleState::Candidate(Votes { given: Vec::new(), term: self.term, by_transfer }));
         self.log_role();
         self.restart_timer();
-        self.promise(self.disk.hard_state_seq, Promise::Campaign { term: self.term });
+        self.promise(self.disk.hard_state_seq, AfterSync::Campaign { term: self.term });
     }
 
     /// Counts the node's own vote, which is now durable, and requests the votes of the other nodes.
@@ -209,7 +209,7 @@ impl Raft {
             self.save_hard_state();
         }
         self.restart_timer();
-        self.promise(self.disk.hard_state_seq, Promise::Vote { term: self.term, candidate: from });
+        self.promise(self.disk.hard_state_seq, AfterSync::Vote { term: self.term, candidate: from });
     }
 
     /// Sends this node's vote to `candidate`. The vote must already be durable.

@@ -85,7 +85,7 @@ impl Members {
     }
 
     /// Returns the number of members with a vote.
-    pub fn voter_count(&self) -> usize {
+    pub(crate) fn voter_count(&self) -> usize {
         self.0.values().filter(|member| member.suffrage == Suffrage::Voter).count()
     }
 

@@ -221,7 +221,7 @@ impl Raft {
     }
 
     /// Takes back the emptied outputs of the last step, so that the next step need not allocate memory for its outputs.
-    pub fn reuse(&mut self, outputs: Vec<Output>) {
+    pub(crate) fn reuse(&mut self, outputs: Vec<Output>) {
         assert!(outputs.is_empty(), "all outputs are carried out");
         self.outputs = outputs;
     }

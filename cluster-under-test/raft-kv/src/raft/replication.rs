@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use super::durability::Promise;
+use super::durability::AfterSync;
 use super::events::{TraceEvent, traced};
 use super::lease::ReadLease;
 use super::progress::{FollowerProgress, ReplicationMode};
@@ -300,7 +300,7 @@ impl Raft {
         };
         let reply = Message::AppendReply { outcome: AppendOutcome::Matched { index }, round };
         if self.rules.syncs_before_ack {
-            self.promise(seq, Promise::Send(self.envelope(to, reply)));
+            self.promise(seq, AfterSync::Send(self.envelope(to, reply)));
         } else {
             self.send(to, reply);
         }

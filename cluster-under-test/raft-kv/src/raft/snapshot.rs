@@ -9,7 +9,7 @@
 //! A snapshot never reverts the state of a node, because a node installs only snapshots that end after its commit
 //! index.
 
-use super::durability::Promise;
+use super::durability::AfterSync;
 use super::events::{SnapshotOrigin, TraceEvent, member_ids, traced};
 use super::membership::Configurations;
 use super::progress::{FollowerProgress, ReplicationMode};
@@ -59,7 +59,7 @@ impl Raft {
 
     /// Whether the next snapshot should wait, because a follower still receives the last one or the entries after it. Each
     /// new snapshot restarts the transfer, so on a slow link the follower would otherwise never catch up.
-    pub fn delays_snapshot(&self) -> bool {
+    pub(crate) fn delays_snapshot(&self) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
         let catches_up = |progress: &FollowerProgress| {
             progress.snapshot_sent == Some(self.snapshot_index())
@@ -73,7 +73,7 @@ impl Raft {
 
     /// Creates a snapshot from `data`, the encoded state after the entry at `index` was applied. Returns `None` if the
     /// log no longer contains the term of the entry at `index`.
-    pub fn snapshot_of(&self, index: Index, data: EncodedState) -> Option<Snapshot> {
+    pub(crate) fn snapshot_of(&self, index: Index, data: EncodedState) -> Option<Snapshot> {
         let term = self.log.term(index)?;
         let members =
             self.configurations.at((self.rules.snapshot_members_index)(index, self.log.last_index())).clone();
@@ -93,7 +93,7 @@ impl Raft {
             data: snapshot.data.digest(),
             members: Some(Box::new(member_ids(&snapshot.members))),
         };
-        self.promise(self.disk.latest_seq(), Promise::Trace(event));
+        self.promise(self.disk.latest_seq(), AfterSync::Trace(event));
     }
 }
 
@@ -238,6 +238,6 @@ impl Raft {
         let durable = self.disk.durable >= index;
         let seq = if durable { self.disk.hard_state_seq } else { self.disk.latest_seq() };
         let reply = Message::SnapshotReply { index, next_offset: 0, installed: true, round };
-        self.promise(seq, Promise::Send(self.envelope(to, reply)));
+        self.promise(seq, AfterSync::Send(self.envelope(to, reply)));
     }
 }

@@ -128,7 +128,7 @@ impl Transport {
 
     /// Stores the addresses of the members and connects to all members. If a member has no address in `members`, its
     /// address from the command line still applies.
-    pub fn learn(&mut self, members: &Members) {
+    pub(crate) fn learn(&mut self, members: &Members) {
         for (&id, member) in &members.0 {
             if !member.address.is_empty() {
                 match member.address.parse() {

@@ -1,6 +1,6 @@
 //! What an operator does to a running cluster: the table `[actions]` of a description.
 //!
-//! An action is a sequence of [steps](super::step) for one node, which are tried once. All functions block.
+//! An action is a sequence of [commands or requests](super::command_spec) for one node, which are tried once. All functions block.
 //! Even after an error, the cluster may have made the change.
 
 use std::collections::BTreeMap;
@@ -17,8 +17,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use super::DescriptionFile;
+use super::action_error::{ActionError, QUOTED_CHARS};
+use super::command_spec::{CommandOutput, CommandSpec};
 use super::pattern::Subject;
-use super::step::{ActionError, QUOTED_CHARS, Step, StepOutput};
 use super::values::{Placeholders, absolute, of_node};
 use crate::node::NodeSpec;
 
@@ -66,41 +67,41 @@ impl Action {
     }
 }
 
-/// The steps of an action, which a description writes as a request, a step, or a list of steps.
+/// The commands of an action, which a description writes as a request, a table, or a list of tables.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Steps(pub(crate) Vec<Step>);
+pub struct CommandSpecs(pub(crate) Vec<CommandSpec>);
 
-// An untagged enum would hide the error of a step, such as an unknown field.
-impl<'de> Deserialize<'de> for Steps {
+// An untagged enum would hide the error in a table, such as an unknown field.
+impl<'de> Deserialize<'de> for CommandSpecs {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Forms;
         impl<'de> de::Visitor<'de> for Forms {
-            type Value = Vec<Step>;
+            type Value = Vec<CommandSpec>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a request such as \"POST /snapshot\", a table with `request` or `command`, or a list of tables")
             }
 
-            fn visit_str<E: de::Error>(self, text: &str) -> Result<Vec<Step>, E> {
-                Ok(vec![Step {
+            fn visit_str<E: de::Error>(self, text: &str) -> Result<Vec<CommandSpec>, E> {
+                Ok(vec![CommandSpec {
                     request: Some(text.to_owned().try_into().map_err(E::custom)?),
-                    ..Step::default()
+                    ..CommandSpec::default()
                 }])
             }
 
-            fn visit_map<A: de::MapAccess<'de>>(self, map: A) -> Result<Vec<Step>, A::Error> {
-                Ok(vec![Step::deserialize(MapAccessDeserializer::new(map))?])
+            fn visit_map<A: de::MapAccess<'de>>(self, map: A) -> Result<Vec<CommandSpec>, A::Error> {
+                Ok(vec![CommandSpec::deserialize(MapAccessDeserializer::new(map))?])
             }
 
-            fn visit_seq<A: de::SeqAccess<'de>>(self, steps: A) -> Result<Vec<Step>, A::Error> {
-                Vec::deserialize(SeqAccessDeserializer::new(steps))
+            fn visit_seq<A: de::SeqAccess<'de>>(self, specs: A) -> Result<Vec<CommandSpec>, A::Error> {
+                Vec::deserialize(SeqAccessDeserializer::new(specs))
             }
         }
         deserializer.deserialize_any(Forms).map(Self)
     }
 }
 
-impl StepOutput {
+impl CommandOutput {
     pub(super) fn number(&self, name: &str) -> Result<Option<u64>, ActionError> {
         let Some((_, text)) = self.saved.iter().rfind(|(known, _)| known == name) else { return Ok(None) };
         text.parse()
@@ -115,47 +116,47 @@ impl DescriptionFile {
         self.description.actions.contains_key(&action)
     }
 
-    fn steps(&self, action: Action) -> &[Step] {
-        self.description.actions.get(&action).map_or(&[], |steps| &steps.0)
+    fn specs(&self, action: Action) -> &[CommandSpec] {
+        self.description.actions.get(&action).map_or(&[], |specs| &specs.0)
     }
 
     /// Whether the action starts a program, which costs far more than a request.
     pub fn starts_program(&self, action: Action) -> bool {
-        self.steps(action).iter().any(|step| step.command.is_some())
+        self.specs(action).iter().any(|spec| spec.command.is_some())
     }
 
-    /// Whether a step of the action saves this value.
+    /// Whether a command of the action saves this value.
     pub fn saves(&self, action: Action, name: &str) -> bool {
-        self.steps(action).iter().any(|step| step.save.contains_key(name))
+        self.specs(action).iter().any(|spec| spec.save.contains_key(name))
     }
 
-    /// Whether a step of the action has this placeholder.
+    /// Whether a command of the action has this placeholder.
     pub(super) fn takes(&self, action: Action, placeholder: &str) -> bool {
-        self.steps(action)
+        self.specs(action)
             .iter()
-            .flat_map(Step::texts)
+            .flat_map(CommandSpec::texts)
             .flat_map(|text| super::text::names(text))
             .any(|name| name == placeholder)
     }
 
-    /// Returns the output of the last step, and `own` with the values of all steps. An action that the description lacks
-    /// has no steps.
+    /// Returns the output of the last command, and `own` with the values that all commands have saved. An action that the description lacks
+    /// has no commands.
     pub(super) fn perform(
         &self,
         action: Action,
         node: &NodeSpec,
         own: Vec<(String, String)>,
-    ) -> Result<StepOutput, ActionError> {
-        let mut all = StepOutput { text: String::new(), saved: own };
-        for step in self.steps(action) {
+    ) -> Result<CommandOutput, ActionError> {
+        let mut all = CommandOutput { text: String::new(), saved: own };
+        for spec in self.specs(action) {
             let values = Placeholders { file: self, node, own: &all.saved };
-            if step.r#if.as_ref().is_none_or(|condition| values.holds(condition)) {
+            if spec.r#if.as_ref().is_none_or(|condition| values.holds(condition)) {
                 let limit_s = match action {
                     Action::Defragment | Action::Backup | Action::Restore | Action::ChangeVersion => 60,
-                    _ if step.command.is_some() => 10,
+                    _ if spec.command.is_some() => 10,
                     _ => 3,
                 };
-                let StepOutput { text, saved } = step.perform(&action.to_string(), values, limit_s)?;
+                let CommandOutput { text, saved } = spec.perform(&action.to_string(), values, limit_s)?;
                 all.text = text;
                 all.saved.extend(saved);
             }
@@ -166,7 +167,8 @@ impl DescriptionFile {
     /// Returns the members that the node reports, each with its suffrage and its ID in the system.
     pub fn members(&self, asked: &NodeSpec) -> Result<BTreeMap<NodeId, (Suffrage, String)>, ActionError> {
         let text = self.perform(Action::Members, asked, Vec::new())?.text;
-        let Step { list, id, learner, .. } = self.steps(Action::Members).last().cloned().unwrap_or_default();
+        let CommandSpec { list, id, learner, .. } =
+            self.specs(Action::Members).last().cloned().unwrap_or_default();
         let subject = Subject::new(&text);
         let shown = |item: &Json| item.as_str().map_or_else(|| item.to_string(), str::to_owned);
         let items: Vec<String> =
@@ -264,8 +266,8 @@ impl DescriptionFile {
             index: LogIndex,
             op: Op,
         }
-        let Some(step) = &self.description.log else { return Ok(Vec::new()) };
-        let text = step.perform("log.command", Placeholders::new(self, node), 60)?.text;
+        let Some(spec) = &self.description.log else { return Ok(Vec::new()) };
+        let text = spec.perform("log.command", Placeholders::new(self, node), 60)?.text;
         let entries = serde_json::Deserializer::from_str(&text).into_iter();
         entries
             .map(|entry| {

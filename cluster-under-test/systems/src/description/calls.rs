@@ -27,22 +27,22 @@ impl DescriptionFile {
         if let Some(store) = self.description.client.store() {
             self.check_client_calls(store)?;
         }
-        for (field, _, step) in self.description.all_steps() {
-            let Some(line) = &step.request else { continue };
+        for (field, _, spec) in self.description.all_specs() {
+            let Some(line) = &spec.request else { continue };
             let Some(call) = self.call(line).map_err(Problem::at(&field))? else { continue };
             // A placeholder outside of quotes can have any type, so only the names are checked.
-            call.parse(&example(&step.body)).map_err(Problem::at(&field))?;
-            let own = step.expect.iter().chain(step.save.values()).flat_map(Pattern::pointers);
-            let mut pointers = Vec::from_iter(own.chain(&step.list).cloned());
-            if let Some(list) = &step.list {
-                let of_item = step.id.iter().chain(&step.learner).flat_map(Pattern::pointers);
+            call.parse(&example(&spec.body)).map_err(Problem::at(&field))?;
+            let own = spec.expect.iter().chain(spec.save.values()).flat_map(Pattern::pointers);
+            let mut pointers = Vec::from_iter(own.chain(&spec.list).cloned());
+            if let Some(list) = &spec.list {
+                let of_item = spec.id.iter().chain(&spec.learner).flat_map(Pattern::pointers);
                 pointers.extend(of_item.map(|pointer| format!("{list}/0{pointer}")));
             }
             pointers
                 .iter()
                 .try_for_each(|pointer| call.check_pointer(pointer))
                 .map_err(Problem::at(&field))?;
-            for table in self.description.leader.iter().filter(|table| table.status_step() == Some(step)) {
+            for table in self.description.leader.iter().filter(|table| table.status_spec() == Some(spec)) {
                 for (name, pattern) in table.patterns() {
                     check_pointers(pattern, &[&call]).map_err(Problem::at(&format!("leader.{name}")))?;
                 }

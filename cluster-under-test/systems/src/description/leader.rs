@@ -6,9 +6,9 @@ use evidence::{Observable, Quirk, TraceCoverage};
 use serde::{Deserialize, Serialize};
 
 use super::Description;
-use super::actions::{Action, Steps};
+use super::actions::{Action, CommandSpecs};
+use super::command_spec::CommandSpec;
 use super::pattern::Pattern;
-use super::step::Step;
 
 /// The name of each library, and its preset: the fields of the table `[leader]`, and a table `[exceptions]`.
 pub const PRESETS: &[(&str, &str)] = &[
@@ -29,8 +29,8 @@ macro_rules! table {
         pub struct LeaderTable {
             /// The output stream with the log. By default, standard error, or both streams with a library.
             pub log: Option<OutputStream>,
-            /// The step whose output the patterns are applied to, instead of a log; see [`TraceCoverage::Polled`].
-            pub status: Option<Steps>,
+            /// The command or request whose output the patterns are applied to, instead of a log; see [`TraceCoverage::Polled`].
+            pub status: Option<CommandSpecs>,
             /// What the terms of the system promise.
             pub terms: Option<Terms>,
             $($(#[$doc])+
@@ -158,7 +158,7 @@ impl LeaderTable {
         Some(Preset::of(library)?.leader)
     }
 
-    pub(super) fn status_step(&self) -> Option<&Step> {
+    pub(super) fn status_spec(&self) -> Option<&CommandSpec> {
         self.status.as_ref()?.0.first()
     }
 
@@ -203,7 +203,7 @@ impl Description {
     /// Returns what the log and the actions can show.
     pub fn observables(&self) -> BTreeSet<Observable> {
         let table = self.leader_table().filter(|table| table.status.is_none()).unwrap_or_default();
-        let mut status = self.actions.get(&Action::Status).into_iter().flat_map(|steps| &steps.0);
+        let mut status = self.actions.get(&Action::Status).into_iter().flat_map(|specs| &specs.0);
         let shown = [
             (Observable::Candidate, table.candidate.is_some()),
             (Observable::PreCandidate, table.pre_candidate.is_some()),
@@ -217,7 +217,7 @@ impl Description {
             (Observable::Voters, table.voters.is_some()),
             (
                 Observable::LastIndex,
-                table.last_index.is_some() || status.any(|step| step.save.contains_key("last")),
+                table.last_index.is_some() || status.any(|spec| spec.save.contains_key("last")),
             ),
             (Observable::Status, self.actions.contains_key(&Action::Status)),
             (Observable::Digest, self.actions.contains_key(&Action::Digest)),

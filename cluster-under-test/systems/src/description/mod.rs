@@ -1,6 +1,6 @@
 //! The fields of a description file. The user manual for description files is `docs/description.md`.
 
-pub use step::ActionError;
+pub use action_error::ActionError;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -15,22 +15,24 @@ use crate::node::settings::Settings;
 use crate::node::version::VersionChanges;
 use crate::protocol::redis::RedisOptions;
 use crate::shell;
-use actions::{Action, Steps};
+use actions::{Action, CommandSpecs};
 use calculation::Condition;
+use command_spec::CommandSpec;
 use http_kv::HttpKvOptions;
 use leader::LeaderTable;
 use lines::LinesOptions;
 use prepare::Prepare;
-use step::Step;
 use text::Texts;
 use validate::MANUAL;
 use values::Defined;
 use workload::WorkloadTable;
 
+mod action_error;
 pub(crate) mod actions;
 pub(crate) mod bundled;
 mod calculation;
 mod calls;
+mod command_spec;
 pub(crate) mod digests;
 pub(crate) mod expected_errors;
 pub(crate) mod http_kv;
@@ -41,7 +43,6 @@ mod prepare;
 mod programs;
 pub(crate) mod reader;
 mod request;
-mod step;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -105,12 +106,12 @@ pub struct Description {
     /// The further processes of a node, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub processes: BTreeMap<String, ProcessTable>,
-    /// What follows the start of a node, in order.
+    /// The startup commands, which follow the start of a node, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub steps: Vec<Step>,
+    pub steps: Vec<CommandSpec>,
     /// What an operator can do.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub actions: BTreeMap<Action, Steps>,
+    pub actions: BTreeMap<Action, CommandSpecs>,
     /// The default settings of the nodes, which command-line options override.
     #[serde(default)]
     pub settings: NodeSettings,
@@ -121,7 +122,7 @@ pub struct Description {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub elections: BTreeMap<String, LeaderTable>,
     /// Prints one line per operation in the system's own log: `{"index":5,"op":{"f":"add","key":"c1","value":14}}`.
-    pub log: Option<Step>,
+    pub log: Option<CommandSpec>,
     /// The faults that the system is known not to tolerate, each with the reason. They are injected only by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub opt_in_faults: BTreeMap<String, String>,
@@ -560,18 +561,18 @@ impl DescriptionFile {
 }
 
 impl Description {
-    /// Returns all steps, each with the name of its field, and the action to which it belongs.
-    fn all_steps(&self) -> impl Iterator<Item = (String, Option<Action>, &Step)> {
-        let life =
-            self.steps.iter().enumerate().map(|(index, step)| (format!("steps.{}", index + 1), None, step));
-        let actions = self.actions.iter().flat_map(|(&action, steps)| {
-            steps.0.iter().map(move |step| (action.to_string(), Some(action), step))
+    /// Returns all commands and requests, each with the name of its field, and the action to which it belongs.
+    fn all_specs(&self) -> impl Iterator<Item = (String, Option<Action>, &CommandSpec)> {
+        let startup =
+            self.steps.iter().enumerate().map(|(index, spec)| (format!("steps.{}", index + 1), None, spec));
+        let actions = self.actions.iter().flat_map(|(&action, specs)| {
+            specs.0.iter().map(move |spec| (action.to_string(), Some(action), spec))
         });
         let status = self
             .leader
             .iter()
-            .filter_map(|table| Some(("leader.status".to_owned(), None, table.status_step()?)));
-        life.chain(actions).chain(status).chain(self.log.iter().map(|step| ("log".to_owned(), None, step)))
+            .filter_map(|table| Some(("leader.status".to_owned(), None, table.status_spec()?)));
+        startup.chain(actions).chain(status).chain(self.log.iter().map(|spec| ("log".to_owned(), None, spec)))
     }
 
     /// Returns the commands other than those of the main process and the clients, with the names of their fields.
@@ -579,9 +580,9 @@ impl Description {
         let prepare = self.node.prepare.iter().map(|prepare| ("node.prepare".to_owned(), &prepare.command));
         let processes =
             self.processes.iter().map(|(name, process)| (format!("processes.{name}"), &process.command));
-        let steps = self.all_steps().filter_map(|(field, _, step)| Some((field, step.command.as_ref()?)));
+        let specs = self.all_specs().filter_map(|(field, _, spec)| Some((field, spec.command.as_ref()?)));
         let all =
-            prepare.chain(processes).chain(steps).map(|(field, command)| (field + ".command", &command[..]));
+            prepare.chain(processes).chain(specs).map(|(field, command)| (field + ".command", &command[..]));
         all.chain(self.version_command.iter().map(|command| ("version_command".to_owned(), &command[..])))
     }
 
@@ -593,20 +594,20 @@ impl Description {
 
     /// Returns whether this one of its [`tools`](Self::tools) runs in the image of the node.
     pub(crate) fn is_in_image(&self, command: &[CommandArgument]) -> bool {
-        let is_on_host = |step: &Step| {
-            step.on_host && step.command.as_deref().is_some_and(|own| std::ptr::eq(own, command))
+        let is_on_host = |spec: &CommandSpec| {
+            spec.on_host && spec.command.as_deref().is_some_and(|own| std::ptr::eq(own, command))
         };
-        self.node.image.is_some() && !self.all_steps().any(|(.., step)| is_on_host(step))
+        self.node.image.is_some() && !self.all_specs().any(|(.., spec)| is_on_host(spec))
     }
 
     /// Returns whether this command belongs to an action.
     pub(crate) fn is_action(&self, command: &[CommandArgument]) -> bool {
-        self.all_steps().any(|(_, action, step)| action.is_some() && step.command.as_deref() == Some(command))
+        self.all_specs().any(|(_, action, spec)| action.is_some() && spec.command.as_deref() == Some(command))
     }
 
-    /// Returns whether a step of the life cycle saves this value.
+    /// Returns whether a startup command saves this value.
     fn saves(&self, name: &str) -> bool {
-        self.steps.iter().any(|step| step.save.contains_key(name))
+        self.steps.iter().any(|spec| spec.save.contains_key(name))
     }
 
     /// Returns whether a command, a file or a request contains this placeholder.
@@ -619,7 +620,7 @@ impl Description {
         self.templates().iter().flat_map(validate::Template::names).map(str::to_owned).collect()
     }
 
-    /// Returns whether a node can start only when the nodes before it serve: it joins them, or needs a value of their steps.
+    /// Returns whether a node can start only when the nodes before it serve: it joins them, or needs a value that their startup commands save.
     pub fn starts_in_order(&self) -> bool {
         self.node_templates()
             .iter()

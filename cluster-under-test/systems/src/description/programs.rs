@@ -215,7 +215,7 @@ impl Placeholders<'_> {
         self.file.find(field, &[CommandArgument::One(name)], self.node.program.as_ref())
     }
 
-    /// The working directory of the node, of its steps and of its client programs.
+    /// The working directory of the node, of its commands and of its client programs.
     pub(crate) fn working_directory(&self) -> PathBuf {
         let table = &self.file.description.node;
         let has_relative_files = table.files.keys().any(|path| !self.fill(path).starts_with('/'));

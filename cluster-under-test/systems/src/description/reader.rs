@@ -77,9 +77,9 @@ impl DescriptionFile {
     pub fn polls(&self) -> Vec<(Duration, Poll)> {
         let description = &self.description;
         let mut polls = Vec::<(_, Poll)>::new();
-        if let Some(step) = description.leader.as_ref().and_then(LeaderTable::status_step) {
+        if let Some(spec) = description.leader.as_ref().and_then(LeaderTable::status_spec) {
             polls.push((
-                Duration::from_millis(if step.command.is_some() { 400 } else { 100 }),
+                Duration::from_millis(if spec.command.is_some() { 400 } else { 100 }),
                 |file, node| {
                     file.poll_leader(node);
                     None
@@ -95,15 +95,15 @@ impl DescriptionFile {
 
     /// Appends a response of `leader.status` to the file that takes the place of the log. A node that is down has none.
     fn poll_leader(&self, node: &NodeSpec) {
-        let Some(mut step) = self.description.leader.as_ref().and_then(LeaderTable::status_step).cloned()
+        let Some(mut spec) = self.description.leader.as_ref().and_then(LeaderTable::status_spec).cloned()
         else {
             return;
         };
-        if step.request.is_some() {
+        if spec.request.is_some() {
             // A follower may report its role with the status of an error.
-            step.expect.get_or_insert_with(|| Pattern::known(""));
+            spec.expect.get_or_insert_with(|| Pattern::known(""));
         }
-        let Ok(response) = step.perform("leader.status", Placeholders::new(self, node), 1) else { return };
+        let Ok(response) = spec.perform("leader.status", Placeholders::new(self, node), 1) else { return };
         let line = response.text.split_whitespace().collect::<Vec<_>>().join(" ") + "\n";
         let file = File::options().append(true).create(true).open(status_log(node));
         if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {

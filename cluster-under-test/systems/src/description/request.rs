@@ -1,4 +1,4 @@
-//! Requests of HTTP and gRPC as a description writes them, for clients and for steps.
+//! Requests of HTTP and gRPC as a description writes them, for clients and for commands.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -55,7 +55,7 @@ impl TryFrom<String> for RequestLine {
         match line.parts() {
             Some((Some(_), _, path)) if is_path(path) => Ok(line),
             _ if line.0.contains("https://") => Err(ParseError(format!(
-                "`{}`: the built-in clients have no TLS; use a client program, as in examples/tls/tls.toml, or a step with `command`",
+                "`{}`: the built-in clients have no TLS; use a client program, as in examples/tls/tls.toml, or a table with `command`",
                 line.0
             ))),
             Some((None, _, name)) if !name.contains('{') => Ok(line),
@@ -100,7 +100,7 @@ impl FilledRequest {
     ) -> Result<Self, grpc::GrpcError> {
         let client = &values.file.description.client;
         let (method, port, path) = line.parts().expect("the line was checked");
-        // A step may precede the one that saves the token of the clients.
+        // A startup command may precede the one that saves the token of the clients.
         let inherited = client
             .store()
             .into_iter()

@@ -50,9 +50,9 @@ fn a_description_is_the_same_after_it_was_saved_in_a_plan() {
 }
 
 #[test]
-fn the_manual_contains_the_example_file() {
-    let manual = include_str!("../../../../docs/own-system.md");
-    let example = include_str!("../../../../examples/dqlite/dqlite.toml");
+fn the_tutorial_contains_its_description() {
+    let manual = include_str!("../../../../docs/tutorial.md");
+    let example = include_str!("../../../../examples/tutorial/etcd.toml");
     assert!(manual.contains(example));
     let description: Description = toml::from_str(example).expect("the example can be parsed");
     description.check().expect("the example is valid");

@@ -8,13 +8,13 @@ use std::path::Path;
 use hyper::header::HeaderName;
 use toml::de::{DeTable, DeValue};
 
-use super::actions::{Action, Steps};
+use super::actions::{Action, CommandSpecs};
 use super::calculation::{self, Condition};
+use super::command_spec::CommandSpec;
 use super::http_kv::HttpKvOptions;
 use super::leader::{LeaderTable, OutputStream, PRESETS, Terms};
 use super::pattern::Pattern;
 use super::request::RequestLine;
-use super::step::Step;
 use super::text::Texts;
 use super::values::{FURTHER, OF_EXAMPLES, RESERVED};
 use super::{CommandArgument, Description, MAIN_PROCESS, Protocol, text, words, workload};
@@ -156,16 +156,16 @@ impl Description {
     pub(super) fn templates(&self) -> Vec<Template<'_>> {
         let mut all = self.node_templates();
 
-        for (field, action, step) in self.all_steps() {
+        for (field, action, spec) in self.all_specs() {
             let mut own = action.map_or(&[][..], Action::placeholders).to_vec();
             let earlier =
                 action.into_iter().chain((action == Some(Action::Compacted)).then_some(Action::Compact));
             let earlier = earlier
                 .filter_map(|action| self.actions.get(&action))
-                .flat_map(|steps| steps.0.iter().take_while(|other| !std::ptr::eq(*other, step)));
-            own.extend(earlier.flat_map(|step| step.save.keys().map(String::as_str)));
-            all.extend(step.texts().map(|text| Template::new(&field, text, &own)));
-            all.extend(step.r#if.iter().map(|condition| Template::condition(&field, condition, &own)));
+                .flat_map(|specs| specs.0.iter().take_while(|other| !std::ptr::eq(*other, spec)));
+            own.extend(earlier.flat_map(|spec| spec.save.keys().map(String::as_str)));
+            all.extend(spec.texts().map(|text| Template::new(&field, text, &own)));
+            all.extend(spec.r#if.iter().map(|condition| Template::condition(&field, condition, &own)));
         }
         match &self.client {
             Protocol::EtcdV3 { .. } => {}
@@ -259,8 +259,8 @@ impl Description {
         self.check_image()?;
         self.check_commands()?;
         self.check_placeholders()?;
-        for (field, action, step) in self.all_steps() {
-            self.check_step(&field, action, step)?;
+        for (field, action, spec) in self.all_specs() {
+            self.check_spec(&field, action, spec)?;
         }
         self.check_actions()?;
         self.check_client()?;
@@ -319,7 +319,7 @@ impl Description {
         let Some(image) = &node.image else {
             let of_image =
                 [("node.entrypoint", node.entrypoint.is_some()), ("node.volume", node.volume.is_some())];
-            let on_host = self.all_steps().map(|(field, _, step)| (field + ".on_host", step.on_host));
+            let on_host = self.all_specs().map(|(field, _, spec)| (field + ".on_host", spec.on_host));
             let mut fields =
                 of_image.map(|(field, is_set)| (field.to_owned(), is_set)).into_iter().chain(on_host);
             return fields
@@ -378,8 +378,8 @@ impl Description {
     }
 
     fn check_placeholders(&self) -> Checked {
-        let saved = self.steps.iter().enumerate().flat_map(|(index, step)| {
-            step.save.keys().map(move |name| (format!("steps.{}.save", index + 1), name))
+        let saved = self.steps.iter().enumerate().flat_map(|(index, spec)| {
+            spec.save.keys().map(move |name| (format!("steps.{}.save", index + 1), name))
         });
         let declared = self.parameters.keys().map(|name| ("parameters".to_owned(), name));
         let mut known = RESERVED.to_vec();
@@ -452,14 +452,14 @@ impl Description {
         Ok(())
     }
 
-    fn check_step(&self, field: &str, action: Option<Action>, step: &Step) -> Checked {
+    fn check_spec(&self, field: &str, action: Option<Action>, spec: &CommandSpec) -> Checked {
         require(
-            step.command.is_some() != step.request.is_some(),
+            spec.command.is_some() != spec.request.is_some(),
             field,
-            "a step needs either `command` or `request`",
+            "write either `command` or `request`",
         )?;
         require(
-            step.limit_s.is_none_or(|limit| (1..=LIMIT_MAX_S).contains(&limit)),
+            spec.limit_s.is_none_or(|limit| (1..=LIMIT_MAX_S).contains(&limit)),
             field,
             format!("limit_s: use 1 to {LIMIT_MAX_S} seconds"),
         )?;
@@ -467,35 +467,35 @@ impl Description {
             line.parts().is_some_and(|(_, port, _)| port.or(self.client.port()).is_some())
         };
         require(
-            step.request.as_ref().is_none_or(has_port),
+            spec.request.as_ref().is_none_or(has_port),
             field,
             "the request needs a port, as in `GET :8080/status`",
         )?;
-        let is_in_life_cycle = self.steps.iter().any(|known| std::ptr::eq(known, step));
+        let is_startup_command = self.steps.iter().any(|known| std::ptr::eq(known, spec));
         let misplaced = [
             (
-                step.command.is_some() && !(step.body.is_empty() && step.headers.is_empty()),
+                spec.command.is_some() && !(spec.body.is_empty() && spec.headers.is_empty()),
                 "`body` and `headers` belong to a request",
             ),
             (
-                !is_in_life_cycle && (step.nodes.is_some() || step.each_start),
+                !is_startup_command && (spec.nodes.is_some() || spec.each_start),
                 "`nodes` and `each_start` belong to [[steps]]",
             ),
             (
                 action != Some(Action::Members)
-                    && (step.list.is_some() || step.id.is_some() || step.learner.is_some()),
+                    && (spec.list.is_some() || spec.id.is_some() || spec.learner.is_some()),
                 "`list`, `id` and `learner` belong to `actions.members`",
             ),
             (
-                step.list.as_ref().is_some_and(|list| !list.starts_with('/')),
+                spec.list.as_ref().is_some_and(|list| !list.starts_with('/')),
                 "`list` must be a JSON pointer, such as \"/members\"",
             ),
             (
-                !step.save.values().chain(&step.id).all(Pattern::captures),
+                !spec.save.values().chain(&spec.id).all(Pattern::captures),
                 "a value needs a JSON pointer, or a group in parentheses",
             ),
             (
-                step.headers.keys().any(|name| name.parse::<HeaderName>().is_err()),
+                spec.headers.keys().any(|name| name.parse::<HeaderName>().is_err()),
                 "a header has an invalid name",
             ),
         ];
@@ -521,11 +521,11 @@ impl Description {
                 format!("this action is used only together with `{needed}`"),
             )?;
         }
-        for (&action, steps) in &self.actions {
-            check_saved(action, steps)?;
+        for (&action, specs) in &self.actions {
+            check_saved(action, specs)?;
         }
         let shows_learners =
-            self.actions.get(&Members).is_some_and(|steps| steps.0.iter().any(|step| step.learner.is_some()));
+            self.actions.get(&Members).is_some_and(|specs| specs.0.iter().any(|spec| spec.learner.is_some()));
         require(
             !has(Promote) || shows_learners,
             "actions.promote",
@@ -644,7 +644,7 @@ impl Description {
         require(
             table.status.as_ref().is_none_or(|status| status.0.len() == 1),
             "leader.status",
-            "write one request or one step",
+            "write one request or one command",
         )?;
         require(
             self.node.logs.is_none() || table.log != Some(OutputStream::Stdout),
@@ -668,13 +668,13 @@ impl Description {
     }
 }
 
-/// Checks that the steps of an action save the values that the harness reads.
-fn check_saved(action: Action, steps: &Steps) -> Checked {
+/// Checks that the commands of an action save the values that the harness reads.
+fn check_saved(action: Action, specs: &CommandSpecs) -> Checked {
     let field = action.to_string();
-    let saved = Vec::from_iter(steps.0.iter().flat_map(|step| step.save.keys()));
+    let saved = Vec::from_iter(specs.0.iter().flat_map(|spec| spec.save.keys()));
     let saves = |name: &str| saved.iter().any(|known| *known == name);
-    require(!steps.0.is_empty(), &field, "the list of steps is empty")?;
-    let used = Vec::from_iter(steps.0.iter().flat_map(Step::texts).flat_map(|text| text::names(text)));
+    require(!specs.0.is_empty(), &field, "the list of commands is empty")?;
+    let used = Vec::from_iter(specs.0.iter().flat_map(CommandSpec::texts).flat_map(|text| text::names(text)));
     let is_used = |name: &&&String| {
         ["commit", "applied", "last"].contains(&name.as_str()) || used.contains(&name.as_str())
     };

@@ -6,8 +6,8 @@ use std::path::Path;
 use evidence::history::NodeId;
 use serde::{Deserialize, Serialize};
 
+use super::action_error::ActionError;
 use super::calculation::Condition;
-use super::step::ActionError;
 use super::text::{fill, names};
 use super::{CommandArgument, DescriptionFile};
 use crate::node::NodeSpec;
@@ -124,7 +124,7 @@ impl<'a> Placeholders<'a> {
         condition.holds(&|name| self.get(name))
     }
 
-    /// Fails if the text contains a value that no step has saved yet.
+    /// Fails if the text contains a value that no startup command has saved yet.
     pub(crate) fn require(&self, text: &str) -> Result<(), ActionError> {
         let missing = names(text).find(|name| self.get(name).is_none() && self.file.description.saves(name));
         missing.map_or(Ok(()), |name| Err(ActionError::NotSaved(name.to_owned())))

@@ -50,12 +50,12 @@ pub struct NodeSpec {
     pub run: Arc<Mutex<RunState>>,
 }
 
-/// What the steps and the logs of a run have revealed so far.
+/// What the commands and the logs of a run have revealed so far.
 #[derive(Debug, Default)]
 pub struct RunState {
-    /// The values that the steps of the life cycle have saved.
+    /// The values that the startup commands have saved.
     pub(crate) saved: BTreeMap<String, String>,
-    /// The steps of the life cycle that have succeeded, by node and position.
+    /// The startup commands that have succeeded, by node and position.
     pub(crate) done: BTreeSet<(NodeId, usize)>,
     /// The last output of each request or command.
     pub(crate) outputs: BTreeMap<(NodeId, String), String>,
@@ -124,7 +124,7 @@ impl NodeSpec {
         self.trace.ancestors().nth(3).filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new("."))
     }
 
-    /// Returns the path of the file with the output of the steps and actions for this node.
+    /// Returns the path of the file with the output of the startup commands and actions for this node.
     pub fn steps_log(&self) -> PathBuf {
         self.trace.with_file_name("steps.log")
     }

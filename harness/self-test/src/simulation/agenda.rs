@@ -25,12 +25,12 @@ pub(super) enum Due {
 }
 
 #[derive(Default)]
-pub(super) struct Agenda {
+pub(super) struct EventQueue {
     pub(super) now: Time,
     events: BinaryHeap<Reverse<(Time, Due)>>,
 }
 
-impl Agenda {
+impl EventQueue {
     pub(super) fn add(&mut self, at: Time, due: Due) {
         self.events.push(Reverse((at, due)));
     }

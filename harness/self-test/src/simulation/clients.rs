@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use checkers::history::{Completion, Event, NodeId, Op, ProcessId, Time};
-use checkers::timeline::Moment;
+use checkers::timeline::TimelineEvent;
 use raft_kv::api::{PendingReply, Response};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
@@ -20,7 +20,7 @@ use super::machine::SimMachine;
 use super::world::{SimContext, index};
 use harness::plan::Plan;
 use harness::run::{PROBE_PERIOD, RETRY_DELAY};
-use harness::workload::{ClientSlot, Patience, has_written};
+use harness::workload::{ClientSlot, TimeoutPolicy, has_written};
 
 /// What a client does.
 pub(super) enum Job {
@@ -96,9 +96,9 @@ struct OpenRequest {
 impl SimClient {
     pub(super) fn new(number: u32, node: NodeId, job: Job, plan: &Plan, shared: &mut SimContext) -> Self {
         let (requests, posted) = mpsc::unbounded_channel();
-        let patience = Patience::of(number, plan.nodes.into());
+        let patience = TimeoutPolicy::of(number, plan.nodes.into());
         let short_ms =
-            plan.short_timeout_ms.filter(|_| matches!(job, Job::Work(_)) && patience != Patience::Waits);
+            plan.short_timeout_ms.filter(|_| matches!(job, Job::Work(_)) && patience != TimeoutPolicy::Waits);
         let mut rng = Pcg64Mcg::new(shared.operations.random());
         let period = SECOND * Time::from(plan.concurrency) / Time::from(plan.rate);
         let due =
@@ -109,7 +109,7 @@ impl SimClient {
             node,
             job,
             access: ClientAccess::Open,
-            leaves_among: short_ms.filter(|_| patience == Patience::Leaves).map(|_| plan.nodes),
+            leaves_among: short_ms.filter(|_| patience == TimeoutPolicy::Leaves).map(|_| plan.nodes),
             requested_at: 0,
             alarm: due,
             process: shared.new_process(),
@@ -181,7 +181,7 @@ impl SimClient {
         });
         self.due = shared.agenda.now;
         self.requested_at = shared.agenda.now;
-        shared.timeline.follow(self.requested_at, Moment::Request(self.node, &op));
+        shared.timeline.follow(self.requested_at, TimelineEvent::Request(self.node, &op));
         let mut client = self.idle.take().expect("a client has one operation at a time");
         self.operation = Some(Box::pin(async move {
             let completion = client.invoke(&op).await;
@@ -237,7 +237,7 @@ impl SimClient {
         let earliest = now + if is_ok { 0 } else { nanos(RETRY_DELAY) };
         if is_ok {
             let write = has_written(op, &completion).then_some((op, self.requested_at));
-            shared.timeline.follow(now, Moment::Answer { node: self.node, write });
+            shared.timeline.follow(now, TimelineEvent::Answer { node: self.node, write });
         }
         self.due = match self.job {
             Job::Work(slot) | Job::Finish(slot) => {

@@ -1,6 +1,6 @@
 //! Applies the [`FaultModel`] of a fault to the simulated cluster, and heals it.
 //!
-//! Faults may overlap. So after each injection and heal, the state of links, processors and clients is computed again
+//! Faults may overlap. So after each injection and heal, the state of links, CPUs and clients is computed again
 //! from all faults in force.
 
 use std::collections::BTreeSet;
@@ -321,7 +321,7 @@ impl World {
     }
 
     /// Repeats the action of a fault.
-    pub(super) fn pulse(&mut self, fault: usize) {
+    pub(super) fn repeat_fault(&mut self, fault: usize) {
         match self.faults[fault].as_ref().expect("the fault is not healed yet") {
             Active { model: FaultModel::Reset(links), .. } => self.shared.network.reset(links),
             active => active.effect.impaired.clone().into_iter().for_each(|node| self.restart(node)),
@@ -333,7 +333,7 @@ impl World {
         self.revive(node);
     }
 
-    /// Computes the state of links, processors, disks and clients from the faults in force.
+    /// Computes the state of links, CPUs, disks and clients from the faults in force.
     fn update(&mut self) {
         let Self { shared, machines, clients, faults, .. } = self;
         let rules = faults.iter().flatten().flat_map(Active::links).filter_map(|(link, rule)| {

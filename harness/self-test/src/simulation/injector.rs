@@ -117,8 +117,8 @@ impl Injector for Simulated<'_> {
         self.resume(WaitingWork::Inject(fault), true)
     }
 
-    fn pulse(&mut self, _: &Fault, injected: &mut Injected) -> Result<(), FaultError> {
-        injected.fault.into_iter().for_each(|fault| self.0.borrow_mut().pulse(fault));
+    fn repeat_fault(&mut self, _: &Fault, injected: &mut Injected) -> Result<(), FaultError> {
+        injected.fault.into_iter().for_each(|fault| self.0.borrow_mut().repeat_fault(fault));
         Ok(())
     }
 

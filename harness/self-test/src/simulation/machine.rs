@@ -296,7 +296,7 @@ impl SimMachine {
         Ok(())
     }
 
-    /// Changes the processor, a clock or the disk. Like a real node, the node does not get the ticks that it has missed.
+    /// Changes the CPU, a clock or the disk. Like a real node, the node does not get the ticks that it has missed.
     fn adjust(&mut self, shared: &mut SimContext, change: impl FnOnce(&mut Self, Time)) {
         self.run(shared);
         let (now, was_paused) = (shared.agenda.now, self.is_paused());

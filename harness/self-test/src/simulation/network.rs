@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use checkers::history::Time;
 use nemesis::net::Rule;
-use nemesis::net::link::{self, Fate, Passage};
+use nemesis::net::link::{self, PacketAction, Transmission};
 use raft_kv::raft::rules::Rules;
 use raft_kv::raft::{Envelope, Message};
 use raft_kv::transport::frame::{Decoder, Encoder};
@@ -18,7 +18,7 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
 use super::Environment;
-use super::agenda::{Agenda, Due, MICROSECOND, MILLISECOND, SECOND, nanos};
+use super::agenda::{Due, EventQueue, MICROSECOND, MILLISECOND, SECOND, nanos};
 use super::world::index;
 use harness::plan::{Plan, RandomStream};
 use nemesis::net::{Endpoint, Link};
@@ -54,7 +54,7 @@ pub(super) struct SimNetwork {
 struct SimLink {
     /// `None` while no fault affects the link.
     rule: Option<Rule>,
-    switch: link::LinkMemory,
+    switch: link::LinkRuleState,
     /// The sender's end, and whether it is connected.
     encoder: Option<Encoder>,
     is_connected: bool,
@@ -91,7 +91,7 @@ impl SimNetwork {
             (usize::from(plan.nodes), Pcg64Mcg::seed_from_u64(plan.seed_of(RandomStream::Packets)));
         let link = |_| SimLink {
             rule: None,
-            switch: link::LinkMemory::new(Pcg64Mcg::new(rng.random())),
+            switch: link::LinkRuleState::new(Pcg64Mcg::new(rng.random())),
             encoder: None,
             is_connected: false,
             connects_at: 0,
@@ -121,7 +121,7 @@ impl SimNetwork {
     pub(super) fn set_rules(
         &mut self,
         rules: impl Iterator<Item = (usize, usize, Rule)>,
-        agenda: &mut Agenda,
+        agenda: &mut EventQueue,
     ) {
         self.links.iter_mut().for_each(|link| link.rule = None);
         for (from, to, rule) in rules {
@@ -168,7 +168,7 @@ impl SimNetwork {
         }
     }
 
-    pub(super) fn send(&mut self, envelope: &Envelope, agenda: &mut Agenda) {
+    pub(super) fn send(&mut self, envelope: &Envelope, agenda: &mut EventQueue) {
         self.messages += 1;
         let to = (envelope.to as usize).wrapping_sub(1);
         if self.is_listening.get(to) != Some(&true) {
@@ -226,14 +226,14 @@ impl SimNetwork {
         }
     }
 
-    fn transmit(&mut self, number: u32, agenda: &mut Agenda) {
+    fn transmit(&mut self, number: u32, agenda: &mut EventQueue) {
         let (frame, now) = (&self.frames[number as usize], agenda.now);
         let link = &mut self.links[frame.link];
         let Some(rule) = &link.rule else { return self.schedule(number, now, agenda) };
         match link.switch.decide(rule, Duration::from_nanos(now), frame.bytes.len()) {
-            Fate::Blocked => self.hold(number, now),
-            Fate::Lost => self.pass(number, Passage::Overflowed, agenda),
-            Fate::Sent(first, second) => {
+            PacketAction::Blocked => self.hold(number, now),
+            PacketAction::Lost => self.pass(number, Transmission::Overflowed, agenda),
+            PacketAction::Sent(first, second) => {
                 if let Some(second) = second.filter(|_| self.environment.datagrams && frame.may_duplicate) {
                     let copy = self.unused_frame();
                     self.frames[copy as usize] = self.frames[number as usize].clone();
@@ -244,8 +244,8 @@ impl SimNetwork {
         }
     }
 
-    fn pass(&mut self, number: u32, passage: Passage, agenda: &mut Agenda) {
-        if let Passage::Due { at, corrupt: None, alter, .. } = passage {
+    fn pass(&mut self, number: u32, passage: Transmission, agenda: &mut EventQueue) {
+        if let Transmission::Due { at, corrupt: None, alter, .. } = passage {
             let bytes = &mut self.frames[number as usize].bytes;
             if let Some(bit) = alter.map(|random| random as usize % (8 * bytes.len())) {
                 bytes[bit / 8] ^= 1 << (bit % 8);
@@ -258,7 +258,7 @@ impl SimNetwork {
         }
     }
 
-    fn schedule(&mut self, number: u32, leaves: Time, agenda: &mut Agenda) {
+    fn schedule(&mut self, number: u32, leaves: Time, agenda: &mut EventQueue) {
         let link = &mut self.links[self.frames[number as usize].link];
         let latency = Time::from(self.environment.latency_us) * MICROSECOND;
         let mut arrival = leaves + self.rng.random_range(latency / 4..=latency);
@@ -280,7 +280,7 @@ impl SimNetwork {
     }
 
     /// Sends the held frames if the link works again, or closes the connection if they have waited for too long.
-    fn release(&mut self, index: usize, agenda: &mut Agenda) {
+    fn release(&mut self, index: usize, agenda: &mut EventQueue) {
         let link = &mut self.links[index];
         if link.held.is_empty() {
             return;

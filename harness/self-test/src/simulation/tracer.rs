@@ -1,7 +1,7 @@
 //! The trace of a simulated node. The checkers get its events directly, without the text of a trace file.
 
 use checkers::history::{NodeId, Time};
-use checkers::timeline::{Moment, Timeline};
+use checkers::timeline::{Timeline, TimelineEvent};
 use checkers::trace::{Role, TraceEvent, TraceLine};
 use systems::Translator;
 
@@ -77,7 +77,7 @@ impl SimTracer {
     /// Passes the new lines that no crash can lose to the timeline.
     pub(super) fn report(&mut self, timeline: &mut Timeline) {
         for line in &self.lines[self.reported..self.flushed] {
-            timeline.follow(line.at_ns, Moment::Traced(self.node, &line.event));
+            timeline.follow(line.at_ns, TimelineEvent::Traced(self.node, &line.event));
         }
         self.reported = self.flushed;
     }

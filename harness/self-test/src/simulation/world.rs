@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checkers::history::{Event, Header, NodeId, Phase, ProcessId, Time, write_line};
-use checkers::timeline::{Moment, Timeline};
+use checkers::timeline::{Timeline, TimelineEvent};
 use checkers::trace::{Digest, Members, Progress, ReportedSettings, TraceEvent};
 use checkers::{Evidence, History, Trace};
 use nemesis::actor::{self, FaultRecord};
@@ -18,7 +18,7 @@ use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
 use systems::{NodeSpec, Observe, Reads};
 
-use super::agenda::{Agenda, Due, MILLISECOND, NEVER, SECOND};
+use super::agenda::{Due, EventQueue, MILLISECOND, NEVER, SECOND};
 use super::clients::{ClientAccess, Job, Replied, SimClient};
 use super::faults::Active;
 use super::injector::Simulated;
@@ -48,7 +48,7 @@ pub(super) struct World {
 
 /// What all machines and clients use.
 pub(super) struct SimContext {
-    pub(super) agenda: Agenda,
+    pub(super) agenda: EventQueue,
     pub(super) network: SimNetwork,
     pub(super) environment: Environment,
     pub(super) generator: Box<dyn Generator>,
@@ -68,7 +68,7 @@ impl SimContext {
     pub(super) fn record(&mut self, event: impl FnOnce(Time) -> Event) {
         let event = self.history.push_mut(event(self.agenda.stamp()));
         if let Event::Fault { time, .. } = *event {
-            self.timeline.follow(time, Moment::Incident(event));
+            self.timeline.follow(time, TimelineEvent::Incident(event));
         }
     }
 
@@ -159,7 +159,7 @@ impl World {
         };
         Ok(Self {
             shared: SimContext {
-                agenda: Agenda::default(),
+                agenda: EventQueue::default(),
                 network: SimNetwork::new(plan, environment, systems::rules(plan.settings.bug.as_deref())?),
                 environment,
                 generator: (workload::find(&plan.workload)?.generator)(),

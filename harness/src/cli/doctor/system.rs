@@ -112,11 +112,11 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
             next_step(&plan, recognized.filter(|_| lacks_library)),
         ),
         Verdict::Invalid => (
-            "the trial shows a bug of the system, or a wrong pattern".to_owned(),
+            "the test run shows a bug of the system, or a wrong pattern".to_owned(),
             format!("read {}", short_path(&ran.run.report())),
         ),
         Verdict::Unknown => (
-            "the trial could not be judged".to_owned(),
+            "the verdict of the test run is unknown".to_owned(),
             "solve the problem above, and repeat this command".to_owned(),
         ),
     };
@@ -186,8 +186,8 @@ fn trial(base: &Plan, spec: &RunSpec, runner: &Runner) -> Result<(Admitted<Plan>
     plan.expectations.successor = true;
     let plan = programs.admit(plan)?;
     let victim = if shows_leader { "the leader" } else { "one of them" };
-    line("trial", &format!("3 × {}; {victim} is killed", plan.system_label()))?;
-    let ran = runner.run(&plan).map_err(|error| error.within("the trial has failed"))?;
+    line("test run", &format!("3 nodes of {}; {victim} is killed", plan.system_label()))?;
+    let ran = runner.run(&plan).map_err(|error| error.within("the test run has failed"))?;
     Ok((plan, ran))
 }
 
@@ -200,7 +200,7 @@ fn calibrate(programs: &Admitted<Plan>, spec: &RunSpec, locations: &Locations) -
     for (&trial, obstacle) in &calibrated.calibration.obstacles {
         let result = match (obstacle, calibrated.calibration.speed_max) {
             (Some(reason), _) => format!("NO: {}", printable(reason, usize::MAX)),
-            (None, Some(speed)) if trial == Trial::Speed => format!("up to speed {speed}"),
+            (None, Some(speed)) if trial == Trial::Speed => format!("up to {speed}× faster"),
             (None, _) => "works".to_owned(),
         };
         line(std::mem::take(&mut label), &format!("{trial}: {result}"))?;
@@ -231,7 +231,7 @@ fn failover(plan: &Plan, ran: &RunResult) -> Result<()> {
             format!("{leaderless_ms:.0} ms without a leader, {outage_ms:.0} ms without a write{advice}")
         }
         _ if plan.system().shows_leader => {
-            "no successor was seen; check the patterns below, and settings.election_ms".to_owned()
+            "no new leader was seen; check the patterns below, and settings.election_ms".to_owned()
         }
         _ => "not measured, because no leader is visible; add patterns under [leader]".to_owned(),
     };
@@ -275,7 +275,7 @@ fn patterns(system: &System, plan: &Plan, ran: &RunResult) -> Result<()> {
     if unmatched.is_empty() {
         Ok(())
     } else {
-        line(label, &format!("no line in this trial: {}", unmatched.join(", ")))
+        line(label, &format!("no line in this test run: {}", unmatched.join(", ")))
     }
 }
 

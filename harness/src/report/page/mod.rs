@@ -146,8 +146,8 @@ impl RunPage<'_> {
                         }
                     }
                 }
-                @for line in plan.left_out.lines() { p.note { "Not covered: " (line) } }
-                @if let Some(excused) = super::terminal::excused(self.findings) { p.note { "Excused: " (excused) } }
+                @for line in plan.left_out.lines() { p.note { "Left out: " (line) } }
+                @if let Some(excused) = super::terminal::excused(self.findings) { p.note { "Ignored: " (excused) } }
                 @if verdict == Verdict::Valid && !not_checked.is_empty() {
                     p.cause { "Not checked: " (not_checked.iter().map(|item| item.promise.as_str()).collect::<Vec<_>>().join(", ")) "." }
                 }
@@ -261,8 +261,8 @@ fn finding_row(number: usize, finding: &ShownFinding) -> Markup {
     }
 }
 
-/// Whether the table contains the fault. It omits faults without evidence, of which a long run has many. A violation ends
-/// the run, so an invalid run also omits the steps that never selected their nodes.
+/// Whether the table contains the fault. It omits faults without evidence, of which a long run has many. A violation ends the
+/// run, so an invalid run also omits the injections that never selected their nodes.
 fn is_listed(fault: &ShownFault, verdict: Verdict) -> bool {
     !fault.text.is_empty() && (verdict != Verdict::Invalid || !fault.nodes.is_empty())
 }

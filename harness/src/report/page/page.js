@@ -75,7 +75,7 @@ const leaders = addAll("leader", run.leaders, (l) => ({
   until: l.until ?? Infinity,
 }));
 const elections = addAll("election", run.elections, (e) => ({ title: e.text, from: e.at, nodes: node(e) }));
-const covered = addAll("aim", run.covered, (s) => ({ title: s.name, text: s.text, from: s.at }));
+const covered = addAll("event", run.covered, (s) => ({ title: s.name, text: s.text, from: s.at }));
 const findings = addAll("finding", run.findings, (f) => ({ ...f, title: `${f.checker}: ${f.title}` }));
 
 // Log lines and trace events of each node, in order of time.
@@ -176,7 +176,7 @@ const byTime = (values) => [...values].sort((a, b) => a.from - b.from);
 byTime(marks).forEach((mark, i) => {
   mark.lane = i % MARK_LANES;
 });
-for (const aim of covered) aim.lane = 0;
+for (const event of covered) event.lane = 0;
 addRow("marks", null, byTime(marks), Math.min(marks.length, MARK_LANES), 18);
 addRow("covered", null, byTime(covered), covered.length && 1, 18);
 for (const name of nodes) {
@@ -400,7 +400,7 @@ const painters = {
   },
 
   covered(c, row) {
-    for (const aim of row.items) paintFlag(c, row, aim, "◆", colours.ink);
+    for (const event of row.items) paintFlag(c, row, event, "◆", colours.ink);
   },
 
   leader(c, row) {
@@ -420,7 +420,7 @@ const painters = {
   faults(c, row) {
     for (const { fault, lane } of row.items) {
       if (!isVisible(fault)) continue;
-      const label = fault.outcome && fault.outcome !== "installed" ? `${fault.title} (${fault.outcome})` : fault.title;
+      const label = fault.outcome && fault.outcome !== "took effect" ? `${fault.title} (${fault.outcome})` : fault.title;
       const top = row.top + lane * row.laneHeight;
       paintBar(c, fault, top, row.laneHeight - 1, label, colours.fault, hatch(c, colours.fault));
     }

@@ -88,7 +88,7 @@ fn rows(steps: &[StepRecord], nodes: usize) -> Vec<Row<'_>> {
         let is_usual = matches!(step.cause, Cause::Delivery { .. } | Cause::Timer);
         let is_news = has_changed || !is_usual || !step.log.is_empty() || step.line.is_some();
         match rows.last_mut() {
-            Some(last) if !is_news && last.step.essence() == step.essence() => {
+            Some(last) if !is_news && last.step.comparison_key() == step.comparison_key() => {
                 last.times += 1;
                 last.syncs += step.syncs;
             }

@@ -1,15 +1,18 @@
-//! A candidate for the smallest failure, the edits that make it smaller, and its text as a scenario file.
+//! The candidates of the shrinker, the edits that make one smaller, and its text as a scenario file.
+//!
+//! Nothing here starts a run. The invariant: an edit changes only the faults, the waits and the size of the cluster, never what
+//! the system promises, so a violation in a smaller candidate is still a bug.
 
 use checkers::Bound;
 use checkers::text::joined;
 use nemesis::faults::FAULTS;
-use nemesis::script::{Injection, Move, Schedule, Script, Step};
+use nemesis::script::{Injection, Instruction, Schedule, Script, StepCommand};
 use nemesis::target::Target;
 use serde::{Deserialize, Serialize};
 
 use crate::reproduce::failure::{FaultNames, simpler_fault};
 
-/// A wait is not halved below this time, and a scenario keeps it in all. Otherwise, a run after the fix would test too little.
+/// The minimum for a halved wait, and for the length of a whole scenario. A shorter run would test too little after the fix.
 const WAIT_MIN_MS: u64 = 1000;
 
 /// Everything that a scenario file says about a run.
@@ -43,7 +46,7 @@ impl Candidate {
     /// only make the result easier to read.
     pub(super) fn edits(&self) -> Vec<Edit> {
         let mut edits = Vec::new();
-        // An assertion is written for its steps. With others, a correct system may break it too.
+        // An `assert` holds only for the exact lines of its scenario. After an edit, a correct system may break it too.
         if !self.assertions.is_empty() {
             return edits;
         }
@@ -56,13 +59,15 @@ impl Candidate {
             }
         };
         let scripts = &self.schedule.0;
-        // Halves first (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input", 2002). The last script failed.
+        // Remove half of the scripts first (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input", 2002).
+        // The last script stays, because it is the one that failed.
         for part in [0..scripts.len() / 2, scripts.len() / 2..scripts.len().saturating_sub(1)] {
             let about =
-                format!("without the scripts {} to {} of {}", part.start + 1, part.end, scripts.len());
+                format!("without the scenarios {} to {} of {}", part.start + 1, part.end, scripts.len());
             add(about, None, &|own| drop(own.schedule.0.drain(part.clone())));
         }
-        // Most failures need one kind of fault, and it is likely to be among the last. An edit that is refused is not tried twice.
+        // Most failures need only one kind of fault, probably a late one. Duplicates are harmless, because the shrinker
+        // identifies edits by `about` and does not retry a refused one.
         let injections = Vec::from_iter(self.schedule.injections().filter(|_| self.faults().len() > 2));
         for name in injections.iter().rev().map(|injection| injection.fault.name) {
             add(format!("with only {name}"), None, &|own| {
@@ -85,16 +90,18 @@ impl Candidate {
                 remove_faults(&mut own.schedule, &|other| other == name);
             });
         }
+        // Remove whole scripts, then halves of a script, then single lines. An edit applies to all repetitions of its script.
         let mut different = scripts.clone();
         different.dedup();
         for script in &different {
-            add(format!("without the script {}", script.name), None, &|own| {
+            add(format!("without the scenario {}", script.name), None, &|own| {
                 own.schedule.0.retain(|other| other != script);
             });
             let length = script.steps.len();
             let halves = [0..length / 2, length / 2..length].into_iter().filter(|half| half.len() > 3);
             for part in halves.chain((0..length).map(|position| position..position + 1)) {
                 let steps = &script.steps[part.clone()];
+                // Number equal lines, so that each edit has its own `about`.
                 let nth = script.steps[..part.end].windows(steps.len()).filter(|same| *same == steps).count();
                 let nth = if nth > 1 { format!(" number {nth}") } else { String::new() };
                 let about = format!("without `{}`{nth} of {}", joined(steps, "; "), script.name);
@@ -117,8 +124,9 @@ impl Candidate {
     /// Lowers the time limit of each `until` to at most `limit_ms`.
     pub(super) fn limit_waits(&mut self, limit_ms: u64) {
         for step in self.schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
-            if let Step::Until(condition, own_ms) = step.unmarked() {
-                *step = Step::Until(condition.clone(), limit_ms.max(WAIT_MIN_MS).min(*own_ms)).optional();
+            if let Instruction::Until(condition, own_ms) = step.unmarked() {
+                *step =
+                    Instruction::Until(condition.clone(), limit_ms.max(WAIT_MIN_MS).min(*own_ms)).optional();
             }
         }
     }
@@ -136,10 +144,10 @@ impl Candidate {
         for (position, same) in self.schedule.0.chunk_by(PartialEq::eq).enumerate() {
             let Script { name, roles, steps } = &same[0];
             let name = name.replace(|character: char| !character.is_ascii_alphanumeric(), "-");
-            let mut lines: Vec<_> = steps.iter().map(Step::to_string).collect();
+            let mut lines: Vec<_> = steps.iter().map(Instruction::to_string).collect();
             if lines.is_empty() {
-                // The failure needs no fault, but a scenario needs a step.
-                lines.push(Step::Wait(0).to_string());
+                // The failure needs no fault, but a scenario must have at least one line.
+                lines.push(Instruction::Wait(0).to_string());
             }
             text += &format!("[{name}-{}]\n", position + 1);
             if position == 0 {
@@ -165,14 +173,15 @@ fn field(name: &str, value: &impl Serialize) -> String {
     toml::Value::try_from(value).map(|value| format!("{name} = {value}\n")).unwrap_or_default()
 }
 
-/// Replaces a fault everywhere by a plainer one that it includes, such as `power-loss` by `kill`.
+/// Replaces a fault everywhere by a simpler one that it includes, such as `power-loss` by `kill`.
 pub(crate) fn replace_fault(schedule: &mut Schedule, old: &str, new: &str) {
     for step in schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
-        // A conducted election becomes an ordinary one, after the leader has been cut off.
-        if old == "hold" && matches!(step.unmarked(), Step::Move(Move::Elect { .. })) {
+        // Without `hold`, no command can choose the winner of an election. Cut off the leader and wait for any successor
+        // instead.
+        if old == "hold" && matches!(step.unmarked(), Instruction::StepCommand(StepCommand::Elect { .. })) {
             *step = "optional until successor within 6s".parse().expect("it is a step");
         }
-        if let Step::Inject(injection) = step
+        if let Instruction::Inject(injection) = step
             && injection.fault.name == old
         {
             if old == "hold" {
@@ -190,23 +199,24 @@ pub(crate) fn replace_fault(schedule: &mut Schedule, old: &str, new: &str) {
     remove_faults(schedule, &|name| name == old);
 }
 
-/// Removes faults by their names, with their heals, and with the moves that need them.
+/// Removes the faults for whose names `is_meant` holds, with their heals, and with the step commands that need them.
 pub(crate) fn remove_faults(schedule: &mut Schedule, is_meant: &dyn Fn(&str) -> bool) {
-    let is_meant = |step: &Step| matches!(step, Step::Inject(injection) if is_meant(injection.fault.name));
+    let is_meant =
+        |step: &Instruction| matches!(step, Instruction::Inject(injection) if is_meant(injection.fault.name));
     for script in &mut schedule.0 {
         while let Some(position) = script.steps.iter().position(is_meant) {
             *script = without(script, position..position + 1);
         }
-        if !script.conducts() {
-            script.steps.retain(|step| !matches!(step.unmarked(), Step::Move(_)));
+        if !script.has_hold() {
+            script.steps.retain(|step| !matches!(step.unmarked(), Instruction::StepCommand(_)));
         }
     }
 }
 
-/// Removes the steps at these positions, and the heals of their faults.
+/// Removes the lines at these positions, and the heals of their faults.
 fn without(script: &Script, positions: std::ops::Range<usize>) -> Script {
     let faults_before =
-        |end| script.steps[..end].iter().filter(|step| matches!(step, Step::Inject(_))).count();
+        |end| script.steps[..end].iter().filter(|step| matches!(step, Instruction::Inject(_))).count();
     let mut smaller = script.clone();
     smaller.steps.drain(positions.clone());
     for number in (faults_before(positions.start) + 1..=faults_before(positions.end)).rev() {
@@ -216,15 +226,17 @@ fn without(script: &Script, positions: std::ops::Range<usize>) -> Script {
 }
 
 /// Returns fewer writes, a shorter wait, or a fault on fewer nodes.
-fn simpler(step: &Step) -> Option<Step> {
+fn simpler(step: &Instruction) -> Option<Instruction> {
     let mut step = step.clone();
     match &mut step {
-        Step::Move(Move::Write(times @ 2.., _)) => *times /= 2,
-        Step::Wait(time_ms) if *time_ms >= 2 * WAIT_MIN_MS => *time_ms /= 2,
-        Step::Inject(Injection { target: target @ (Target::LeaderAnd(_) | Target::Minority), .. }) => {
+        Instruction::StepCommand(StepCommand::Write(times @ 2.., _)) => *times /= 2,
+        Instruction::Wait(time_ms) if *time_ms >= 2 * WAIT_MIN_MS => *time_ms /= 2,
+        Instruction::Inject(Injection {
+            target: target @ (Target::LeaderAnd(_) | Target::Minority), ..
+        }) => {
             *target = Target::Leader;
         }
-        Step::Inject(Injection { target: target @ Target::SomeFollowers(2..), .. }) => {
+        Instruction::Inject(Injection { target: target @ Target::SomeFollowers(2..), .. }) => {
             *target = Target::Follower;
         }
         _ => return None,

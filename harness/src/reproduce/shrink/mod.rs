@@ -1,11 +1,17 @@
-//! Finds the smallest scenario that still shows a failure, and with it the faults that the failure needs.
+//! Finds the smallest scenario that still reproduces a failure, and with it the faults that the failure needs.
 //!
-//! This is delta debugging for failures that do not occur in every run. The first candidate shows how often the failure recurs,
-//! and so how many runs an edit needs. The runs that have selected the smallest candidate are biased, so new ones measure its rate.
+//! This is delta debugging for a test that is slow and fails only in some runs. A *candidate* is a scenario, and an *edit*
+//! makes one smaller. There are three stages:
 //!
-//! Each candidate is written as a scenario file and planned from that text, so the result is what was tested. It has the options,
-//! limits and exceptions of the original, so a correct system passes it. Each result is written to `shrink.json` at once, so
-//! that an interrupted search can continue.
+//! 1. `begin` finds a first candidate that reproduces the failure. Its rate determines how many runs each edit needs.
+//! 2. `search` tries one edit after the other, and keeps those with which the failure recurs. One recurrence shows that a fault
+//!    is not needed, but it takes many passes to show that it is.
+//! 3. `measure` determines the rate of the result with new runs. Those that selected it are biased, because it was kept for
+//!    failing.
+//!
+//! Each candidate is written as a scenario file and planned from that text, so the result is exactly what was tested. It keeps
+//! the options, limits and exceptions of the original, so a correct system passes it. The state is written to `shrink.json`
+//! after each candidate, so that shrinking can resume after an interruption.
 
 mod edit;
 
@@ -18,7 +24,7 @@ use checkers::text::count;
 use edit::{Candidate, Edit};
 pub(crate) use edit::{remove_faults, replace_fault};
 use nemesis::faults::Needs;
-use nemesis::script::{Schedule, Script, Step};
+use nemesis::script::{Instruction, Schedule, Script};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use systems::program::Program;
@@ -38,52 +44,55 @@ use crate::spec::{Mode, RunSpec, SYSTEM, scenario};
 
 /// The file with the result.
 pub(crate) const FILE: &str = "scenario.toml";
-/// The accepted probability that a failure misses all runs without a fault that it does not need.
+/// The accepted probability of calling a fault necessary only because all runs without it have passed by chance.
 const WRONG_CAUSE: f64 = 0.05;
-/// The runs that select candidates have their own randomness, from this number on.
+/// The offset of the variations for the runs that select candidates. The runs that measure the rate count from 1, so the two
+/// share no randomness.
 const FIRST_VARIATION: u32 = 1_000_000;
 
-/// What to shrink, and with which means.
-pub(crate) struct Shrinking<'a> {
+/// The failure to shrink, and the limits for doing so.
+pub(crate) struct ShrinkOptions<'a> {
     pub failure: &'a Failure,
     /// The plan of the failure, with the programs that run.
     pub plan: &'a Admitted<Plan>,
-    /// It gets the state of the search, and the runs.
+    /// The directory for `shrink.json` and the runs.
     pub directory: &'a Path,
     pub jobs: Option<u32>,
     pub budget: Duration,
-    /// The search ends early if only these faults are left, because it is then known which failure this is.
+    /// The faults of accepted failures. Shrinking ends early when exactly one of these sets is left, because the caller can
+    /// then test whether the acceptance applies.
     pub known: &'a [FaultNames],
-    /// Receives each run with another failure.
+    /// Called for each run that shows a different failure.
     pub on_other: &'a (dyn Fn(&RunResult) -> Result<()> + Sync),
 }
 
-/// The result of a search.
-pub(crate) struct Smallest {
+/// The result of shrinking.
+pub(crate) struct ShrinkResult {
     /// The failure, with its smallest scenario.
     pub failure: Failure,
     /// The further options of `harness test` with which the scenario fails, and a run in which it did.
     pub options: String,
     pub run: PathBuf,
-    /// How the search has ended, for people.
+    /// Why shrinking has ended, as text for the user.
     pub end: String,
 }
 
+/// The contents of `shrink.json`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ShrinkState {
     /// The first candidate and each accepted edit, ending with the smallest.
-    accepted: Vec<Trial>,
+    accepted: Vec<CandidateRuns>,
     /// The candidates that failed too rarely.
-    refused: Vec<Trial>,
+    refused: Vec<CandidateRuns>,
 }
 
-/// The runs of a candidate.
+/// A candidate, with the results of its runs.
 #[derive(Clone, Serialize, Deserialize)]
-struct Trial {
+struct CandidateRuns {
     edit: Edit,
     rate: Rate,
-    /// The longest wait for one of its runs.
+    /// The longest time between two of its results.
     run_time: Duration,
     /// The latest time at which one of its runs has shown the failure, on the clocks of the nodes.
     shown_ms: Option<u64>,
@@ -92,7 +101,7 @@ struct Trial {
 }
 
 struct Shrinker<'a> {
-    task: &'a Shrinking<'a>,
+    task: &'a ShrinkOptions<'a>,
     /// The failure, with the further symptoms that its repetitions have shown.
     failure: Failure,
     file: PathBuf,
@@ -102,9 +111,9 @@ struct Shrinker<'a> {
     state: ShrinkState,
 }
 
-impl Shrinking<'_> {
+impl ShrinkOptions<'_> {
     /// Returns `None` if the failure has not recurred within the budget.
-    pub(crate) fn run(&self) -> Result<Option<Smallest>> {
+    pub(crate) fn run(&self) -> Result<Option<ShrinkResult>> {
         let began = Instant::now();
         let mut shrinker = Shrinker {
             task: self,
@@ -134,7 +143,7 @@ impl Shrinker<'_> {
         let text = crate::os::record::read_text(self.task.directory, &self.file)?;
         self.state = serde_json::from_str(&text).map_err(|error| {
             Error::usage(format!("{}: {error}", self.file.display()))
-                .help("delete the file to start a new search")
+                .help("delete the file to start shrinking again")
         })?;
         print_progress(&format!("continuing after {}", self.candidates()));
         Ok(())
@@ -151,7 +160,7 @@ impl Shrinker<'_> {
         count(self.state.accepted.len() + self.state.refused.len(), "candidate")
     }
 
-    fn smallest(&self) -> &Trial {
+    fn smallest(&self) -> &CandidateRuns {
         self.state.accepted.last().expect("a search begins with a candidate")
     }
 
@@ -163,22 +172,24 @@ impl Shrinker<'_> {
         self.task.known.contains(&self.smallest().edit.candidate.faults())
     }
 
-    /// Selects the first candidate: the cheapest one that fails in half of its runs, or else the best one.
+    /// Selects the first candidate: the cheapest one that fails in at least half of its runs, or else the one that failed most
+    /// often.
     fn begin(&mut self) -> Result<()> {
         let starts = self.starts()?;
         let last = starts.len() - 1;
         for (position, start) in starts.into_iter().enumerate() {
-            // A guess is dropped soon. The plan of the failure itself is the last chance.
-            let patience = if position == last && self.state.accepted.is_empty() { REPLAYS } else { 2 };
+            // Give up on a guess after two passes. If nothing has failed so far, the whole plan is the last chance, and gets
+            // more.
+            let passes_max = if position == last && self.state.accepted.is_empty() { REPLAYS } else { 2 };
             // These are the most expensive runs, so two hits in a row are enough.
             let goes_on = |Rate { hits, runs }| match hits {
-                0 => runs < patience,
+                0 => runs < passes_max,
                 _ => runs < HITS_FOR_RATE && (hits, runs) != (2, 2),
             };
-            let trial = self.run(start, patience.max(HITS_FOR_RATE), false, &goes_on)?;
-            let Rate { hits, runs } = trial.rate;
+            let tested = self.run(start, passes_max.max(HITS_FOR_RATE), false, &goes_on)?;
+            let Rate { hits, runs } = tested.rate;
             if hits > self.state.accepted.first().map_or(0, |best| best.rate.hits) {
-                self.state.accepted = vec![trial];
+                self.state.accepted = vec![tested];
                 self.save()?;
             }
             if (hits > 0 && 2 * hits >= runs) || self.is_over() {
@@ -188,7 +199,8 @@ impl Shrinker<'_> {
         Ok(())
     }
 
-    /// Returns the guesses at a small candidate, the cheapest first, and at last the whole plan.
+    /// Returns the possible first candidates: small guesses first, because they are cheap and save many edits, and the whole
+    /// plan last.
     fn starts(&self) -> Result<Vec<Edit>> {
         let plan = self.task.plan;
         let whole = self.candidate(plan)?;
@@ -201,19 +213,19 @@ impl Shrinker<'_> {
             // The faults after the failure have not caused it.
             let mut script = scripts[failed].clone();
             let mut faults =
-                (0..script.steps.len()).filter(|&step| matches!(script.steps[step], Step::Inject(_)));
+                (0..script.steps.len()).filter(|&step| matches!(script.steps[step], Instruction::Inject(_)));
             if let Some(next) = faults.nth(injection.map_or(0, |number| number + 1 - earlier)) {
                 script.steps.truncate(next);
             }
-            // Earlier scripts have given the cluster its data.
+            // The clients wrote data during the earlier scripts. A wait gives them time to do so without those.
             if failed > 0 {
-                script.steps.insert(0, Step::Wait(2 * plan.settings.election_ms));
+                script.steps.insert(0, Instruction::Wait(2 * plan.settings.election_ms));
             }
-            parts.push(("the script that failed", vec![script.clone()]));
+            parts.push(("the scenario that failed", vec![script.clone()]));
             if failed > 0 {
-                // It may hit its window only now and then, or need what an earlier script has left.
+                // The script may hit its timing window only occasionally, or need a state that the previous script has left.
                 parts.push((
-                    "the same, repeated after the one before",
+                    "that scenario, repeated after the one before it",
                     [vec![scripts[failed - 1].clone()], vec![script; 3]].concat(),
                 ));
             }
@@ -221,7 +233,7 @@ impl Shrinker<'_> {
         parts.push(("the whole plan", scripts.clone()));
         parts.dedup_by(|one, other| one.1 == other.1);
 
-        // A stepped run does not wait, and its failures recur more reliably.
+        // Try each guess in stepped time first: such a run skips idle time, and its failures recur more reliably.
         let mut modes = vec![("", whole.clone())];
         if !plan.stepped
             && let Ok(stepped) = self.candidate(&Plan::clone(plan).in_mode(Mode::Stepped))
@@ -265,17 +277,19 @@ impl Shrinker<'_> {
         if !plan.schedule.0.is_empty() {
             candidate.schedule = plan.schedule.clone();
         }
-        // The clients continue after the last script until the time limit.
+        // In the original run, the clients continued after the last script until the time limit. Make that time an explicit
+        // wait.
         if let rest_ms @ 2.. = plan.time_limit_ms.saturating_sub(plan.schedule.length_ms(0))
             && let Some(last) = candidate.schedule.0.last_mut()
         {
-            last.steps.extend([Step::Heal([].into()), Step::Wait(rest_ms)]);
+            last.steps.extend([Instruction::Heal([].into()), Instruction::Wait(rest_ms)]);
         }
-        // An edit may remove the cause of the event for which a step waits. The result must still be valid after a fix.
+        // Make the lines optional. An edit or a fix may remove the event for which a line waits, and the run must then still be
+        // valid.
         for step in candidate.schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
             *step = step.clone().optional();
         }
-        if self.failure.lead().is_assertion() {
+        if self.failure.first_symptom().is_assertion() {
             candidate
                 .assertions
                 .extend(plan.expectations.bounds.iter().filter(|bound| bound.is_asserted).cloned());
@@ -288,41 +302,46 @@ impl Shrinker<'_> {
         self.state.accepted[0].rate.passes_needed(WRONG_CAUSE).unwrap_or(REPLAYS)
     }
 
-    /// The faults without which the failure has vanished.
+    /// The faults that are shown to be necessary: without each of them, enough runs have passed and none has failed.
     fn needed(&self) -> FaultNames {
         let complete = self
             .state
             .refused
             .iter()
-            .filter(|trial| trial.rate.hits == 0 && trial.rate.runs >= self.runs_for_cause());
-        complete.filter_map(|trial| trial.edit.removes.clone()).collect()
+            .filter(|tested| tested.rate.hits == 0 && tested.rate.runs >= self.runs_for_cause());
+        complete.filter_map(|tested| tested.edit.removes.clone()).collect()
     }
 
-    /// Tries edits until none is accepted. Returns `false` if it ends before that.
+    /// Applies edits greedily. Returns `true` if no edit is left, and `false` if it stops earlier: at the deadline, after a
+    /// signal, or at the faults of an accepted failure.
     fn search(&mut self) -> Result<bool> {
         let first = self.state.accepted[0].rate;
         while !self.is_over() && !self.is_known() {
-            // An edit that was refused for a larger candidate is tried again only if it had no result. None removes a needed fault.
+            // Runs are expensive, so an edit that was refused for a larger candidate is not retried, unless none of its runs
+            // had a result and it now leaves other faults. No edit may remove a fault that is known to be needed.
             let smallest = self.smallest().edit.candidate.clone();
             let needed = &self.needed() & &smallest.faults();
             let is_open = |edit: &Edit| {
                 let left = edit.candidate.faults();
-                let mut same = self.state.refused.iter().filter(|trial| trial.edit.about == edit.about);
-                same.all(|trial| trial.rate.runs == 0 && trial.edit.candidate.faults() != left)
+                let mut same = self.state.refused.iter().filter(|tested| tested.edit.about == edit.about);
+                same.all(|tested| tested.rate.runs == 0 && tested.edit.candidate.faults() != left)
                     && needed.iter().all(|fault| left.iter().any(|other| includes(fault, other)))
                     && self.plan(&edit.candidate).is_ok()
             };
             let Some(mut edit) = smallest.edits().into_iter().find(is_open) else { return Ok(true) };
             let changes_faults = edit.candidate.faults() != smallest.faults();
-            // Without its fault, a wait such as `until successor` lasts until its limit. The failure has not needed that much time.
+            // Without its fault, a wait such as `until successor` lasts until its timeout. Cap it at the time that the failure
+            // has needed so far.
             if let Some(shown_ms) = self.smallest().shown_ms.filter(|_| changes_faults) {
                 edit.candidate.limit_waits(shown_ms);
             }
             // Once the cause is known, the last quarter of the time is for measuring.
             let share = if needed == smallest.faults() { 0.75 } else { 1.0 };
             self.deadline = self.began + self.task.budget.mul_f64(share);
-            // One hit shows that a fault is not needed, or that a plainer one does. Misses of such an edit decide about the cause,
-            // unless it is a guess that removes several faults at once. Any other edit is worth it only if the failure keeps its rate.
+            // Choose how many `hits` accept the edit, and how many `tries` it gets. If it changes the set of faults, one hit
+            // shows that a fault is not needed, or that a simpler one suffices. Refusing it makes a claim about the cause,
+            // which takes `runs_for_cause` passes; a guess that removes several faults makes no such claim, and may get fewer.
+            // Any other edit is worth keeping only if the failure keeps about its rate.
             let runs_for = |hits: u32| first.runs.saturating_mul(hits).div_ceil(first.hits.max(1));
             let is_guess = (&smallest.faults() - &edit.candidate.faults()).len() > 1;
             let (hits, tries) = match (changes_faults, first.hits.clamp(1, 2)) {
@@ -330,32 +349,34 @@ impl Shrinker<'_> {
                 (true, _) => (1, self.runs_for_cause()),
                 (false, hits) => (hits, runs_for(hits)),
             };
-            let trial = self
+            let tested = self
                 .run(edit, tries, false, &|rate| rate.hits < hits && rate.hits + tries >= hits + rate.runs)?;
-            if trial.rate.hits >= hits {
-                self.state.accepted.push(trial);
+            // An edit that the deadline has interrupted is not refused, so that it is tried again when shrinking resumes.
+            if tested.rate.hits >= hits {
+                self.state.accepted.push(tested);
             } else if !self.is_over() {
-                self.state.refused.push(trial);
+                self.state.refused.push(tested);
             }
             self.save()?;
         }
         Ok(false)
     }
 
-    /// Measures the rate of the smallest candidate. If a frequent failure has vanished, it takes back the last edits.
-    fn measure(&mut self) -> Result<Option<Trial>> {
+    /// Measures the rate of the smallest candidate with new runs. If a failure that was frequent no longer recurs, the last
+    /// edit was accepted through a lucky hit. It is then undone, and the previous candidate is measured.
+    fn measure(&mut self) -> Result<Option<CandidateRuns>> {
         while !self.is_over() && !self.is_known() {
             let can_revert = self.state.accepted.len() > 1 && self.state.accepted[0].rate.hits > 1;
-            let patience = if can_revert { 2 * self.runs_for_cause() } else { u32::MAX };
+            let passes_max = if can_revert { 2 * self.runs_for_cause() } else { u32::MAX };
             let edit = Edit {
                 about: "the smallest scenario".to_owned(),
                 removes: None,
                 ..self.smallest().edit.clone()
             };
-            let goes_on = |rate: Rate| rate.hits < HITS_FOR_RATE && (rate.hits > 0 || rate.runs < patience);
-            let trial = self.run(edit, 2 * REPLAYS, true, &goes_on)?;
-            if trial.rate.hits > 0 || trial.rate.runs < patience {
-                return Ok(Some(trial));
+            let goes_on = |rate: Rate| rate.hits < HITS_FOR_RATE && (rate.hits > 0 || rate.runs < passes_max);
+            let tested = self.run(edit, 2 * REPLAYS, true, &goes_on)?;
+            if tested.rate.hits > 0 || tested.rate.runs < passes_max {
+                return Ok(Some(tested));
             }
             self.state.refused.extend(self.state.accepted.pop());
             self.save()?;
@@ -363,7 +384,8 @@ impl Shrinker<'_> {
         Ok(None)
     }
 
-    /// The options that a scenario file cannot have, and the planted bug, without which the file is a regression test.
+    /// The options that go on the command line and not into the scenario file: the system and its programs, which a file cannot
+    /// name, and the planted bug, without which the file is a regression test.
     fn command_line(&self, candidate: &Candidate) -> RunSpec {
         let plan = self.task.plan;
         let path = |program: &Program| program.path.display().to_string();
@@ -385,40 +407,55 @@ impl Shrinker<'_> {
         spec
     }
 
+    /// Plans a candidate from its text, as `harness test --scenario` would.
     fn plan(&self, candidate: &Candidate) -> Result<Plan> {
         let original = self.task.plan;
         let source = FaultSource::Named(scenario::read(FILE, &candidate.to_toml())?);
         let mut plan =
             Planner::with_programs(original, &self.command_line(candidate), source)?.plan(original.seed)?;
-        // A named scenario is judged more strictly than drawn faults.
+        // By default, a scenario file is checked more strictly than drawn faults. Keep the rules of the original run.
         plan.expectations.exceptions.clone_from(&original.expectations.exceptions);
         plan.expectations.majority_service = original.expectations.majority_service.clone();
         Ok(plan)
     }
 
-    /// Runs a candidate up to `tries` times, while `goes_on` holds. To `measure` a rate, all runs have new randomness, and none
-    /// is cut short. Otherwise, the first has the recorded one.
+    /// Runs a candidate up to `tries` times, while `goes_on` holds for its rate so far.
+    ///
+    /// To `measure` a rate, all runs have new randomness, and those in progress may finish after the answer is known, since
+    /// stopping them would bias the rate. Otherwise, the first run has the recorded randomness, which is the most likely to
+    /// fail.
     fn run(
         &mut self,
         edit: Edit,
         tries: u32,
         measure: bool,
         goes_on: &(dyn Fn(Rate) -> bool + Sync),
-    ) -> Result<Trial> {
+    ) -> Result<CandidateRuns> {
         let Self { task, deadline, began, .. } = *self;
-        // Another failure of these runs must name its programs as the user has, so that the next night finds them.
+        // Keep the original `spec`. If these runs show another failure, it must name its programs as the user did, so that the
+        // next night finds a case for it.
         let plan = task.plan.admit(Plan { spec: task.plan.spec.clone(), ..self.plan(&edit.candidate)? })?;
         let variation = |nth: u32| if measure { nth + 1 } else { nth.min(1) * FIRST_VARIATION + nth };
         let plans = (0..tries).map(|nth| ((), varied(&plan, variation(nth))));
         let runner = Runner {
             keep_going: !task.failure.ends_early,
-            until_crash: task.failure.lead().is_crash().then(|| task.failure.lead().identity.clone()),
+            until_crash: task
+                .failure
+                .first_symptom()
+                .is_crash()
+                .then(|| task.failure.first_symptom().identity.clone()),
             ..Runner::new(task.directory.join("runs"), task.jobs)
         };
-        let mut trial =
-            Trial { edit, rate: Rate::default(), run_time: Duration::ZERO, shown_ms: None, failed: None };
+        let mut tested = CandidateRuns {
+            edit,
+            rate: Rate::default(),
+            run_time: Duration::ZERO,
+            shown_ms: None,
+            failed: None,
+        };
         let is_decided = AtomicBool::new(false);
-        // An edit may leave the cluster stuck until all limits have expired. It must not use up the time of the others.
+        // An edit may leave the cluster stuck until all timeouts have expired. Abandon it if no result arrives for a long time,
+        // so that it does not use up the budget of the others.
         let limit = self
             .state
             .accepted
@@ -435,8 +472,8 @@ impl Shrinker<'_> {
             let Ok(ran) = ran.inspect_err(|error| print_progress(&format!("  {}", error.message))) else {
                 return Ok(false);
             };
-            trial.run_time =
-                trial.run_time.max(std::mem::replace(&mut *last_result.lock(), Instant::now()).elapsed());
+            tested.run_time =
+                tested.run_time.max(std::mem::replace(&mut *last_result.lock(), Instant::now()).elapsed());
             let failures = Failure::all(&ran.run, &ran.found.findings, &|_| true)?;
             if failures.iter().any(|other| !task.failure.is_repeated_by(other)) {
                 (task.on_other)(&ran)?;
@@ -444,49 +481,57 @@ impl Shrinker<'_> {
             let is_clear =
                 ran.found.is_judged() && !failures.iter().any(|other| task.failure.resembles(other));
             let hit = failures.into_iter().find(|other| task.failure.is_repeated_by(other));
-            // Only a clear miss speaks for a cause.
-            if hit.is_some() || is_clear || trial.edit.removes.is_none() {
-                trial.rate.count(hit.is_some());
+            // If the edit tests a cause, a run counts as a pass only if it could have shown the failure and has nothing that
+            // resembles it.
+            if hit.is_some() || is_clear || tested.edit.removes.is_none() {
+                tested.rate.count(hit.is_some());
             }
             if let Some(hit) = hit {
                 self.failure.add_symptoms(&hit);
-                trial.shown_ms = trial.shown_ms.max(hit.shown_ms);
-                trial.failed = Some((ran.run.path().to_owned(), hit.seed, hit.preceding));
+                tested.shown_ms = tested.shown_ms.max(hit.shown_ms);
+                tested.failed = Some((ran.run.path().to_owned(), hit.seed, hit.preceding));
             }
-            is_decided.store(!goes_on(trial.rate), Ordering::Relaxed);
-            ran.prune().map(|()| goes_on(trial.rate))
+            is_decided.store(!goes_on(tested.rate), Ordering::Relaxed);
+            ran.prune().map(|()| goes_on(tested.rate))
         })?;
         let [used_s, all_s] = [began.elapsed(), task.budget].map(|time| time.as_secs());
-        print_progress(&format!("  {used_s} of {all_s} s · {}: failed in {}", trial.edit.about, trial.rate));
-        Ok(trial)
+        print_progress(&format!(
+            "  {used_s} of {all_s} s · {}: failed in {}",
+            tested.edit.about, tested.rate
+        ));
+        Ok(tested)
     }
 
-    fn finish(self, measured: Option<Trial>, is_minimal: bool) -> Result<Option<Smallest>> {
-        let Trial { edit: Edit { candidate, .. }, failed, rate: selecting, .. } = self.smallest().clone();
-        let mut rate = measured.as_ref().map(|trial| trial.rate).unwrap_or_default();
+    /// Builds the shrunk failure from the smallest candidate and its last failed run.
+    fn finish(self, measured: Option<CandidateRuns>, is_minimal: bool) -> Result<Option<ShrinkResult>> {
+        let CandidateRuns { edit: Edit { candidate, .. }, failed, rate: selecting, .. } =
+            self.smallest().clone();
+        let mut rate = measured.as_ref().map(|tested| tested.rate).unwrap_or_default();
         if rate.hits == 0 {
-            // There was too little time. The runs that selected the candidate count, but their first hit counts as a miss.
+            // The measurement had no hit, usually for lack of time. Fall back on the runs that selected the candidate, but
+            // count their first hit as a pass: every selected candidate has one, so it says nothing about the rate.
             rate.add(Rate { hits: selecting.hits.saturating_sub(1), ..selecting });
         }
-        let Some((run, seed, faults)) = measured.and_then(|trial| trial.failed).or(failed) else {
+        let Some((run, seed, faults)) = measured.and_then(|tested| tested.failed).or(failed) else {
             return Ok(None);
         };
         let mut plan = Plan { seed, spec: self.task.plan.spec.clone(), ..self.plan(&candidate)? };
-        // A replay must install the faults of the failure, but not those that only a longer search would have removed.
+        // In a replay, only the faults that preceded the failure must take effect. Later ones are left over from incomplete
+        // shrinking.
         plan.expectations.faults.retain(|fault| faults.contains(&fault.name));
         let options =
             format!("{} --seed {seed}", self.command_line(&candidate).to_options()).trim_start().to_owned();
         let end = if !candidate.assertions.is_empty() {
-            "an assertion holds only for its own steps, so these stay"
+            "an assertion holds only for its scenario as written, so no line is removed"
         } else if is_minimal {
-            "no edit is left"
+            "no further simplification is left to try"
         } else {
             "reached the time limit; the same command continues"
         };
         let end = format!("{}; {end}", self.candidates());
         let scenario =
             format!("# harness test --scenario {FILE} {}\n{}", one_line(&options), candidate.to_toml());
-        // The story of the smallest run has no innocent faults.
+        // Take the description from the smallest run, in which irrelevant faults no longer distract.
         let smallest = RunDir::open(&run)
             .and_then(|failed| Failure::all(&failed, &read_findings(&run)?.findings, &|_| true));
         let repeated = smallest.into_iter().flatten().find(|other| self.task.failure.is_repeated_by(other));
@@ -503,6 +548,6 @@ impl Shrinker<'_> {
             plan: StoredPlan::of(&plan),
             ..self.failure
         };
-        Ok(Some(Smallest { failure, options, run, end }))
+        Ok(Some(ShrinkResult { failure, options, run, end }))
     }
 }

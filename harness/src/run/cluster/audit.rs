@@ -1,5 +1,5 @@
-//! Adds evidence to the traces at the end of a run: the second responses that clients received, the operations in the
-//! system's own log, and the timers that ran in real time.
+//! Adds evidence to the traces at the end of a run: further responses that clients received to requests which were already
+//! answered, the operations in the system's own log, and the timers that the accelerated clocks did not affect.
 
 use std::fs::File;
 use std::io::Write;
@@ -15,13 +15,13 @@ use crate::report::ProgressView;
 
 impl RunningCluster {
     /// Keeps the second responses that a client of this node received, until the end of the run.
-    pub fn keep_second_responses(&self, node: NodeId, responses: Vec<SecondResponse>) {
+    pub(crate) fn keep_second_responses(&self, node: NodeId, responses: Vec<SecondResponse>) {
         self.states().second_responses.extend(responses.into_iter().map(|response| (node, response)));
     }
 
     /// Writes the second responses and the logged operations to the traces. A log that cannot be read causes only a
     /// warning, because faults can damage it.
-    pub fn record_requests(&self, progress: &ProgressView) -> Result<()> {
+    pub(crate) fn record_requests(&self, progress: &ProgressView) -> Result<()> {
         let responses = std::mem::take(&mut self.states().second_responses);
         for (node, response) in responses {
             self.append_to_trace(node, [TraceEvent::SecondResponse(Box::new(response))])?;
@@ -42,7 +42,7 @@ impl RunningCluster {
     }
 
     /// Writes to the traces which programs and timers have not followed the speed of the run.
-    pub fn record_real_time(&self) -> Result<()> {
+    pub(crate) fn record_real_time(&self) -> Result<()> {
         if self.shared.plan.speed() == 1 {
             return Ok(());
         }

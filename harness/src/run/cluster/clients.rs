@@ -45,7 +45,7 @@ impl Clients for RunningCluster {
 
 impl RunningCluster {
     /// Runs `work` as a client of this node. While the clients of this node are paused, `work` makes no progress.
-    pub async fn as_client<T>(&self, node: NodeId, work: impl Future<Output = T>) -> T {
+    pub(crate) async fn as_client<T>(&self, node: NodeId, work: impl Future<Output = T>) -> T {
         self.shared.paused_clients.run(node, work).await
     }
 }

@@ -9,7 +9,8 @@ use std::sync::LazyLock;
 use checkers::log_lines::{is_error, printable};
 use regex::{Regex, RegexSet};
 
-/// A cut depends on the widths of the numbers before it, and would change the identity. So only dumps are this long.
+/// The limit of a message. It is so high that only dumps reach it: where a message is truncated depends on the widths of the
+/// numbers in it, so truncation would give one crash several identities.
 const MESSAGE_CHARS: usize = 2000;
 
 /// What a report says about the process that wrote it.
@@ -25,7 +26,7 @@ pub(super) enum Severity {
     Signal,
     /// A crash if the node then ends. Programs also log such lines for errors that they handle.
     Fatal,
-    /// Like `Fatal`, if it is also the end of the log.
+    /// A Python traceback. Like `Fatal`, but only if no further message follows it.
     Traceback,
 }
 
@@ -365,9 +366,9 @@ fn message_of(line: &str) -> String {
     printable(if fields.is_empty() { TIME.replace(line, "") } else { fields.into() }.trim(), MESSAGE_CHARS)
 }
 
-/// Returns the message of a program that ended without a report: its last line that is neither routine, nor a frame of
-/// a stack, nor a farewell.
-pub(super) fn last_words<'a>(lines: impl Iterator<Item = &'a str>) -> Option<String> {
+/// Returns the message of a program that ended without a crash report: its last line that is not routine logging, a stack
+/// frame, or a notice such as "shutting down".
+pub(super) fn last_message<'a>(lines: impl Iterator<Item = &'a str>) -> Option<String> {
     // A level comes before the first word of the message.
     static ROUTINE: LazyLock<Regex> = LazyLock::new(|| {
         pattern(
@@ -427,15 +428,15 @@ mod tests {
     }
 
     #[test]
-    fn the_last_words_are_no_farewell() {
+    fn the_last_message_is_not_a_shutdown_notice() {
         let log = "[ERROR] no contact\n2026/12/01 10:00:00 entry 7 is missing\n[INFO] closing\nexit status 1";
-        assert_eq!(last_words(log.lines()).as_deref(), Some("entry 7 is missing"));
+        assert_eq!(last_message(log.lines()).as_deref(), Some("entry 7 is missing"));
         for (log, words) in [
             ("Error: a task failed\n\nCaused by:\n    no log", "Error: a task failed: no log"),
             ("exiting: no log\nkv terminated with status 1\n10:00:00 WARN no TLS", "exiting: no log"),
             ("the log lacks its INFO block", "the log lacks its INFO block"),
         ] {
-            assert_eq!(last_words(log.lines()).as_deref(), Some(words));
+            assert_eq!(last_message(log.lines()).as_deref(), Some(words));
         }
     }
 }

@@ -1,4 +1,7 @@
-//! Detects nodes that end by themselves, reports them, and decides whether the end was a crash.
+//! Detects unexpected exits of nodes (a [`Death`]), records them, and decides whether each was a crash.
+//!
+//! Not every exit is a bug: a node may stop deliberately after a disk error, after its removal from the cluster, or because its
+//! clock is skewed. So this module combines the exit status with the end of the log and with the faults on the node.
 
 use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt;
@@ -59,7 +62,8 @@ pub struct Death {
     pub status: String,
     /// Whether the node panicked or crashed.
     pub crash: bool,
-    /// Whether it ended as a program does that rejects its configuration: without a signal or a panic, at most with a fatal error.
+    /// Whether it may only have rejected its configuration: it exited without a signal or a panic, at most with a fatal log
+    /// message.
     may_be_refusal: bool,
     /// The message and the place with which the node ended; empty if its log shows none.
     pub cause: String,
@@ -90,18 +94,18 @@ impl RunningCluster {
     }
 
     /// Like [`deaths`](Self::deaths), before the history is recorded. The deaths are kept, so that the supervisor records them.
-    pub fn deaths_while_booting(&self) -> Vec<Death> {
+    pub(crate) fn deaths_while_booting(&self) -> Vec<Death> {
         let deaths = self.deaths();
         let kept = deaths.iter().map(|death| Death { intent: Some(ExitIntent::Booting), ..death.clone() });
         self.states().boot_deaths.extend(kept);
         deaths
     }
 
-    /// Records all that has happened to the nodes of a run that ends with its boot. Nothing has shown that the description is right,
-    /// so a node that refuses to start proves no bug.
+    /// Records the exits and errors of the nodes after a failed boot. Nothing has shown that the description is correct, so a
+    /// node that only refuses to start does not count as a crash.
     pub(crate) fn record_failed_boot(&self, recorder: Arc<Recorder>) -> Result<()> {
         self.deaths_while_booting();
-        // Any later end would be recorded as that of a node that has served.
+        // Stop all nodes now. A later exit would be recorded like that of a node which had booted.
         self.states().restarts.clear();
         self.stop_all();
         for death in &mut self.states().boot_deaths {
@@ -113,7 +117,7 @@ impl RunningCluster {
     }
 
     /// Returns whether any node has ended or logged a panic during the boot.
-    pub fn has_failed_while_booting(&self) -> bool {
+    pub(crate) fn has_failed_while_booting(&self) -> bool {
         let has_panicked = |node| self.errors(node, true).has_unreported_panic();
         self.node_ids().into_iter().any(has_panicked) || !self.states().boot_deaths.is_empty()
     }
@@ -155,14 +159,14 @@ impl RunningCluster {
             Severity::Panic | Severity::Signal => !may_abort,
             // Python exits with a status after an exception that nothing handled.
             Severity::Traceback if signal(status).is_some() => false,
-            // Many programs announce every exit like this, also one for which they have a good reason.
+            // Many programs log every exit as fatal, including a deliberate one.
             Severity::Fatal | Severity::Traceback => {
                 intent.is_none()
                     && !(was_stopped && (status.success() || signal(status) == Some(Signal::SIGTERM)))
             }
         });
         let crash = is_reported || is_crash(status, system.node.panic_status, may_abort);
-        // The end of the node is reported, so that of the process which has caused it is not.
+        // The tracer has seen the same signal end a process of the node. Report it only once, as the exit of the node.
         if let Some(signal) = signal(status) {
             self.errors(node, true).forget_children(signal);
         }
@@ -172,7 +176,8 @@ impl RunningCluster {
                 return;
             }
         } else if intent == Some(ExitIntent::Retry) {
-            // The node waits for work of the others, which faster clocks do not speed up.
+            // The node waits for other nodes to finish some work, which faster clocks do not speed up. So this delay is not
+            // scaled.
             self.states().restarts.insert(node, Instant::now() + RESTART_DELAY);
         } else if system.node.restart && intent != Some(ExitIntent::Removed) {
             self.states().restarts.insert(node, Instant::now() + RESTART_DELAY / self.shared.plan.speed());
@@ -245,7 +250,7 @@ impl RunningCluster {
         }
         let stop = compiled(system.exceptions.get(&Quirk::StopOnClockSkew)?.log()?);
         // The message must be the reason for the end. An earlier warning about the clock excuses no other crash.
-        let message = logged.report.as_ref().map(|(_, text)| text).or(logged.last_words.as_ref())?;
+        let message = logged.report.as_ref().map(|(_, text)| text).or(logged.last_message.as_ref())?;
         (stop.is_match(message) && signal(status).is_none_or(|signal| signal == Signal::SIGABRT))
             .then_some(ExitIntent::ClockSkew)
     }
@@ -297,7 +302,8 @@ impl RunningCluster {
             if let Some(text) = obstacle {
                 recorder.record_and_stop(|time| Event::NotSteppable { time, text });
             }
-            // The heal of a disk fault starts only the nodes that have stopped by then, and that of a clock fault none.
+            // Restart nodes that stopped deliberately, once their faults are healed. The heal of a disk fault restarts only
+            // nodes that had stopped by then, and that of a clock fault restarts none.
             let is_healed = |node: &mut NodeId| {
                 !is_last && recorder.in_force().iter().all(|(_, nodes)| !nodes.contains(node))
             };
@@ -308,7 +314,7 @@ impl RunningCluster {
 
     /// Returns the errors of a node, after reading its logs to their end. See [`Errors::read`] for `has_ended`.
     pub(super) fn errors(&self, node: NodeId, has_ended: bool) -> MutexGuard<'_, Errors> {
-        // A process writes its last words before it ends, so the logs must be read afterwards.
+        // A process logs its last message before it exits. So collect the exits first, and read the logs afterwards.
         let signalled = self.signalled_processes(node);
         let mut errors = self.shared.errors[&node].lock();
         errors.read(has_ended, || self.shared.disks.get(&node).map_or(0, |disk| disk.counts().failed));
@@ -352,15 +358,15 @@ fn signal(status: ExitStatus) -> Option<Signal> {
     Signal::try_from(number).ok()
 }
 
-/// Returns the message and the place with which a node ended. A signal other than SIGABRT strikes unannounced, so the
-/// lines before it say nothing, unless they are about the signal.
+/// Returns the message and the place with which a node ended. A signal other than SIGABRT comes without warning, so earlier log
+/// lines do not explain it, unless they report that signal.
 fn cause(status: ExitStatus, logged: LoggedEnd) -> String {
     let is_announced = signal(status).is_none_or(|signal| signal == Signal::SIGABRT);
     match logged.report {
         Some((Severity::MemoryError | Severity::Signal, text)) => text,
         _ if !is_announced => String::new(),
         Some((_, text)) => text,
-        None => logged.last_words.unwrap_or_default(),
+        None => logged.last_message.unwrap_or_default(),
     }
 }
 

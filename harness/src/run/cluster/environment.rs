@@ -132,9 +132,9 @@ impl RunningCluster {
         is_unhooked.map_err(|source| os("examine the memory of", node, source))
     }
 
-    /// Syncs all data that the nodes have written so far, if the plan contains disk faults. This hides an ID or a key that a
-    /// node does not sync, so only a description can ask for it.
-    pub fn sync_disks(&self) -> Result<()> {
+    /// Syncs all data that the nodes have written so far, if the plan contains disk faults. This would hide the bug of a node
+    /// that never syncs its ID or a key, so it happens only if the description asks for it (`node.sync_after_boot`).
+    pub(crate) fn sync_disks(&self) -> Result<()> {
         self.shared
             .disks
             .values()
@@ -166,7 +166,7 @@ impl RunningCluster {
 
     /// Copies the files and journals of all disks with fault injection into the run directory, because the disks are
     /// deleted when the cluster is dropped.
-    pub fn copy_disks_to_run_dir(&self) -> Result<()> {
+    pub(crate) fn copy_disks_to_run_dir(&self) -> Result<()> {
         for (&node, disk) in &self.shared.disks {
             let (data, journal) = (self.shared.run.data(node), self.shared.run.disk_journal(node));
             let _has_no_earlier_copy =
@@ -216,7 +216,7 @@ pub(super) fn disks(plan: &Plan, run: &RunDir) -> Result<BTreeMap<NodeId, Arc<Di
         let at = at.canonicalize().map_err(|error| Error::io("find", &at, &error))?;
         let disk = Disk::mount(Path::new(disk::DEVICE), &at, u64::from(plan.system().node.disk_mib) << 20)
             .map_err(|error| Error::harness(&error).help(error.help()))?;
-        // A step includes its syncs.
+        // In a stepped run, a sync takes no time: it completes within the step that has started it.
         let mean_us = if plan.stepped {
             0
         } else {
@@ -231,7 +231,8 @@ pub(super) fn disks(plan: &Plan, run: &RunDir) -> Result<BTreeMap<NodeId, Arc<Di
     plan.node_ids().into_iter().map(mount).collect()
 }
 
-/// Mounts the image for each node, and that of the other version too. A machine sees only what was mounted before its boot.
+/// Mounts the container image for each node, and that of the other version too. The mount namespace of a node has only what was
+/// mounted before it was created.
 pub(super) fn containers(plan: &Plan, specs: &BTreeMap<NodeId, NodeSpec>) -> Result<Vec<Container>> {
     let mut containers = Vec::new();
     for program in plan.program.iter().chain(&plan.other_program) {

@@ -14,7 +14,7 @@ use nix::sys::signal::Signal;
 use regex::Regex;
 use systems::{NodeSpec, System};
 
-use super::crash_report::{CrashReport, Severity, last_words};
+use super::crash_report::{CrashReport, Severity, last_message};
 use crate::run::observer::Tail;
 
 /// The minimum time between two reported errors of a node. Of the errors in between, the last one is reported.
@@ -27,9 +27,9 @@ const REPORT_LIMIT: Duration = Duration::from_secs(3);
 /// The position of the standard error in [`Errors::streams`].
 const STANDARD_ERROR: usize = 1;
 const LINE_CHARS: usize = 400;
-/// The number of lines in which the place of a crash, or the last words of a node, are searched.
+/// The number of lines that are searched for the place of a crash, or for the last message of a node.
 const LINES_MAX: usize = 100;
-/// The number of lines that the report of a death contains. The reason often precedes a stack trace.
+/// The number of log lines that are recorded with an unexpected exit. The reason often precedes a stack trace.
 const LOG_LINES: usize = 30;
 
 /// A line of a log, and whether it reports a panic.
@@ -40,7 +40,7 @@ pub(super) struct LoggedEnd {
     /// The last report of a crash that can have ended the node.
     pub report: Option<(Severity, String)>,
     /// The message of a node that ended without a report.
-    pub last_words: Option<String>,
+    pub last_message: Option<String>,
     /// The last line of each log.
     pub lines: Vec<String>,
     /// The last lines of the process, from the log that it wrote last.
@@ -140,7 +140,7 @@ impl Errors {
         }
         recent.push_back((Instant::now(), line.to_owned()));
         self.last_report.take_if(|(_, severity, _)| {
-            *severity == Severity::Traceback && last_words([line].into_iter()).is_some()
+            *severity == Severity::Traceback && last_message([line].into_iter()).is_some()
         });
 
         // A shell reports a signal on the standard error. Elsewhere, `Aborted` is only a word.
@@ -177,7 +177,7 @@ impl Errors {
         let (mut text, _) = report.describe();
         let severity = report.severity();
         if severity == Severity::Signal {
-            // A shell has noticed the end of its child just after the tracer.
+            // The tracer has already reported the crash that the shell now logs. Count it once.
             self.crashed_children.pop();
         }
         if severity == Severity::Signal {
@@ -193,7 +193,7 @@ impl Errors {
                         .skip(1)
                         .filter(|(at, _)| at.elapsed() < ERROR_PERIOD)
                         .map(|(_, line)| line.as_str());
-                    text = last_words(before.rev()).unwrap_or(text);
+                    text = last_message(before.rev()).unwrap_or(text);
                 }
                 _ => {}
             }
@@ -266,21 +266,21 @@ impl Errors {
                 .flat_map(|stream| stream.recent.drain(..))
                 .filter(|(at, _)| at.elapsed() < STOP_LIMIT),
         );
-        let words_since = |from: Option<Instant>| {
-            last_words(recent.iter().filter(|(at, _)| Some(*at) > from).map(|(_, line)| line.as_str()))
+        let message_since = |from: Option<Instant>| {
+            last_message(recent.iter().filter(|(at, _)| Some(*at) > from).map(|(_, line)| line.as_str()))
         };
-        // A node that had more to say long after a panic has survived it, and died of something else.
+        // If the node logged further messages long after a panic, it survived that panic, and exited for another reason.
         let report = self.last_report.take().filter(|(at, severity, _)| {
             at.elapsed() < STOP_LIMIT
-                && (*severity == Severity::Fatal || words_since(Some(*at + ERROR_PERIOD)).is_none())
+                && (*severity == Severity::Fatal || message_since(Some(*at + ERROR_PERIOD)).is_none())
         });
         LoggedEnd {
-            // Later words after a fatal line may be the real reason, which a known fatal line must not hide.
-            report: report.map(|(at, severity, text)| match words_since(Some(at + ERROR_PERIOD)) {
-                Some(words) => (severity, format!("{text}; then {words}")),
+            // A later message may be the real reason. Append it, so that a known fatal line cannot hide a new crash.
+            report: report.map(|(at, severity, text)| match message_since(Some(at + ERROR_PERIOD)) {
+                Some(later) => (severity, format!("{text}; then {later}")),
                 None => (severity, text),
             }),
-            last_words: words_since(None),
+            last_message: message_since(None),
             lines,
             log,
             after_disk_error,
@@ -293,7 +293,7 @@ impl Errors {
         self.unreported.extend(survived.map(|(_, text)| (true, text)));
         self.disk_error_at = None;
         self.last_report = None;
-        // It would be recorded when the next process runs.
+        // Otherwise this error would be recorded after the restart, and attributed to the next process.
         self.unreported_error = None;
         self.streams.iter_mut().for_each(|stream| stream.recent.clear());
     }

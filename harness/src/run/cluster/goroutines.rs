@@ -1,9 +1,9 @@
-//! Reads the stacks of the waiting goroutines from the memory of a Go program, which does not notice that.
+//! Reads the stacks of the waiting goroutines from the memory of a Go program, without disturbing it.
 //!
-//! Go prints its stacks only when it dies. In the middle of a run, that would cure a deadlock, and hide all that follows. A debugger
-//! cannot help either: releases have no debugging information, and a node may already have a tracer.
+//! Go prints its stacks only when it exits. In the middle of a run, that would end a deadlock, and hide its consequences. A
+//! debugger cannot help either: releases have no debugging information, and a node may already have a tracer.
 //!
-//! So this module relies on two things that the runtime itself needs: the first fields of its `g` (`runtime/runtime2.go`),
+//! So this module relies on two structures that the runtime itself needs: the first fields of its `g` (`runtime/runtime2.go`),
 //! and the table `pclntab` (`runtime/symtab.go`). It knows their layouts on x86-64 since Go 1.18. A stack counts only if it
 //! unwinds exactly to its base, so another layout gives no stacks instead of wrong ones.
 

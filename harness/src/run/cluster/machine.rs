@@ -38,7 +38,7 @@ pub(super) struct RunningNode {
     started: Vec<(String, Child)>,
     /// The names of those that a fault has killed. The node is up without them.
     pub(super) killed: BTreeSet<String>,
-    /// Why the steps that follow the start are not done yet. The thread that performs them ends when this value is dropped.
+    /// Why the startup commands have not finished yet. The thread that runs them ends when this value is dropped.
     pub(super) steps: Arc<Mutex<Option<String>>>,
     pub(super) all: NodeProcesses,
     /// The disk of the node, if the plan contains disk faults. A killed process that waits for this disk ends only when
@@ -123,7 +123,7 @@ impl RunningNode {
         Ok(std::iter::once(main).chain(others).collect())
     }
 
-    /// The processor time of the processes that are running.
+    /// The CPU time of the processes that are running.
     pub(super) fn processor_time(&self) -> Duration {
         let processes = self.all.list().unwrap_or_default();
         processes.iter().filter_map(|process| Some(proc::stat(process.pid).ok()??.cpu())).sum()
@@ -183,7 +183,8 @@ fn reap(process: &mut Child, disk: Option<&Disk>) -> io::Result<ExitStatus> {
     let Some(disk) = disk else { return process.wait() };
     let began = std::time::Instant::now();
     loop {
-        // This would also fail the ordinary syncs of the node's other processes.
+        // Abandoning the disk's pending operations releases the process, but also fails ordinary syncs of the node's other
+        // processes. So first give those time to finish.
         if began.elapsed() > USUAL_SYNC_MAX {
             disk.abandon();
         }

@@ -79,7 +79,7 @@ impl Maintenance for RunningCluster {
         // The node may have ended by itself since the last check.
         self.reap();
         self.wipe(node)?;
-        // A restored node founds a cluster, and does not join one.
+        // A restored node is an initial member of a new cluster, and does not join an existing one.
         self.states().wiped.remove(&node);
         Ok(self.spec(node).data_dir.clone())
     }
@@ -102,7 +102,7 @@ impl RunningCluster {
     /// # Errors
     ///
     /// Fails if a trace cannot be written. A node that does not respond causes no error, and its trace contains no report.
-    pub fn record_configurations(&self) -> crate::error::Result<()> {
+    pub(crate) fn record_configurations(&self) -> crate::error::Result<()> {
         let deadline = Instant::now() + Duration::from_millis(self.shared.plan.recovery_limit_ms);
         let reports = loop {
             let reports = self

@@ -16,7 +16,7 @@ use machine::RunningNode;
 use members::MemberChanges;
 use nemesis::clock::NodeClock;
 use nemesis::cluster::{
-    Clients, Clocks, Disks, Failpoints, Links, Maintenance, Membership, Processes, Steps,
+    Clients, Clocks, Disks, Failpoints, Links, Maintenance, Membership, Processes, StepControl,
 };
 use nemesis::disk::{Disk, FaultyDisk};
 use nemesis::faults::Needs;
@@ -32,8 +32,8 @@ use crate::os::forward::{ConnectionLimits, forward};
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, RandomStream};
 use crate::results::run_dir::RunDir;
-use crate::run::conductor::Conductor;
 use crate::run::observer::{NodeLogs, ObservedFiles, Observer};
+use crate::run::step_controller::StepController;
 use nemesis::cluster::machine::{Machine, PrivateDirectory};
 
 mod audit;
@@ -72,7 +72,8 @@ struct ClusterParts {
     /// The clocks that the nemesis can skew, one per node. If the plan contains no clock faults, this map is empty and
     /// the nodes use the system clock.
     clocks: BTreeMap<NodeId, NodeClock>,
-    /// The machines on which nodes have run since their last power loss. They end before the disks, which they keep mounted.
+    /// The simulated host of each node, which has its host name and temporary directories, and lasts until a power loss. This
+    /// field is declared before `disks` so that it is dropped first, because a host keeps its disk mounted.
     hosts: Mutex<BTreeMap<NodeId, Machine>>,
     private: Vec<PrivateDirectory>,
     /// The images of the nodes, which stay mounted as long as these values exist.
@@ -82,7 +83,7 @@ struct ClusterParts {
     disks: BTreeMap<NodeId, Arc<Disk>>,
     observer: Arc<Observer>,
     /// Only a stepped run has one.
-    conductor: Option<Conductor>,
+    step_controller: Option<StepController>,
     /// The nodes that are up.
     machines: Mutex<BTreeMap<NodeId, RunningNode>>,
     errors: BTreeMap<NodeId, Mutex<Errors>>,
@@ -95,15 +96,15 @@ struct ClusterParts {
 /// What has happened to the nodes so far.
 #[derive(Default)]
 struct NodeStates {
-    /// Deaths of nodes that were detected but not yet returned by [`RunningCluster::deaths`].
+    /// Unexpected exits that were detected but not yet returned by [`RunningCluster::deaths`].
     unreported: Vec<Death>,
-    /// Deaths during the boot, which the history does not contain yet.
+    /// Unexpected exits during the boot, which the history does not contain yet.
     boot_deaths: Vec<Death>,
     /// The nodes that will be restarted as by a service manager, each with the time of its restart.
     restarts: BTreeMap<NodeId, Instant>,
     /// The nodes that have ended by themselves, and that no service manager restarts.
     exited: BTreeSet<NodeId>,
-    /// In real time, the processor time for which each node has been seen busy and silent.
+    /// In a run in real time, the CPU time that each node has used since it was last seen to sleep or to answer a client.
     computed: BTreeMap<NodeId, Duration>,
     processor_time_of_killed: Duration,
     /// Why the system cannot be stepped, until the history contains it.
@@ -124,13 +125,13 @@ struct NodeStates {
     emptied: BTreeSet<NodeId>,
     /// The nodes that run the other program of the plan.
     changed: BTreeSet<NodeId>,
-    /// The nodes that cannot start before they are restored.
+    /// The nodes whose data a fault has destroyed. They cannot start until they are restored from a backup.
     destroyed: BTreeSet<NodeId>,
     /// Whether different states were recorded between two scripts.
     have_diverged: bool,
     /// Whether the clients wait for a comparison of the states.
     are_being_compared: bool,
-    /// The second responses that the clients of each node have received.
+    /// The further responses that clients have received to a request that was already answered, by node.
     second_responses: Vec<(NodeId, SecondResponse)>,
 }
 
@@ -186,10 +187,10 @@ impl RunningCluster {
                 observer.poll(spec.id, period, Box::new(move || ask(file, &spec)))?;
             }
         }
-        let conductor = plan
+        let step_controller = plan
             .stepped
             .then(|| {
-                Conductor::start(
+                StepController::start(
                     run,
                     &nodes,
                     Duration::from_millis(plan.settings.election_ms),
@@ -214,7 +215,7 @@ impl RunningCluster {
                 _containers: containers,
                 disks,
                 observer,
-                conductor,
+                step_controller,
                 machines: Mutex::default(),
                 errors,
                 nodes: Mutex::default(),
@@ -257,8 +258,8 @@ impl RunningCluster {
         &self.shared.observer
     }
 
-    pub(super) fn conductor(&self) -> Option<&Conductor> {
-        self.shared.conductor.as_ref()
+    pub(super) fn step_controller(&self) -> Option<&StepController> {
+        self.shared.step_controller.as_ref()
     }
 
     /// Forwards the connections of these listeners on the host to the nodes, if their port is known. Returns the addresses.
@@ -361,8 +362,8 @@ impl nemesis::cluster::Cluster for RunningCluster {
         Some(self)
     }
 
-    fn steps(&self) -> Option<&dyn Steps> {
-        self.conductor().and(Some(self))
+    fn steps(&self) -> Option<&dyn StepControl> {
+        self.step_controller().and(Some(self))
     }
 
     fn counts(&self) -> CounterValues {

@@ -23,8 +23,9 @@ use std::collections::btree_map::Entry;
 
 /// The description of the failed action in error messages, if the processes of a node cannot be listed.
 const LIST_ACTION: &str = "list the processes of";
-/// The stepped time between two starts. Nodes that seed their election timeouts with the time of their start would split every
-/// vote without it, and nodes whose ticks are closer than the three messages of a campaign would split many.
+/// The time between two starts of nodes in a stepped run. Without it, nodes that seed their election timeouts with their start
+/// time would split every vote. And nodes whose ticks are less than three message latencies (one campaign) apart would split
+/// many.
 const STEPPED_START_GAP: Duration = Duration::from_millis(7);
 
 impl Processes for RunningCluster {
@@ -173,7 +174,7 @@ impl Processes for RunningCluster {
 }
 
 impl RunningCluster {
-    /// The processor time of all nodes so far, without the processes that have ended by themselves.
+    /// The CPU time of all nodes so far, without the processes that have ended by themselves.
     pub(crate) fn processor_time(&self) -> Duration {
         let of_running: Duration =
             self.shared.machines.lock().values().map(RunningNode::processor_time).sum();
@@ -186,8 +187,9 @@ impl RunningCluster {
         let machines = self.shared.machines.lock();
         let machine = machines.get(&node).ok_or(ClusterError::Down(node))?;
         machine.all.signal(signal).map_err(|source| ClusterError::Os { action, node, source })?;
-        // A traced thread also looks stopped before it has got the signal.
-        nemesis::clock::stepped::settle();
+        // In a stepped run, wait until the signal is delivered: a thread that is stopped for its tracer looks like one that has
+        // got SIGSTOP.
+        nemesis::clock::stepped::wait_until_idle();
         Ok(())
     }
 
@@ -209,7 +211,8 @@ impl RunningCluster {
         Ok((machine, pid))
     }
 
-    /// Starts all processes of a node, or only the named one, and then the steps that follow a start. Returns the first pid.
+    /// Starts all processes of a node, or only the named one, and then its startup commands (`[[steps]]` in the description).
+    /// Returns the first pid.
     fn launch(&self, node: NodeId, machine: &mut RunningNode, only: Option<&str>) -> std::io::Result<Pid> {
         let (spec, mut first) = (self.current_spec(node), None);
         let commands = match self.shared.disks.get(&node) {
@@ -257,7 +260,7 @@ impl RunningCluster {
             shared.disks.get(&node).map(|disk| &**disk),
         )?;
         if shared.plan.stepped && self.network().kind().has_namespaces() {
-            // Each boot gets other bytes.
+            // Seed the node's source of random bytes differently for each boot.
             let (_, transitions) = shared.observer.refresh(node);
             machine.seed(
                 std::path::absolute(shared.run.node(node).join("random"))?,
@@ -267,8 +270,8 @@ impl RunningCluster {
         Ok(machine)
     }
 
-    /// Why the steps that follow the start of a node are not done yet; `None` if they are, or if the node is down.
-    pub fn pending_step(&self, node: NodeId) -> Option<String> {
+    /// Why the startup commands of a node have not finished yet; `None` if they have, or if the node is down.
+    pub(crate) fn pending_step(&self, node: NodeId) -> Option<String> {
         self.shared.machines.lock().get(&node)?.steps.lock().clone()
     }
 
@@ -276,7 +279,7 @@ impl RunningCluster {
     fn placed(&self, spec: &NodeSpec, mut command: Command) -> std::io::Result<Command> {
         command.stdin(Stdio::null()).stdout(append_to(&spec.stdout())?).stderr(append_to(&spec.stderr())?);
         self.shared.network.command_in(spec.id, &mut command)?;
-        // A user of an image is not one of this machine.
+        // With an image, `node.user` names a user inside the image, and not one of this machine.
         match self.system().node.user.as_ref().filter(|_| self.system().node.image.is_none()) {
             Some(user) if self.network().kind().has_namespaces() => run_as(&mut command, user)?,
             Some(_) if nix::unistd::geteuid().is_root() => {

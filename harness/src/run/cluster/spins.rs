@@ -1,12 +1,14 @@
-//! Detects a node that begins to spin.
+//! Detects a node that is stuck in a busy loop.
 //!
 //! No observer can tell an endless loop from a long computation, so a limit decides. A node *spins* if it neither sleeps nor
-//! answers a client for the recovery limit, while no fault is in force. The limit must also have passed in the processor time of
-//! the node. So a slow machine cannot cause a spin, and the load that a spin causes cannot excuse it.
+//! answers a client for the recovery limit, while no fault is in force. The node must also have used that much CPU time. So a
+//! slow machine cannot make a node appear to spin, and the load that a spin causes cannot excuse it.
 //!
-//! A kill would end a spin before that limit. So the nemesis does not take a node down during a [`LONG_COMPUTATION`].
+//! A kill would end a spin before that limit, and hide it. So the nemesis does not take down a node that has been busy for
+//! [`LONG_COMPUTATION`].
 //!
-//! Some servers poll by design. They show that from their boot on: in real time, they are not watched, and they cannot be stepped.
+//! Some servers busy-poll by design, and are never idle even after the boot. Their nodes are not watched in real time, and
+//! cannot be stepped.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,23 +26,23 @@ use crate::os::periodic::Periodic;
 use crate::os::stop::StopRequest;
 use crate::run::recorder::Recorder;
 
-/// The time between two looks at the nodes during a run.
+/// The time between two samples of the nodes during a run.
 const PERIOD: Duration = Duration::from_millis(250);
-/// The same before and after the clients, when the run waits for the result.
+/// The time between two samples before the clients start and after they end, when the run is waiting for the result.
 const SHORT_PERIOD: Duration = Duration::from_millis(10);
-/// A node that is busy at this number of looks after the boot may poll by design.
-const FIRST_LOOKS: usize = 20;
-/// After this processor time without a pause, a node may spin. A lower limit would also put off the kills that are meant to
-/// interrupt a boot or a snapshot.
+/// A node that is busy in this many consecutive samples after the boot is assumed to poll by design.
+const FIRST_SAMPLES: usize = 20;
+/// After this much CPU time without sleeping, a node may be spinning. A lower limit would also delay the kills that are meant
+/// to interrupt a restart or a snapshot.
 pub(super) const LONG_COMPUTATION: Duration = Duration::from_secs(1);
 
 /// Watches the nodes of a run, and ends the run if one spins.
 pub(in crate::run) struct SpinWatch {
-    watcher: Arc<Mutex<Watcher>>,
+    detector: Arc<Mutex<SpinDetector>>,
     thread: Periodic,
 }
 
-struct Watcher {
+struct SpinDetector {
     cluster: RunningCluster,
     recorder: Arc<Recorder>,
     nodes: BTreeMap<NodeId, Watched>,
@@ -50,9 +52,10 @@ struct Watcher {
 #[derive(Default)]
 struct Watched {
     answers: u64,
-    /// The processor time at the last look, if the node was busy and silent.
+    /// The CPU time at the last sample, if the node was then busy and had answered no client since the sample before.
     cpu: Option<Duration>,
-    /// The time and the processor time of the first look since which the node has been busy and silent, without a fault.
+    /// The time and the CPU time of the sample since which the node has been busy without answering, while no fault was in
+    /// force.
     busy_since: Option<(Time, Duration)>,
 }
 
@@ -60,42 +63,47 @@ impl SpinWatch {
     /// Call this after the boot and before the clients start, when a usual server has nothing to do.
     pub(in crate::run) fn start(cluster: &RunningCluster, recorder: &Arc<Recorder>) -> Result<Self> {
         let mut nodes = BTreeMap::new();
-        // One busy node speaks for all, because only the leader may poll.
+        // If any node polls, watch none: the polling may belong to the role of the leader, which any node can get.
         if cluster.do_all_sleep() {
             nodes.extend(cluster.node_ids().into_iter().map(|node| (node, Watched::default())));
         }
-        let watcher =
-            Watcher { cluster: cluster.clone(), recorder: Arc::clone(recorder), nodes, spinning: Vec::new() };
-        let watcher = Arc::new(Mutex::new(watcher));
-        let shared = Arc::clone(&watcher);
+        let detector = SpinDetector {
+            cluster: cluster.clone(),
+            recorder: Arc::clone(recorder),
+            nodes,
+            spinning: Vec::new(),
+        };
+        let detector = Arc::new(Mutex::new(detector));
+        let shared = Arc::clone(&detector);
         Ok(Self {
-            watcher,
-            thread: Periodic::start("spin watch", PERIOD, Box::new(move |_| shared.lock().look(false)))?,
+            detector,
+            thread: Periodic::start("spin watch", PERIOD, Box::new(move |_| shared.lock().sample(false)))?,
         })
     }
 
     /// Waits until each node has slept once more, because one thread can spin while others serve. Returns the nodes that spin.
     pub(in crate::run) async fn finish(self, stop: &StopRequest) -> Vec<NodeId> {
         drop(self.thread);
-        let mut watcher = Arc::into_inner(self.watcher).expect("the thread has ended").into_inner();
-        // A node whose processes come and go may neither sleep nor add up processor time.
-        let limit = Duration::from_millis(watcher.cluster.shared.plan.recovery_limit_ms).max(FREE_COMPUTING);
+        let mut detector = Arc::into_inner(self.detector).expect("the thread has ended").into_inner();
+        // The wait needs a deadline: a node that keeps starting short-lived processes neither sleeps nor accumulates CPU time.
+        let limit = Duration::from_millis(detector.cluster.shared.plan.recovery_limit_ms).max(FREE_COMPUTING);
         let deadline = Instant::now() + limit * checkers::overload::SLOWDOWN;
         loop {
             let is_last = stop.requested() || Instant::now() > deadline;
-            watcher.look(is_last);
-            watcher.nodes.retain(|_, watched| watched.busy_since.is_some());
-            if watcher.nodes.is_empty() || is_last {
-                return watcher.spinning;
+            detector.sample(is_last);
+            detector.nodes.retain(|_, watched| watched.busy_since.is_some());
+            if detector.nodes.is_empty() || is_last {
+                return detector.spinning;
             }
             stop.sleep(SHORT_PERIOD).await;
         }
     }
 }
 
-impl Watcher {
-    /// At the last look, a long computation is recorded although its limit has not passed.
-    fn look(&mut self, is_last: bool) {
+impl SpinDetector {
+    /// Samples all nodes, and records those that spin. With `is_last`, a long computation is recorded even before it reaches
+    /// the limit.
+    fn sample(&mut self, is_last: bool) {
         let plan = &self.cluster.shared.plan;
         let limit = Duration::from_millis(plan.recovery_limit_ms);
         let counts = self.cluster.observer().counts();
@@ -105,7 +113,7 @@ impl Watcher {
             let is_silent = std::mem::replace(&mut watched.answers, answers) == answers;
             let cpu = is_silent.then(|| self.cluster.cpu_if_busy(node)).flatten();
             match (std::mem::replace(&mut watched.cpu, cpu), cpu) {
-                // A traced node also looks busy while it is paused, but its processor time stands still.
+                // A traced node also looks busy while it is paused, but then its CPU time does not rise.
                 (Some(before), Some(now)) if now > before => {
                     *self.cluster.states().computed.entry(node).or_default() += now - before;
                 }
@@ -116,7 +124,7 @@ impl Watcher {
                 continue;
             };
             let now = self.recorder.now();
-            // The stepper counts from the last pause of the node, and `/proc` from its start.
+            // The stepper counts CPU time from the node's last sleep, and `/proc` from its start.
             let (began, cpu_before) =
                 *watched.busy_since.get_or_insert((now, if plan.stepped { Duration::ZERO } else { cpu }));
             let Some(cpu) = cpu.checked_sub(cpu_before) else {
@@ -139,7 +147,7 @@ impl Watcher {
 }
 
 impl RunningCluster {
-    /// Returns the processor time of a node; `None` if all its threads sleep.
+    /// Returns the CPU time of a node; `None` if all its threads sleep.
     fn cpu_if_busy(&self, node: NodeId) -> Option<Duration> {
         if self.shared.plan.stepped {
             return Some(self.clock(node).busy()).filter(|time| !time.is_zero());
@@ -151,8 +159,8 @@ impl RunningCluster {
         Some(pids.iter().filter_map(|&pid| Some(proc::stat(pid).ok()??.cpu())).sum())
     }
 
-    /// The processor time that a node has used since its last pause. The stepper sees every pause. In real time, the looks
-    /// can miss all pauses of a node that has many requests, so an answer counts as one.
+    /// The CPU time that a node has used since it last slept. The stepper sees every sleep. In real time, the samples can miss
+    /// all sleeps of a node under load, so an answer to a client counts as one.
     pub(super) fn computed_without_pause(&self, node: NodeId) -> Duration {
         if self.shared.plan.stepped {
             return self.clock(node).busy();
@@ -162,7 +170,7 @@ impl RunningCluster {
 
     fn do_all_sleep(&self) -> bool {
         let mut busy = self.node_ids();
-        for _ in 0..FIRST_LOOKS {
+        for _ in 0..FIRST_SAMPLES {
             busy.retain(|&node| self.cpu_if_busy(node).is_some());
             if busy.is_empty() {
                 return true;
@@ -179,7 +187,7 @@ impl RunningCluster {
             drop(self.errors(node, false));
             if clock.busy() >= FREE_COMPUTING {
                 let reason =
-                    format!("{node} has not slept for {FREE_COMPUTING:?} of processor time during its boot");
+                    format!("{node} has not slept for {FREE_COMPUTING:?} of CPU time during its boot");
                 self.states().obstacle_to_stepping = Some(reason);
             }
         }

@@ -27,27 +27,29 @@ const LIMIT: Duration = Duration::from_secs(3);
 /// The type and the owner of the ELF note that Go's linker puts near the start of a program.
 const GO_NOTE: &[u8] = b"\x04\0\0\0Go\0\0";
 
-/// What may be done to a node for its stacks.
+/// How much the collection of stacks may disturb a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::run) enum Intrusion {
-    /// Nothing that it can notice.
+    /// Only read its memory, which it cannot notice.
     Read,
-    /// It may get a request or a signal that it survives.
+    /// Also send it a request or a signal that it survives.
     Ask,
-    /// It may die of its dump.
+    /// Also send it a signal that makes it dump its stacks and exit.
     Abort,
 }
 
 impl RunningCluster {
-    /// Starts a thread that records the stacks when a healthy majority has not written for the limit of `availability`, and again
-    /// whenever an outage is half as long again. So the stacks of a short outage, which may be excused, give way to those of a long one.
+    /// Starts a thread that records the stacks when a healthy majority has not written for the limit of the checker
+    /// `availability`. Each dump raises that threshold by half and overwrites the previous one, so the stacks of the longest
+    /// outage remain, and not those of a short one that the checker may ignore.
     pub(in crate::run) fn watch_outages(&self) -> Result<Periodic> {
         let (cluster, plan) = (self.clone(), &self.shared.plan);
         let mut limit = match &plan.expectations.majority_service {
             MajorityService::Required(times) => Duration::from_nanos(times.limit.total()),
             MajorityService::NotJudged(_) => Duration::from_millis(plan.recovery_limit_ms),
         };
-        // A signal could wake a stuck node, so the first dump, at which the checker may still need evidence, only reads.
+        // A signal could wake a stuck node and end the outage before the checker has enough evidence. So the first dump only
+        // reads.
         let mut intrusion = Intrusion::Read;
         let (mut written, mut since) = (0, Instant::now());
         let look = move |is_last: bool| {
@@ -113,7 +115,7 @@ impl RunningCluster {
                 let name =
                     proc::text(pid, &format!("task/{}/comm", thread.id)).ok().flatten().unwrap_or_default();
                 text += &format!(
-                    "process {pid}, thread {} ({}): state {}, {:.1?} of processor time\n",
+                    "process {pid}, thread {} ({}): state {}, {:.1?} of CPU time\n",
                     thread.id,
                     name.trim(),
                     thread.state,
@@ -145,6 +147,6 @@ fn dump_signal(pid: Pid) -> Option<Signal> {
     }
     let mut start = vec![0; 1 << 16];
     proc::open(pid, "exe")?.read_exact(&mut start).ok()?;
-    // Go treats SIGQUIT alike, but many servers catch that and shut down.
+    // Go also dumps its stacks on SIGQUIT, but many servers catch that signal and shut down.
     start.windows(GO_NOTE.len()).any(|bytes| bytes == GO_NOTE).then_some(Signal::SIGABRT)
 }

@@ -1,7 +1,7 @@
-//! Asks the nodes for digests of their states, which the checker `same-states` compares.
+//! Asks the nodes for digests of their state machines, which the checker `same-states` compares.
 //!
-//! The end of a run is often too late. A node that has applied a wrong entry is right again after its next restart, or after a
-//! snapshot of its leader. So a stepped run also compares the states between its scripts.
+//! The end of a run is often too late to see a difference. A node that has applied a wrong entry is repaired by its next
+//! restart, or by a snapshot from its leader. So a stepped run also compares the states between its scripts.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ impl RunningCluster {
     /// # Errors
     ///
     /// Fails if a trace cannot be written. If a node does not respond, the traces get no state.
-    pub fn record_states(&self, have_caught_up: bool) -> Result<()> {
+    pub(crate) fn record_states(&self, have_caught_up: bool) -> Result<()> {
         let file = &self.system().file;
         let is_proof = have_caught_up || file.saves(Action::Digest, "index");
         if !self.has_states() || !is_proof || self.states().have_diverged {
@@ -65,7 +65,8 @@ impl RunningCluster {
         let plan = &self.shared.plan;
         let file = &self.system().file;
         let is_cheap = plan.stepped && !file.starts_program(Action::Digest);
-        // Without an index, a node may only be behind. In another version or after a restoration, an index has another digest.
+        // Without an index, a different digest may only mean that a node lags. And across versions or a restoration, equal
+        // indexes need not have equal digests.
         let is_proof = file.saves(Action::Digest, "index")
             && !plan.schedule.needs(Needs::Versions)
             && !plan.schedule.needs(Needs::Backups);

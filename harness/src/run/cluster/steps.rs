@@ -1,29 +1,29 @@
 //! Gives the nemesis the control over the steps of a stepped run.
 
 use crate::run::RunningCluster;
-use crate::run::conductor::Conductor;
+use crate::run::step_controller::StepController;
 use checkers::history::NodeId;
 use checkers::timeline::NodeState;
 use nemesis::clock::Clock;
 use nemesis::clock::stepped::{ThreadCommand, ThreadReport};
-use nemesis::cluster::{Request, Steps};
+use nemesis::cluster::{Request, StepControl};
 use nemesis::net::Link;
 use std::time::Duration;
 use systems::Action;
 
 impl RunningCluster {
-    fn conducting(&self) -> &Conductor {
-        self.conductor().expect("only a stepped run has steps")
+    fn controller(&self) -> &StepController {
+        self.step_controller().expect("only a stepped run has steps")
     }
 }
 
-impl Steps for RunningCluster {
-    fn announce(&self, line: String) {
-        self.conducting().announce(line);
+impl StepControl for RunningCluster {
+    fn label_next_step(&self, line: String) {
+        self.controller().label_next_step(line);
     }
 
     fn hold(&self, link: Link, is_held: bool) -> usize {
-        self.conducting().hold(link, is_held);
+        self.controller().hold(link, is_held);
         self.waiting(link)
     }
 
@@ -37,27 +37,29 @@ impl Steps for RunningCluster {
     }
 
     fn deliver(&self, link: Link, all: bool) {
-        self.conducting().deliver(link, all);
+        self.controller().deliver(link, all);
     }
 
     fn lose(&self, link: Link) {
-        self.conducting().lose(link);
+        self.controller().lose(link);
     }
 
     fn advance(&self, node: NodeId, time: Duration) -> bool {
         let clock = self.clock(node);
-        // The receipt of a clock fault compares the clock with what the fault alone would do.
+        // Advancing one node alone is clock drift. A system that relies on clocks need not tolerate that. And under a clock
+        // fault, it would spoil the receipt, which compares the clock with the effect of the fault alone. So then time passes
+        // for all nodes.
         let is_for_all = self.shared.plan.expectations.relies_on_clocks || clock.is_skewed(Clock::Monotonic);
         if is_for_all {
             std::thread::sleep(time);
         } else {
-            self.conducting().advance(node, clock, time);
+            self.controller().advance(node, clock, time);
         }
         is_for_all
     }
 
     fn request(&self, node: NodeId, request: Request) {
-        self.conducting().request(node, request);
+        self.controller().request(node, request);
     }
 
     fn command_thread(&self, node: NodeId, command: &ThreadCommand) -> ThreadReport {

@@ -1,5 +1,6 @@
-//! The logs of a node as files: copies the lines of `node.logs` to its standard error, limits the sizes, and records when each line
-//! appeared and when the node started and ended. With these times, the logs can be [read again](crate::run::reread).
+//! Manages the log files of a node: copies the lines of the files in `node.logs` to its standard error, limits the sizes, and
+//! records when each line appeared and when the node started and exited. With these times, the logs can be [translated
+//! again](crate::run::reread) after the run.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -17,20 +18,21 @@ use crate::os::logs::BoundedLog;
 use crate::report::print_progress;
 use crate::results::run_dir::RunDir;
 
-/// The number of bytes by which a file is recognized as unchanged.
+/// The number of bytes before the read position that are compared to detect a rewritten file.
 const KNOWN_BYTES: usize = 256;
 
-/// A line of `lives.jsonl`.
+/// A line of `lives.jsonl`, which records each start and exit of a node.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct LifeLine {
+pub(crate) struct IncarnationLine {
     pub at: u64,
-    pub event: Life,
+    pub event: Incarnation,
     pub address: Ipv4Addr,
 }
 
+/// The beginning or end of an incarnation of a node, which lasts from one start to the next exit.
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Life {
+pub(crate) enum Incarnation {
     Start,
     StartEmpty,
     Exit,
@@ -48,7 +50,7 @@ pub struct NodeLogs {
 
 impl NodeLogs {
     pub(crate) fn new(run: &RunDir, node: &NodeSpec, system: &System, further: LogFiles) -> Self {
-        // Each step of a stepped run would look for a log that never appears.
+        // Watch only the logs that this system has. Otherwise, every step of a stepped run would look for a missing file.
         let [stdout, stderr, client] = run.logs(node.id);
         let client = system.client.is_program().then_some(client);
         let is_polled = system.leader.as_ref().is_some_and(|leader| leader.status.is_some());
@@ -62,9 +64,9 @@ impl NodeLogs {
         self.bounded.iter_mut().for_each(BoundedLog::trim);
     }
 
-    pub(super) fn note(&self, event: Life) -> io::Result<()> {
+    pub(super) fn note(&self, event: Incarnation) -> io::Result<()> {
         let Some((path, address)) = &self.lives else { return Ok(()) };
-        let line = serde_json::to_string(&LifeLine { at: monotonic_ns(), event, address: *address })?;
+        let line = serde_json::to_string(&IncarnationLine { at: monotonic_ns(), event, address: *address })?;
         append_to(path)?.write_all(format!("{line}\n").as_bytes())
     }
 
@@ -90,7 +92,8 @@ struct OpenLog {
     file: File,
     inode: u64,
     position: u64,
-    /// The bytes before the position. A file can be truncated and grow again between two reads.
+    /// The last bytes before `position`. If they differ at the next read, the file was truncated, even if it has grown again
+    /// since.
     known: Vec<u8>,
 }
 

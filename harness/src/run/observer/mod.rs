@@ -1,11 +1,11 @@
-//! Keeps the timeline of a run while it happens. It is used by the
-//! progress line, by faults that target the leader, and by steps that wait for an event.
+//! Follows the state of the cluster during a run: its leader, the roles of the nodes, and the counters. The progress line,
+//! faults that target the leader, and script lines that wait for an event all use this view.
 //!
-//! A thread reads the lines that the nodes append to their traces. The thread notices a new leader some milliseconds
-//! after the node became leader, so no checker uses the observed leader. The traces do not contain the responses to
-//! clients. The clients report these responses to the observer. If a node writes a log instead of a trace, this module
-//! translates the log into a trace ([`source`]). This module also adds the end of a node's processes to the trace,
-//! because a node cannot report its own end.
+//! A thread reads the lines that the nodes append to their traces. It notices a new leader some milliseconds late, so no
+//! checker uses this view. Traces do not contain the responses to clients; the clients report those themselves.
+//!
+//! This module also writes to the traces. If a node has only a log, it translates that log ([`source`]). And it records the
+//! exit of a node, which the node cannot report.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 
 use checkers::Trace;
 use checkers::history::{NodeId, Time};
-use checkers::timeline::{CounterValues, Moment, NodeState, Timeline};
+use checkers::timeline::{CounterValues, NodeState, Timeline, TimelineEvent};
 use checkers::trace::{Progress, TraceEvent};
-pub(crate) use files::{Life, LifeLine, LogFiles, NodeLogs};
+pub(crate) use files::{Incarnation, IncarnationLine, LogFiles, NodeLogs};
 use nemesis::clock::stepped;
 use parking_lot::Mutex;
 pub(crate) use source::QUOTED_CHARS;
@@ -67,8 +67,11 @@ impl Traces {
         self.sources.keys().for_each(|&node| self.follow(node, TraceSource::read));
     }
 
-    /// Records the status of a node, unless the node has reported an event during the request. So a status belongs to the
-    /// process and the role that precede it in the trace, and follows every line that any node had logged before it.
+    /// Asks a node for its status, and adds the status to its trace.
+    ///
+    /// The checkers assume that a status belongs to the process and the role that precede it in the trace. So it is not
+    /// recorded if the node has logged an event during the request. All logs are read first, so that the status also follows
+    /// every line that any node had logged before it.
     fn poll(&self, node: NodeId, ask: &dyn Fn() -> Option<Progress>) -> Option<Progress> {
         let seen = || self.view.lock().nodes.get(&node).map_or((0, None), |seen| (seen.lines, seen.status));
         self.follow(node, TraceSource::read);
@@ -119,7 +122,7 @@ struct NodeView {
     lines: u64,
     /// The last response to a status request, with its time.
     status: Option<(Progress, Instant)>,
-    /// How often it has started or ended, which is odd while it is up.
+    /// The number of its starts and exits, which is odd while it is up.
     transitions: u64,
 }
 
@@ -141,7 +144,7 @@ impl Observer {
                 shared.sources.values().for_each(|source| source.lock().files.finish());
             }
         };
-        // Each step reads the log of its node.
+        // In a stepped run, the log of a node is read after each of its steps, so this thread is only a fallback.
         let period = if stepped::is_on() { STATUS_REPEAT } else { READ_PERIOD };
         Ok(Self { traces, threads: Mutex::new(vec![Periodic::start("observer", period, Box::new(read))?]) })
     }
@@ -154,7 +157,7 @@ impl Observer {
         ask: Box<dyn Fn() -> Option<Progress> + Send>,
     ) -> Result<()> {
         let traces = Arc::clone(&self.traces);
-        // Each request costs a stepped run as much as several messages.
+        // In a stepped run, each request costs as much as several messages, so poll half as often.
         let period = if stepped::is_on() { 2 * period } else { period };
         let poll = move |is_last: bool| {
             if !is_last {
@@ -189,7 +192,7 @@ impl Observer {
     }
 
     /// Waits until a node is elected. Returns it, and another node that still leads.
-    pub async fn next_leader(&self) -> (NodeId, Option<NodeId>) {
+    pub(crate) async fn next_leader(&self) -> (NodeId, Option<NodeId>) {
         let elected = Arc::clone(&self.traces.view.lock().elected);
         loop {
             elected.notified().await;
@@ -219,17 +222,17 @@ impl Observer {
     }
 
     /// Forgets the observed terms and indexes, because a restored cluster counts them from the beginning. All nodes must be down.
-    pub fn forget_cluster(&self) {
+    pub(crate) fn forget_cluster(&self) {
         let mut view = self.traces.view.lock();
         view.timeline.state.newest = view.timeline.state.newest.map(|(_, leader)| (0, leader));
         view.nodes.values_mut().for_each(|seen| seen.status = None);
     }
 
     /// Adds what a client or the nemesis has just done to the timeline, and returns its time.
-    pub fn follow(&self, moment: Moment<'_>) -> Time {
+    pub fn follow(&self, event: TimelineEvent<'_>) -> Time {
         let mut view = self.traces.view.lock();
         let now = monotonic_ns();
-        view.timeline.follow(now, moment);
+        view.timeline.follow(now, event);
         now
     }
 
@@ -254,7 +257,7 @@ impl Observer {
     /// returns.
     pub fn down(&self, node: NodeId) {
         self.traces.follow(node, TraceSource::exit);
-        // The line of the exit may not have been written.
+        // The exit event is not written if the node has never reported an event, so update the view directly.
         let view = &mut *self.traces.view.lock();
         view.timeline.state.nodes.entry(node).or_default().role = None;
         let transitions = &mut view.nodes.entry(node).or_default().transitions;
@@ -269,7 +272,7 @@ fn update_view(node: NodeId, lines: &[u8], view: &Mutex<ObservedCluster>) {
         let mut view = view.lock();
         view.nodes.entry(node).or_default().lines += 1;
         for line in parsed.iter().flat_map(|(trace, _)| trace.lines()) {
-            view.timeline.follow(monotonic_ns(), Moment::Traced(node, &line.event));
+            view.timeline.follow(monotonic_ns(), TimelineEvent::Traced(node, &line.event));
             if let TraceEvent::Role { role: checkers::history::trace::Role::Leader, .. } = line.event {
                 view.elected.notify_one();
             }

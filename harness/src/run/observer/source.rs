@@ -24,7 +24,7 @@ use checkers::trace::{LogSource, TraceEvent, TraceLine};
 use nemesis::clock::stepped;
 use systems::{LogLine, Observe, Translator};
 
-use super::files::{Life, NodeLogs};
+use super::files::{Incarnation, NodeLogs};
 use super::tail::{GrowingFile, Tail};
 use crate::os::clock::monotonic_ns;
 
@@ -88,7 +88,7 @@ impl TraceSource {
 
     /// Records a start of a node that writes no trace, and returns the new trace lines.
     pub(super) fn start(&mut self, is_empty: bool) -> io::Result<Vec<u8>> {
-        self.files.note(if is_empty { Life::StartEmpty } else { Life::Start })?;
+        self.files.note(if is_empty { Incarnation::StartEmpty } else { Incarnation::Start })?;
         let events = self.translation.as_mut().map(|translation| translation.translator.start(is_empty));
         events.map_or(Ok(Vec::new()), |events| self.add(events))
     }
@@ -113,7 +113,7 @@ impl TraceSource {
     /// the last read. If the node never reported an event, its end is not recorded.
     pub(super) fn exit(&mut self) -> io::Result<Vec<u8>> {
         let mut lines = self.read_lines(true)?;
-        self.files.note(Life::Exit)?;
+        self.files.note(Incarnation::Exit)?;
         let exit = |at_ns| TraceLine { at_ns, event: TraceEvent::Exit }.to_json(self.node).into_bytes();
         match &mut self.translation {
             None => self.trace.append_line(&exit(monotonic_ns()))?,

@@ -1,7 +1,7 @@
 //! A generated test of the path from the findings of runs to the exit status and the reports of their series.
 //!
-//! It draws a series that is green, adds one problem to one of its runs, and requires that the series is no longer green
-//! and that every format names the addition. Only the runs themselves are made up.
+//! It draws a series that is green (exit status 0), adds one problem to one of its runs, and requires that the series is no
+//! longer green and that every format names the addition. Only the runs themselves are made up.
 
 mod nights;
 
@@ -20,7 +20,7 @@ use super::journal::{JournalLine, REPORTS, Record, SeriesEnd, SeriesHeader, Seri
 use super::suite::{SearchKind, SuiteEntry, cases};
 use super::tally::{Sample, Tally};
 use super::tracker::Observation;
-use super::{Finished, Judging, write_report};
+use super::{HistoryOptions, SeriesOutput, write_report};
 use crate::reproduce::record::Status;
 use crate::reproduce::saved;
 use crate::results::findings::SavedFindings;
@@ -78,7 +78,7 @@ fn draw(added: &Problem, rng: &mut Pcg64Mcg) -> GreenSeries {
         }
         _ => {}
     }
-    // Only failures of the system outlive their build.
+    // Only violations and unexpected exits are carried over when a series restarts with another build.
     let interruptions = [Interruption::None, Interruption::Resumed, Interruption::Rebuilt];
     let interruption = interruptions[rng.random_range(0..if added.is_of_system() { 3 } else { 2 })];
     GreenSeries { entry, usual: has_usual.then_some(usual), shards: rng.random_range(1..=2), interruption }
@@ -114,11 +114,12 @@ fn findings(problems: &[(&Problem, &str)]) -> SavedFindings {
 }
 
 impl GreenSeries {
-    /// Returns the work of one seed in all cases. The first run misses its aim, and the last case gets the addition.
+    /// Returns the journal lines of one seed in all cases. Seed 0 does not exercise its scenario, and the last case gets the
+    /// addition.
     fn work(&self, date: &str, seed: u64, addition: Option<(u64, &Problem)>) -> Vec<JournalLine> {
         let missed = Problem {
             checker: "coverage".to_owned(),
-            kind: ProblemKind::Unknown(UnknownReason::MissedAim),
+            kind: ProblemKind::Unknown(UnknownReason::NotExercised),
             identity: String::new(),
         };
         let cases = cases(std::slice::from_ref(&self.entry)).expect("a valid entry");
@@ -165,7 +166,12 @@ impl GreenSeries {
     }
 
     /// Writes the journals and the report of a night. Returns the directory of the report too.
-    fn night(&self, results: &Path, date: &str, addition: Option<(u64, &Problem)>) -> (Finished, PathBuf) {
+    fn night(
+        &self,
+        results: &Path,
+        date: &str,
+        addition: Option<(u64, &Problem)>,
+    ) -> (SeriesOutput, PathBuf) {
         let mut directories = Vec::new();
         for number in 1..=self.shards {
             let shard = Shard { number, of: self.shards };
@@ -203,14 +209,14 @@ impl GreenSeries {
             directories.push(directory);
         }
         let own = (self.shards == 1).then(|| directories[0].clone());
-        let finished =
-            write_report(&directories, own.as_deref(), results, &Judging::default()).expect("a report");
+        let finished = write_report(&directories, own.as_deref(), results, &HistoryOptions::default())
+            .expect("a report");
         (finished, own.unwrap_or_else(|| results.join("suite").join(date)))
     }
 }
 
 /// Requires that all formats agree with the exit status, and name the addition exactly if it is not 0.
-fn require(status: u8, (finished, directory): &(Finished, PathBuf), context: &str) {
+fn require(status: u8, (finished, directory): &(SeriesOutput, PathBuf), context: &str) {
     assert_eq!(finished.status, status, "{context}\n{}", finished.text);
     let files = REPORTS.map(|name| fs::read_to_string(directory.join(name)).expect(name));
     for text in files.iter().chain([&finished.text]) {
@@ -240,7 +246,7 @@ fn no_series_stays_green_after_one_more_violation_or_death() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let results = scratch.path().join("results");
     let rng = &mut Pcg64Mcg::seed_from_u64(1);
-    let reasons = UnknownReason::ALL.iter().copied().filter(|reason| *reason != UnknownReason::MissedAim);
+    let reasons = UnknownReason::ALL.iter().copied().filter(|reason| *reason != UnknownReason::NotExercised);
     let reasons = reasons.chain([UnknownReason::Death; 10]);
     // A series treats all kinds of violations alike, so the gate takes a sample.
     let stride = if std::env::var_os("THOROUGH").is_some() { 1 } else { 8 };
@@ -251,7 +257,7 @@ fn no_series_stays_green_after_one_more_violation_or_death() {
             identity: "added".to_owned(),
         };
         let series = draw(&added, rng);
-        // Other doubts can follow from a failure, so they are added to the run that has none.
+        // A failure can explain the other reasons for an unknown verdict, so those are added to seed 0, which has no failure.
 
         let seed = if added.is_of_system() || added.always_counts() { rng.random_range(0..RUNS) } else { 0 };
         let context = format!("{added:?} in seed {seed} of {series:?}");
@@ -306,7 +312,7 @@ fn no_night_is_green_while_the_record_of_an_open_failure_is_lost() {
     series.night(scratch.path(), "2027-01-01", Some((1, &problem)));
     fs::remove_dir_all(scratch.path().join("suite/history/failures")).expect("the directory is ours");
     for date in ["2027-01-02", "2027-01-03"] {
-        let (Finished { status, text, .. }, _) = series.night(scratch.path(), date, None);
+        let (SeriesOutput { status, text, .. }, _) = series.night(scratch.path(), date, None);
         assert!(status == 255 && text.contains("has lost the record"), "{text}");
     }
 }

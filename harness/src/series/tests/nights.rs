@@ -1,7 +1,8 @@
-//! A generated test over sequences of nights. Bugs come and go, people accept and close failures, and histories, shards and
-//! capabilities are lost. Only the runs are made up; journals, histories, saved files and reports are real.
+//! A generated test over sequences of nights. Bugs come and go, people accept and close failures, and state directories, shards
+//! and capabilities are lost. Only the runs are made up; journals, state directories, saved files and reports are real.
 //!
-//! The oracle knows the bug behind each failure, and counts the replays itself.
+//! The oracle knows the bug behind each failure, and counts the replays itself. In the names below, a night is `green` if its
+//! exit status is 0, and a failure is `red` if it is unresolved.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -18,18 +19,18 @@ use crate::reproduce::record::{FailureRecord, SimilarRun, Status};
 use crate::reproduce::replay::{Replay, ReplayOutcome};
 use crate::reproduce::saved;
 use crate::results::signature::{Problem, ProblemKind, Signature};
-use crate::series::history::History;
 use crate::series::journal::{JournalLine, Record, SeriesEnd, SeriesHeader, SeriesJournal, Shard};
+use crate::series::nightly_state::NightlyState;
 use crate::series::suite::SuiteEntry;
 use crate::series::tally::Tally;
 use crate::series::tracker::{Observation, Occurrence, Source, State, Tracker};
-use crate::series::{Judging, write_report};
+use crate::series::{HistoryOptions, write_report};
 
 const FAULTS: [&str; 2] = ["pause", "power-loss"];
 /// The runs of each shard.
 const RUNS: u64 = 4;
 
-/// A bug is a symptom and a fault, both as positions. So two bugs can share either.
+/// A bug is the index of a symptom and the index of a fault, so two bugs can share either.
 type Bug = (usize, usize);
 
 /// A shrunk occurrence in the case `a`.
@@ -66,8 +67,8 @@ pub(super) fn occurrence(name: String, problem: &Problem, fault: &str) -> Occurr
 }
 
 pub(super) fn start(results: &Path, has_cache: bool, faults: &[&str]) -> Observation {
-    let history =
-        History::read(&results.join(if has_cache { "suite/history" } else { "none" })).expect("a history");
+    let history = NightlyState::read(&results.join(if has_cache { "suite/history" } else { "none" }))
+        .expect("a history");
     Observation::Start {
         has_history: !history.nights.is_empty(),
         history: history.records,
@@ -84,10 +85,10 @@ struct World {
     bugs: BTreeMap<Bug, f64>,
     /// The bug and the build of each occurrence, by its seed.
     origins: Vec<(Bug, u32)>,
-    /// By the name of a failure: the acceptances in files, and those of them that have ended in this history.
+    /// By the name of a failure: the acceptances in files, and those of them that have ended according to the state directory.
     accepted: BTreeMap<String, Bug>,
     ended: BTreeSet<String>,
-    /// The red failures of the last night, unless a person has decided on them.
+    /// The unresolved failures of the last night, unless a person has decided on them.
     red: BTreeSet<String>,
     fixed: BTreeSet<String>,
     has_had_disks: bool,
@@ -141,14 +142,14 @@ impl World {
         };
         let (journal, _) = SeriesJournal::open(&directory, header, None).expect("a journal");
         journal.observe(start(&self.results, self.rng.random_bool(0.9), faults)).expect("a line");
-        let entries = || journal.tracker().entries(date, &BTreeMap::new());
-        for Failure { name, seed, .. } in entries().into_iter().map(|entry| entry.record.failure) {
+        let failures = || journal.tracker().failures(date, &BTreeMap::new());
+        for Failure { name, seed, .. } in failures().into_iter().map(|tracked| tracked.record.failure) {
             let (bug, _) = self.origins[seed as usize];
             let is_possible = bug.1 < faults.len() && shard.has(0, seed);
             // The budget may end at any time.
             for nth in 0..self.rng.random_range(0..20) {
                 if !is_possible
-                    || !entries().iter().any(|entry| *entry.name() == name && entry.needs_replay())
+                    || !failures().iter().any(|tracked| *tracked.name() == name && tracked.needs_replay())
                 {
                     break;
                 }
@@ -171,8 +172,10 @@ impl World {
                     .expect("a line");
             }
         }
-        for entry in entries().into_iter().filter(|entry| entry.is_passing() || !entry.state.is_red()) {
-            for SimilarRun { name, .. } in entry.record.similar {
+        for tracked in
+            failures().into_iter().filter(|tracked| tracked.is_passing() || !tracked.state.fails_series())
+        {
+            for SimilarRun { name, .. } in tracked.record.similar {
                 let (bug, _) = self.origins[name[1..].parse::<usize>().expect("a seed")];
                 for _ in (0..2).filter(|_| bug.1 < faults.len()) {
                     let mut outcome = ReplayOutcome::Passed;
@@ -197,7 +200,7 @@ impl World {
         directory
     }
 
-    /// A day on which the program may change, and the history may be lost.
+    /// A day on which the program may change, and the state directory may be lost.
     fn day(&mut self) {
         if self.rng.random_bool(0.7) {
             self.build += 1;
@@ -228,7 +231,8 @@ impl World {
         let shards = Vec::from_iter(
             (1..=arrived).map(|number| self.shard(date, Shard { number, of }, faults, &mut seen)),
         );
-        let finished = write_report(&shards, None, &self.results, &Judging::default()).expect("a report");
+        let finished =
+            write_report(&shards, None, &self.results, &HistoryOptions::default()).expect("a report");
         shards.iter().for_each(|shard| fs::remove_dir_all(shard).expect("our own files"));
         let summary: Json = serde_json::from_str(&finished.json).expect("JSON");
         let text = &finished.text;
@@ -242,16 +246,16 @@ impl World {
         let mut words = vec![word(&summary["verdict"])];
         let was_red = std::mem::take(&mut self.red);
         let mut bugs = BTreeMap::new();
-        for entry in summary["failures"].as_array().expect("a list") {
-            let (name, state) = (word(&entry["name"]), word(&entry["state"]));
-            let (bug, build) = self.origins[entry["seed"].as_u64().expect("a seed") as usize];
+        for tracked in summary["failures"].as_array().expect("a list") {
+            let (name, state) = (word(&tracked["name"]), word(&tracked["state"]));
+            let (bug, build) = self.origins[tracked["seed"].as_u64().expect("a seed") as usize];
             let replays = seen.replays.remove(&name).unwrap_or_default();
             if state == "fixed" {
                 assert!(has_history && !replays.contains(&ReplayOutcome::Recurred), "{text}");
                 if self.fixed.insert(name.clone()) {
                     assert!(build != self.build && replays.contains(&ReplayOutcome::Passed), "{text}");
                     assert!(
-                        entry["nights"]["passes"].as_u64() >= Some(2) && self.bugs.get(&bug) != Some(&1.0),
+                        tracked["nights"]["passes"].as_u64() >= Some(2) && self.bugs.get(&bug) != Some(&1.0),
                         "{text}"
                     );
                 }
@@ -278,7 +282,7 @@ impl World {
         words
     }
 
-    /// A person accepts or closes some of the red failures.
+    /// A person accepts or closes some of the unresolved failures.
     fn decide(&mut self, date: &str, bugs: &BTreeMap<String, Bug>) {
         for name in Vec::from_iter(self.red.extract_if(.., |_| self.rng.random())) {
             let status = if self.rng.random_bool(0.8) { Status::Accepted } else { Status::Closed };
@@ -302,9 +306,9 @@ fn a_wrong_answer_is_counted_as_a_lost_write_with_a_tested_cause_but_its_plan_is
             new.failure.shrunk.take_if(|_| !is_shrunk);
             tracker.add(Observation::Occurred(new.into()));
         }
-        let entries = tracker.entries("2027-01-01", &BTreeMap::new());
-        assert!(entries[0].record.failure.followed.is_empty(), "an acceptance would cover these");
-        Vec::from_iter(entries.iter().map(|entry| entry.record.similar.len()))
+        let failures = tracker.failures("2027-01-01", &BTreeMap::new());
+        assert!(failures[0].record.failure.followed.is_empty(), "an acceptance would cover these");
+        Vec::from_iter(failures.iter().map(|tracked| tracked.record.similar.len()))
     };
     assert_eq!((similar_runs(true), similar_runs(false)), (vec![2], vec![0, 0, 0]));
 }
@@ -316,7 +320,7 @@ fn a_later_run_with_the_symptoms_of_two_new_failures_makes_them_one_if_they_need
         kind: super::violations().next().expect("a kind"),
         identity: String::new(),
     };
-    let entries = |second_fault| {
+    let failures = |second_fault| {
         let mut both = occurrence("both".to_owned(), &problem("first"), "pause");
         (both.failure.shrunk, both.failure.followed) = (None, [problem("second")].into());
         let mut tracker = Tracker::default();
@@ -325,9 +329,9 @@ fn a_later_run_with_the_symptoms_of_two_new_failures_makes_them_one_if_they_need
                 .add(Observation::Occurred(occurrence(checker.to_owned(), &problem(checker), fault).into()));
         }
         tracker.add(Observation::Occurred(both.into()));
-        tracker.entries("2027-01-01", &BTreeMap::new()).len()
+        tracker.failures("2027-01-01", &BTreeMap::new()).len()
     };
-    assert_eq!([entries("pause"), entries("kill")], [1, 2]);
+    assert_eq!([failures("pause"), failures("kill")], [1, 2]);
 }
 
 #[test]
@@ -341,8 +345,8 @@ fn crashes_are_one_failure_if_they_have_one_message_or_need_the_loss_of_one_file
             new.failure.damaged_files.insert(file.to_owned());
             tracker.add(Observation::Occurred(new.into()));
         }
-        let entries = tracker.entries("2027-01-01", &BTreeMap::new());
-        Vec::from_iter(entries.iter().map(|entry| entry.record.similar.len()))
+        let failures = tracker.failures("2027-01-01", &BTreeMap::new());
+        Vec::from_iter(failures.iter().map(|tracked| tracked.record.similar.len()))
     };
     assert_eq!(
         similar_runs([("kill", "gap", "log"), ("pause", "gap", "log"), ("kill", "null", "log")]),
@@ -372,8 +376,8 @@ fn states_after_acceptance(hits: u32, recurrences: u32, change: &dyn Fn(&mut Occ
         let replay = Replay { is_varied: true, outcome: ReplayOutcome::Recurred, run: None };
         tracker.add(Observation::Replayed { name: "old".to_owned(), build: String::new(), replay });
     }
-    let entries = tracker.entries("2027-01-02", &[("a".to_owned(), 20)].into());
-    entries.iter().map(|entry| entry.state).collect()
+    let failures = tracker.failures("2027-01-02", &[("a".to_owned(), 20)].into());
+    failures.iter().map(|tracked| tracked.state).collect()
 }
 
 #[test]
@@ -391,7 +395,7 @@ fn an_acceptance_covers_no_other_symptom_case_system_or_crash_and_no_untested_fa
         &|new| new.failure.signature.system = "another".to_owned(),
         &|new| {
             new.failure.followed =
-                [Problem { identity: "panic".to_owned(), ..new.failure.lead().clone() }].into();
+                [Problem { identity: "panic".to_owned(), ..new.failure.first_symptom().clone() }].into();
         },
         &|new| new.injected.extend(["pause".to_owned()]),
     ];

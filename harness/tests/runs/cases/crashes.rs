@@ -24,7 +24,10 @@ fn retries_are_counted_and_limited() {
     checkout.edit("one-kill.toml", "wait 1.8s", "");
     let text =
         checkout.run(2, &format!("{STORE} --scenario one-kill.toml --param flaw=retry --recovery-limit 60"));
-    assert!(text.contains("expected-exit 1") && text.contains("after the limit of 10 retries"), "{text}");
+    assert!(
+        text.contains("expected exit of a node ×1") && text.contains("after the limit of 10 retries"),
+        "{text}"
+    );
     assert_eq!(checkout.events("death").len(), 12);
 }
 
@@ -87,5 +90,5 @@ fn a_scenario_with_skipped_steps_has_missed_its_aim() {
     let checkout = Checkout::new("skipped");
     checkout.run(2, "test --seed 1 --rate 100 --scenario skipped-steps.toml");
     let doubt = &checkout.finding("coverage")["doubts"][0];
-    assert!(doubt["reason"] == "missed-aim" && doubt.to_string().contains("needed 10"), "{doubt}");
+    assert!(doubt["reason"] == "not-exercised" && doubt.to_string().contains("needed 10"), "{doubt}");
 }

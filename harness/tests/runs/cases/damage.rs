@@ -173,7 +173,7 @@ fn only_the_first_step_can_keep_a_founder_from_booting() {
     write_steps(&prepared, "kill:before=boot n3");
     assert!(prepared.run(254, TEST).contains("preparation of its data"));
     write_steps(&checkout, "wait 1; kill:before=boot n3");
-    assert!(checkout.run(254, "test --scenario ./steps.toml").contains("must be the first step"));
+    assert!(checkout.run(254, "test --scenario ./steps.toml").contains("must be the first line"));
     let text = checkout.run(254, "test --system black-box --scenario leader-cut-off,founding+disk-crash");
     assert!(text.contains("name it first"), "{text}");
 }

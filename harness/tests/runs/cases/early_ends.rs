@@ -97,7 +97,7 @@ fn a_spin_that_the_budget_cuts_short_is_not_green_and_keeps_its_record() {
     assert!(text.contains("possible spin") && text.contains("examples/crashes"), "{text}");
 }
 
-/// Like [`at_start`] for the second start, which these steps and a second kill follow.
+/// Like [`at_start`] for the second start, which these scenario lines and a second kill follow.
 fn killed_again(name: &str, line: &str, steps: &str) -> Checkout {
     let checkout = at_start(name, 2, line);
     checkout.edit("one-kill.toml", "heal\n", &format!("heal\n{steps}\nkill n1\nheal\n"));
@@ -107,7 +107,7 @@ fn killed_again(name: &str, line: &str, steps: &str) -> Checkout {
 #[apply(case)]
 fn a_kill_waits_for_the_end_of_a_long_computation() {
     let line = "any(iter(lambda: time.process_time() > 3, None)); log('computed')";
-    // A millisecond passes for each half of a processor second.
+    // A millisecond passes for each half of a CPU second.
     let checkout = killed_again("computation-and-kill", line, "wait 2ms");
     checkout.run(0, &format!("{RESTART} --mode stepped"));
     assert!(checkout.read("results/latest/nodes/n1/stderr.log").contains("computed"));

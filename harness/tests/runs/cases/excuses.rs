@@ -34,7 +34,7 @@ fn a_small_step_of_the_time_of_day_does_not_excuse_a_long_outage() {
 fn a_wait_may_expire_only_if_it_is_optional() {
     let checkout = with_scenario("expired", "partition follower; until leader within 2");
     checkout.simulate(2, "--rate 30 --scenario mine.toml");
-    assert_eq!(checkout.finding("coverage")["doubts"][0]["reason"], "missed-aim");
+    assert_eq!(checkout.finding("coverage")["doubts"][0]["reason"], "not-exercised");
     checkout.edit("mine.toml", "until", "optional until");
     checkout.simulate(0, "--rate 30 --scenario mine.toml");
     assert_eq!(checkout.finding("coverage")["exceptions"]["optional-step"], 1);
@@ -42,7 +42,9 @@ fn a_wait_may_expire_only_if_it_is_optional() {
 
 #[apply(case)]
 fn an_empty_scenario_and_an_optional_wait_are_errors() {
-    for (steps, message) in [("; # nothing", "has no steps"), ("optional wait 1", "`until`")] {
+    for (steps, message) in
+        [("; # nothing", "`steps` of the scenario is empty"), ("optional wait 1", "`until`")]
+    {
         let text = with_scenario("empty", steps).run(254, "test --scenario mine.toml");
         assert!(text.contains(message), "{text}");
     }

@@ -39,11 +39,11 @@ impl Checkout {
         self.write("build", bugs);
         let output = self.nightly(day, &format!("--runs {runs}")).output().expect("the harness starts");
         let failures = object(&output)["failures"].as_array().expect("a list").clone();
-        let is_red = states.iter().any(|state| !["accepted", "closed", "fixed"].contains(state));
+        let fails_series = states.iter().any(|state| !["accepted", "closed", "fixed"].contains(state));
         let found = Vec::from_iter(failures.iter().filter_map(|failure| failure["state"].as_str()));
         assert_eq!(
             (&found[..], output.status.code()),
-            (states, Some(is_red.into())),
+            (states, Some(fails_series.into())),
             "{}\n{}",
             self.report(day),
             String::from_utf8_lossy(&output.stderr)
@@ -51,7 +51,7 @@ impl Checkout {
         failures
     }
 
-    /// Runs a red night that shrinks nothing, and so can compare only symptoms. Returns its report.
+    /// Runs a failing night that shrinks nothing, and so can compare only symptoms. Returns its report.
     #[track_caller]
     fn unshrunk_night(&self, day: u32, bugs: &str) -> String {
         self.write("build", bugs);
@@ -175,7 +175,7 @@ fn with_similar_run(name: &str) -> Checkout {
 fn a_second_bug_that_was_counted_as_the_first_is_red_after_the_fix_of_the_first() {
     let report = with_similar_run("similar-fixed").unshrunk_night(3, "loss-at-pause");
     assert!(
-        report.starts_with("# INVALID: 1 new, 1 fixed") && report.contains("in force: pause"),
+        report.starts_with("# INVALID: 1 new, 1 fixed") && report.contains("active faults: pause"),
         "{report}"
     );
 }
@@ -187,7 +187,10 @@ fn a_second_bug_that_was_counted_as_the_first_is_red_after_a_decision_on_the_fir
         let checkout = with_similar_run("similar-decided");
         checkout.decide(2, decision);
         let report = checkout.unshrunk_night(3, bugs);
-        assert!(report.starts_with("# INVALID: 1 new") && report.contains("in force: pause"), "{report}");
+        assert!(
+            report.starts_with("# INVALID: 1 new") && report.contains("active faults: pause"),
+            "{report}"
+        );
     }
 }
 

@@ -67,9 +67,9 @@ fn the_first_run_does_the_whole_job_with_few_descriptors_and_fits_the_terminal()
     for part in [
         "VALID    one leader per term",
         "linearizable (",
-        "no lost write (",
-        "recovery after the heal (5 nodes)",
-        "not covered: packet and disk faults",
+        "commits are on a majority of disks (",
+        "service resumes after the faults (5 nodes)",
+        "left out packet and disk faults",
     ] {
         assert!(text.contains(part), "{part}: {text}");
     }
@@ -84,7 +84,7 @@ fn without_seccomp_and_ptrace_a_stale_read_is_found_and_other_systems_get_one_er
     refuse(&[libc::SYS_unshare, libc::SYS_seccomp, libc::SYS_ptrace]);
     let checkout = Checkout::without_python("cooperative");
     let text = checkout.run(1, "test --seed 1 --bug stale-read --check-quorum off --keep-going");
-    assert!(text.contains("stale read") && text.contains("not covered: clock-rate"), "{text}");
+    assert!(text.contains("stale read") && text.contains("left out clock-rate"), "{text}");
     assert_eq!(faults(&checkout, "installed"), "kill,partition,pause");
     let text = checkout.run(255, "test --system black-box --runs 4");
     assert_eq!(text.matches("cannot run black-box").count(), 1, "{text}");
@@ -107,7 +107,7 @@ fn a_partition_that_datagrams_or_unix_sockets_bypass_is_not_installed() {
     for (mode, means) in [("udp", "UDP"), ("connected-udp", "UDP"), ("unix", "Unix sockets")] {
         let text = checkout
             .run(2, &format!("{DAEMONS} --param mode={mode} --faults partition:follower --time-limit 6"));
-        assert!(text.contains(&format!("not covered: {means}")), "{text}");
+        assert!(text.contains(&format!("left out {means}")), "{text}");
         assert_eq!(faults(&checkout, "installed"), "");
         assert_eq!(faults(&checkout, "indeterminate"), "partition");
     }
@@ -126,7 +126,7 @@ fn no_client_program_and_no_node_reaches_another_server_of_the_machine() {
     checkout.edit("foreign.toml", "PORT", &port.to_string());
     nix::unistd::mkfifo(&checkout.path("tried"), nix::sys::stat::Mode::S_IRWXU).expect("a temporary file");
     let text = checkout.run(255, "test --system foreign.toml --nodes 1 --faults none");
-    assert!(text.contains("not covered: a port"), "{text}");
+    assert!(text.contains("left out a port"), "{text}");
     assert!(server.accept().is_err());
 }
 

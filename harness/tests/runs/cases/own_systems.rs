@@ -121,12 +121,15 @@ fn a_search_skips_a_size_that_a_system_refuses_but_not_one_at_which_it_crashes()
     };
     for is_first in [true, false] {
         let text = search();
-        assert!(text.contains("Not covered: 1 node") && text.contains("Nodes: 3 in 2 runs"), "{text}");
-        assert_eq!(text.contains("once: 1 node"), is_first, "{text}");
+        assert!(
+            text.contains("Left out: 1 node") && text.contains("Cluster size: 3 nodes in 2 runs"),
+            "{text}"
+        );
+        assert_eq!(text.contains("does it work with 1 node"), is_first, "{text}");
     }
     checkout.edit("mine.py", "sys.exit('give at least one peer')", "os.abort()");
     let text = search();
-    assert!(text.contains("INVALID") && text.contains("in a trial"), "{text}");
+    assert!(text.contains("INVALID") && text.contains("in a calibration run"), "{text}");
 }
 
 #[apply(case)]

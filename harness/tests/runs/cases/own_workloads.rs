@@ -18,7 +18,10 @@ fn with_tickets(name: &str) -> Checkout {
 fn an_own_checker_finds_a_bug_that_is_replayed_in_another_checkout() {
     let checkout = with_tickets("workload-bug");
     let text = checkout.run(0, TICKETS);
-    assert!(text.contains("your own checker (") && text.contains("recovery after the heal"), "{text}");
+    assert!(
+        text.contains("your own checker (") && text.contains("service resumes after the faults"),
+        "{text}"
+    );
     assert!(
         checkout.events("invoke").iter().any(|event| event["f"] == "take" && event["value"]["seed"].is_u64())
     );

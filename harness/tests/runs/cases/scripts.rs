@@ -12,7 +12,7 @@ fn a_missed_expectation_is_unknown_and_a_broken_assertion_is_invalid() {
         ("assert leader_changes <= 0 if pre-vote=on", 1, "leader_changes was 1"),
         ("partition n1->n1", 2, "the same node"),
         ("pause all # The old leader is down.", 0, ""),
-        ("kill n1\npause n1", 2, "pause was installed 0 times"),
+        ("kill n1\npause n1", 2, "pause took effect 0 times"),
         ("assert leader_changes >= 2", 1, "leader_changes was 1"),
     ] {
         let text = format!("[mine]\nsteps = '''kill leader\nuntil successor\nwait 3\n{line}'''");

@@ -124,7 +124,7 @@ fn a_node_crashes_at_its_next_sync() {
     checkout.run(0, &format!("{BLACK_BOX} --scenario mine.toml"));
     assert!(checkout.events("fault").iter().any(|event| event["effect"]["lost_unsynced"][0] == "n2"));
     assert!(steps(&checkout).iter().any(|step| step["cause"] == "crash" && step["node"] == "n2"));
-    // A status request may wait on the same link, and so be the first step of the move.
+    // A status request may wait on the same link, and so be the first step of the command.
     let from_move = steps(&checkout).into_iter().skip_while(|step| step["line"] != "write 1 at n1");
     let mut of_move = from_move.take_while(|step| step["line"] != "deliver n1+n2");
     assert!(of_move.any(|step| step["node"] == "n1" && step["syncs"] == 1));
@@ -216,7 +216,7 @@ fn moves_end_at_a_paused_leader_and_leave_the_proof_of_a_clock_fault_alone() {
         "clock-step:clock=monotonic:offset_ms=100 n2; hold all; elect n2; pause leader; optional deliver all until commit; heal; wait 4",
     );
     let text = checkout.run(0, &format!("{BLACK_BOX} --scenario mine.toml"));
-    assert!(text.contains("optional-step"), "{text}");
+    assert!(text.contains("optional fault or wait that did not happen"), "{text}");
 }
 
 #[apply(case)]

@@ -1,4 +1,7 @@
-//! Reads and encodes the times in the arguments of system calls.
+//! Decodes the arguments of a traced system call, and reads and encodes the times to which they point.
+//!
+//! A [`SystemCall`] has the arguments in the order of the manual page. So its users name them in a slice pattern, such as
+//! `[clock, flags, ..]`, and need not know the registers.
 
 use super::tracee::Tracee;
 
@@ -6,9 +9,42 @@ pub(super) type Registers = libc::user_regs_struct;
 
 pub(super) const SECOND_NS: i64 = 1_000_000_000;
 
-/// Returns the address of 128 unused bytes for new arguments. The program may use the 128 bytes below its stack pointer.
-pub(super) fn scratch(registers: &Registers) -> u64 {
-    (registers.rsp - 256) & !15
+/// The first five arguments of a system call. The tracer never needs the sixth.
+pub(super) type Arguments = [u64; 5];
+
+/// The system call at which a thread is stopped. A call that the kernel restarts is equal to the interrupted one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct SystemCall {
+    /// One of `libc::SYS_*`.
+    pub(super) number: i64,
+    pub(super) arguments: Arguments,
+    return_address: u64,
+    stack_pointer: u64,
+}
+
+impl SystemCall {
+    /// Decodes the registers by the calling convention of x86-64: see syscall(2).
+    pub(super) fn of(registers: &Registers) -> Self {
+        let &Registers { orig_rax, rdi, rsi, rdx, r10, r8, rip, rsp, .. } = registers;
+        Self {
+            number: orig_rax as i64,
+            arguments: [rdi, rsi, rdx, r10, r8],
+            return_address: rip,
+            stack_pointer: rsp,
+        }
+    }
+
+    /// Returns the registers with the arguments of this call.
+    pub(super) fn with_arguments(&self, registers: Registers) -> Registers {
+        let [rdi, rsi, rdx, r10, r8] = self.arguments;
+        Registers { rdi, rsi, rdx, r10, r8, ..registers }
+    }
+
+    /// Returns the address of 128 unused bytes for new arguments. They lie below the red zone of the ABI, which is the 128 bytes
+    /// below the stack pointer that the program may use.
+    pub(super) fn scratch(&self) -> u64 {
+        (self.stack_pointer - 256) & !15
+    }
 }
 
 fn read_pair(tracee: Tracee, address: u64) -> Option<[i64; 2]> {

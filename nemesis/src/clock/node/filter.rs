@@ -59,7 +59,7 @@ fn jump(code: u16, k: u32, then: u8, otherwise: u8) -> libc::sock_filter {
     libc::sock_filter { code, jt: then, jf: otherwise, k }
 }
 
-/// The filter as a BPF program, which also stops these further calls.
+/// Assembles the filter as a BPF program. It also stops the `further` calls, which a stepped run needs.
 pub(super) fn program(further: &[(i64, Timed)]) -> Vec<libc::sock_filter> {
     let mut program = vec![
         op(LOAD, ARCHITECTURE),

@@ -6,7 +6,7 @@
 //! a reading with a mapping that is newer than the reading, the clock could go backward. If the clock is not skewed or
 //! its id is above 15, the hook only jumps to the original function.
 //!
-//! While the harness writes to the control page, the hook waits and yields the processor, because the writer may have
+//! While the harness writes to the control page, the hook waits and yields the CPU, because the writer may have
 //! been preempted. If the harness is killed during a write, the write never completes. In that case, the hook gives up
 //! after a million attempts and returns the real time.
 

@@ -52,11 +52,11 @@ pub(super) fn hook(tracee: Tracee, page: &Page, once: bool) -> io::Result<()> {
     let vdso = read_vdso(tracee, address)?;
     let layout = MemoryLayout::new(tracee, address, &vdso)?;
     let copy = layout.build(page)?;
-    tracee.write(pointer_at, &copy.to_le_bytes()).in_step("replace the address of the vDSO")?;
+    tracee.write(pointer_at, &copy.to_le_bytes()).context("replace the address of the vDSO")?;
     if once {
         layout
             .call(libc::SYS_close, [descriptor as u64, 0, 0, 0, 0, 0])
-            .in_step("close the descriptor of the control page")?;
+            .context("close the descriptor of the control page")?;
     }
     Ok(())
 }
@@ -65,7 +65,7 @@ pub(super) fn hook(tracee: Tracee, page: &Page, once: bool) -> io::Result<()> {
 pub(super) fn find_auxiliary(tracee: Tracee, kind: u64) -> io::Result<(u64, u64)> {
     let mut at = tracee.registers()?.rsp;
     let limit = at + 8 * WORDS_MAX;
-    let arguments = tracee.read_u64(at).in_step("read the stack of the process")?;
+    let arguments = tracee.read_u64(at).context("read the stack of the process")?;
     // The stack contains the number of arguments, the arguments, a null, the environment, a null, and the auxiliary
     // vector.
     at += 8 * (arguments.min(WORDS_MAX) + 2);
@@ -86,9 +86,9 @@ pub(super) fn find_auxiliary(tracee: Tracee, kind: u64) -> io::Result<(u64, u64)
 pub(super) fn read_vdso(tracee: Tracee, address: u64) -> io::Result<Vdso> {
     let damaged = |what| io::Error::other(format!("failed to parse the kernel's vDSO: {what}"));
     let mut header = vec![0; HEADER_BYTES];
-    tracee.read(address, &mut header).in_step("read the vDSO of the process")?;
+    tracee.read(address, &mut header).context("read the vDSO of the process")?;
     let mut image = vec![0; length(&header).map_err(damaged)?];
-    tracee.read(address, &mut image).in_step("read the vDSO of the process")?;
+    tracee.read(address, &mut image).context("read the vDSO of the process")?;
     Vdso::parse(image).map_err(damaged)
 }
 
@@ -114,7 +114,7 @@ impl<'a> MemoryLayout<'a> {
         let arguments = [0, length, protection as u64, flags as u64, u64::MAX, 0];
         let base = tracee
             .system_call(instruction, libc::SYS_mmap, arguments)
-            .in_step("map memory in the process")?;
+            .context("map memory in the process")?;
         Ok(Self { tracee, vdso, vdso_address, instruction, base })
     }
 
@@ -135,6 +135,7 @@ impl<'a> MemoryLayout<'a> {
                 "clock_gettime" => hook_at + hook.clock_gettime,
                 "gettimeofday" => hook_at + hook.gettimeofday,
                 "time" => hook_at + hook.time,
+                // The stepper must see the system call, so that the random bytes come from the seed.
                 "getrandom" if page.is_stepped() => hook_at + hook.no_function,
                 _ => {
                     let thunk = thunks_at + thunks.len() as u64;
@@ -149,21 +150,21 @@ impl<'a> MemoryLayout<'a> {
         if thunks.len() > 2 * PAGE_BYTES {
             return Err(io::Error::other("the kernel's vDSO has too many functions"));
         }
-        let step = "write the hook into the process";
-        self.tracee.write(self.base, &image).in_step(step)?;
-        self.tracee.write(hook_at, &hook.code).in_step(step)?;
-        self.tracee.write(thunks_at, &thunks).in_step(step)?;
-        self.map_control_page(page_at, page).in_step("map the control page in the process")?;
+        let stage = "write the hook into the process";
+        self.tracee.write(self.base, &image).context(stage)?;
+        self.tracee.write(hook_at, &hook.code).context(stage)?;
+        self.tracee.write(thunks_at, &thunks).context(stage)?;
+        self.map_control_page(page_at, page).context("map the control page in the process")?;
         self.protect(self.base, length, libc::PROT_READ)?;
         self.protect(hook_at, (PAGES_BEHIND_COPY - 1) * PAGE, libc::PROT_READ | libc::PROT_EXEC)?;
         Ok(self.base)
     }
 
     /// Maps the control page at the writable address `at`. Erlang and Python close inherited descriptors before they
-    /// execute a program. Such a program gets the descriptor again, or else opens that of the harness, which has the same number.
+    /// execute a program. Such a program receives the descriptor through a socket, or else opens it in `/proc` of the tracer.
     fn map_control_page(&self, at: u64, page: &Page) -> io::Result<()> {
         let descriptor = page.descriptor().as_raw_fd();
-        // The hook counts the readings of a stepped clock.
+        // In a stepped run, the hook counts its readings in the page, so it needs write access.
         let protection = if page.is_stepped() { libc::PROT_READ | libc::PROT_WRITE } else { libc::PROT_READ };
         let shared = (libc::MAP_SHARED | libc::MAP_FIXED) as u64;
         let map = |file| self.call(libc::SYS_mmap, [at, PAGE, protection as u64, shared, file, 0]);
@@ -221,7 +222,7 @@ impl<'a> MemoryLayout<'a> {
 
     fn protect(&self, address: u64, length: u64, protection: i32) -> io::Result<()> {
         self.call(libc::SYS_mprotect, [address, length, protection as u64, 0, 0, 0])
-            .in_step("set the memory protection of the hook")
+            .context("set the memory protection of the hook")
     }
 
     fn call(&self, number: i64, arguments: [u64; 6]) -> io::Result<()> {
@@ -229,12 +230,12 @@ impl<'a> MemoryLayout<'a> {
     }
 }
 
-trait InInjectionStep<T> {
-    fn in_step(self, step: &str) -> io::Result<T>;
+trait Context<T> {
+    fn context(self, stage: &str) -> io::Result<T>;
 }
 
-impl<T> InInjectionStep<T> for io::Result<T> {
-    fn in_step(self, step: &str) -> io::Result<T> {
-        self.map_err(|error| io::Error::new(error.kind(), format!("failed to {step}: {error}")))
+impl<T> Context<T> for io::Result<T> {
+    fn context(self, stage: &str) -> io::Result<T> {
+        self.map_err(|error| io::Error::new(error.kind(), format!("failed to {stage}: {error}")))
     }
 }

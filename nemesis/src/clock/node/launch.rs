@@ -24,7 +24,7 @@ use super::tracee::Tracee;
 use super::tracer;
 use super::{filter, inject};
 use crate::clock::ClockLevel;
-use crate::clock::child::{Child, Nudger, SharedExitStatus, pid_of};
+use crate::clock::child::{Child, SharedExitStatus, WaitRestarter, pid_of};
 use crate::os::Pidfd;
 
 /// Starts a program whose clocks are controlled by the control page `page`.
@@ -38,7 +38,11 @@ pub(super) fn launch(mut command: Command, level: ClockLevel, page: &Arc<Page>) 
 
 /// Starts a program and hooks it at its first instruction. With [`ClockLevel::Reads`], the program then continues without a
 /// tracer.
-fn start(command: &mut Command, level: ClockLevel, page: &Arc<Page>) -> io::Result<std::process::Child> {
+pub(super) fn start(
+    command: &mut Command,
+    level: ClockLevel,
+    page: &Arc<Page>,
+) -> io::Result<std::process::Child> {
     let descriptor = page.descriptor().as_raw_fd();
     let mut filter = (level == ClockLevel::Waits).then(|| filter::program(&[]));
     let prepare = move || {
@@ -91,17 +95,17 @@ fn traced(mut command: Command, page: &Arc<Page>) -> io::Result<Child> {
         move || {
             let child = start(&mut command, ClockLevel::Waits, &page).and_then(|child| {
                 let pidfd = Pidfd::open(pid_of(&child))?;
-                Ok((Nudger::new(pidfd.try_clone()?), pidfd, child))
+                Ok((WaitRestarter::new(pidfd.try_clone()?), pidfd, child))
             });
-            let leader = child.as_ref().ok().map(|(nudger, _, child)| (nudger.clone(), pid_of(child)));
+            let leader = child.as_ref().ok().map(|(restarter, _, child)| (restarter.clone(), pid_of(child)));
             // If the program could not be started or the caller has ended, the tracer thread exits. The kernel then
             // kills any process that this thread traces.
-            if let (Ok(()), Some((nudger, leader))) = (sender.send(child), leader) {
-                tracer::trace(leader, page, &exit_status, &nudger);
+            if let (Ok(()), Some((restarter, leader))) = (sender.send(child), leader) {
+                tracer::trace(leader, page, &exit_status, &restarter);
             }
         }
     })?;
-    let (nudger, pidfd, child) =
+    let (restarter, pidfd, child) =
         receiver.recv().map_err(|_| io::Error::other("the tracer thread panicked"))??;
-    Ok(Child::traced(child, exit_status, pidfd, nudger))
+    Ok(Child::traced(child, exit_status, pidfd, restarter))
 }

@@ -7,6 +7,7 @@
 //! this offset.
 
 mod arguments;
+mod assumptions;
 mod filter;
 mod fixed_timers;
 mod hook;
@@ -18,7 +19,7 @@ pub mod stepped;
 mod timers;
 mod tracee;
 mod tracer;
-mod unreached;
+mod unhooked;
 mod vdso;
 mod waits;
 
@@ -32,7 +33,7 @@ use std::time::Duration;
 
 use nix::unistd::Pid;
 
-use super::child::{Child, Nudger};
+use super::child::{Child, WaitRestarter};
 use super::{Clock, ClockChange, ClockLevel, ClusterTime, Notice};
 use crate::os::proc;
 use launch::launch;
@@ -46,7 +47,7 @@ pub struct NodeClock {
     page: Arc<Page>,
     active: Mutex<ActiveChanges>,
     /// One for each program that was started, because each has its own tracer.
-    nudgers: Mutex<Vec<Nudger>>,
+    restarters: Mutex<Vec<WaitRestarter>>,
 }
 
 /// The clocks that are skewed, each with its strobe if it has one.
@@ -73,7 +74,7 @@ impl NodeClock {
             level,
             page: stepped::next_page().map_or_else(|| Page::new(time).map(Arc::new), Ok)?,
             active: Mutex::default(),
-            nudgers: Mutex::default(),
+            restarters: Mutex::default(),
         })
     }
 
@@ -103,9 +104,9 @@ impl NodeClock {
     /// The same errors as [`spawn`](Self::spawn).
     pub fn spawn_with_same_clocks(&self, command: Command) -> io::Result<Child> {
         let child = launch(command, self.level, &self.page)?;
-        let mut nudgers = self.nudgers();
-        nudgers.retain(Nudger::is_in_use);
-        nudgers.extend(child.nudger());
+        let mut restarters = self.restarters();
+        restarters.retain(WaitRestarter::is_in_use);
+        restarters.extend(child.restarter());
         Ok(child)
     }
 
@@ -145,10 +146,10 @@ impl NodeClock {
             }
         };
         active.insert(clock, strobe);
-        self.nudge()
+        self.restart_waits()
     }
 
-    /// Lets this time pass on the MONOTONIC clock of a node in a stepped run. A skew stays in force.
+    /// In a stepped run, lets this time pass on the MONOTONIC clock of this node only. An active skew still applies.
     pub fn advance(&self, time: Duration) {
         stepped::advance(&self.page, time);
     }
@@ -172,15 +173,15 @@ impl NodeClock {
             Clock::Monotonic if self.page.mapping(clock.id()).is_some() => self.page.keep_offset(clock),
             Clock::Monotonic => {}
         }
-        self.nudge()
+        self.restart_waits()
     }
 
-    fn nudge(&self) -> io::Result<()> {
-        self.nudgers().iter().try_for_each(Nudger::nudge)
+    fn restart_waits(&self) -> io::Result<()> {
+        self.restarters().iter().try_for_each(WaitRestarter::restart_waits)
     }
 
-    fn nudgers(&self) -> MutexGuard<'_, Vec<Nudger>> {
-        self.nudgers.lock().unwrap_or_else(PoisonError::into_inner)
+    fn restarters(&self) -> MutexGuard<'_, Vec<WaitRestarter>> {
+        self.restarters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether [`skew`](Self::skew) changed the clock and [`restore`](Self::restore) was not called since then. To
@@ -202,12 +203,12 @@ impl NodeClock {
 
     /// Describes the programs and timers that have not followed the speed of the cluster. `processes` are those of the node.
     pub fn unreached_by_speed(&self, processes: &[Pid]) -> BTreeSet<String> {
-        self.page.unreached.by_speed(processes)
+        self.page.unhooked.by_speed(processes)
     }
 
     /// Describes the programs and timers that do not follow a skew of MONOTONIC.
     pub fn unreached_by_faults(&self, processes: &[Pid]) -> BTreeSet<String> {
-        self.page.unreached.by_faults(processes)
+        self.page.unhooked.by_faults(processes)
     }
 
     /// Returns what the tracers of the node have seen since the last call. With [`ClockLevel::Reads`], there is no tracer.
@@ -215,7 +216,7 @@ impl NodeClock {
         std::iter::from_fn(|| self.page.next_notice()).collect()
     }
 
-    /// In a stepped run, the processor time that the node has used since it was last idle.
+    /// In a stepped run, the CPU time that the node has used since it was last idle.
     pub fn busy(&self) -> Duration {
         self.page.busy()
     }

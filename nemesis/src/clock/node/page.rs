@@ -4,9 +4,9 @@
 //! ```text
 //!    0  seq: u64     sequence lock; odd during a write
 //!    8  mask: u32    one bit per clock id: whether the clock is skewed
-//!   16  last_stamp: i64
+//!   16  last_stamp: i64   in a stepped run, the next timestamp for histories and traces
 //!   24  steps: u64   in a stepped run, the ticks so far (upper half), and the readings since the last one (lower half)
-//!   32  busy: u64
+//!   32  busy: u64    in a stepped run, the CPU time of the node since it was last idle
 //!   64  16 entries of 32 bytes, one per clock id: base_real, base_fake, rate (32.32), origin of the stepped time
 //! ```
 //! The hook reads the real time *between* its two checks of the sequence number. A writer reads the real time after it
@@ -32,7 +32,7 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::mman::{MapFlags, ProtFlags, mmap};
 
 use super::mapping::{RATE_ONE, TimeMapping};
-use super::unreached::Unreached;
+use super::unhooked::UnhookedClocks;
 use crate::clock::{Clock, ClusterTime, Notice, now_ns};
 
 const CLOCKS: usize = 16;
@@ -40,9 +40,9 @@ const CLOCKS: usize = 16;
 pub(super) const PAGE_BYTES: usize = 4096;
 /// Stepped time passes in whole milliseconds.
 pub(super) const TICK_NS: i64 = 1_000_000;
-/// Within a tick, each reading advances the clocks of its machine, because programs name things by the time, and divide by
-/// durations. This number of readings add a microsecond each, which `gettimeofday` can show. Later ones add a nanosecond, so
-/// that no clock gets a whole tick ahead of the others.
+/// Within a tick, each reading advances the clocks of its machine, because programs use the time as a unique name, and divide by
+/// durations. The first readings, up to this number, add a microsecond each, which `gettimeofday` can show. Later ones add a
+/// nanosecond, so that no clock gets a whole tick ahead of the others.
 pub(super) const COARSE_READINGS: i64 = 500;
 
 #[repr(C)]
@@ -81,8 +81,8 @@ pub(super) struct Page {
     layout: NonNull<Layout>,
     writing: Mutex<()>,
     pub(super) time: ClusterTime,
-    pub(super) unreached: Unreached,
-    /// The sender and the receiver of notices. The tracer of a stepped run is another process.
+    pub(super) unhooked: UnhookedClocks,
+    /// The sender and the receiver of notices. They are sockets, because the tracer of a stepped run is another process.
     notices: (UnixDatagram, UnixDatagram),
 }
 
@@ -103,8 +103,14 @@ impl Page {
         let notices = UnixDatagram::pair()?;
         notices.0.set_nonblocking(true)?;
         notices.1.set_nonblocking(true)?;
-        let page =
-            Self { file, layout, writing: Mutex::default(), time, unreached: Unreached::default(), notices };
+        let page = Self {
+            file,
+            layout,
+            writing: Mutex::default(),
+            time,
+            unhooked: UnhookedClocks::default(),
+            notices,
+        };
         Clock::ALL.into_iter().for_each(|clock| page.clear(clock));
         Ok(page)
     }
@@ -135,7 +141,8 @@ impl Page {
         }
     }
 
-    /// Tells the run what a tracer has seen. The queue is full only after hundreds of other notices, which decide the verdict.
+    /// Tells the harness what a tracer has seen. A notice is dropped if the queue is full. That takes hundreds of earlier notices, which
+    /// already decide the verdict.
     pub(super) fn notify(&self, notice: &Notice) {
         let _is_full =
             self.notices.0.send(&postcard::to_stdvec(notice).expect("a notice encodes into memory"));
@@ -147,7 +154,7 @@ impl Page {
         postcard::from_bytes(&bytes).ok()
     }
 
-    /// In a stepped run, the processor time that the machine has used since it was last idle.
+    /// In a stepped run, the CPU time that the machine has used since it was last idle.
     pub(super) fn busy(&self) -> Duration {
         Duration::from_nanos(self.layout().busy_ns.load(Ordering::Relaxed))
     }
@@ -169,7 +176,8 @@ impl Page {
         (self.layout().steps.load(Ordering::Relaxed) as u32).into()
     }
 
-    /// Like [`stepped_ns`](Self::stepped_ns), with the time of these readings. The hook must compute exactly the same value.
+    /// Like [`stepped_ns`](Self::stepped_ns), plus the time that the readings in this tick have added: see [`COARSE_READINGS`].
+    /// The hook must compute exactly the same value.
     pub(super) fn reading_ns(&self, id: i32) -> Option<i64> {
         let readings = self.readings();
         Some(self.stepped_ns(id)? + (readings.min(COARSE_READINGS) * 1000 + readings).min(TICK_NS - 1))
@@ -185,7 +193,7 @@ impl Page {
         }
     }
 
-    /// Begins a later tick.
+    /// Sets the stepped time, and resets the number of readings.
     pub(super) fn set_ticks(&self, ticks: i64) {
         self.layout().steps.store((ticks as u64) << 32, Ordering::Relaxed);
     }
@@ -197,9 +205,12 @@ impl Page {
         last.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Like [`mapping`](Self::mapping), from the time of the kernel's timers. For these, a stepped clock stands still.
+    /// The mapping with which the tracer converts timeouts for the kernel. In real time, it equals [`mapping`](Self::mapping).
+    ///
+    /// In a stepped run, it is a stopped clock that has shown the node's current reading for one real second. So a deadline that
+    /// has passed ends its wait at once, and the kernel never ends any other wait: the stepper does that.
     pub(super) fn mapping_of_timers(&self, id: i32) -> Option<TimeMapping> {
-        // The harness sees only whole ticks, so the readings of its client programs must not lengthen its waits.
+        // The harness reads only whole ticks. Its client programs share its page, and their readings must not lengthen its waits.
         let now = if self.time.machine == 0 { self.stepped_ns(id) } else { self.reading_ns(id) };
         let Some(stepped_ns) = now else { return self.mapping(id) };
         let base_fake_ns = self.mapping(id).map_or(stepped_ns, |mapping| mapping.fake_ns(stepped_ns));

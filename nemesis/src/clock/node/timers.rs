@@ -60,7 +60,8 @@ impl Timers {
         self.0.iter().map(|(&id, timer)| (id, (timer.clock, timer.deadline_ns)))
     }
 
-    /// Makes a timer of a stepped run expire. The kernel's timer stays set to the far future.
+    /// Makes a timer of a stepped run expire, by setting its count of expirations with `TFD_IOC_SET_TICKS`: see timerfd_create(2).
+    /// That wakes its readers. The kernel's timer stays set to the far future.
     pub(super) fn expire(&mut self, id: TimerId) -> io::Result<()> {
         nix::ioctl_write_ptr!(set_ticks, b'T', 0, u64);
         let Some(timer) = self.0.remove(&id) else { return Ok(()) };
@@ -79,6 +80,7 @@ impl Timers {
 
     /// Sets each timer again whose clock has changed. Makes no system call if no clock has changed.
     pub(super) fn adjust(&mut self, page: &Page) {
+        // The stepper fires these timers itself, and converts their deadlines each time.
         if page.is_stepped() {
             return;
         }
@@ -98,7 +100,8 @@ impl Timers {
     }
 }
 
-/// Returns a copy of a timer that is armed. It must not be kept, because a timer stays in its epoll sets until all its descriptors are closed.
+/// Returns a copy of the descriptor of a timer; `None` if the timer is not armed. The copy must not be kept, because a timer
+/// stays in its epoll sets until all its descriptors are closed.
 fn armed((process, descriptor): TimerId) -> io::Result<Option<TimerFd>> {
     let copy = Pidfd::open(process)?.copy_descriptor(descriptor)?;
     // SAFETY: the ownership of the descriptor moves to the result. If the file is not a timer, `get` fails.
@@ -117,6 +120,7 @@ impl Timer {
         let left_ns = self.deadline_ns.saturating_sub(mapping.fake_ns(now));
         let expiration = match self.interval_ns {
             0 => Expiration::OneShot(real(left_ns)),
+            // A periodic timer that has already expired keeps its phase.
             period if left_ns < 0 => {
                 Expiration::IntervalDelayed(real(left_ns.rem_euclid(period)), real(period))
             }

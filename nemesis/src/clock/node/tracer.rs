@@ -10,7 +10,7 @@
 //!                                                          ├─ end of a wait   → restore its arguments
 //!                                                          ├─ exec            → hook again
 //!                                                          ├─ SIGSTOP         → keep the process stopped until SIGCONT
-//!                                                          └─ nudge           → interrupt and restart all waits
+//!                                                          └─ clock change    → interrupt and restart all waits
 //! ```
 //! A traced process reacts normally to SIGSTOP and SIGCONT only if it is traced with PTRACE_SEIZE. If the tracer thread
 //! ends, the kernel kills the traced processes.
@@ -30,10 +30,10 @@ use super::inject;
 use super::page::Page;
 use super::timers::Timers;
 use super::tracee::Tracee;
-use super::unreached::name;
+use super::unhooked::name;
 use super::waits::Wait;
 use crate::clock::Notice;
-use crate::clock::child::{Nudger, SharedExitStatus};
+use crate::clock::child::{SharedExitStatus, WaitRestarter};
 
 /// Takes a hooked process that is stopped at its first instruction, traces it with PTRACE_SEIZE, and continues it.
 pub(super) fn seize(pid: Pid) -> io::Result<()> {
@@ -76,7 +76,8 @@ pub(super) struct TracedThread {
     pub wait: Option<Wait>,
     /// Whether the thread is in an exec system call that has already loaded the new program but has not returned yet.
     in_exec: bool,
-    /// For the main thread of a process that has got a signal, its name. After its end, `/proc` may no longer have that.
+    /// The name of the program, if this is the main thread of a process that has received a signal. It is read in advance, because
+    /// `/proc` may no longer have it when the signal has ended the process.
     program: Option<String>,
 }
 
@@ -88,9 +89,9 @@ impl TracedThread {
 }
 
 /// Traces a process and its descendants until all of them have ended.
-pub(super) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus, nudger: &Nudger) {
-    let threads = HashMap::from([(leader, TracedThread::default())]);
-    let mut tracer = Tracer { page, threads, timers: Timers::default() };
+pub(super) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus, restarter: &WaitRestarter) {
+    let mut tracer = Tracer::new(page);
+    tracer.threads.insert(leader, TracedThread::default());
     // The newest threads come first, so that a child is known when its parent ends.
     for (pid, status) in iter::from_fn(|| pending_events(true)).flat_map(|events| events.into_iter().rev()) {
         if libc::WIFSTOPPED(status) {
@@ -99,8 +100,8 @@ pub(super) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus
             let _has_ended = tracer.stopped(pid, libc::WSTOPSIG(status), status >> 16);
         } else {
             tracer.ended(pid, status);
-            // The nudger needs another process to signal if its current process has just ended.
-            nudger.choose(tracer.threads.keys().copied());
+            // The restarter needs another process to signal if its current process has just ended.
+            restarter.choose(tracer.threads.keys().copied());
             if pid == leader {
                 exit_status.get_or_init(|| ExitStatus::from_raw(status));
             }
@@ -112,7 +113,12 @@ pub(super) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus
 }
 
 impl Tracer {
-    /// Forgets a thread that has ended with this wait status. A signal ends all threads of a process, and the main one reports it.
+    pub(super) fn new(page: Arc<Page>) -> Self {
+        Self { page, threads: HashMap::new(), timers: Timers::default() }
+    }
+
+    /// Forgets a thread that has ended with this wait status. A fatal signal ends all threads of a process, so only the main thread
+    /// causes a notice.
     pub(super) fn ended(&mut self, pid: Pid, status: i32) {
         if let Some(TracedThread { program: Some(program), .. }) = self.threads.remove(&pid)
             && let Some(signal) = ExitStatus::from_raw(status).signal()
@@ -122,7 +128,8 @@ impl Tracer {
         }
     }
 
-    /// Handles a stop of a thread, and lets the thread continue.
+    /// Handles a stop of a thread, and lets the thread continue. `event` is one of `PTRACE_EVENT_*`, or 0 for the return of a system
+    /// call and for a signal: see "Stopped states" in ptrace(2).
     pub(super) fn stopped(&mut self, pid: Pid, signal: i32, event: i32) -> io::Result<()> {
         const SYSTEM_CALL_STOP: i32 = libc::SIGTRAP | 0x80;
         let tracee = Tracee(pid);
@@ -131,6 +138,7 @@ impl Tracer {
         let thread = self.threads.entry(pid).or_default();
         let mut deliver = 0;
         match (event, signal) {
+            // The filter has stopped the thread at the beginning of a wait.
             (libc::PTRACE_EVENT_SECCOMP, _) => {
                 thread.wait = Wait::begin(tracee, process, &self.page, thread.wait.as_ref()).ok();
                 // An adjustment during the system call could overwrite the new setting of the timer.
@@ -146,7 +154,7 @@ impl Tracer {
             (0, SYSTEM_CALL_STOP) => {
                 if std::mem::take(&mut thread.in_exec) {
                     if let Err(error) = inject::hook(tracee, &self.page, false) {
-                        self.page.unreached.add(tracee, process, &format!("reads the real time ({error})"));
+                        self.page.unhooked.add(tracee, process, &format!("reads the real time ({error})"));
                     }
                 } else if let Some(wait) = &mut thread.wait {
                     if let Some((id, timer)) = wait.timer.take() {
@@ -157,6 +165,7 @@ impl Tracer {
                     }
                 }
             }
+            // The process was stopped by a signal, the tracer has interrupted the thread, or the thread is new.
             (libc::PTRACE_EVENT_STOP, _) => {
                 if let Some(wait) = &mut thread.wait {
                     wait.was_stopped |= is_stop(signal);
@@ -167,7 +176,8 @@ impl Tracer {
                     return request(libc::PTRACE_LISTEN, pid, 0);
                 }
             }
-            (0, libc::SIGSTOP) if is_nudge(pid) => {
+            // A clock has changed. This signal is meant for the tracer, so it is not delivered.
+            (0, libc::SIGSTOP) if is_restart_request(pid) => {
                 self.interrupt_all(pid);
                 let thread = self.threads.entry(pid).or_default();
                 if let Some(wait) = &mut thread.wait {
@@ -218,13 +228,15 @@ impl Tracer {
     }
 }
 
-/// Returns the latest status of each thread that has one; `None` if there is none, or with `waits`, if no traced process is left.
-/// `waitpid` prefers the same threads each time, so the others would starve if each event were handled at once.
-pub(super) fn pending_events(waits: bool) -> Option<BTreeMap<Pid, i32>> {
+/// Collects the pending wait status of each thread; `None` if there is none. If `blocks` is set, waits for the first one, so that
+/// `None` means that no traced process is left.
+///
+/// `waitpid` always prefers the same threads. If each event were handled at once, busy threads could starve the others.
+pub(super) fn pending_events(blocks: bool) -> Option<BTreeMap<Pid, i32>> {
     let (mut events, mut status) = (BTreeMap::new(), 0);
     loop {
         let flags =
-            libc::__WALL | libc::__WNOTHREAD | if waits && events.is_empty() { 0 } else { libc::WNOHANG };
+            libc::__WALL | libc::__WNOTHREAD | if blocks && events.is_empty() { 0 } else { libc::WNOHANG };
         // SAFETY: the call writes only to `status`. The result type of nix cannot hold both a signal and a ptrace event.
         match unsafe { libc::waitpid(-1, &raw mut status, flags) } {
             pid @ 1.. => events.insert(Pid::from_raw(pid), status),
@@ -238,11 +250,11 @@ fn is_stop(signal: i32) -> bool {
     [libc::SIGSTOP, libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU].contains(&signal)
 }
 
-fn is_nudge(pid: Pid) -> bool {
+fn is_restart_request(pid: Pid) -> bool {
     let Ok(info) = ptrace::getsiginfo(pid) else { return false };
     // SAFETY: the kernel has filled the whole struct. The value is used only if the signal was queued.
     let value = unsafe { info.si_value() };
-    info.si_code == libc::SI_QUEUE && value.sival_ptr as usize == Nudger::MARK
+    info.si_code == libc::SI_QUEUE && value.sival_ptr as usize == WaitRestarter::MARK
 }
 
 fn request(request: libc::c_uint, pid: Pid, data: i32) -> io::Result<()> {

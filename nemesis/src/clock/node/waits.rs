@@ -7,12 +7,19 @@
 //!
 //! The tracer stores the deadline of a relative wait in *fake time*, which is the time that the program reads. So if a
 //! change of the clock interrupts the wait, the wait continues for its remaining time on the changed clock.
+//!
+//! In a stepped run, the kernel sees a stopped clock, so no wait ends by its timeout. The stepper reads the deadline from
+//! [`Wait::due`] and interrupts the wait at that time, and [`Wait::end`] makes the result look like a timeout.
+//!
+//! The invariant is that the program cannot notice any of this: after the call, its registers contain its own arguments
+//! again, and the result is one that Linux could have given.
 
 use std::io;
 
 use nix::unistd::Pid;
 
-use super::arguments::{Registers, read_timespec, read_timeval, scratch, timespec, timeval};
+use super::arguments::{Registers, SystemCall, read_timespec, read_timeval, timespec, timeval};
+use super::assumptions::{ERESTART_RESTARTBLOCK, ERESTARTNOHAND, ERESTARTSYS, GO_IDLE_CALL, GO_SYSMON_SLEEP};
 use super::filter::Timed;
 use super::fixed_timers;
 use super::mapping::TimeMapping;
@@ -60,32 +67,22 @@ const RING_ABS_TIMER: u64 = 32;
 /// The offset of the pointer to the timeout, which is the last field of that struct.
 const RING_TIMEOUT_AT: u64 = 16;
 
-/// The result of an interrupted system call that the kernel will continue with `restart_syscall`. Programs never get
-/// this result, because the kernel handles it internally.
-const ERESTART_RESTARTBLOCK: i64 = -516;
-/// The result of an interrupted system call that the kernel will restart with the same arguments, unless a signal
-/// handler runs first.
-const ERESTARTNOHAND: i64 = -514;
-
-/// The highest of the results that make the kernel restart a system call.
-const ERESTARTSYS: i64 = -512;
 /// The length of the instruction `syscall`.
 const SYSCALL_BYTES: u64 = 2;
 
 const MILLISECOND_NS: i64 = 1_000_000;
-/// The sleep with which `sysmon` of Go begins after each wakeup of its program.
-const NAP_NS: i64 = 20_000;
 
+/// A traced system call of one thread.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wait {
-    /// The registers at the start of the wait, including the arguments that the program passed.
-    original: Registers,
+    /// The call with the arguments that the program passed.
+    original: SystemCall,
     /// The deadline of a relative wait, in fake time; `None` for other waits.
     deadline_fake_ns: Option<i64>,
     /// The clock and the fake time at which any kind of wait ends, while it is in progress.
     pub(super) due: Option<(i32, i64)>,
-    /// Whether it is a sleep of the thread that monitors the runtime of Go.
-    pub(super) is_nap: bool,
+    /// Whether it is the short sleep of Go's `sysmon` thread: see [`GO_SYSMON_SLEEP`].
+    pub(super) is_sysmon_sleep: bool,
     /// Whether the stepper has interrupted the wait because its time has come.
     pub(super) is_expired: bool,
     /// Whether the wait was interrupted and the kernel will restart it.
@@ -102,33 +99,35 @@ impl Wait {
     /// Called when a thread begins a wait. Replaces the timeout if the clock is skewed. `last` is the previous wait of
     /// the same thread, which belongs to `process`.
     pub(super) fn begin(tracee: Tracee, process: Pid, page: &Page, last: Option<&Self>) -> io::Result<Self> {
-        let original = tracee.registers()?;
-        let resumed = last.filter(|last| last.is_interrupted && last.is_same(&original));
+        let registers = tracee.registers()?;
+        let original = SystemCall::of(&registers);
+        // The kernel restarts an interrupted call with its full timeout. Such a call must keep the deadline that it had.
+        let resumed = last.filter(|last| last.is_interrupted && last.original == original);
         let mut wait = Self {
             original,
             deadline_fake_ns: None,
             due: None,
             is_expired: false,
-            is_nap: false,
+            is_sysmon_sleep: false,
             is_interrupted: false,
             was_stopped: false,
             is_rewritten: false,
             timer: None,
         };
         let Some(timeout) = Timeout::of(tracee, &original) else {
-            wait.is_rewritten = fixed_timers::begin(tracee, process, page, original).is_some();
+            wait.is_rewritten = fixed_timers::begin(tracee, process, page, registers).is_some();
             return Ok(wait);
         };
-        let mut registers = original;
+        let mut call = original;
         wait.is_rewritten = match timeout {
-            Timeout::Relative { ns, write } => {
+            Timeout::Relative { ns, slot } => {
                 let mapping = page.mapping_of_timers(libc::CLOCK_MONOTONIC);
                 let now = now_ns(libc::CLOCK_MONOTONIC)?;
                 let fake_now = mapping.map_or(now, |mapping| mapping.fake_ns(now));
                 let deadline = resumed.and_then(|last| last.deadline_fake_ns);
                 let deadline = deadline.unwrap_or_else(|| fake_now.saturating_add(ns));
                 wait.deadline_fake_ns = Some(deadline);
-                wait.is_nap = ns == NAP_NS && original.orig_rax as i64 == libc::SYS_nanosleep;
+                wait.is_sysmon_sleep = (original.number, ns) == GO_SYSMON_SLEEP;
                 wait.due = Some((libc::CLOCK_MONOTONIC, deadline));
                 let left = deadline.saturating_sub(fake_now).max(0);
                 // If the clock is not skewed and the wait is new, the timeout stays unchanged.
@@ -136,20 +135,21 @@ impl Wait {
                     false
                 } else {
                     let real = mapping.map_or(left, |mapping| mapping.real_duration_ns(left));
-                    write.put(tracee, &mut registers, real)?;
+                    slot.put(tracee, &mut call, real)?;
                     true
                 }
             }
-            Timeout::Absolute { ns, clock, pointer } => match page.mapping_of_timers(clock) {
+            Timeout::Absolute { ns, clock, slot } => match page.mapping_of_timers(clock) {
                 Some(mapping) => {
                     wait.due = Some((clock, ns));
-                    pointer.put(tracee, &mut registers, mapping.real_ns(ns))?;
+                    slot.put(tracee, &mut call, mapping.real_ns(ns))?;
                     true
                 }
                 None => false,
             },
-            Timeout::Timer { interval_ns, value_ns, is_absolute } => {
-                let id = (process, original.rdi as i32);
+            // `timerfd_settime` does not block. The timer is recorded, so that it can be set again after a change of the clock.
+            Timeout::Timer { descriptor, interval_ns, value_ns, is_absolute } => {
+                let id = (process, descriptor);
                 // A relative timer ignores steps of REALTIME, even if it was created for this clock.
                 let clock = if is_absolute { timer_clock(id) } else { libc::CLOCK_MONOTONIC };
                 let (mapping, now) = (page.mapping_of_timers(clock), now_ns(clock)?);
@@ -163,28 +163,26 @@ impl Wait {
                 };
                 if !timers::can_be_adjusted() {
                     let left_ns = if value_ns == 0 { 0 } else { deadline_ns.saturating_sub(fake_now).max(1) };
-                    fixed_timers::set_timerfd(tracee, process, page, original, [interval_ns, left_ns])?;
+                    fixed_timers::set_timerfd(tracee, process, page, registers, [interval_ns, left_ns])?;
                     return Ok(Self { is_rewritten: true, ..wait });
                 }
                 wait.timer = Some((id, Timer { clock, deadline_ns, interval_ns, mapping }));
                 if let Some(mapping) = mapping {
-                    put_timer(tracee, &mut registers, mapping, (interval_ns, value_ns), is_absolute)?;
+                    put_timer(tracee, &mut call, mapping, (interval_ns, value_ns), is_absolute)?;
                 }
                 mapping.is_some()
             }
         };
         if wait.is_rewritten {
-            tracee.set_registers(registers)?;
+            tracee.set_registers(call.with_arguments(registers))?;
         }
         Ok(wait)
     }
 
     /// Called when a wait with replaced arguments ends. Restores the arguments that the program passed.
     pub(super) fn end(&mut self, tracee: Tracee, page: &Page) -> io::Result<()> {
-        let mut registers = tracee.registers()?;
-        let original = &self.original;
-        (registers.rdi, registers.rsi, registers.rdx) = (original.rdi, original.rsi, original.rdx);
-        (registers.r10, registers.r8) = (original.r10, original.r8);
+        // The program relies on the kernel to preserve these registers, and a restart of the call reads them again.
+        let mut registers = self.original.with_arguments(tracee.registers()?);
         self.is_rewritten = false;
         self.due = None;
         if self.is_expired {
@@ -202,8 +200,9 @@ impl Wait {
     /// real time.
     pub(super) fn interrupt(&mut self, tracee: Tracee) -> io::Result<()> {
         let mut registers = tracee.registers()?;
-        if self.is_same(&registers) {
-            // Only a traced thread wakes up for a nudge or an ignored signal, so these must not make `epoll_wait` fail.
+        if SystemCall::of(&registers) == self.original {
+            // Calls such as `epoll_wait` are never restarted, but fail with EINTR: see signal(7). Without a tracer, neither
+            // an interruption by ptrace nor an ignored signal would have woken the thread, so these must not make the call fail.
             if registers.rax.cast_signed() == -i64::from(libc::EINTR) && !self.was_stopped {
                 registers.rax = ERESTARTNOHAND as u64;
             }
@@ -223,18 +222,19 @@ impl Wait {
         Ok(())
     }
 
-    /// Whether it is in progress, and waits for the network as an idle program in Go does.
-    pub(super) fn polls(&self) -> bool {
-        self.due.is_some() && self.original.orig_rax as i64 == libc::SYS_epoll_pwait
+    /// Whether the wait is in progress, and is the call in which an idle Go program blocks.
+    pub(super) fn is_go_idle_call(&self) -> bool {
+        self.due.is_some() && self.original.number == GO_IDLE_CALL
     }
 
     /// Gives an interrupted wait the result of a timeout.
     fn time_out(&mut self, registers: &mut Registers) {
         let result = registers.rax.cast_signed();
+        // The call may have completed before the interruption arrived. Its result must then stay.
         if result != -i64::from(libc::EINTR) && result > ERESTARTSYS {
             return;
         }
-        registers.rax = match self.original.orig_rax as i64 {
+        registers.rax = match self.original.number {
             libc::SYS_futex => -libc::ETIMEDOUT as u64,
             libc::SYS_epoll_wait
             | libc::SYS_epoll_pwait
@@ -242,15 +242,17 @@ impl Wait {
             | libc::SYS_poll
             | libc::SYS_nanosleep
             | libc::SYS_clock_nanosleep => 0,
-            // Other calls have more results, so they are repeated with no time left.
+            // Other calls also write to memory at a timeout, or have other results. So the kernel must produce the timeout: the
+            // thread executes `syscall` again, which takes its number from `rax`, and `begin` then finds that no time is left.
             _ => {
                 registers.rip -= SYSCALL_BYTES;
                 self.is_interrupted = true;
-                self.original.orig_rax
+                self.original.number as u64
             }
         };
     }
 
+    /// If the call was interrupted, makes the kernel repeat it from its beginning, where the tracer sees it again.
     fn restart(&mut self, registers: &mut Registers) {
         if matches!(registers.rax.cast_signed(), ERESTART_RESTARTBLOCK | ERESTARTNOHAND) {
             registers.rax = ERESTARTNOHAND as u64;
@@ -261,12 +263,12 @@ impl Wait {
     /// Replaces the remaining time that the kernel reports after `select` or an interrupted sleep. The kernel
     /// reports real time, but the program expects the time on its skewed clock.
     fn write_remaining_time(&self, tracee: Tracee, page: &Page) -> io::Result<()> {
-        let number = self.original.orig_rax as i64;
-        let rest_at = match number {
-            libc::SYS_nanosleep if self.is_interrupted => self.original.rsi,
-            libc::SYS_clock_nanosleep if self.is_interrupted => self.original.r10,
-            libc::SYS_select | libc::SYS_pselect6 => self.original.r8,
-            libc::SYS_ppoll => self.original.rdx,
+        let SystemCall { number, arguments, .. } = self.original;
+        let rest_at = match (number, arguments) {
+            (libc::SYS_nanosleep, [_, remaining, ..]) if self.is_interrupted => remaining,
+            (libc::SYS_clock_nanosleep, [_, _, _, remaining, _]) if self.is_interrupted => remaining,
+            (libc::SYS_select | libc::SYS_pselect6, [_, _, _, _, timeout]) => timeout,
+            (libc::SYS_ppoll, [_, _, timeout, ..]) => timeout,
             _ => 0,
         };
         let Some(deadline) = self.deadline_fake_ns else { return Ok(()) };
@@ -280,58 +282,58 @@ impl Wait {
         let rest = if number == libc::SYS_select { timeval(rest_ns) } else { timespec(rest_ns) };
         tracee.write(rest_at, &rest)
     }
-
-    fn is_same(&self, registers: &Registers) -> bool {
-        let of = |r: &Registers| (r.orig_rax, r.rip, r.rsp, r.rdi, r.rsi, r.rdx, r.r10, r.r8);
-        of(&self.original) == of(registers)
-    }
 }
 
+/// The decoded time arguments of a system call, in fake time.
 enum Timeout {
-    Relative { ns: i64, write: Slot },
-    Absolute { ns: i64, clock: i32, pointer: Slot },
-    Timer { interval_ns: i64, value_ns: i64, is_absolute: bool },
+    /// The call waits for a duration.
+    Relative { ns: i64, slot: Slot },
+    /// The call waits until a clock shows a deadline.
+    Absolute { ns: i64, clock: i32, slot: Slot },
+    /// The call sets a timerfd. `value_ns` is its first expiration, or 0 to disarm it.
+    Timer { descriptor: i32, interval_ns: i64, value_ns: i64, is_absolute: bool },
 }
 
-/// The location of the timeout argument.
+/// The type of a timeout argument, with its index among the arguments.
 #[derive(Clone, Copy)]
 enum Slot {
-    /// This register contains the timeout, in milliseconds.
-    Milliseconds(fn(&mut Registers) -> &mut u64),
-    /// This register points to a `timespec`.
-    Timespec(fn(&mut Registers) -> &mut u64),
-    /// `r8` points to a `timeval`.
-    TimevalR8,
-    /// `r8` points to the arguments of io_uring, which point to a `timespec`.
-    RingR8,
+    /// An `int` of milliseconds.
+    Milliseconds(usize),
+    /// A pointer to a `timespec`.
+    Timespec(usize),
+    /// A pointer to a `timeval`.
+    Timeval(usize),
+    /// A pointer to an `io_uring_getevents_arg`, which points to a `timespec`.
+    Ring(usize),
 }
 
 impl Slot {
-    fn put(self, tracee: Tracee, registers: &mut Registers, ns: i64) -> io::Result<()> {
+    /// Replaces the timeout of a call.
+    fn put(self, tracee: Tracee, call: &mut SystemCall, ns: i64) -> io::Result<()> {
         // Round up, because a wait must not end early. Limit the result to the maximum of an `int`, which the kernel
         // treats as a normal timeout of 24 days.
         let milliseconds = || ns.div_euclid(MILLISECOND_NS) + i64::from(ns.rem_euclid(MILLISECOND_NS) > 0);
         let milliseconds = || milliseconds().min(i64::from(i32::MAX)) as u64;
-        let scratch = scratch(registers);
+        let scratch = call.scratch();
         match self {
-            Self::Milliseconds(register) => *register(registers) = milliseconds(),
-            Self::Timespec(register) => {
+            Self::Milliseconds(nth) => call.arguments[nth] = milliseconds(),
+            Self::Timespec(nth) => {
                 tracee.write(scratch, &timespec(ns))?;
-                *register(registers) = scratch;
+                call.arguments[nth] = scratch;
             }
-            Self::TimevalR8 => {
+            Self::Timeval(nth) => {
                 tracee.write(scratch, &timeval(ns))?;
-                registers.r8 = scratch;
+                call.arguments[nth] = scratch;
             }
-            Self::RingR8 => {
+            Self::Ring(nth) => {
                 let mut other_fields = [0; RING_TIMEOUT_AT as usize];
-                tracee.read(registers.r8, &mut other_fields)?;
+                tracee.read(call.arguments[nth], &mut other_fields)?;
                 let timeout_at = scratch + RING_TIMEOUT_AT + 8;
                 tracee.write(
                     scratch,
                     &[&other_fields[..], &timeout_at.to_le_bytes(), &timespec(ns)].concat(),
                 )?;
-                registers.r8 = scratch;
+                call.arguments[nth] = scratch;
             }
         }
         Ok(())
@@ -341,68 +343,57 @@ impl Slot {
 impl Timeout {
     /// Reads the timeout of the system call that a thread has begun. Returns `None` if the pointer or the time is
     /// invalid, because the kernel then reports the error to the program.
-    fn of(tracee: Tracee, registers: &Registers) -> Option<Self> {
+    fn of(tracee: Tracee, call: &SystemCall) -> Option<Self> {
         let at = |address| read_timespec(tracee, address);
-        let relative = |register: fn(&mut Registers) -> &mut u64| {
-            let ns = at(*register(&mut { *registers }))?;
-            Some(Self::Relative { ns, write: Slot::Timespec(register) })
+        // Each of these takes the index of the timeout among the arguments, as in `TRACED`.
+        let relative =
+            |nth: usize| Some(Self::Relative { ns: at(call.arguments[nth])?, slot: Slot::Timespec(nth) });
+        let absolute = |nth: usize, clock: i32| {
+            Some(Self::Absolute { ns: at(call.arguments[nth])?, clock, slot: Slot::Timespec(nth) })
         };
-        let in_ms = |register: fn(&mut Registers) -> &mut u64| {
-            let ns = i64::from(*register(&mut { *registers }) as i32) * MILLISECOND_NS;
-            Some(Self::Relative { ns, write: Slot::Milliseconds(register) })
+        let in_ms = |nth: usize| {
+            let ns = i64::from(call.arguments[nth] as i32) * MILLISECOND_NS;
+            Some(Self::Relative { ns, slot: Slot::Milliseconds(nth) })
         };
-        match registers.orig_rax as i64 {
-            libc::SYS_epoll_wait | libc::SYS_epoll_pwait => in_ms(|r| &mut r.r10),
-            libc::SYS_poll => in_ms(|r| &mut r.rdx),
-            libc::SYS_epoll_pwait2 | libc::SYS_semtimedop => relative(|r| &mut r.r10),
-            libc::SYS_ppoll | libc::SYS_rt_sigtimedwait => relative(|r| &mut r.rdx),
-            libc::SYS_pselect6 | libc::SYS_io_getevents => relative(|r| &mut r.r8),
-            libc::SYS_nanosleep => relative(|r| &mut r.rdi),
-            libc::SYS_select => {
-                let ns = read_timeval(tracee, registers.r8)?;
-                Some(Self::Relative { ns, write: Slot::TimevalR8 })
+        match (call.number, call.arguments) {
+            (libc::SYS_epoll_wait | libc::SYS_epoll_pwait, _) => in_ms(3),
+            (libc::SYS_poll, _) => in_ms(2),
+            (libc::SYS_epoll_pwait2 | libc::SYS_semtimedop, _) => relative(3),
+            (libc::SYS_ppoll | libc::SYS_rt_sigtimedwait, _) => relative(2),
+            (libc::SYS_pselect6 | libc::SYS_io_getevents, _) => relative(4),
+            (libc::SYS_nanosleep, _) => relative(0),
+            (libc::SYS_select, [.., timeout]) => {
+                Some(Self::Relative { ns: read_timeval(tracee, timeout)?, slot: Slot::Timeval(4) })
             }
-            libc::SYS_clock_nanosleep => {
-                let pointer = Slot::Timespec(|r| &mut r.rdx);
-                let is_absolute = registers.rsi & libc::TIMER_ABSTIME as u64 != 0;
-                at(registers.rdx).map(|ns| match is_absolute {
-                    true => Self::Absolute { ns, clock: registers.rdi as i32, pointer },
-                    false => Self::Relative { ns, write: pointer },
-                })
+            (libc::SYS_clock_nanosleep, [clock, flags, ..]) if flags & libc::TIMER_ABSTIME as u64 != 0 => {
+                absolute(2, clock as i32)
             }
-            libc::SYS_io_uring_enter if registers.r10 & RING_EXT_ARG != 0 => {
-                let ns = at(tracee.read_u64(registers.r8.wrapping_add(RING_TIMEOUT_AT)).ok()?)?;
-                if registers.r10 & RING_ABS_TIMER != 0 {
-                    return Some(Self::Absolute { ns, clock: libc::CLOCK_MONOTONIC, pointer: Slot::RingR8 });
+            (libc::SYS_clock_nanosleep, _) => relative(2),
+            (libc::SYS_io_uring_enter, [.., flags, extension]) if flags & RING_EXT_ARG != 0 => {
+                let ns = at(tracee.read_u64(extension.wrapping_add(RING_TIMEOUT_AT)).ok()?)?;
+                if flags & RING_ABS_TIMER != 0 {
+                    return Some(Self::Absolute { ns, clock: libc::CLOCK_MONOTONIC, slot: Slot::Ring(4) });
                 }
-                Some(Self::Relative { ns, write: Slot::RingR8 })
+                Some(Self::Relative { ns, slot: Slot::Ring(4) })
             }
-            libc::SYS_futex_waitv => {
-                let pointer = Slot::Timespec(|r| &mut r.r10);
-                Some(Self::Absolute { ns: at(registers.r10)?, clock: registers.r8 as i32, pointer })
+            (libc::SYS_futex_waitv, [.., clock]) => absolute(3, clock as i32),
+            (libc::SYS_mq_timedreceive | libc::SYS_mq_timedsend, _) => absolute(4, libc::CLOCK_REALTIME),
+            // Only `FUTEX_WAIT` takes a duration. The other commands take a deadline: see futex(2).
+            (libc::SYS_futex, [_, operation, ..])
+                if operation as u32 & FUTEX_COMMAND_MASK == FUTEX_WAITS[0] =>
+            {
+                relative(3)
             }
-            libc::SYS_mq_timedreceive | libc::SYS_mq_timedsend => {
-                let pointer = Slot::Timespec(|r| &mut r.r8);
-                Some(Self::Absolute { ns: at(registers.r8)?, clock: libc::CLOCK_REALTIME, pointer })
+            (libc::SYS_futex, [_, operation, ..]) if operation & FUTEX_CLOCK_REALTIME != 0 => {
+                absolute(3, libc::CLOCK_REALTIME)
             }
-            libc::SYS_futex => {
-                let pointer = Slot::Timespec(|r| &mut r.r10);
-                let is_realtime = registers.rsi & FUTEX_CLOCK_REALTIME != 0;
-                let clock = if is_realtime { libc::CLOCK_REALTIME } else { libc::CLOCK_MONOTONIC };
-                let is_relative = registers.rsi as u32 & FUTEX_COMMAND_MASK == FUTEX_WAITS[0];
-                at(registers.r10).map(|ns| match is_relative {
-                    true => Self::Relative { ns, write: pointer },
-                    false => Self::Absolute { ns, clock, pointer },
-                })
-            }
-            libc::SYS_timerfd_settime => {
-                let (interval, value) = (at(registers.rdx), at(registers.rdx.wrapping_add(16)));
-                interval.zip(value).map(|(interval_ns, value_ns)| Self::Timer {
-                    interval_ns,
-                    value_ns,
-                    is_absolute: registers.rsi & libc::TFD_TIMER_ABSTIME as u64 != 0,
-                })
-            }
+            (libc::SYS_futex, _) => absolute(3, libc::CLOCK_MONOTONIC),
+            (libc::SYS_timerfd_settime, [descriptor, flags, new_value, ..]) => Some(Self::Timer {
+                descriptor: descriptor as i32,
+                interval_ns: at(new_value)?,
+                value_ns: at(new_value.wrapping_add(16))?,
+                is_absolute: flags & libc::TFD_TIMER_ABSTIME as u64 != 0,
+            }),
             _ => None,
         }
     }
@@ -412,7 +403,7 @@ impl Timeout {
 /// function does not change the value zero.
 fn put_timer(
     tracee: Tracee,
-    registers: &mut Registers,
+    call: &mut SystemCall,
     mapping: TimeMapping,
     (interval_ns, value_ns): (i64, i64),
     is_absolute: bool,
@@ -422,10 +413,11 @@ fn put_timer(
         _ if is_absolute => mapping.real_ns(value_ns).max(1),
         _ => mapping.real_duration_ns(value_ns).max(1),
     };
-    let scratch = scratch(registers);
+    let scratch = call.scratch();
     tracee.write(scratch, &timespec(mapping.real_duration_ns(interval_ns)))?;
     tracee.write(scratch + 16, &timespec(value))?;
-    registers.rdx = scratch;
+    let [_descriptor, _flags, new_value, ..] = &mut call.arguments;
+    *new_value = scratch;
     Ok(())
 }
 

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use evidence::history::NodeId;
 use evidence::history::Source::{ClockProbe, File, Nemesis};
 
-use super::context::{FaultContext, Proof};
+use super::context::{FaultContext, ReceiptBuilder};
 use super::error::{FaultError, FaultResult};
 use super::process::running_target;
 use super::{InjectionParams, Needs};
@@ -143,7 +143,7 @@ fn restore_one(
     node: NodeId,
     clock: Clock,
     skewed: Option<SkewedClock>,
-    proof: &mut Proof,
+    proof: &mut ReceiptBuilder,
 ) -> FaultResult {
     let before = skewed.map(|skewed| require_still_skewed(clocks, node, clock, skewed, proof));
     clocks.restore(node, clock)?;
@@ -188,7 +188,7 @@ fn require_still_skewed(
     node: NodeId,
     clock: Clock,
     skewed: SkewedClock,
-    proof: &mut Proof,
+    proof: &mut ReceiptBuilder,
 ) -> FaultResult {
     // If the injection failed halfway, there is no reading to compare with.
     let Some(then) = skewed.seen else { return Ok(()) };
@@ -221,7 +221,7 @@ fn require_skewed(
     change: ClockChange,
     before: ClockReading,
     node: NodeId,
-    proof: &mut Proof,
+    proof: &mut ReceiptBuilder,
 ) -> std::io::Result<ClockReading> {
     let (shows, what, seen) = match change {
         ClockChange::Step { offset_ns } => {
@@ -248,7 +248,7 @@ fn require_skewed_wait(
     mut probe: ProbeProcess,
     change: ClockChange,
     node: NodeId,
-    proof: &mut Proof,
+    proof: &mut ReceiptBuilder,
 ) -> std::io::Result<()> {
     match change {
         ClockChange::Rate { percent: 0 } => {

@@ -105,7 +105,7 @@ fn selected(params: &Params, realtime: ClockChange, monotonic: ClockChange) -> V
 
 /// The level of clock control that a fault with these settings requires; `None` if it is not a clock fault.
 pub(crate) fn level(fault: &Fault, params: &Params) -> Option<ClockLevel> {
-    // If the plan does not specify the clock, the clock is drawn when the step begins, and the choice may be MONOTONIC.
+    // If the plan does not specify the clock, the clock is drawn when the injection begins, and the choice may be MONOTONIC.
     let is_realtime = fault.name == CLOCK_STROBE.name || params.has_word(CLOCK.name, "realtime");
     let clock = if is_realtime { Clock::Realtime } else { Clock::Monotonic };
     (fault.needs == Needs::Clocks).then(|| ClockLevel::needed_by(clock))

@@ -18,7 +18,7 @@ use crate::Rng;
 use crate::cluster::{ActiveFault, Answer};
 use crate::disk::HANG;
 use crate::disk::{DiskAction, DiskOperation, DiskRule, FaultyDisk, Pattern, ProbeResults};
-use crate::faults::context::{FaultContext, Proof};
+use crate::faults::context::{FaultContext, ReceiptBuilder};
 use crate::faults::error::{FaultError, FaultResult};
 use crate::faults::{Fault, Mechanism, Needs, Param, Params};
 use crate::faults::{FaultModel, InjectionParams};
@@ -246,7 +246,7 @@ pub(in crate::faults) fn require_sound(
     disk: &dyn FaultyDisk,
     node: NodeId,
     path: &Pattern,
-    proof: &mut Proof,
+    proof: &mut ReceiptBuilder,
 ) -> FaultResult {
     let failed = FaultError::examining(Needs::Disks, node);
     let mut best = disk.probe(path, Duration::ZERO).map_err(failed)?;

@@ -20,8 +20,9 @@ pub(super) mod transfer;
 
 const STAY: Param = Param::choice("stay", &["removed", "learner"], &["removed"])
     .about("removed: the nodes are no members until the heal; learner: they are added as learners at once");
-const EXPECT: Param = Param::new("expect", Range::OptionalWord(&["abandoned"]))
-    .about("the step counts as installed only if its request has no effect until the end of the step");
+const EXPECT: Param = Param::new("expect", Range::OptionalWord(&["abandoned"])).about(
+    "the request is expected to have no effect while the fault lasts; otherwise the fault is unconfirmed",
+);
 
 const ASK: Param = Param::new("ask", Range::OptionalWord(&["once", "blindly"]))
     .about("once: only the current leader gets the request, and no successor; blindly: the same, even while another change is pending");

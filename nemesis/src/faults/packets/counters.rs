@@ -158,7 +158,7 @@ fn bursts(rule: &Rule) -> u32 {
 
 /// Sends the `nth` burst over each link, and waits until the switch has handled it.
 fn send_burst(cx: &mut FaultContext<'_>, probed: &[Link], rule: &Rule, nth: u32) -> FaultResult {
-    // A period can last for seconds, so other steps run in the meantime, unless the run is ending.
+    // A period can last for seconds, so other instructions run in the meantime, unless the run is ending.
     if let Some(flap) = rule.flap
         && nth > 0
         && !cx.wait(flap.down / 2)

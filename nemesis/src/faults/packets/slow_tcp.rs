@@ -11,7 +11,7 @@ use evidence::history::Source::{Nemesis, TcpInfo};
 
 use crate::Rng;
 use crate::cluster::{ActiveFault, ClusterError, Links};
-use crate::faults::context::{FaultContext, Proof};
+use crate::faults::context::{FaultContext, ReceiptBuilder};
 use crate::faults::error::FaultResult;
 use crate::faults::partitions::client_links;
 use crate::faults::{Fault, InjectionParams, Mechanism, Needs, Param};
@@ -76,7 +76,7 @@ fn is_unreachable(links: &dyn Links, node: NodeId) -> bool {
 }
 
 /// Sets the parameters of a node, and verifies that a new connection has them.
-fn configure(links: &dyn Links, node: NodeId, tcp: &Tcp, proof: &mut Proof) -> FaultResult {
+fn configure(links: &dyn Links, node: NodeId, tcp: &Tcp, proof: &mut ReceiptBuilder) -> FaultResult {
     let stacks = links.tcp().ok_or(Needs::Links)?;
     let failed = |source| ClusterError::Os { action: "change the TCP parameters of", node, source };
     stacks.configure(node, tcp).map_err(failed)?;

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use evidence::history::NodeId;
 use evidence::history::Source::{LinkProbe, Nemesis, Shape, SwitchCounters};
 
-use super::context::{FaultContext, Proof};
+use super::context::{FaultContext, ReceiptBuilder};
 use super::error::FaultResult;
 use super::{InjectionParams, Needs};
 use crate::Rng;
@@ -28,8 +28,8 @@ mod tests;
 /// probed.
 const SILENT_PROBES_MAX: usize = 8;
 
-/// How long to wait for a probe that must not arrive. A link that is not cut delivers a probe in far less than 1 ms.
-/// The wait delays the next step of the schedule, which may have to kill a leader before it notices the partition.
+/// How long to wait for a probe that must not arrive. A link that is not cut delivers a probe in far less than 1 ms. The wait
+/// delays the next instruction of the schedule, which may have to kill a leader before it notices the partition.
 const SILENCE: Duration = Duration::from_millis(30);
 
 /// The maximum number of uncut links that are probed for comparison.
@@ -188,7 +188,7 @@ fn latency(links: &dyn Links, link: Link) -> Duration {
     rule.delay + rule.jitter
 }
 
-/// Like [`require_open`], for links with a long delay. They are probed together, and other steps run in the meantime.
+/// Like [`require_open`], for links with a long delay. They are probed together, and other instructions run in the meantime.
 fn require_open_despite_delay(cx: &mut FaultContext<'_>, opened: &[Link]) -> FaultResult {
     let links = cx.cluster.links().ok_or(Needs::Links)?;
     let Some(delay) = opened.iter().map(|&link| latency(links, link)).max() else { return Ok(()) };
@@ -223,7 +223,11 @@ fn require_open_despite_delay(cx: &mut FaultContext<'_>, opened: &[Link]) -> Fau
 /// Verifies that each of these links delivers datagrams. A busy machine may stall for seconds, so a link is probed
 /// repeatedly. If all probes of one link fail, the load of the machine is not the cause, so each later link is probed
 /// only once.
-pub(super) fn require_open(links: &mut dyn Links, opened: &[Link], proof: &mut Proof) -> FaultResult {
+pub(super) fn require_open(
+    links: &mut dyn Links,
+    opened: &[Link],
+    proof: &mut ReceiptBuilder,
+) -> FaultResult {
     let mut probes = HEALED_PROBES;
     for &link in opened {
         let mut arrived = false;

@@ -49,7 +49,7 @@ const STILL_ARMED: Duration = Duration::from_millis(200);
 
 const POLL: Duration = Duration::from_millis(5);
 
-/// The failpoint that the parameters of a step name; `None` if they name none, or a random one.
+/// The failpoint that the parameters of an injection name; `None` if they name none, or a random one.
 pub fn failpoint(params: &Params) -> Option<&str> {
     params.optional_word("point").filter(|point| *point != ANY)
 }

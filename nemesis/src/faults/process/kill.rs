@@ -35,7 +35,7 @@ pub(crate) const KILL: Fault = Fault {
 
 /// The boot of the cluster reads this setting: see [`Schedule::late_founder`](crate::script::Schedule::late_founder).
 pub const BEFORE: Param = Param::new("before", Range::OptionalWord(&["boot"])).about(
-    "the node is not started with the others, so that the heal is its first boot; only in the first step of a run",
+    "the node is not started with the others, so that the heal is its first boot; only in the first line of a run's first scenario",
 );
 
 /// Stands for the former process of a node that has never had one.

@@ -6,7 +6,7 @@ use evidence::history::Source::{File, Nemesis, Processes};
 use evidence::history::{NodeId, Observation};
 use nix::unistd::Pid;
 
-use super::context::{FaultContext, Proof};
+use super::context::{FaultContext, ReceiptBuilder};
 use super::error::{FaultError, FaultResult};
 use super::{Fault, Needs};
 use crate::cluster::{ActiveFault, Cluster};
@@ -68,7 +68,7 @@ fn all_running(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<Vec<(Iden
 }
 
 /// Verifies that all of these processes have ended.
-fn require_ended(node: NodeId, processes: &[Identity], proof: &mut Proof) -> FaultResult {
+fn require_ended(node: NodeId, processes: &[Identity], proof: &mut ReceiptBuilder) -> FaultResult {
     for process in processes {
         // A zombie counts as ended, because it only waits until its parent or pid 1 reaps it.
         let running = look(node, process.pid)?

@@ -36,9 +36,10 @@ pub(crate) const PAUSE_THREAD: Fault = Fault {
         Param::choice("code", &["usual", "rare"], &["usual"]).about(
             "usual: a function that runs in the first 300 ms of the fault; rare: one that first runs later",
         ),
-        Param::number("place", [0, PLACES], &[0]).about("draws the place; with 0, the seed does"),
+        Param::number("place", [0, PLACES], &[0])
+            .about("a number that selects the place pseudo-randomly; with 0, the seed selects it"),
         Param::new("function", Range::OptionalWord(&[]))
-            .about("the end of the name of a function, instead of a drawn place"),
+            .about("the end of the name of a function, instead of a random place"),
         Param::number("kill_after_ms", [0, 60_000], &[0, 200])
             .about("the time from the pause until the node is killed; with 0, the heal continues the thread"),
     ],
@@ -70,7 +71,7 @@ fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut 
         };
         cx.proof.note(Processes.saw(format!("a thread is paused at {place}")).on(node));
         // Other threads stop for the tracer too, but never while the run is idle.
-        stepped::settle();
+        stepped::wait_until_idle();
         let (pids, all) = threads(cx.cluster, node)?;
         let stopped = all.iter().filter(|thread| thread.is_stopped()).count();
         let seen = format!("{stopped} of {} threads in state t", all.len());

@@ -1,4 +1,11 @@
-//! The loopback addresses of one run: 1,024 of the 16 million in 127.0.0.0/8, which need no configuration.
+//! Allocates the loopback addresses of one run.
+//!
+//! The [relay](super) is the TCP proxy that injects network faults without namespaces. Peers know a node by its *public*
+//! address, at which the relay listens; the node itself uses its *hidden* one. An *endpoint* is a node or the harness.
+//!
+//! Linux treats all of 127.0.0.0/8 as local, so these addresses need neither configuration nor privileges. Concurrent runs use
+//! the same ports, so each reserves its own /22 subnet. Within it, two bits are the [`AddressKind`] and the last byte is the
+//! endpoint.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,26 +20,27 @@ const SUBNET_BITS: u32 = 10;
 /// The four addresses of an endpoint. They have the same last byte, the *host*.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(in crate::net) enum AddressKind {
-    /// The address that the node and all others know. The relay listens here.
+    /// The address in the configuration of the node, its peers and its clients. The relay listens here.
     Public,
     /// The address at which the node really listens, and from which it connects.
     Hidden,
-    /// The node's own 127.0.0.1.
+    /// Replaces 127.0.0.1 for this node, so that several nodes can bind the same port at localhost.
     Local,
-    /// The node's own ::1.
+    /// Replaces ::1 in the same way. It is an IPv4 address too, because IPv6 has only one loopback address.
     LocalV6,
 }
 
 /// A subnet that no other run on this machine uses.
 pub(in crate::net) struct Subnet {
     first: u32,
-    /// A socket with an abstract name. Such names have the same scope as loopback addresses, and end with their process.
+    /// The reservation: a Unix socket with an abstract name (unix(7)). Like a loopback address, the name belongs to the network
+    /// namespace. The kernel releases it when the process ends, even after a SIGKILL.
     _lock: UnixDatagram,
 }
 
 impl Subnet {
     pub(super) fn reserve() -> io::Result<Self> {
-        // Begin somewhere else than the previous run, whose closed connections still occupy their ports.
+        // Starting at the pid usually avoids the subnet of the previous run, whose connections may still be in `TIME_WAIT`.
         for number in (std::process::id()..).take(SUBNETS as usize).map(|number| number % SUBNETS) {
             match UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!(
                 "harness-subnet-{number}"

@@ -1,4 +1,11 @@
-//! Notices traffic between nodes that does not pass the relay. After such traffic, no fault on a link is installed.
+//! Detects traffic between nodes that bypasses the relay: UDP datagrams and Unix sockets.
+//!
+//! The [relay](super) is the TCP proxy that injects network faults without namespaces. A *link* is one direction between two
+//! nodes.
+//!
+//! The relay can neither cut nor delay such traffic, so a partition might leave the nodes connected. This module matches the
+//! addresses that one node binds with those that another sends to, and counts each match in the `bypassed` counter of the link.
+//! Once that counter is above zero, a partition is no longer reported as having taken effect.
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -37,8 +44,8 @@ impl RelayState {
         }
     }
 
-    /// The datagrams of a connected socket are invisible. But programs also connect one only to learn their own address, so
-    /// it counts only once its port has a receiver.
+    /// A connected UDP socket sends without an address, so its `connect` must count instead of its datagrams. But programs also
+    /// connect one only to learn their own address, so it counts only once the destination has bound the port.
     pub(super) fn connected_udp(&self, from: usize, port: UdpPort) {
         let mut direct = self.direct.lock();
         direct.udp_connected.entry(port).or_default().insert(from);
@@ -47,10 +54,11 @@ impl RelayState {
         }
     }
 
+    /// Records that `from` has reached `to` without the relay. Traffic within one node crosses no link, and does not count.
     pub(super) fn bypassed(&self, from: usize, to: usize, means: &'static str) {
         if from != to {
             self.table.counted(self.table.link(from, to)).bypassed += 1;
-            self.note(
+            self.note_unsupported(
                 means,
                 "nodes reached each other in this way, which the relay can neither cut nor delay",
             );

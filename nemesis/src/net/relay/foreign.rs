@@ -1,7 +1,8 @@
-//! Keeps clients and nodes away from the other servers of this machine.
+//! Keeps clients and nodes from connecting to *foreign* servers: programs on this machine that are not part of the run.
 //!
-//! A server that listens on all addresses also answers at the loopback address of a node. If it is a developer's own
-//! database, it would get the writes of the test.
+//! A server that listens on the wildcard address also answers at the loopback address of every node. If it is a developer's
+//! own database, it would receive the writes of the test. So each connection is preceded by [`check_port`], which detects
+//! such a server with a trial `bind`.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -13,25 +14,27 @@ use nix::errno::Errno;
 use socket2::{Domain, Socket, Type};
 
 use super::addresses::Subnet;
-use super::memory::read_address;
+use super::calls::SocketCall;
 use crate::os::seccomp::{CallAnswer, CallListener, Intercepted};
 
-/// An address of no run. Its ports are taken only by servers that listen on all addresses.
+/// An address just below the subnets of all runs. No node binds it, so only a wildcard listener can occupy its ports.
 const UNUSED: Ipv4Addr = Ipv4Addr::new(127, 63, 255, 254);
 
-/// A process has only one run.
+/// See [`has_client_bypassed`]. This can be global, because each run has its own process.
 static HAS_BYPASSED: AtomicBool = AtomicBool::new(false);
 
-/// Whether a client has connected to the address at which a node really listens. No fault on its link reaches it there.
-pub fn has_client_bypassed() -> bool {
+/// Whether a client has connected to a hidden address of a node. Such a connection bypasses the relay, so faults on the link
+/// between the clients and the node do not affect it.
+pub(crate) fn has_client_bypassed() -> bool {
     HAS_BYPASSED.load(Ordering::Relaxed)
 }
 
-/// Verifies that a connection to a node's address cannot reach another program. Other addresses always pass.
+/// Verifies that a connection to this address cannot reach a foreign server. An address outside the subnets of runs always
+/// passes. A hidden address is also recorded for [`has_client_bypassed`].
 ///
 /// # Errors
 ///
-/// Another program listens on this port at all addresses, or the port needs privileges, so that no node can have it.
+/// A foreign server listens on this port at the wildcard address, or the port is privileged. No node can bind it then.
 pub fn check_port(address: SocketAddr) -> io::Result<()> {
     if !Subnet::any_contains(address.ip()) {
         return Ok(());
@@ -40,11 +43,13 @@ pub fn check_port(address: SocketAddr) -> io::Result<()> {
         HAS_BYPASSED.store(true, Ordering::Relaxed);
     }
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    // With `SO_REUSEADDR`, concurrent checks do not conflict with each other, but a listener still causes `EADDRINUSE` (socket(7)).
     socket.set_reuse_address(true)?;
     socket.bind(&SocketAddr::from((UNUSED, address.port())).into())
 }
 
-/// Starts a client program of the node at this address. Each of its connections must pass [`check_port`].
+/// Starts an external client program that talks to the node at the address `node`. Behind the relay, a seccomp filter applies
+/// [`check_port`] to each `connect` of the program.
 ///
 /// # Errors
 ///
@@ -53,7 +58,7 @@ pub fn spawn_client(mut command: Command, node: Ipv4Addr) -> io::Result<Child> {
     if !Subnet::any_contains(node.into()) {
         return command.spawn();
     }
-    // A filter cannot be removed, so the program gets it from a thread that then ends.
+    // A child inherits the filter of the thread that starts it. A filter cannot be removed, so a temporary thread does that.
     let start = thread::Builder::new().spawn(move || {
         nix::sys::prctl::set_no_new_privs()?;
         io::Result::Ok((CallListener::install(&[Intercepted::Always(libc::SYS_connect)])?, command.spawn()?))
@@ -61,8 +66,10 @@ pub fn spawn_client(mut command: Command, node: Ipv4Addr) -> io::Result<Child> {
     let (listener, child) = start.join().expect("the thread does not panic")?;
     thread::Builder::new().name("client sockets".into()).spawn(move || {
         while let Some(call) = listener.next() {
-            let [_, at, length, ..] = call.arguments;
-            let address = listener.memory(&call).ok().and_then(|memory| read_address(&memory, at, length));
+            let SocketCall::Connect(argument) = SocketCall::decode(&call) else {
+                unreachable!("the filter intercepts only `connect`")
+            };
+            let address = listener.memory(&call).ok().and_then(|memory| argument.read_ip(&memory));
             let answer = match address.map(check_port) {
                 Some(Err(_)) => Err(Errno::ECONNREFUSED.into()),
                 _ => Ok(CallAnswer::Continue),

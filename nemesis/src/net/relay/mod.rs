@@ -1,18 +1,27 @@
-//! The relay, which replaces the switch on a machine without namespaces or TUN devices. It forwards TCP connections
-//! between loopback addresses.
+//! The relay: a TCP proxy that injects network faults on machines that refuse namespaces or TUN devices.
+//!
+//! Normally, each node has a network namespace, and the *switch* forwards its IP packets between TUN devices. Without them, the
+//! harness cannot see packets. Instead, each node gets two loopback addresses. Peers and clients know the *public* one, at
+//! which the relay listens. The node itself listens at, and connects from, the *hidden* one:
 //!
 //! ```text
 //! n1 connects          the relay accepts    the relay connects     n2 accepts
 //! hidden n1 ─────────▶ public n2:2380       public n1 ───────────▶ hidden n2:2380
 //! ```
-//! Each side sees the public address of the other. The source of a connection shows its link; a connection from any other
-//! address belongs to the harness, so clients need no help. [`sockets`] moves the sockets of unmodified programs to their
-//! hidden addresses, and [`stream`] applies the rules.
+//!
+//! So each side sees the public address of the other, and the two addresses of an accepted connection identify its link. A
+//! *link* is one direction between two endpoints, and its *rule* says whether it is cut, delayed or limited. A connection from
+//! any other address is attributed to the harness, so its clients can connect from any address, without translation.
+//!
+//! The relay applies the same table of rules as the switch, and keeps the same invariant: once a link is cut, no byte crosses
+//! it. [`sockets`] translates the addresses of unmodified programs, [`stream`] applies the rules to a connection, and
+//! [`bypass`] detects traffic that the relay cannot control. [`foreign`] keeps the run from connecting to other servers on this
+//! machine.
 
 mod addresses;
 mod bypass;
+mod calls;
 pub mod foreign;
-mod memory;
 mod sockets;
 mod stream;
 
@@ -35,17 +44,17 @@ use tokio::time::{sleep, timeout};
 
 pub(super) use addresses::AddressKind;
 use addresses::Subnet;
-pub(crate) use sockets::intercept;
+pub(crate) use calls::intercept;
 
-use super::link::LinkMemory;
+use super::link::LinkRuleState;
 use super::rules::Table;
 use crate::os::seccomp::CallListener;
 
 /// The position of the harness among the endpoints.
 const HARNESS: usize = 0;
-/// How often the relay looks whether a node has begun to listen, if no filter reports that.
+/// The interval at which the relay tests whether a node listens, if the node has no seccomp filter that reports its `listen`.
 const LISTEN_POLL: Duration = Duration::from_millis(20);
-/// The kernel lowers this length of the queue of connections to its own limit.
+/// The backlog of the relay's listeners. Linux limits it to `net.core.somaxconn`.
 const BACKLOG: u32 = 4096;
 
 /// The thread of the relay. It ends, and closes all connections, when this value is dropped.
@@ -54,13 +63,14 @@ pub(super) struct Relay {
     thread: JoinHandle<()>,
 }
 
-/// What the tasks of the relay share. An endpoint is given by its position in the table of rules.
+/// The state that the tasks of the relay share. An *endpoint* is the harness or a node, identified by its index in `hosts`.
 struct RelayState {
     subnet: Subnet,
     /// The last byte of the addresses of each endpoint.
     hosts: Vec<u8>,
     table: Arc<Table>,
-    links: Vec<Mutex<LinkMemory>>,
+    /// What the rule of each link needs to remember from one transmission to the next.
+    links: Vec<Mutex<LinkRuleState>>,
     /// Reports that a rule has changed.
     changes: tokio::sync::watch::Sender<()>,
     started: Instant,
@@ -68,12 +78,14 @@ struct RelayState {
     stop: mpsc::UnboundedSender<()>,
     /// The ports at which the relay listens for each endpoint.
     ports: Mutex<HashMap<(usize, u16), PublicPort>>,
+    /// The UDP and Unix sockets of the nodes, whose traffic does not pass the relay.
     direct: Mutex<bypass::DirectSockets>,
-    /// What nodes have tried and the relay cannot provide, with the reason.
+    /// The features that nodes have tried to use and the relay lacks, each with an explanation for the report.
     unsupported: Mutex<BTreeSet<(&'static str, &'static str)>>,
 }
 
-/// A listener of the relay. It exists only while the node listens, so that connections to a dead node are refused.
+/// A listener of the relay at a public address. After a node has crashed, the relay still accepts one connection, and resets it
+/// when the node refuses. It then closes this listener, so that later connections are refused at once.
 struct PublicPort {
     listener: Arc<TcpListener>,
     task: AbortHandle,
@@ -88,7 +100,7 @@ impl Relay {
         let (stop, mut stopped) = mpsc::unbounded_channel();
         let state = Arc::new(RelayState {
             subnet,
-            links: LinkMemory::for_all(hosts.len(), seed).map(Mutex::new).collect(),
+            links: LinkRuleState::for_all(hosts.len(), seed).map(Mutex::new).collect(),
             hosts,
             table,
             changes: tokio::sync::watch::Sender::new(()),
@@ -113,7 +125,7 @@ impl Relay {
         !self.thread.is_finished()
     }
 
-    pub(super) fn notice_rules(&self) {
+    pub(super) fn notify_rule_change(&self) {
         self.state.changes.send_replace(());
     }
 
@@ -121,7 +133,8 @@ impl Relay {
         self.state.unsupported.lock().clone()
     }
 
-    /// Performs the calls of a node that [`intercept`] hands over.
+    /// Starts the thread that handles the socket system calls of a node, which the filter of [`intercept`] reports to
+    /// `listener`.
     pub(super) fn serve(&self, endpoint: usize, listener: CallListener) -> io::Result<()> {
         let state = Arc::clone(&self.state);
         thread::Builder::new()
@@ -130,7 +143,7 @@ impl Relay {
             .map(drop)
     }
 
-    /// Forwards a port whenever the node listens on it at its hidden address.
+    /// Forwards a port of a node that has no seccomp filter. Nothing reports its `listen`, so a task polls its hidden address.
     pub(super) fn publish(&self, endpoint: usize, port: u16) {
         let state = Arc::clone(&self.state);
         self.state.runtime.spawn(async move {
@@ -144,8 +157,9 @@ impl Relay {
         });
     }
 
-    /// Returns the sending and the receiving end of a connection over a link, even if the link is cut. Like a datagram, it
-    /// does not depend on the opposite link.
+    /// Returns the sending and the receiving socket of a probe, between which the relay applies the rule of `link`. A probe is
+    /// test traffic that shows whether a fault has taken effect. The switch probes with UDP, and this path must behave alike:
+    /// it can be opened while the link is cut, and ignores the opposite direction.
     pub(super) fn probe_path(&self, link: usize) -> io::Result<(Socket, Socket)> {
         let _runtime = self.state.runtime.enter();
         let listener = std::net::TcpListener::bind((self.address(AddressKind::Hidden, HARNESS), 0))?;
@@ -163,7 +177,8 @@ impl Relay {
         Ok((sender, receiver))
     }
 
-    /// Whether the relay resets a new connection although its destination listens.
+    /// Whether the relay resets a new connection although its destination listens. This proves that a rule which rejects
+    /// connections has taken effect. The destination is a temporary listener, not the node.
     pub(super) fn is_refused(&self, from: usize, to: usize, within: Duration) -> io::Result<bool> {
         let listener = std::net::TcpListener::bind((self.address(AddressKind::Hidden, to), 0))?;
         let port = listener.local_addr()?.port();
@@ -180,6 +195,7 @@ impl Relay {
 
 impl Drop for Relay {
     fn drop(&mut self) {
+        // This fails only if the thread has already stopped.
         let _has_failed = self.state.stop.send(());
     }
 }
@@ -194,22 +210,23 @@ impl RelayState {
         Some((kind, self.hosts.iter().position(|&known| known == host)?))
     }
 
-    fn note(&self, what: &'static str, reason: &'static str) {
+    fn note_unsupported(&self, what: &'static str, reason: &'static str) {
         self.unsupported.lock().insert((what, reason));
     }
 
-    /// Ends the relay, and so the run. A relay that lacks descriptors or ports would inject faults that the history lacks.
+    /// Stops the relay, and so the run. If it continued without descriptors or ports, it would drop connections, which would be
+    /// faults that the history does not record.
     fn fail(&self, error: &io::Error) {
         tracing::error!(%error, "the relay has failed");
         let _has_failed = self.stop.send(());
     }
 
-    /// A socket at a public address. Its port may be one that an earlier or later socket of the relay uses too.
+    /// Returns a socket at a public address. `SO_REUSEADDR` allows a port whose earlier connections are still in `TIME_WAIT`.
     fn socket(&self, endpoint: usize, port: u16) -> io::Result<TcpSocket> {
         let socket = TcpSocket::new_v4()?;
         socket.set_reuseaddr(true)?;
         socket.set_nodelay(true)?;
-        // `connect` finds a free port faster than `bind`, which must pass all recently closed connections.
+        // For port 0, leave the choice to `connect`. `bind` would have to skip the ports of all recently closed connections.
         setsockopt(&socket, sockopt::IpBindAddressNoPort, &true)?;
         socket.bind((self.address(AddressKind::Public, endpoint), port).into())?;
         Ok(socket)
@@ -229,13 +246,14 @@ impl RelayState {
         Ok(())
     }
 
-    /// Stops accepting connections for a port at which the endpoint did not listen at the time `tried`.
+    /// Stops accepting connections for a port at which the endpoint did not listen at the time `tried`. The port stays open if
+    /// the endpoint has called `listen` since then, for example after a restart.
     fn close(&self, endpoint: usize, port: u16, tried: Instant) {
         for (_, closed) in
             self.ports.lock().extract_if(|key, open| *key == (endpoint, port) && open.since < tried)
         {
             closed.task.abort();
-            // This frees the port at once, although the task still has the socket.
+            // The aborted task drops its socket only later. On Linux, `shutdown` stops a listener at once.
             let _ = SockRef::from(&*closed.listener).shutdown(Shutdown::Both);
         }
     }
@@ -243,18 +261,19 @@ impl RelayState {
     async fn accept(self: Arc<Self>, listener: Arc<TcpListener>, to: usize, port: u16) {
         loop {
             match listener.accept().await {
-                Ok((near, source)) => {
+                Ok((accepted, source)) => {
                     let from = self.locate(source.ip()).map_or(HARNESS, |(_, from)| from);
-                    tokio::spawn(Arc::clone(&self).relay(near, from, to, port));
+                    tokio::spawn(Arc::clone(&self).relay(accepted, from, to, port));
                 }
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
-                // The port has been closed.
+                // `accept` fails with `EINVAL` after `close` has shut the listener down.
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => return,
                 Err(error) => return self.fail(&error),
             }
         }
     }
 
+    /// Connects from the public address of `from` to the hidden address of `to`. A refusal shows that `to` no longer listens.
     async fn connect(&self, from: usize, to: usize, port: u16) -> io::Result<TcpStream> {
         let (socket, tried) = (self.socket(from, 0).inspect_err(|error| self.fail(error))?, Instant::now());
         let connected = socket.connect((self.address(AddressKind::Hidden, to), port).into()).await;
@@ -265,33 +284,39 @@ impl RelayState {
     }
 
     /// Forwards a connection until both sides have closed it. After an error, both sides get a reset.
-    async fn relay(self: Arc<Self>, near: TcpStream, from: usize, to: usize, port: u16) {
+    async fn relay(self: Arc<Self>, accepted: TcpStream, from: usize, to: usize, port: u16) {
         let (link, back) = (self.table.link(from, to), self.table.link(to, from));
-        let mut far = None;
+        let mut outgoing = None;
         let forward = async {
             let is_open = || !self.is_cut(link) && !self.is_cut(back);
             if !is_open() {
-                self.until(is_open).await;
-                // In a real network, the handshake would not have ended. If the caller has given up, nothing arrives.
-                if let Ok(ready) = timeout(Duration::ZERO, near.ready(Interest::READABLE)).await
+                self.wait_until(is_open).await;
+                // In a real network, the handshake would not have completed during the cut. So if the source has closed the
+                // connection meanwhile, the destination must see neither the connection nor its data.
+                if let Ok(ready) = timeout(Duration::ZERO, accepted.ready(Interest::READABLE)).await
                     && ready?.is_read_closed()
                 {
                     return Err(io::ErrorKind::TimedOut.into());
                 }
             }
-            let far = &*far.insert(self.connect(from, to, port).await?);
-            tokio::try_join!(self.forward(&near, far, link, back), self.forward(far, &near, back, link))
+            let outgoing = &*outgoing.insert(self.connect(from, to, port).await?);
+            tokio::try_join!(
+                self.forward(&accepted, outgoing, link, back),
+                self.forward(outgoing, &accepted, back, link)
+            )
         };
+        // A rule that rejects packets, in either direction, also ends an established connection.
         let is_reset = tokio::select! {
             biased;
-            () = self.until(|| self.table.rule(link).refuse || self.table.rule(back).refuse) => {
+            () = self.wait_until(|| self.table.rule(link).refuse || self.table.rule(back).refuse) => {
                 self.table.counted(link).refused += 1;
                 true
             }
             result = forward => result.is_err(),
         };
         if is_reset {
-            for side in far.iter().chain([&near]) {
+            // With a linger time of zero, closing a socket sends a RST instead of a FIN.
+            for side in outgoing.iter().chain([&accepted]) {
                 let _has_ended = SockRef::from(side).set_linger(Some(Duration::ZERO));
             }
         }

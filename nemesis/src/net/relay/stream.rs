@@ -1,6 +1,11 @@
-//! Applies the rule of a link to one direction of a connection.
+//! Applies the rule of a link to one direction of a TCP connection.
 //!
-//! Bytes wait while their link is cut. They are never dropped or reordered, because TCP would repair that.
+//! The [relay](super) is the TCP proxy that injects network faults without namespaces. A *link* is one direction between two
+//! nodes, or a node and the harness. Its *rule* is what the faults in force do to it.
+//!
+//! Rules describe packets, but the relay sees only a byte stream. So it reproduces what a program would observe: delays and
+//! bandwidth limits postpone bytes, and a cut link holds them until the heal. Bytes are never dropped or reordered, because TCP
+//! would repair that.
 
 use std::io;
 use std::net::Shutdown;
@@ -13,13 +18,14 @@ use tokio::time::sleep;
 
 use super::RelayState;
 use crate::net::Rule;
-use crate::net::link::Passage;
+use crate::net::link::Transmission;
 
 /// The maximum size of a *chunk*, the result of one read. The counters count a chunk as a packet.
 const CHUNK_BYTES: usize = 16 * 1024;
-/// If this many bytes of a connection wait, its sender must wait too. Linux has the same limit for a send buffer.
+/// With this many bytes queued, the relay stops reading, which blocks the sender. It is Linux's default maximum for a send buffer.
 const WAITING_BYTES_MAX: usize = 4 << 20;
-/// The number of chunks that pass while no acknowledgement can return: the initial congestion window of RFC 6928.
+/// The number of chunks that pass while only the opposite link is cut. Real TCP would get no acknowledgements then, and stop
+/// when its congestion window is full. This is the initial window of RFC 6928.
 const UNACKNOWLEDGED_MAX: u32 = 10;
 
 impl RelayState {
@@ -32,6 +38,7 @@ impl RelayState {
         link: usize,
         back: usize,
     ) -> io::Result<()> {
+        // Reading and writing run concurrently, with a queue between them. Otherwise the delays of successive chunks would add up.
         let space = Semaphore::new(WAITING_BYTES_MAX);
         let (queue, mut waiting) = mpsc::unbounded_channel();
         let receive = async {
@@ -40,7 +47,7 @@ impl RelayState {
                 let chunk = read(source, &mut buffer).await;
                 let bytes = chunk.as_ref().map_or(0, Vec::len);
                 let used = space.acquire_many(bytes as u32).await;
-                // The end of the connection passes the link too, so a peer cannot detect a crash behind a partition.
+                // A FIN (an empty chunk) or a RST (an error) is queued like data, so a peer cannot detect a crash behind a partition.
                 if queue.send((self.admit(link, bytes), chunk, used)).is_err() || bytes == 0 {
                     return std::future::pending().await;
                 }
@@ -53,7 +60,7 @@ impl RelayState {
                     sleep(delay).await;
                 }
                 unacknowledged = if self.is_cut(back) { unacknowledged + 1 } else { 0 };
-                self.until(|| {
+                self.wait_until(|| {
                     !self.is_cut(link) && (unacknowledged <= UNACKNOWLEDGED_MAX || !self.is_cut(back))
                 })
                 .await;
@@ -62,7 +69,7 @@ impl RelayState {
                     break;
                 }
             }
-            // If the sink has ended, the other direction reports that to the source.
+            // Pass the FIN on. If the sink has failed instead, the opposite direction reports that to the source.
             let _ = SockRef::from(sink).shutdown(Shutdown::Write);
             Ok(())
         };
@@ -77,8 +84,8 @@ impl RelayState {
     fn admit(&self, link: usize, bytes: usize) -> Duration {
         let (rule, now) = (self.table.rule(link), self.started.elapsed());
         let due = match self.links[link].lock().travel_late(&rule, now, bytes) {
-            Passage::Due { at, .. } => at,
-            Passage::Overflowed => now,
+            Transmission::Due { at, .. } => at,
+            Transmission::Overflowed => now,
         };
         let mut counted = self.table.counted(link);
         counted.seen += 1;
@@ -89,9 +96,10 @@ impl RelayState {
 
     async fn deliver(&self, link: usize, mut rest: &[u8], sink: &TcpStream) -> io::Result<()> {
         while !rest.is_empty() {
-            self.until(|| !self.is_cut(link)).await;
+            self.wait_until(|| !self.is_cut(link)).await;
             sink.writable().await?;
-            // The rules cannot change while this lock is held, so no byte passes after a cut has returned.
+            // Check again under the lock of the rules, and hold it during the write. So no byte passes after `Network::set` has
+            // cut the link.
             let rules = self.table.rules();
             if self.cuts(link, &rules[link]) {
                 continue;
@@ -115,7 +123,7 @@ impl RelayState {
     }
 
     /// Waits until a condition on the rules holds.
-    pub(super) async fn until(&self, holds: impl Fn() -> bool) {
+    pub(super) async fn wait_until(&self, holds: impl Fn() -> bool) {
         self.changes.subscribe().wait_for(|()| holds()).await.expect("the relay has the sender");
     }
 }
@@ -125,7 +133,7 @@ async fn read(source: &TcpStream, buffer: &mut [u8]) -> io::Result<Vec<u8>> {
     loop {
         source.readable().await?;
         if crate::clock::stepped::is_on() {
-            // The sender may wait for an acknowledgement, whose delay would take real time.
+            // The sender may be waiting for an acknowledgement, and the kernel's timer for delayed ones runs in real time.
             SockRef::from(source).set_tcp_quickack(true)?;
         }
         match source.try_read(buffer) {

@@ -28,6 +28,7 @@ tests!(
     a_sync_after_a_failed_sync_does_not_save_its_pages,
     a_slow_sync_takes_the_requested_time_and_blocks_no_other_operation,
     a_process_that_waits_for_a_slow_sync_can_be_killed,
+    a_slow_sync_shows_the_names_that_the_stepper_assumes,
     a_freeze_stops_its_operation_and_all_later_ones,
     a_flipped_bit_is_read_and_survives_a_power_loss,
     a_write_beyond_the_capacity_fails_and_is_counted,
@@ -195,6 +196,26 @@ fn a_process_that_waits_for_a_slow_sync_can_be_killed(_: &Sandbox) {
         child.try_wait().expect("it is our child").is_some()
     });
     assert_eq!(mounted.disk.unsynced(Mode::Ext4).files.len(), 1, "an abandoned sync saves nothing");
+}
+
+/// `src/clock/node/assumptions.rs` explains what depends on these names of kernel functions and threads.
+fn a_slow_sync_shows_the_names_that_the_stepper_assumes(_: &Sandbox) {
+    let mounted = Mounted::new();
+    let id = mounted.disk.arm(rule(DiskOperation::Fsync, "*", DiskAction::Delay(HOUR)));
+    let mut child = mounted.spawn("write log 0 x; sync log");
+    eventually("the sync", || mounted.disk.hits(id) > 0);
+    // No pid is used, because `/proc` may belong to an outer pid namespace.
+    let shows = |directory: &str, file: &str, name: &str| {
+        let mut tasks = fs::read_dir(directory).expect("/proc is mounted").flatten();
+        tasks.any(|task| fs::read_to_string(task.path().join(file)).is_ok_and(|text| text.contains(name)))
+    };
+    eventually("the wait for the reply", || shows("/proc", "wchan", "request_wait_answer"));
+    eventually("the wait for a request", || shows("/proc/self/task", "wchan", "fuse_dev"));
+    for name in ["fuser-", "disk-requests", "disk-replies", "disk-delay"] {
+        eventually(name, || shows("/proc/self/task", "comm", name));
+    }
+    mounted.disk.disarm(id);
+    child.wait().expect("it is our child");
 }
 
 fn a_freeze_stops_its_operation_and_all_later_ones(_: &Sandbox) {

@@ -429,7 +429,7 @@ fn packets_with_a_forged_source_are_dropped(sandbox: &Sandbox) {
         })
         .expect("a thread enters the namespace")
         .expect("n1 may send raw packets");
-    eventually("the forged packet is counted", || network.strays().spoofed == 1);
+    eventually("the forged packet is counted", || network.unrouted_packets().spoofed == 1);
     for from in [N1, N3] {
         assert_eq!(network.counters(from, N2).seen, 0, "{from} → n2");
     }
@@ -437,13 +437,13 @@ fn packets_with_a_forged_source_are_dropped(sandbox: &Sandbox) {
 
 fn packets_to_unknown_addresses_are_counted_separately(sandbox: &Sandbox) {
     let network = network(sandbox);
-    let before = network.strays();
+    let before = network.unrouted_packets();
     network
         .inside(N1, || UdpSocket::bind("10.77.0.1:0").and_then(|socket| socket.send_to(b"?", "10.77.0.99:9")))
         .flatten()
         .expect("the interface takes datagrams");
-    eventually("the packet is counted", || network.strays().unknown > before.unknown);
-    assert_eq!(network.strays().malformed, before.malformed);
+    eventually("the packet is counted", || network.unrouted_packets().unknown > before.unknown);
+    assert_eq!(network.unrouted_packets().malformed, before.malformed);
 }
 
 fn a_node_process_runs_in_its_own_network(sandbox: &Sandbox) {

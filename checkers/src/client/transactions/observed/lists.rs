@@ -10,12 +10,12 @@ use rustc_hash::FxHashSet;
 use super::{
     Observations, ReadAnomaly, ReadAnomalyKind, ReadRules, TxnWrite, Version, VersionId, VersionRead, Writes,
 };
-use crate::client::transactions::transaction::{Key, TransactionId, Transactions, TxnStep, Value};
+use crate::client::transactions::transaction::{Key, TransactionId, Transactions, TxnMicroOp, Value};
 
 /// A read of a list that agrees with the transaction's own earlier appends.
 struct ListRead<'a> {
     reader: TransactionId,
-    step: usize,
+    micro_op: usize,
     seen: Cow<'a, [Value]>,
     /// The number of elements that other transactions appended. The transaction's own elements come after them.
     external: usize,
@@ -80,10 +80,10 @@ impl<'a> Lists<'a> {
     ) {
         // For each list, the result of the last read without the transaction's own appends, and the own appends.
         let mut known: BTreeMap<Key, (Option<Vec<Value>>, Vec<Value>)> = BTreeMap::new();
-        for (position, step) in self.transactions.list[reader].steps.iter().enumerate() {
-            match step {
-                TxnStep::Append { key, value } => known.entry(*key).or_default().1.push(*value),
-                TxnStep::ReadList { key, elements: Some(elements) } if !repeated.contains(key) => {
+        for (position, micro_op) in self.transactions.list[reader].micro_ops.iter().enumerate() {
+            match micro_op {
+                TxnMicroOp::Append { key, value } => known.entry(*key).or_default().1.push(*value),
+                TxnMicroOp::ReadList { key, elements: Some(elements) } if !repeated.contains(key) => {
                     let (before, own) = known.entry(*key).or_default();
                     let seen: Cow<'a, [Value]> = if self.rules.dirty {
                         elements.iter().copied().filter(|&element| self.is_committed(*key, element)).collect()
@@ -115,9 +115,14 @@ impl<'a> Lists<'a> {
                         internal(None, [before.as_slice(), own].concat());
                     }
                     *before = Some(seen[..external].to_vec());
-                    reads.entry(*key).or_default().push(ListRead { reader, step: position, seen, external });
+                    reads.entry(*key).or_default().push(ListRead {
+                        reader,
+                        micro_op: position,
+                        seen,
+                        external,
+                    });
                 }
-                TxnStep::ReadList { .. } => {}
+                TxnMicroOp::ReadList { .. } => {}
             }
         }
     }
@@ -177,7 +182,12 @@ impl<'a> Lists<'a> {
         self.observed.keys[key].ordered = (first..first + elements.len()).collect();
         for read in reads {
             let source = read.external.checked_sub(1).map(|last| first + last);
-            self.observed.reads.push(VersionRead { reader: read.reader, step: read.step, key, source });
+            self.observed.reads.push(VersionRead {
+                reader: read.reader,
+                micro_op: read.micro_op,
+                key,
+                source,
+            });
         }
     }
 
@@ -210,8 +220,8 @@ impl<'a> Lists<'a> {
     /// Checks a read whose elements were all checked as part of a longer result.
     fn judge_end(&mut self, key: Key, read: &ListRead<'_>, writers: &[TxnWrite]) {
         let others = &read.seen[..read.external];
-        for step in &self.transactions.list[read.reader].steps {
-            if let TxnStep::Append { key: appended_to, value } = step
+        for micro_op in &self.transactions.list[read.reader].micro_ops {
+            if let TxnMicroOp::Append { key: appended_to, value } = micro_op
                 && *appended_to == key
                 && others.contains(value)
             {
@@ -261,8 +271,8 @@ impl<'a> Lists<'a> {
             if !took_effect[writer] {
                 continue;
             }
-            for step in &transaction.steps {
-                let &TxnStep::Append { key, value } = step else { continue };
+            for micro_op in &transaction.micro_ops {
+                let &TxnMicroOp::Append { key, value } = micro_op else { continue };
                 let is_known = seen.contains(&(key, value))
                     || keys[key].unordered.last().is_some_and(|&last| versions[last].writer == writer);
                 if !is_known && !repeated.contains(&key) && !contradictory.contains(&key) {
@@ -290,8 +300,8 @@ impl<'a> Lists<'a> {
 
 /// Returns the elements that a transaction appended to a list, in order.
 fn appends(transactions: &Transactions, transaction: TransactionId, key: Key) -> Vec<Value> {
-    let appended = transactions.list[transaction].steps.iter().filter_map(|step| match step {
-        TxnStep::Append { key: appended_to, value } if *appended_to == key => Some(*value),
+    let appended = transactions.list[transaction].micro_ops.iter().filter_map(|micro_op| match micro_op {
+        TxnMicroOp::Append { key: appended_to, value } if *appended_to == key => Some(*value),
         _ => None,
     });
     appended.collect()

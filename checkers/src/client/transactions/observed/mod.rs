@@ -52,8 +52,8 @@ pub(super) struct Versions {
 #[derive(Clone, Debug)]
 pub(super) struct VersionRead {
     pub(super) reader: TransactionId,
-    /// The position of the read among the steps of its transaction.
-    pub(super) step: usize,
+    /// The position of the read among the micro-operations of its transaction.
+    pub(super) micro_op: usize,
     pub(super) key: Key,
     /// The version that the read returned; `None` is the empty list.
     pub(super) source: Option<VersionId>,
@@ -82,7 +82,7 @@ pub(super) enum ReadAnomalyKind {
     FromNowhere,
     /// A read returned an element twice.
     Duplicate,
-    /// A read contradicts earlier steps of its own transaction.
+    /// A read contradicts earlier micro-operations of its own transaction.
     Internal,
     /// A read returned a value that the same transaction wrote after the read.
     FutureRead,
@@ -107,7 +107,7 @@ impl Observations {
         let writes = Writes::of(transactions);
         let rules = ReadRules::of(isolation);
         lists::observe(&mut observed, transactions, &writes, rules);
-        observed.reads.sort_by_key(|read| (read.reader, read.step));
+        observed.reads.sort_by_key(|read| (read.reader, read.micro_op));
         observed.anomalies.sort_by_key(|anomaly| (anomaly.kind, anomaly.reader));
         observed
     }
@@ -152,13 +152,13 @@ struct Writes(Vec<TxnWrite>);
 
 impl Writes {
     fn of(transactions: &Transactions) -> Writes {
-        use super::transaction::TxnStep;
+        use super::transaction::TxnMicroOp;
         let mut writes: Vec<TxnWrite> = Vec::new();
         for (index, transaction) in transactions.list.iter().enumerate() {
             let first = writes.len();
             let aborted = transaction.outcome == CommitOutcome::Aborted;
-            for step in &transaction.steps {
-                if let &TxnStep::Append { key, value } = step {
+            for micro_op in &transaction.micro_ops {
+                if let &TxnMicroOp::Append { key, value } = micro_op {
                     writes.push(TxnWrite { key, value, aborted, transaction: index, is_last: true });
                 }
             }

@@ -79,7 +79,7 @@ impl EtcdGateway {
         put["lease"] = json!(lease);
         let body = json!({
             "compare": [wire::created_at(key, 0)],
-            "success": [wire::step("request_put", put)],
+            "success": [wire::request_op("request_put", put)],
         });
         let written = |answer: &Json| {
             let revision = answer["header"]["revision"].as_str()?.parse().ok()?;
@@ -199,7 +199,7 @@ impl EtcdGateway {
         // out instead of writing.
         self.deadline = Instant::now() + self.options.timeout;
         let guard = uses_fencing.then(|| wire::created_at(&held_lock.key, held_lock.fencing_revision));
-        let write = wire::step("request_put", wire::put(key, &wire::list(&list)));
+        let write = wire::request_op("request_put", wire::put(key, &wire::list(&list)));
         if self.guarded(guard.into_iter().collect(), vec![write]).await? {
             return Ok(Reply::Append);
         }

@@ -229,8 +229,8 @@ impl EtcdGateway {
     async fn swap(&mut self, key: &str, from: Value, to: Value) -> OpResult<Reply> {
         let body = json!({
             "compare": [wire::holds(key, &self.options.padding.text(key, from))],
-            "success": [wire::step("request_put", wire::put(key, &self.options.padding.text(key, to)))],
-            "failure": [wire::step("request_range", wire::range(key))],
+            "success": [wire::request_op("request_put", wire::put(key, &self.options.padding.text(key, to)))],
+            "failure": [wire::request_op("request_range", wire::range(key))],
         });
         self.update(TXN, body, |answer| {
             if answer["succeeded"] == true {
@@ -243,7 +243,7 @@ impl EtcdGateway {
     }
 
     async fn write_guarded(&mut self, key: &str, value: Value) -> OpResult<Reply> {
-        let write = wire::step("request_put", wire::put(key, &self.options.padding.text(key, value)));
+        let write = wire::request_op("request_put", wire::put(key, &self.options.padding.text(key, value)));
         if self.guarded(vec![wire::guards_exist()], vec![write]).await? {
             return Ok(Reply::Write);
         }
@@ -271,7 +271,7 @@ impl EtcdGateway {
 
     /// Writes a key if the key has not changed since the client read it.
     async fn replace(&mut self, key: &str, held: &StoredValue, text: &str) -> OpResult<()> {
-        let write = wire::step("request_put", wire::put(key, text));
+        let write = wire::request_op("request_put", wire::put(key, text));
         if self.guarded(vec![wire::unchanged(key, held.revision)], vec![write]).await? {
             return Ok(());
         }
@@ -302,7 +302,7 @@ impl EtcdGateway {
 
     async fn acquire(&mut self, key: &str) -> OpResult<Reply> {
         let token = self.connection.fresh_token();
-        let write = wire::step("request_put", wire::put(key, &token.to_string()));
+        let write = wire::request_op("request_put", wire::put(key, &token.to_string()));
         if !self.guarded(vec![wire::created_at(key, 0)], vec![write]).await? {
             return fail("another client holds the lock");
         }
@@ -312,7 +312,7 @@ impl EtcdGateway {
 
     async fn release(&mut self, key: &str) -> OpResult<Reply> {
         let Some(token) = self.tokens.remove(key) else { return fail("this client does not hold the lock") };
-        let remove = wire::step("request_delete_range", wire::range(key));
+        let remove = wire::request_op("request_delete_range", wire::range(key));
         match self.guarded(vec![wire::holds(key, &token.to_string())], vec![remove]).await {
             Ok(true) => Ok(Reply::Release),
             Ok(false) => fail("the lock does not contain the token of this client"),
@@ -332,7 +332,7 @@ impl EtcdGateway {
         let appends = ops.iter().any(|op| matches!(op, MicroOp::Append { .. }));
         let range = |key: &&str| {
             let range = wire::range(key);
-            wire::step("request_range", if appends { range } else { self.with_consistency(range) })
+            wire::request_op("request_range", if appends { range } else { self.with_consistency(range) })
         };
         let body = json!({ "success": keys.iter().map(range).collect::<Vec<_>>() });
         let read = |answer: &Json| {
@@ -353,7 +353,7 @@ impl EtcdGateway {
             let compare = keys.iter().zip(&held).map(|(key, held)| wire::unchanged(key, held.revision));
             let written: BTreeSet<&str> =
                 ops.iter().filter(|op| matches!(op, MicroOp::Append { .. })).map(MicroOp::key).collect();
-            let write = |key: &str| wire::step("request_put", wire::put(key, &wire::list(&lists[key])));
+            let write = |key: &str| wire::request_op("request_put", wire::put(key, &wire::list(&lists[key])));
             let success = written.into_iter().map(write).collect();
             if !self.guarded(compare.collect(), success).await? {
                 return fail("another client has changed a list in the meantime");

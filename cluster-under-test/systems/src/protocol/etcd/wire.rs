@@ -51,7 +51,7 @@ pub(super) fn put(key: &str, text: &str) -> Json {
 }
 
 /// Converts a request to an operation in a transaction.
-pub(super) fn step(kind: &str, request: Json) -> Json {
+pub(super) fn request_op(kind: &str, request: Json) -> Json {
     Json::Object([(kind.to_owned(), request)].into_iter().collect())
 }
 
@@ -74,7 +74,7 @@ pub(super) fn holds(key: &str, text: &str) -> Json {
 const GUARDS: usize = 1000;
 /// The number of guard keys that one transaction creates. By default, etcd allows at most 128 operations in a
 /// transaction.
-const STEPS: usize = 100;
+const OPS_PER_TXN: usize = 100;
 
 fn guard(number: usize) -> String {
     format!("guard/{number:04}")
@@ -82,8 +82,10 @@ fn guard(number: usize) -> String {
 
 /// Returns the transactions that create the guard keys, each as a list of operations.
 pub(super) fn guards() -> impl Iterator<Item = Vec<Json>> {
-    let made = |number| step("request_put", put(&guard(number), "here"));
-    (0..GUARDS).step_by(STEPS).map(move |first| (first..GUARDS.min(first + STEPS)).map(made).collect())
+    let made = |number| request_op("request_put", put(&guard(number), "here"));
+    (0..GUARDS)
+        .step_by(OPS_PER_TXN)
+        .map(move |first| (first..GUARDS.min(first + OPS_PER_TXN)).map(made).collect())
 }
 
 /// Returns the condition that every guard key exists.
@@ -173,10 +175,12 @@ mod tests {
 
     #[test]
     fn every_guard_is_created_once_and_is_in_the_condition() {
-        let made = guards().flatten().map(|step| decode(step["request_put"].get("key")).expect("base64"));
+        let made = guards()
+            .flatten()
+            .map(|request_op| decode(request_op["request_put"].get("key")).expect("base64"));
         let made = made.collect::<std::collections::BTreeSet<_>>();
         assert_eq!(made.len(), GUARDS);
-        assert!(guards().all(|steps| steps.len() <= 128));
+        assert!(guards().all(|ops| ops.len() <= 128));
         let condition = guards_exist();
         let text = |field: &str| decode(condition.get(field)).expect("base64");
         assert!(made.iter().all(|key| text("key") <= *key && *key < text("range_end")));

@@ -1,5 +1,8 @@
 //! Pauses one thread of a node in the middle of its work, while the other threads continue.
 //!
+//! The [parent module](super) defines the terms. *Stepped time* is a virtual time that passes, in *ticks* of 1 ms, only while
+//! all threads of the run are blocked. The *stepper* is the process that traces the run with ptrace and advances that time.
+//!
 //! In a stepped run, faults act only when all nodes are idle. So no kill ever falls between two actions of one thread, and no
 //! thread is ever overtaken by another. The stepper already traces every thread, so it can do what a debugger does: it replaces
 //! the first byte of a function by `int3`, and does not continue the thread that hits this breakpoint.
@@ -25,7 +28,7 @@ use serde::{Deserialize, Serialize};
 use super::super::tracee::Tracee;
 use super::symbols::{BREAKPOINT, Symbols};
 
-/// The system calls that are places. The nodes of a run that pauses threads stop at each.
+/// The system calls before which a program without symbols can be paused. In a run that pauses threads, all nodes stop at each.
 pub(super) const CALLS: [(i64, &str); 7] = [
     (libc::SYS_write, "write"),
     (libc::SYS_pwrite64, "pwrite64"),
@@ -36,26 +39,27 @@ pub(super) const CALLS: [(i64, &str); 7] = [
     (libc::SYS_unlink, "unlink"),
 ];
 
-/// One request of a client takes a node fewer of these calls.
+/// The thread is paused at one of the next so many [`CALLS`]. A node makes fewer for one request of a client.
 const CALLS_MAX: u64 = 32;
-/// The first hits of rare functions, among which one is drawn. The installation of a snapshot has a few hundred.
+/// The thread is paused in one of the next so many rare functions. The installation of a snapshot executes a few hundred.
 const RARE_HITS_MAX: u64 = 256;
 const PAGE_BYTES: u64 = 4096;
-/// Generic functions have names of several kilobytes.
+/// The length to which names are cut in reports. Generic functions have names of several kilobytes.
 const NAME_CHARS: usize = 160;
 
-/// What the run asks of the stepper for one node. Equal numbers choose the same place, as far as the node executes the same code.
+/// What the run asks of the stepper for one node. The numbers are random draws of the plan. The same number chooses the same
+/// function, provided that the node executes the same code.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ThreadCommand {
     /// Begins to record which functions run.
     Survey,
-    /// Pauses the next thread that enters one drawn function that has run during the survey.
+    /// Pauses the next thread that enters a randomly chosen function that has run during the survey.
     PauseInUsualCode(u64),
-    /// Pauses the thread that enters the nth function that has not run so far, for a drawn n.
+    /// Pauses the thread that enters the nth function that has not run so far, for a random n.
     PauseInRareCode(u64),
     /// Pauses the next thread that enters a function whose name ends with this text.
     PauseIn(String),
-    /// Changes nothing.
+    /// Only asks for the report.
     Look,
     /// Removes all breakpoints, and continues the paused thread.
     Release,
@@ -76,11 +80,12 @@ pub enum ThreadReport {
 #[derive(Default)]
 pub(super) struct Breakpoints {
     target: Option<Target>,
-    /// Each program that has ever had breakpoints, with its shift. A thread may have hit one just before its removal, and a forked
+    /// Each program that has ever had breakpoints, with its load offset. A thread may have hit one just before its removal, and a forked
     /// child keeps its copies of them for its whole life.
     programs: Vec<(Rc<Symbols>, u64)>,
     /// The number of hits until a thread is paused.
     countdown: Option<u64>,
+    /// The paused thread, and the name of its function or system call.
     paused: Option<(Pid, String)>,
 }
 
@@ -89,7 +94,7 @@ struct Target {
     process: Pid,
     memory: File,
     symbols: Rc<Symbols>,
-    /// What the loader has added to all addresses.
+    /// The load offset: what the loader has added to all addresses of the file.
     shift: u64,
     is_set: Vec<bool>,
     has_run: Vec<bool>,
@@ -107,7 +112,7 @@ impl Breakpoints {
         cache: &mut SymbolCache,
     ) -> (ThreadReport, Option<Pid>) {
         let released = self.paused.take_if(|_| matches!(command, ThreadCommand::Release));
-        // A thread may have reached its place since the run last looked.
+        // A thread may have been paused since the last report. It then stays where it is, and the command only reports that.
         let result = if self.paused.is_none() { self.apply(command, process, cache) } else { Ok(()) };
         let report = match (result, &self.paused) {
             (Err(error), _) => ThreadReport::Refused(error.to_string()),
@@ -150,14 +155,15 @@ impl Breakpoints {
             {
                 self.countdown = Some(1 + hash(draw) % CALLS_MAX);
             }
-            // The least hash stays the same if a replay executes a few other functions.
+            // Choose the function with the least hash of its name. Unlike an index into the list, this choice rarely changes if a
+            // replay executes a few other functions.
             ThreadCommand::PauseInUsualCode(draw) => {
                 let usual = (0..functions.len()).filter(|&nth| target.has_run[nth]);
                 let chosen = usual.min_by_key(|&nth| hash((draw, &functions[nth].name)));
                 target.set(|nth| chosen.is_none_or(|chosen| chosen == nth))?;
                 self.countdown = Some(1);
             }
-            // A short phase has few hits, so small numbers are more likely.
+            // A short phase executes few rare functions, so small numbers must be more likely: the bound is 256, 64 or 16.
             ThreadCommand::PauseInRareCode(draw) => {
                 self.countdown = Some(1 + hash(draw) % (RARE_HITS_MAX >> (2 * (draw % 3))));
             }
@@ -178,6 +184,7 @@ impl Breakpoints {
     /// Handles a SIGTRAP in a thread of this process. If one of these breakpoints has caused it, removes that one, and returns `true`.
     /// The thread will then execute the original instruction, and must not get the signal.
     pub(super) fn hit(&mut self, tracee: Tracee, process: Pid) -> io::Result<bool> {
+        // The SIGTRAP of `int3` comes from the kernel. One that a process has sent is not ours.
         if self.programs.is_empty() || ptrace::getsiginfo(tracee.0)?.si_code != libc::SI_KERNEL {
             return Ok(false);
         }
@@ -198,6 +205,7 @@ impl Breakpoints {
         else {
             return Ok(false);
         };
+        // Restore the first byte of the function, and let the thread execute it from there.
         let address = registers.rip as ptrace::AddressType;
         ptrace::write(
             tracee.0,
@@ -210,6 +218,7 @@ impl Breakpoints {
             && let Some(nth) = position(&target.symbols, target.shift)
         {
             target.has_run[nth] = true;
+            // A hit of a breakpoint that was removed meanwhile does not count.
             if std::mem::take(&mut target.is_set[nth]) {
                 self.count(tracee.0, place);
             }
@@ -225,8 +234,10 @@ impl Breakpoints {
         }
     }
 
+    /// Counts a hit, and pauses the thread if it is the chosen one.
     fn count(&mut self, thread: Pid, place: String) {
         if self.countdown == Some(1) {
+            tracing::debug!(%thread, %place, "a thread is paused");
             self.paused = Some((thread, place));
         }
         self.countdown = self.countdown.map(|hits| hits - 1).filter(|hits| *hits > 0);
@@ -251,6 +262,7 @@ impl Target {
             cache.insert(path.clone(), Rc::new(Symbols::parse(&std::fs::read(&program)?)));
         }
         let symbols = Rc::clone(&cache[&path]);
+        // `AT_ENTRY` is the entry point in memory. Its distance from the entry point in the file is the load offset.
         let auxiliary = std::fs::read(format!("/proc/{process}/auxv"))?;
         let words = Vec::from_iter(auxiliary.as_chunks().0.iter().map(|word| u64::from_ne_bytes(*word)));
         let pair = words.as_chunks().0.iter().find(|[kind, _]| *kind == libc::AT_ENTRY);
@@ -266,7 +278,7 @@ impl Target {
         })
     }
 
-    /// Gives exactly the `wanted` functions a breakpoint. A server has about 20,000, so it changes whole pages at once.
+    /// Gives exactly the `wanted` functions a breakpoint. A server has about 20,000 functions, so whole pages are written at once.
     fn set(&mut self, wanted: impl Fn(usize) -> bool) -> io::Result<()> {
         let address = |nth: &usize| self.symbols.functions[*nth].address.wrapping_add(self.shift);
         let changed = Vec::from_iter((0..self.is_set.len()).filter(|&nth| self.is_set[nth] != wanted(nth)));

@@ -1,5 +1,8 @@
 //! Shows a node the times of its files on its own clock.
 //!
+//! The [parent module](super) defines the terms. *Stepped time* is a virtual time that passes, in *ticks* of 1 ms, only while
+//! all threads of the run are blocked. The *stepper* is the process that traces the run with ptrace and advances that time.
+//!
 //! The kernel stamps files with the real time. A node that compares such a stamp with its stepped clock would find a new file
 //! to be old, or to come from the future. So the stepper notes when each tick began in real time, and converts the results of
 //! `stat`. Times before the run, and times that the node has set itself, stay as they are.
@@ -8,7 +11,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::mem::offset_of;
 
-use super::super::arguments::{read_timespec, timespec};
+use super::super::arguments::{SystemCall, read_timespec, timespec};
 use super::super::tracee::Tracee;
 use crate::clock::Clock;
 
@@ -32,6 +35,7 @@ const TIMESPEC_BYTES: u64 = 16;
 pub(super) struct FileTimes {
     /// The beginning of each tick, in real time and on the clock of the machine.
     ticks: Vec<(i64, i64)>,
+    /// The times that the node has passed to utimensat(2). They are already on its own clock.
     set_by_node: BTreeSet<i64>,
 }
 
@@ -41,21 +45,23 @@ impl FileTimes {
         self.ticks.extend(Clock::Realtime.now_ns().map(|real_ns| (real_ns, own_ns)));
     }
 
-    /// Handles the return of one of the [`CALLS`].
+    /// Converts the times in the result of one of the [`CALLS`], unless the call has failed.
     pub(super) fn convert(&mut self, tracee: Tracee) -> io::Result<()> {
         let registers = tracee.registers()?;
-        let call = registers.orig_rax as i64;
-        let (first, count) = match call {
+        let call = SystemCall::of(&registers);
+        // The address of the first time, and the number of times that follow each other there.
+        let (first, count) = match (call.number, call.arguments) {
             _ if registers.rax != 0 => return Ok(()),
-            libc::SYS_utimensat => (registers.rdx, 2),
-            libc::SYS_statx => (registers.r8 + STATX_TIMES_AT, 4),
-            libc::SYS_newfstatat => (registers.rdx + STAT_TIMES_AT, 3),
-            _ => (registers.rsi + STAT_TIMES_AT, 3),
+            (libc::SYS_utimensat, [_, _, times, ..]) => (times, 2),
+            (libc::SYS_statx, [.., result]) => (result + STATX_TIMES_AT, 4),
+            (libc::SYS_newfstatat, [_, _, result, ..]) => (result + STAT_TIMES_AT, 3),
+            (_, [_, result, ..]) => (result + STAT_TIMES_AT, 3),
         };
         for address in (0..count).map(|nth| first + nth * TIMESPEC_BYTES) {
             let Some(ns) = read_timespec(tracee, address) else { continue };
+            // The stamp belongs to the last tick that had begun by then. If there is none, the file is older than the run.
             let begun = self.ticks.partition_point(|&(real_ns, _)| real_ns <= ns);
-            if call == libc::SYS_utimensat {
+            if call.number == libc::SYS_utimensat {
                 self.set_by_node.insert(ns);
             } else if begun > 0 && !self.set_by_node.contains(&ns) {
                 tracee.write(address, &timespec(self.ticks[begun - 1].1))?;

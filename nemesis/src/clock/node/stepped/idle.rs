@@ -1,8 +1,20 @@
-//! Decides whether any thread of a run can run.
+//! Decides whether a run is idle: whether none of its threads can run.
 //!
-//! The threads are examined one after the other, so one that has been seen asleep could be woken by one that is examined later. So
-//! a scan counts only if no process has used the processor meanwhile. Most threads wait for a futex, and only their own machine
-//! can wake those. They are examined again only after it has run.
+//! The [parent module](super) defines the terms. *Stepped time* is a virtual time that passes, in *ticks* of 1 ms, only while
+//! all threads of the run are blocked. The *stepper* is the process that traces the run with ptrace and advances that time. A
+//! *machine* is the processes of one node, or those of the harness, and not the host. A machine is *over its CPU limit* if it
+//! has computed for so long without blocking that time passes regardless. A *faulty disk* is the FUSE file system that injects
+//! disk faults, even while none is in force.
+//!
+//! Linux has no call for this question, so [`ThreadTable::is_idle`] reads in `/proc` where each thread is blocked. A wrong "busy"
+//! costs only real time. A wrong "idle" lets stepped time pass while a node still works, so that a timeout could expire early.
+//!
+//! The scan is not atomic: a thread that was seen blocked could be woken by one that is examined later, and that then blocks too.
+//! But the waker must have used the CPU for that. So a scan counts only if the CPU time of every process is the same before and
+//! after it.
+//!
+//! Most threads wait for a futex or sleep, and machines share no futexes. So only a thread of the same machine, a signal, or
+//! the stepper, which ends timeouts, can wake them. They are not examined again until one of these has acted.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -12,73 +24,77 @@ use std::time::{Duration, Instant};
 use nix::time::ClockId;
 use nix::unistd::Pid;
 
-/// A thread that cannot be interrupted usually waits for a real disk. After this real time, it probably waits for the run.
-const UNINTERRUPTIBLE_MAX: Duration = Duration::from_secs(60);
+use super::super::assumptions::{DISK_THREADS, WokenBy, woken_by};
+use super::HARNESS;
 
-/// How the names of the threads of a faulty disk begin.
-const DISK_THREADS: [&str; 4] = ["fuser-", "disk-requests", "disk-replies", "disk-delay"];
+/// A thread in uninterruptible sleep usually waits for a real disk, so the run is not idle. After this real time, it probably waits
+/// for something in the run that needs stepped time to pass, so it counts as blocked.
+const UNINTERRUPTIBLE_MAX: Duration = Duration::from_secs(60);
 
 /// The threads and processes of a run.
 #[derive(Default)]
-pub(super) struct Census {
+pub(super) struct ThreadTable {
     pub threads: BTreeMap<Pid, Thread>,
     pub processes: BTreeMap<Pid, Process>,
     /// Whether a signal may have woken any thread since the run was last idle.
     pub is_signalled: bool,
-    /// Whether a faulty disk held a thread when the run was last idle.
+    /// Whether a thread was blocked on a faulty disk when the run was last idle.
     pub waits_for_faulty_disk: bool,
-    /// The number of replies that frozen disks withhold.
-    pub withheld: i64,
-    /// The work of the programs on each machine, by the position of its control page.
-    pub work: Vec<Work>,
-    /// The processor time of the run so far, without overtime.
+    /// The number of replies to FUSE requests that are withheld because a fault has frozen their disk.
+    pub withheld_replies: i64,
+    /// One element per machine.
+    pub busy: Vec<BusyTime>,
+    /// The CPU time of the run so far, except that of machines while they were over their CPU limit.
     pub used: Duration,
-    /// The thread that kept the last scan from being idle. On a busy machine, it may wait long for its turn.
+    /// The runnable thread that ended the last scan. On a loaded host, it may wait long for the CPU, so it is examined first.
     running: Option<Pid>,
-    /// The number of threads so far.
+    /// The number of threads that have ever been registered.
     serial: u64,
 }
 
-/// The processor time that the programs of a machine have used without a pause.
+/// The CPU time that the programs of a machine have used since it was last idle. The harness itself is not counted.
 #[derive(Clone, Default)]
-pub(super) struct Work {
+pub(super) struct BusyTime {
     pub since_idle: Duration,
     /// The part of it in the current tick.
     pub since_tick: Duration,
-    /// Whether the run counts as idle although these programs run.
-    pub is_in_overtime: bool,
+    /// Whether `since_idle` has exceeded the limit, so that the run counts as idle although these programs run.
+    pub is_over_cpu_limit: bool,
 }
 
 pub(super) struct Thread {
     pub process: Pid,
-    /// Its position among the threads in the order of their starts, which pids lose when they wrap around.
+    /// Numbers the threads in the order of their starts. Pids cannot do that, because they wrap around.
     pub serial: u64,
-    /// Its files in `/proc`: the function in which it sleeps, and its state.
-    files: [Option<File>; 2],
+    /// Its files in `/proc`, which stay open: the kernel function in which it is blocked, and its state.
+    wchan: Option<File>,
+    stat: Option<File>,
+    /// Whether it was last seen in a wait that no other machine can end.
     waits_for_own_machine: bool,
-    /// Whether it only answers the requests to a faulty disk; `None` until it has slept, and so has its name.
+    /// Whether it only answers the requests to a faulty disk; its name tells. `None` until it has blocked once, because a new
+    /// thread sets its name only after its start.
     serves_disk: Option<bool>,
     uninterruptible_since: Option<Instant>,
 }
 
 pub(super) struct Process {
-    /// The position of its control page.
     pub machine: usize,
-    /// Whether it has executed a program, and so is no longer the harness.
+    /// Whether it or an ancestor has called exec, so that it no longer runs the code of the harness.
     pub is_program: bool,
+    /// The clock that counts its CPU time.
     clock: Option<ClockId>,
-    /// Its processor time at the last look, and when the run was last idle.
+    /// Its CPU time at the last measurement, and when the run was last idle.
     used: Duration,
     used_when_idle: Duration,
 }
 
-impl Census {
+impl ThreadTable {
     pub(super) fn new(machines: usize) -> Self {
-        Self { work: vec![Work::default(); machines], ..Self::default() }
+        Self { busy: vec![BusyTime::default(); machines], ..Self::default() }
     }
 
     /// Adds a thread, unless it is known. A new process belongs to the machine of its parent.
-    pub(super) fn meet(&mut self, thread: Pid) {
+    pub(super) fn register(&mut self, thread: Pid) {
         if self.threads.contains_key(&thread) {
             return;
         }
@@ -91,11 +107,13 @@ impl Census {
         };
         let process = field("Tgid:");
         if field("TracerPid:") != Pid::this() {
-            // It has already ended, and its parent reports its start only now.
+            // The stepper traces every live thread of the run. So this one has already ended, and the fork event of its parent
+            // is handled only now.
             return;
         }
         let parent = self.processes.get(&field("PPid:"));
-        let (machine, is_program) = parent.map_or((0, false), |parent| (parent.machine, parent.is_program));
+        let (machine, is_program) =
+            parent.map_or((HARNESS, false), |parent| (parent.machine, parent.is_program));
         self.processes.entry(process).or_insert_with(|| Process {
             machine,
             is_program,
@@ -103,7 +121,7 @@ impl Census {
             used: Duration::ZERO,
             used_when_idle: Duration::ZERO,
         });
-        let files =
+        let [wchan, stat] =
             ["wchan", "stat"].map(|name| File::open(format!("/proc/{process}/task/{thread}/{name}")).ok());
         self.serial += 1;
         self.threads.insert(
@@ -111,7 +129,8 @@ impl Census {
             Thread {
                 process,
                 serial: self.serial,
-                files,
+                wchan,
+                stat,
                 waits_for_own_machine: false,
                 serves_disk: None,
                 uninterruptible_since: None,
@@ -121,6 +140,7 @@ impl Census {
 
     pub(super) fn forget(&mut self, thread: Pid) {
         self.threads.remove(&thread);
+        // The end of a process sends SIGCHLD to its parent, which may belong to another machine.
         self.is_signalled |= self.processes.remove(&thread).is_some();
     }
 
@@ -128,31 +148,32 @@ impl Census {
         self.processes.get_mut(&self.threads.get(&thread)?.process)
     }
 
-    /// The process of a machine that has the most threads, or else the newest. It is the server, and not a script around it.
-    pub(super) fn largest_process(&self, machine: usize) -> Option<Pid> {
+    /// Guesses which process of a machine is the server, and not a script around it: the one with the most threads, and among
+    /// equals the one with the highest pid.
+    pub(super) fn server_process(&self, machine: usize) -> Option<Pid> {
         let own =
             self.processes.iter().filter(|(_, process)| process.machine == machine).map(|(&pid, _)| pid);
         own.max_by_key(|&pid| self.threads.values().filter(|thread| thread.process == pid).count())
     }
 
-    /// Notes that the stepper has let a thread continue.
+    /// Notes that the stepper has continued or interrupted a thread, so that the next scan must examine it.
     pub(super) fn wake(&mut self, thread: Pid) {
         if let Some(thread) = self.threads.get_mut(&thread) {
             thread.waits_for_own_machine = false;
         }
     }
 
-    /// Returns the processor time that the run has used since the last call, without overtime.
+    /// Updates all CPU times. Returns how much the run has used since the last call, without the machines that are over their limit.
     pub(super) fn measure(&mut self) -> Duration {
         let mut sum = Duration::ZERO;
         for process in self.processes.values_mut() {
             let used = process.clock.and_then(|clock| clock.now().ok()).map_or(process.used, Duration::from);
             let added = used.saturating_sub(std::mem::replace(&mut process.used, used));
             if process.is_program {
-                self.work[process.machine].since_idle += added;
-                self.work[process.machine].since_tick += added;
+                self.busy[process.machine].since_idle += added;
+                self.busy[process.machine].since_tick += added;
             }
-            if !process.is_in_overtime(&self.work) {
+            if !process.is_over_cpu_limit(&self.busy) {
                 sum += added;
             }
         }
@@ -160,17 +181,19 @@ impl Census {
         sum
     }
 
-    /// Whether all threads sleep, and none has run since the last [`measure`](Self::measure). Those in overtime do not count.
+    /// Whether all threads are blocked, and none has run since the last [`measure`](Self::measure). Machines that are over their
+    /// CPU limit are ignored.
     pub(super) fn is_idle(&mut self) -> bool {
         if self
             .running
-            .filter(|&running| !self.is_in_overtime(running))
+            .filter(|&running| !self.is_over_cpu_limit(running))
             .and_then(|running| self.threads.get_mut(&running))
             .is_some_and(|thread| matches!(thread.examine(), State::Running))
         {
             return false;
         }
         self.running = None;
+        // Only on these machines can a thread have left a futex wait since the run was last idle.
         let active: Vec<_> = self
             .processes
             .values()
@@ -178,15 +201,22 @@ impl Census {
             .map(|process| process.machine)
             .collect();
         let mut waits_for_faulty_disk = false;
+        // Whether some thread is in uninterruptible sleep (state `D`), and has been for less than `UNINTERRUPTIBLE_MAX`.
         let mut waits_for_kernel = false;
+        // The threads that serve faulty disks come last, when it is known whether any thread waits for them.
         let (servers, others): (Vec<_>, Vec<_>) =
             self.threads.iter_mut().rev().partition(|(_, thread)| thread.serves_disk == Some(true));
         for (&id, thread) in others.into_iter().chain(servers) {
-            // These are a third of all threads, and their work matters only to one that waits for it.
+            // An optimization: the FUSE threads are a third of all threads, and their work matters only to a thread that is
+            // blocked on a disk.
             if thread.serves_disk == Some(true) && !waits_for_faulty_disk && !waits_for_kernel {
                 break;
             }
-            if self.processes.get(&thread.process).is_some_and(|process| process.is_in_overtime(&self.work)) {
+            if self
+                .processes
+                .get(&thread.process)
+                .is_some_and(|process| process.is_over_cpu_limit(&self.busy))
+            {
                 continue;
             }
             let has_run = || {
@@ -217,8 +247,12 @@ impl Census {
                 is_harness && DISK_THREADS.iter().any(|start| name.starts_with(start))
             });
         }
-        waits_for_faulty_disk |= waits_for_kernel && self.withheld > 0;
-        // A thread in a slow sync holds locks for which others wait, and that sync needs time to pass.
+        // The writeback of a mapped page to a frozen disk shows only as an uninterruptible sleep.
+        waits_for_faulty_disk |= waits_for_kernel && self.withheld_replies > 0;
+        // An uninterruptible sleep normally ends without stepped time, so the run is not idle. But if a fault delays an
+        // `fsync`, its thread holds kernel locks for which others wait in this way, and it returns only if stepped time passes.
+        // So while any thread waits for a faulty disk, all uninterruptible sleeps are taken to wait for that thread. Last, the
+        // second measurement proves that no thread has run during the scan.
         if (waits_for_kernel && !waits_for_faulty_disk) || !self.measure().is_zero() {
             return false;
         }
@@ -230,14 +264,14 @@ impl Census {
         true
     }
 
-    pub(super) fn is_in_overtime(&self, thread: Pid) -> bool {
+    pub(super) fn is_over_cpu_limit(&self, thread: Pid) -> bool {
         let process = self.threads.get(&thread).and_then(|thread| self.processes.get(&thread.process));
-        process.is_some_and(|process| process.is_in_overtime(&self.work))
+        process.is_some_and(|process| process.is_over_cpu_limit(&self.busy))
     }
 
-    /// Whether a machine in overtime sleeps too, while the rest of the run is idle.
-    pub(super) fn has_paused(&mut self, machine: usize) -> bool {
-        let before = self.work[machine].since_idle;
+    /// Whether a machine that is over its CPU limit has blocked too. The rest of the run must be idle.
+    pub(super) fn is_machine_idle(&mut self, machine: usize) -> bool {
+        let before = self.busy[machine].since_idle;
         for thread in self.threads.values_mut() {
             if self.processes.get(&thread.process).is_some_and(|process| process.machine == machine)
                 && matches!(thread.examine(), State::Running)
@@ -246,50 +280,47 @@ impl Census {
             }
         }
         self.measure();
-        self.work[machine].since_idle == before
+        self.busy[machine].since_idle == before
     }
 }
 
 impl Process {
-    fn is_in_overtime(&self, work: &[Work]) -> bool {
-        self.is_program && work[self.machine].is_in_overtime
+    fn is_over_cpu_limit(&self, busy: &[BusyTime]) -> bool {
+        self.is_program && busy[self.machine].is_over_cpu_limit
     }
 }
 
 enum State {
+    /// On a CPU, or waiting for one.
     Running,
     Asleep,
+    /// In state `D`, for an unknown reason.
     Uninterruptible,
+    /// Waiting for the reply of a faulty disk.
     OnFaultyDisk,
 }
 
 impl Thread {
+    /// Reads the state of the thread. `wchan` comes first, because it also tells what can wake the thread.
     fn examine(&mut self) -> State {
         let mut buffer = [0; 64];
-        let function = str::from_utf8(self.read(0, &mut buffer)).unwrap_or_default();
-        self.waits_for_own_machine =
-            ["futex", "nanosleep", "signalfd"].iter().any(|name| function.contains(name));
-        // The parent of a `vfork` waits for its child, although it cannot be interrupted.
-        if self.waits_for_own_machine
-            || ["poll", "fuse_dev", "pipe_read", "pipe_write", "more_packets", "kernel_clone"]
-                .iter()
-                .any(|name| function.contains(name))
-        {
-            return State::Asleep;
-        }
-        if function.contains("request_wait_answer") {
-            return State::OnFaultyDisk;
-        }
-        // The state follows the name of the thread, which is in parentheses: see proc_pid_stat(5).
-        match self.read(1, &mut buffer).rsplit(|&byte| byte == b')').next() {
-            Some([_, b'R', ..]) => State::Running,
-            Some([_, b'D', ..]) => State::Uninterruptible,
-            _ => State::Asleep,
+        let cause = woken_by(str::from_utf8(read(self.wchan.as_ref(), &mut buffer)).unwrap_or_default());
+        self.waits_for_own_machine = cause == Some(WokenBy::OwnMachine);
+        match cause {
+            Some(WokenBy::OwnMachine | WokenBy::AnyProcess) => State::Asleep,
+            Some(WokenBy::FaultyDisk) => State::OnFaultyDisk,
+            // The state follows the name of the thread, which is in parentheses: see proc_pid_stat(5).
+            None => match read(self.stat.as_ref(), &mut buffer).rsplit(|&byte| byte == b')').next() {
+                Some([_, b'R', ..]) => State::Running,
+                Some([_, b'D', ..]) => State::Uninterruptible,
+                _ => State::Asleep,
+            },
         }
     }
+}
 
-    fn read<'a>(&self, file: usize, buffer: &'a mut [u8]) -> &'a [u8] {
-        let length = self.files[file].as_ref().and_then(|file| file.read_at(buffer, 0).ok());
-        &buffer[..length.unwrap_or(0)]
-    }
+/// Returns the beginning of a file in `/proc`; nothing if its thread has ended.
+fn read<'a>(file: Option<&File>, buffer: &'a mut [u8]) -> &'a [u8] {
+    let length = file.and_then(|file| file.read_at(buffer, 0).ok());
+    &buffer[..length.unwrap_or(0)]
 }

@@ -1,30 +1,42 @@
-//! Stepped time: all clocks of a run stand still while any of its threads can run, and then jump to the next timeout.
+//! Stepped time: no clock of a run moves while any of its threads can run. When all are blocked, the clocks jump to the next
+//! timeout.
+//!
+//! In real time, a run spends most of its time waiting, and the load of the host decides which timeout expires first. A
+//! deterministic simulation has neither problem, but needs a system that was written for it. Stepping gives unmodified programs a
+//! virtual time from the outside:
 //!
 //! ```text
-//! stepper ──traces──▶ the run: clients, nemesis, switch, disks ──starts──▶ nodes, client programs, commands
-//!    └── waits until all of them sleep, and then ends the one wait that is due first
+//! stepper ──traces──▶ the harness: clients, nemesis, switch, disks ──starts──▶ nodes, client programs, commands
+//!    └── waits until all their threads are blocked, and then ends the one wait that is due first
 //! ```
 //!
-//! The harness itself lives in this time, like its nodes. So every fault, client and receipt works as in real time, computing takes
-//! no time, and waiting costs nothing. A thread that wants to see all effects of what it has just done calls [`settle`].
+//! *The run* means all that the stepper traces. It is *idle* if none of its threads can run. The harness itself lives in stepped
+//! time, like its nodes, so faults, clients and their evidence need no second implementation. A thread that wants to see all effects
+//! of what it has just done calls [`wait_until_idle`].
 //!
-//! A machine that has computed for [`FREE_COMPUTING`](crate::clock::FREE_COMPUTING) without a pause is *in overtime*. Until it
-//! sleeps again, the others no longer wait for it, and time passes as fast as it uses the processor. So a run always reaches its
-//! end. The stepper never ends a run, and judges nothing: it only sends [notices](crate::clock::Notice).
+//! A *machine* is a set of processes that share a control page, and so read the same clocks. Machine 0 is the harness with its
+//! client programs and commands. Each node is a further machine, whose clocks faults can skew against the stepped time. Time passes
+//! in *ticks* of 1 ms.
 //!
-//! Each node has its own control page, on which faults skew its clocks against the stepped time. Everything else shares
-//! page 0. The threads within a process are still scheduled by the kernel, so two runs can differ.
+//! A machine that has used [`FREE_COMPUTING`](crate::clock::FREE_COMPUTING) of CPU time without becoming idle is *over its CPU
+//! limit*. Until it blocks again, the others no longer wait for it, and stepped time passes as fast as it uses the CPU. So a run
+//! always reaches its end. The stepper never ends a run, and judges nothing: it only sends [notices](crate::clock::Notice).
+//!
+//! Stepping is not fully deterministic: the kernel still schedules the threads that are runnable at the same time.
+//!
+//! This file is the interface for the harness, `request.rs` carries its calls to `stepper.rs`, and `idle.rs` detects idleness.
+//! With `RUST_LOG=debug`, the stepper prints its rare decisions to stderr; with `RUST_LOG=trace`, also each timer and each jump.
 
 mod breakpoints;
 mod file_times;
 mod idle;
 mod processor;
+mod request;
 mod stepper;
 mod symbols;
 
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -43,74 +55,83 @@ use super::inject::read_vdso;
 use super::page::Page;
 use super::tracee::Tracee;
 use crate::clock::{Child, Clock, ClusterTime};
+use crate::os::thread_count;
 pub use breakpoints::{ThreadCommand, ThreadReport};
+use request::StepperRequest;
 use stepper::Stepper;
 
-/// The run calls the stepper through `getppid`, which every container allows, with this first argument.
-const CALL: i32 = 0x5354_4550;
-const SETTLE: u64 = 1;
-const JOIN: u64 = 2;
-const STAND: u64 = 3;
-const WITHHOLD: u64 = 4;
-const ADVANCE: u64 = 5;
-const PACE: u64 = 6;
-const SKIP: u64 = 7;
-const THREAD: u64 = 8;
+/// The index of the machine that contains the harness. The nodes follow it.
+const HARNESS: usize = 0;
 
 /// The memory in which the run passes a [`ThreadCommand`], and gets its [`ThreadReport`].
 type ThreadMessage = [u8; 1024];
 
-/// What the stepper sees in addition to waits. A signal can wake a thread of another process.
+/// The system calls that the stepper sees in addition to waits: requests, timestamps for traces, random bytes, and signals. A signal
+/// matters to the detection of idleness, because it can wake a thread of another machine.
 const FURTHER_CALLS: &[(i64, Timed)] = &[
-    (libc::SYS_getppid, Timed::IfEqual(0, CALL)),
+    (libc::SYS_getppid, Timed::IfEqual(0, request::MARK)),
     (libc::SYS_clock_gettime, Timed::IfEqual(0, libc::CLOCK_MONOTONIC)),
     (libc::SYS_getrandom, Timed::Always),
     (libc::SYS_kill, Timed::Always),
     (libc::SYS_pidfd_send_signal, Timed::Always),
 ];
 
-/// The control pages, in a process that is stepped.
+/// The control page of each machine. It is set only in a process that is stepped, and so not in the stepper.
 static PAGES: OnceLock<Vec<Arc<Page>>> = OnceLock::new();
 
-/// Whether the nodes must start so that single threads of them can be paused.
+/// Whether nodes are started with what the fault `pause-thread` needs.
 static PAUSES_THREADS: AtomicBool = AtomicBool::new(false);
 
-/// Continues in a child process whose time is stepped. This process becomes the stepper, and ends with the status of the child.
-/// Call it before any thread is started. The seed determines the random bytes that programs get from the kernel, and the
-/// offsets of the clocks. The time of day begins at `date`, in seconds since 1970.
-/// Unless the run `has_disks` that can lose data, the syncs of programs are skipped, because they would only make it wait.
+/// Forks, and returns in the child, whose time is stepped. The calling process becomes the stepper, and exits with the status of
+/// the child. The stepper logs to the `tracing` subscriber that is current during this call.
+///
+/// The seed determines the random bytes that programs get from the kernel, and the offsets between the clocks of the nodes. The
+/// time of day begins at `date`, in seconds since 1970. Unless the run `has_disks` that can lose data, the syncs of programs are
+/// skipped, because they would only cost real time.
 ///
 /// # Errors
 ///
-/// The machine does not allow stepping. No node has been started then.
+/// The process has more than one thread, or the host does not allow stepping. No node has been started then.
 pub fn enter(nodes: usize, seed: u64, date: u64, has_disks: bool) -> io::Result<()> {
+    // The child would lack the other threads, and their locks would stay locked for ever.
+    let threads = thread_count();
+    if threads > 1 {
+        return Err(io::Error::other(format!(
+            "stepping must begin before any thread, but the process has {threads}"
+        )));
+    }
     let page = |machine| Page::new(ClusterTime { machine, ..ClusterTime::new(1) }).map(Arc::new);
     let pages = (0..=nodes).map(page).collect::<io::Result<Vec<_>>>()?;
     let stepper = Stepper::new(&pages, seed, date);
     let parent = Pid::this();
-    // SAFETY: the process has one thread.
+    // SAFETY: the process has only one thread, as checked above, so the child may run any code.
     if let ForkResult::Parent { child } = unsafe { fork() }? {
         std::process::exit(stepper.run(child)?);
     }
-    // If a signal ends the stepper before it traces this process, nothing would continue it, and it would hold its pipes open.
+    // This process stops until the stepper has attached to it. If the stepper died before that, this process would stay stopped
+    // for ever, with its pipes open. So it dies with its parent, also if the parent has died before the call of `prctl`.
     nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
     raise(if Pid::parent() == parent { Signal::SIGSTOP } else { Signal::SIGKILL })?;
     prepare(pages, has_disks)
 }
 
+/// Puts this process, which is traced and has just been forked, under stepped time. Its descendants inherit the filter.
 fn prepare(pages: Vec<Arc<Page>>, has_disks: bool) -> io::Result<()> {
     let mut calls = FURTHER_CALLS.to_vec();
     if !has_disks {
         calls.extend([(libc::SYS_fsync, Timed::Always), (libc::SYS_fdatasync, Timed::Always)]);
     }
 
-    // Some programs order things by their addresses. A container may refuse this.
+    // Some programs order objects by their addresses, so replays need the same layout. A container may refuse this.
     let _ = personality::set(Persona::ADDR_NO_RANDOMIZE);
     filter::install(&mut filter::program(&calls))?;
+    // Each program maps its control page right after exec, so the descriptors must survive it.
     for page in PAGES.get_or_init(|| pages) {
         fcntl(page.descriptor(), FcntlArg::F_SETFD(FdFlag::empty()))?;
     }
-    // The C library of this process has long found the vDSO, so its function is overwritten: `mov rax, ADDRESS; jmp rax`.
+    // Other programs get a modified vDSO at their start. Here it is too late for that, because the C library has already looked
+    // up `clock_gettime`. So the function itself is overwritten with `mov rax, own_clock; jmp rax`. No other thread can be
+    // executing it, because the child of a fork has only one.
     // SAFETY: the call takes only an integer.
     let vdso = unsafe { libc::getauxval(libc::AT_SYSINFO_EHDR) };
     let offset =
@@ -134,8 +155,9 @@ pub fn is_on() -> bool {
     PAGES.get().is_some()
 }
 
+/// The stepped time of the harness on the clock with this id; `None` unless this process is stepped.
 pub(crate) fn now_ns(id: i32) -> Option<i64> {
-    PAGES.get()?[0].stepped_ns(id)
+    PAGES.get()?[HARNESS].stepped_ns(id)
 }
 
 /// What a program on this machine would read now, before any skew.
@@ -146,40 +168,43 @@ pub(crate) fn reading_ns(machine: usize, id: i32) -> Option<i64> {
 /// The time for histories and traces: whole milliseconds, plus nanoseconds that order the events within them. A node gets the
 /// same from a direct system call for MONOTONIC.
 pub fn stamp_ns() -> Option<u64> {
-    Some(PAGES.get()?[0].stamp_ns().cast_unsigned())
+    Some(PAGES.get()?[HARNESS].stamp_ns().cast_unsigned())
 }
 
-/// Returns when no other thread can run and no timeout of a node is due. No time passes.
-pub fn settle() {
-    call(SETTLE, 0, 0);
+/// Returns when no other thread of the run can run, and no timeout of a node is due. No stepped time passes, unless a machine keeps
+/// computing.
+pub fn wait_until_idle() {
+    StepperRequest::WaitUntilIdle.send();
 }
 
-/// Lets this time pass at once, unless a timeout of any thread is due by then. That costs a fraction of a wait, because the
-/// stepper does not examine the threads: the caller must have [settled](settle), and must not have woken a node since.
+/// Lets this time pass at once, or does nothing if any timeout is due by then. This is much cheaper than a sleep, because the
+/// stepper does not check for idleness: the caller must have called [`wait_until_idle`], and must not have woken a node since.
 pub fn skip(time: Duration) {
-    call(SKIP, 0, time.as_millis() as u64);
+    StepperRequest::Skip { ticks: time.as_millis() as i64 }.send();
 }
 
-/// Lets this time pass on the MONOTONIC clock of one node, from timeout to timeout, and then settles.
+/// Lets this time pass on the MONOTONIC clock of one node only, from timeout to timeout. Returns when the run is idle again.
 pub(super) fn advance(page: &Page, time: Duration) {
-    call(ADVANCE, page.descriptor().as_raw_fd() as u64, time.as_millis() as u64);
+    StepperRequest::Advance { machine: page.time.machine, ticks: time.as_millis() as i64 }.send();
 }
 
-/// Sets whether time passes at most as fast as real time.
-pub fn pace(is_paced: bool) {
-    call(PACE, is_paced.into(), 0);
+/// Sets whether stepped time passes at most as fast as real time. That gives timers that the stepper cannot see a chance to expire.
+pub fn limit_to_real_time(is_limited: bool) {
+    StepperRequest::LimitToRealTime(is_limited).send();
 }
 
-/// Keeps the time still until the user interrupts the run.
-pub fn stand() {
-    call(STAND, 0, 0);
+/// Freezes the time until the stepper receives SIGINT, SIGTERM or SIGHUP. The caller continues.
+pub fn freeze_time() {
+    StepperRequest::FreezeTime.send();
 }
 
-/// Changes the number of replies that frozen disks withhold. A thread that waits for the writeback of a mapped page looks
-/// the same whether its disk is real, so that time must stand still, or frozen, so that time must pass.
-pub(crate) fn withhold(replies: i64) {
+/// Changes the number of FUSE replies that frozen disks withhold.
+///
+/// A thread that waits for the writeback of a mapped page looks the same on a real disk and on a frozen one. In the first case, the
+/// stepper must wait for the thread. In the second, it must let time pass, or the fault would never end.
+pub(crate) fn add_withheld_replies(replies: i64) {
     if replies != 0 {
-        call(WITHHOLD, replies.cast_unsigned(), 0);
+        StepperRequest::AddWithheldReplies(replies).send();
     }
 }
 
@@ -193,29 +218,24 @@ pub(super) fn command_thread(page: &Page, command: &ThreadCommand) -> ThreadRepo
     if postcard::to_slice(command, &mut message).is_err() {
         return ThreadReport::Refused("the name of the function is too long".to_owned());
     }
-    call(THREAD, page.descriptor().as_raw_fd() as u64, message.as_mut_ptr() as u64);
+    StepperRequest::CommandThread { machine: page.time.machine, address: message.as_mut_ptr() as u64 }.send();
     postcard::from_bytes(&message).expect("the stepper has written its report")
 }
 
-fn call(request: u64, first: u64, second: u64) {
-    // SAFETY: the system call ignores its arguments.
-    unsafe { libc::syscall(libc::SYS_getppid, CALL, request, first, second) };
-}
-
-/// The page for the next node.
+/// Returns the control page for the next node; `None` unless this process is stepped.
 pub(super) fn next_page() -> Option<Arc<Page>> {
-    static USED: AtomicUsize = AtomicUsize::new(1);
+    static USED: AtomicUsize = AtomicUsize::new(HARNESS + 1);
     Some(Arc::clone(&PAGES.get()?[USED.fetch_add(1, Ordering::Relaxed)]))
 }
 
 /// Starts a program whose clocks are those of a node.
 pub(super) fn spawn(command: &mut Command, page: &Page) -> io::Result<Child> {
-    let descriptor = page.descriptor().as_raw_fd() as u64;
-    // Only nodes get this filter, because the harness examines files at every step.
+    let machine = page.time.machine;
+    // Only nodes get this second filter. The harness examines log files at every step, and would be slowed down by it.
     let mut calls = Vec::from(file_times::CALLS.map(|number| (number, Timed::Always)));
     if PAUSES_THREADS.load(Ordering::Relaxed) {
         calls.extend(breakpoints::CALLS.map(|(number, _)| (number, Timed::Always)));
-        // A stepped run has one processor, so these runtimes would run all their tasks on the one thread that is paused.
+        // A stepped run has one CPU, so these runtimes would run all their tasks on the one thread that is paused.
         for variable in ["GOMAXPROCS", "TOKIO_WORKER_THREADS"] {
             if command.get_envs().all(|(name, _)| name != variable) {
                 command.env(variable, "2");
@@ -224,9 +244,18 @@ pub(super) fn spawn(command: &mut Command, page: &Page) -> io::Result<Child> {
     }
     let mut filter = filter::program(&calls);
     let join = move || {
-        call(JOIN, descriptor, 0);
+        StepperRequest::Join { machine }.send();
         filter::install(&mut filter)
     };
     // SAFETY: the closure makes only system calls, and does not allocate.
     Child::plain(unsafe { command.pre_exec(join) })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_process_with_several_threads_is_refused() {
+        let entered = std::thread::spawn(|| super::enter(1, 1, 1, false)).join().expect("it does not panic");
+        assert!(entered.is_err_and(|error| error.to_string().contains("before any thread")));
+    }
 }

@@ -1,7 +1,13 @@
-//! Chooses the one processor on which the stepper and its run take turns. That makes steps faster and more repeatable.
+//! Pins the stepper and its run to one CPU. They take turns anyway, and on one CPU steps are faster and more repeatable.
 //!
-//! Parallel runs should have different processors. Those in one network namespace agree on that by binding abstract sockets. Runs
-//! in different containers cannot see each other, so a run also moves when it has to share its processor while another one idles.
+//! The [parent module](super) defines the terms. *Stepped time* is a virtual time that passes, in *ticks* of 1 ms, only while
+//! all threads of the run are blocked. The *stepper* is the process that traces the run with ptrace and advances that time.
+//!
+//! Parallel runs should use different CPUs. A run claims its CPU by binding an abstract Unix socket with the CPU's number in the
+//! name, which the kernel releases when the run ends. These names are visible only within one network namespace, so runs in
+//! different containers can still collide. Therefore a run also moves if it has to share its CPU while another one is idle.
+//!
+//! All of this affects only the speed of a run, so failures are ignored.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,28 +18,29 @@ use std::time::{Duration, Instant};
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-/// The real time over which a processor must have been mostly idle.
+use super::super::assumptions::PROC_STAT_UNIT;
+
+/// The least real time over which a CPU must have been mostly idle before a run moves to it.
 const SAMPLE: Duration = Duration::from_millis(300);
-/// The unit of the times in `/proc/stat`.
-const CLOCK_TICK: Duration = Duration::from_millis(10);
 
 pub(super) struct Processor {
+    /// The CPUs that the stepper could use at its start.
     allowed: Vec<usize>,
     current: Option<usize>,
-    /// It keeps other runs away from the current processor.
+    /// The socket that keeps other runs away from the current CPU.
     claim: Option<UnixDatagram>,
-    /// The idle time of each processor at the last look.
+    /// When the idle times of the CPUs were last read, and their values.
     sample: Option<(Instant, BTreeMap<usize, Duration>)>,
 }
 
 impl Processor {
-    /// Knows the processors that this process may use, and has not chosen one yet.
     pub(super) fn new() -> Self {
         Self { allowed: allowed(), current: None, claim: None, sample: None }
     }
 
-    /// Moves the stepper and its child to the processor with the fewest claims.
+    /// Moves the stepper and its child to the first CPU with the fewest claims.
     pub(super) fn choose(&mut self, child: Pid) {
+        // A CPU can have several claims, numbered from 0. Try claim 0 of every CPU, then claim 1, and so on.
         let turns = (0..1024).flat_map(|turn| self.allowed.iter().map(move |&processor| (processor, turn)));
         let mut free = turns.filter_map(|(processor, turn)| Some((processor, claim(processor, turn).ok()?)));
         if let Some((processor, claim)) = free.next() {
@@ -41,19 +48,20 @@ impl Processor {
         }
     }
 
-    /// Gives up the claim, because the run will leave its processor idle.
+    /// Gives up the claim, because the run will leave its CPU mostly idle.
     pub(super) fn release(&mut self) {
         self.claim = None;
     }
 
-    /// Moves the stepper and these threads to an idle processor, if there is one. Call it while other work competes for the current one.
-    pub(super) fn evade(&mut self, threads: impl Iterator<Item = Pid>) {
+    /// Moves the stepper and these threads to an idle CPU, if there is one. Call it while other work competes for the current one.
+    pub(super) fn move_to_idle_cpu(&mut self, threads: impl Iterator<Item = Pid>) {
         if self.allowed.len() < 2 || self.sample.as_ref().is_some_and(|(at, _)| at.elapsed() < SAMPLE) {
             return;
         }
         let now = idle_times();
         let Some((at, before)) = self.sample.replace((Instant::now(), now.clone())) else { return };
-        // The competitor may be another run, which sees the same. If both always moved, they would meet again.
+        // The competitor may be another run that sees the same idle CPU. If both always moved, they would collide again, so each
+        // moves with a probability of one half. The last digit of the real time serves as the coin.
         if at.elapsed().subsec_micros().is_multiple_of(2) {
             return;
         }
@@ -73,6 +81,7 @@ impl Processor {
     }
 
     fn take(&mut self, processor: usize, claim: UnixDatagram, threads: impl Iterator<Item = Pid>) {
+        tracing::debug!(from = ?self.current, to = processor, "the run moves to a CPU");
         let mut one = CpuSet::new();
         one.set(processor).expect("it came from such a set");
         for thread in threads.chain([Pid::this()]) {
@@ -92,13 +101,13 @@ fn claim(processor: usize, turn: usize) -> io::Result<UnixDatagram> {
     UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!("harness-processor-{processor}-{turn}"))?)
 }
 
-/// Reads the fourth number of each line `cpuN`: see proc_stat(5).
+/// Returns the idle time of each CPU since the boot. It is the fourth number of each line `cpuN`: see proc_stat(5).
 fn idle_times() -> BTreeMap<usize, Duration> {
     let text = std::fs::read_to_string("/proc/stat").unwrap_or_default();
     let parse = |line: &str| {
         let mut words = line.split(' ');
         let processor = words.next()?.strip_prefix("cpu")?.parse().ok()?;
-        Some((processor, CLOCK_TICK * words.nth(3)?.parse().ok()?))
+        Some((processor, PROC_STAT_UNIT * words.nth(3)?.parse().ok()?))
     };
     text.lines().filter_map(parse).collect()
 }

@@ -1,8 +1,24 @@
-//! The process that traces a stepped run. It repeats two things: wait until the run is idle, and wake one thread.
+//! The stepper: the process that traces a stepped run with ptrace, and owns its time.
+//!
+//! The [parent module](super) defines the terms. *Stepped time* is a virtual time that passes, in *ticks* of 1 ms, only while
+//! all threads of the run are blocked. *The run* is all that the stepper traces. A *machine* is the processes of one node, or
+//! those of the harness, and not the host.
+//!
+//! Unmodified programs wait for timeouts in the kernel, which knows only real time. So a [`Tracer`] replaces each timeout by one
+//! that practically never expires, and records the deadline. The stepper then runs a discrete-event loop:
+//!
+//! 1. Handle ptrace events until no thread of the run can run ([`Stepper::wait_until_idle`]).
+//! 2. Move the clocks to the earliest deadline, and wake the one thread that waits for it ([`Stepper::wake_next`]).
+//!
+//! The invariant is that time passes only while the run is idle, so the load of the host cannot make a timeout expire. There are
+//! two exceptions, because a program that never blocks would stop the time for ever. A tick passes after a long burst of
+//! computing or of clock readings, and the run does not wait for a machine that is [over its CPU limit](super).
+//!
+//! Three kinds of time occur here: *real* time, the *stepped* time that all machines share, and the *fake* time that a node reads,
+//! which is the stepped time after the skew of clock faults.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
-use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,127 +30,156 @@ use nix::unistd::Pid;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
-use super::super::arguments::{Registers, SECOND_NS, timespec};
+use super::super::arguments::{Registers, SECOND_NS, SystemCall, timespec};
 use super::super::inject::find_auxiliary;
 use super::super::page::{Page, TICK_NS};
 use super::super::timers::TimerId;
 use super::super::tracee::Tracee;
 use super::super::tracer::{Tracer, pending_events, seize_stopped};
-use super::super::unreached::name;
+use super::super::unhooked::name;
 use super::super::waits::Wait;
 use super::breakpoints::{self, Breakpoints, SymbolCache};
 use super::file_times::{self, FileTimes};
-use super::idle::{Census, Work};
+use super::idle::{BusyTime, ThreadTable};
 use super::processor::Processor;
-use super::{ADVANCE, JOIN, PACE, SETTLE, SKIP, STAND, THREAD, ThreadMessage, WITHHOLD};
+use super::request::StepperRequest;
+use super::{HARNESS, ThreadMessage};
 use crate::Rng;
 use crate::clock::{Clock, FREE_COMPUTING, Notice};
 
-/// A clock that runs alone moves at least this far at once. No limit applies then, and the timers of a JVM wake every tick.
+/// While the clock of a single node is advanced, it moves by at least this number of ticks at once, because a JVM has timers that
+/// are due in every tick. A timer may thus fire a little late, which is harmless: no timer is judged while a script controls the steps.
 const SOLO_TICKS_MIN: i64 = 10;
-/// MONOTONIC at the start of every run: twelve days after a boot.
+/// The reading of MONOTONIC at the start of every run: about twelve days after a boot.
 const UPTIME_S: i64 = 1_000_000;
-/// After this processor time without a pause, a program may be waiting for its clock, so a tick passes.
-const STRETCH: Duration = Duration::from_millis(500);
-/// A tick also passes after this number of readings of a clock, which take a real machine at least that long.
+/// A tick passes when a machine has used this CPU time within one tick, because it may be busy-waiting for its clock.
+const CPU_PER_TICK_MAX: Duration = Duration::from_millis(500);
+/// A tick also passes after this number of clock readings by one machine. On real hardware, they take at least as long.
 const READINGS_PER_TICK: i64 = 50_000;
-/// A program can also spin through traced calls, so its time is measured after this number of events.
-const STRETCH_EVENTS: u32 = 256;
-/// A run may use this processor time, and this multiple of its stepped time. A more costly one would seem to hang.
-const BOOT_COST_MAX: Duration = Duration::from_secs(90);
-const COST_MAX: u32 = 10;
-/// The stepped time between two searches for timers that are out of reach.
-const AUDIT_NS: i64 = 2 * SECOND_NS;
-/// How long the monitor of an idle program in Go may oversleep.
-const OVERSLEEP_NS: i64 = SECOND_NS;
-/// Later deadlines stand for "never": a month.
+/// A program that spins through traced system calls causes events without end. So the CPU time is also measured after this number
+/// of batches of events.
+const BATCHES_PER_MEASUREMENT: u32 = 256;
+/// The CPU time that a run may use in addition to [`CPU_PER_SECOND_MAX`], mostly for the start of its nodes.
+const BOOT_CPU_MAX: Duration = Duration::from_secs(90);
+/// The CPU seconds that a run may use per stepped second. A slower run would seem to hang, so it is reported as not steppable.
+const CPU_PER_SECOND_MAX: u32 = 10;
+/// The stepped time between two searches for timers that run in real time.
+const CHECK_PERIOD_NS: i64 = 2 * SECOND_NS;
+/// The time by which a sleep of Go's `sysmon` thread is postponed while its program is idle.
+const SYSMON_DELAY_NS: i64 = SECOND_NS;
+/// A deadline that is further away than this, a month, is treated as no deadline.
 const HORIZON_NS: i64 = 30 * 86_400 * SECOND_NS;
 
 pub(super) struct Stepper {
-    /// For each control page, the waits of its threads and the source of their random bytes.
-    machines: Vec<(Tracer, Rng)>,
-    census: Census,
-    file_times: Vec<FileTimes>,
-    breakpoints: Vec<Breakpoints>,
+    /// The harness, followed by the nodes.
+    machines: Vec<Machine>,
+    table: ThreadTable,
     symbols: SymbolCache,
-    /// The threads that are in one of [`file_times::CALLS`].
+    /// The threads that are in one of [`file_times::CALLS`], and will stop again when it returns.
     in_file_call: BTreeSet<Pid>,
-    /// The processor time after which a busy machine is in overtime.
-    free_computing: Duration,
-    /// The threads that have called `settle`.
-    settling: VecDeque<Pid>,
-    /// The machine whose clock runs alone, and its remaining ticks.
+    /// The CPU time that a machine may use without becoming idle before the run no longer waits for it.
+    cpu_limit: Duration,
+    /// The threads of the harness that stay stopped in their request until the run is idle, in the order of their requests.
+    idle_waiters: VecDeque<Pid>,
+    /// During a request to advance the clock of a single machine: that machine, and the remaining ticks.
     solo: Option<(usize, i64)>,
-    /// The sum of such ticks.
+    /// The sum of the ticks of all such requests.
     solo_ticks: i64,
+    /// The stepped time since the start of the run.
     elapsed_ns: i64,
-    audited_ns: i64,
-    is_standing: bool,
-    /// The batches of events since the run was last idle.
-    busy_events: u32,
-    /// While time must not pass faster than real time, the real time that corresponds to the stepped one.
-    paced: Option<Instant>,
-    /// For how many further pauses the processor counts as shared with other work.
+    /// The value of `elapsed_ns` at the last search for timers that run in real time.
+    checked_ns: i64,
+    /// Whether the time is frozen until the next signal from the user.
+    is_frozen: bool,
+    /// The number of batches of events since the run was last idle.
+    busy_batches: u32,
+    /// While stepped time must not pass faster than real time: the real time that corresponds to the current stepped time.
+    real_time_limit: Option<Instant>,
+    /// For this number of further calls of [`yield_cpu`](Self::yield_cpu), we assume that other work competes for the CPU.
     contended: u32,
     processor: Processor,
+    /// The child that the stepper has forked, from which all other processes of the run descend.
     root: Pid,
-    /// The exit status of the run.
-    end: Option<i32>,
+    /// The exit status of `root`, once it has ended.
+    exit_status: Option<i32>,
 }
 
-/// What is due. The order decides between things that are due at the same time.
+/// The state of one [machine](super).
+struct Machine {
+    /// Its control page, and the deadlines of its waits and timers.
+    tracer: Tracer,
+    /// The source of the random bytes that its programs request from the kernel.
+    rng: Rng,
+    file_times: FileTimes,
+    breakpoints: Breakpoints,
+}
+
+/// A timer that has not fired yet. The least one fires first, so the order of the fields breaks ties, equally in every replay.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Alarm {
+struct PendingTimer {
+    /// The number of ticks until it is due.
+    ticks: i64,
+    /// The timers of nodes come first, so that the harness sees their effects when it wakes in the same tick.
+    is_of_harness: bool,
+    machine: usize,
+    kind: TimerKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum TimerKind {
+    /// The timeout of a blocked system call. `serial` orders the threads by their start.
     Wait { serial: u64, thread: Pid },
-    Timer(TimerId),
+    /// A timer of timerfd_create(2).
+    TimerFd(TimerId),
 }
 
 impl Stepper {
     pub(super) fn new(pages: &[Arc<Page>], seed: u64, date: u64) -> Self {
         set_origins(pages, seed, date);
-        let machine = |(page, number): (&Arc<Page>, u64)| {
-            (
-                Tracer { page: Arc::clone(page), threads: Default::default(), timers: Default::default() },
-                Rng::new(seed, number),
-            )
+        let machine = |(page, number): (&Arc<Page>, u64)| Machine {
+            tracer: Tracer::new(Arc::clone(page)),
+            rng: Rng::new(seed, number),
+            file_times: FileTimes::default(),
+            breakpoints: Breakpoints::default(),
         };
         let mut stepper = Self {
             machines: pages.iter().zip(0..).map(machine).collect(),
-            census: Census::new(pages.len()),
-            file_times: pages.iter().map(|_| FileTimes::default()).collect(),
-            breakpoints: pages.iter().map(|_| Breakpoints::default()).collect(),
+            table: ThreadTable::new(pages.len()),
             symbols: SymbolCache::new(),
             in_file_call: BTreeSet::new(),
-            free_computing: FREE_COMPUTING,
-            settling: VecDeque::new(),
+            cpu_limit: FREE_COMPUTING,
+            idle_waiters: VecDeque::new(),
             solo: None,
             solo_ticks: 0,
             elapsed_ns: 0,
-            audited_ns: 0,
-            is_standing: false,
-            busy_events: 0,
-            paced: None,
+            checked_ns: 0,
+            is_frozen: false,
+            busy_batches: 0,
+            real_time_limit: None,
             contended: 0,
             processor: Processor::new(),
             root: Pid::this(),
-            end: None,
+            exit_status: None,
         };
         stepper.begin_tick();
         stepper
     }
 
-    /// Steps the run of a child that stops itself. Afterwards, no process of it is left.
+    /// Traces `child`, which must stop itself with SIGSTOP, until it ends. Then kills all its descendants, and returns its exit status.
     pub(super) fn run(mut self, child: Pid) -> io::Result<i32> {
         self.root = child;
         let forwarded = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]);
         (forwarded | Signal::SIGCHLD).thread_block()?;
+        // All processes of the run inherit the CPU and the scheduling policy of the child.
         self.processor.choose(child);
         for process in [Pid::this(), child] {
             set_preemptive(process, false);
         }
-        let ended = self.step(&forwarded);
+        let ended = self.event_loop(&forwarded);
+        // A process that was forked just now is not in the table, but reports its first stop. So kill whatever still stops, until
+        // no traced process is left.
         let mut left: Vec<_> =
-            self.census.processes.keys().copied().chain(ended.is_err().then_some(child)).collect();
+            self.table.processes.keys().copied().chain(ended.is_err().then_some(child)).collect();
         loop {
             for &process in &left {
                 let _has_ended = kill(process, Signal::SIGKILL);
@@ -149,115 +194,130 @@ impl Stepper {
         ended
     }
 
-    fn step(&mut self, forwarded: &SigSet) -> io::Result<i32> {
+    fn event_loop(&mut self, forwarded: &SigSet) -> io::Result<i32> {
         let signals = SignalFd::with_flags(forwarded, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?;
         seize_stopped(self.root)
             .map_err(|error| io::Error::other(format!("this machine refuses ptrace: {error}")))?;
-        self.census.meet(self.root);
+        self.table.register(self.root);
         loop {
-            let is_idle = self.settle();
-            if let Some(status) = self.end {
+            let is_idle = self.wait_until_idle();
+            if let Some(status) = self.exit_status {
                 return Ok(status);
             }
-            self.account(is_idle);
+            self.update_busy_machines(is_idle);
             if let Ok(Some(signal)) = signals.read_signal() {
-                self.is_standing = false;
-                self.census.is_signalled = true;
-                // The run needs some time to end in order, which a busy node must not hold up.
-                self.free_computing = STRETCH;
-                // A terminal sends its signals to the run too.
+                // The user wants to end the run. Its shutdown needs stepped time, which neither a freeze nor a busy node may hold up.
+                self.is_frozen = false;
+                self.table.is_signalled = true;
+                self.cpu_limit = CPU_PER_TICK_MAX;
+                // The signals of a terminal come from the kernel, and reach the run directly. It must not get them twice.
                 if signal.ssi_code != libc::SI_KERNEL {
                     let _has_ended = kill(self.root, Signal::try_from(signal.ssi_signo as i32).ok());
                 }
             } else if is_idle {
                 if self.contended > 0 {
-                    self.processor.evade(self.census.threads.keys().copied());
+                    self.processor.move_to_idle_cpu(self.table.threads.keys().copied());
                 }
                 self.wake_next();
             } else {
+                // A machine keeps computing, perhaps because it waits for its clock or for a sleeping thread. The run may not
+                // become idle between two timers, so all that are due fire together.
                 self.advance(TICK_NS);
-                while let Some((0, _, machine, alarm)) = self.next_alarm(None) {
-                    self.ring(machine, alarm);
+                while let Some(timer) = self.next_timer(None).filter(|timer| timer.ticks == 0) {
+                    self.fire_timer(timer);
                 }
             }
-            self.audit();
+            self.check_steppable();
         }
     }
 
-    /// Handles the events of the run until it is idle. Returns `false` if it has ended, or if a tick must pass first.
-    fn settle(&mut self) -> bool {
-        let mut futile = 0;
+    /// Handles the ptrace events of the run until it is idle. Returns `false` if the run has ended, or if a busy machine needs a tick.
+    fn wait_until_idle(&mut self) -> bool {
+        // The number of consecutive rounds in which the run was busy, but had no event.
+        let mut empty_rounds = 0;
 
-        while self.end.is_none() {
-            self.pause(futile);
+        while self.exit_status.is_none() {
+            self.yield_cpu(empty_rounds);
 
             let mut has_woken = false;
             for (thread, status) in pending_events(false).unwrap_or_default() {
-                let is_in_overtime = self.census.is_in_overtime(thread);
+                let is_over_cpu_limit = self.table.is_over_cpu_limit(thread);
+                // This fails if the thread was killed meanwhile. Its exit is then a later event.
                 let _has_ended = self.handle(thread, status);
-                has_woken |= !is_in_overtime;
+                has_woken |= !is_over_cpu_limit;
             }
+            // A thread that has just been continued is runnable, so the costly check for idleness would fail.
             if has_woken {
-                futile = 0;
-                self.busy_events += 1;
-                if !self.busy_events.is_multiple_of(STRETCH_EVENTS) {
+                empty_rounds = 0;
+                self.busy_batches += 1;
+                if !self.busy_batches.is_multiple_of(BATCHES_PER_MEASUREMENT) {
                     continue;
                 }
             }
-            self.census.measure();
-            // A thread may have stopped before that measurement.
-            if self.census.is_idle() && !has_event() {
-                self.busy_events = 0;
+            self.table.measure();
+            // A thread in a ptrace stop looks asleep, although it only waits for the stepper. It may have stopped after the
+            // events were collected above, so look for events again.
+            if self.table.is_idle() && !has_event() {
+                self.busy_batches = 0;
                 return true;
             }
-            for ((tracer, _), work) in self.machines.iter().zip(&self.census.work) {
-                let polls_clock = !work.is_in_overtime && tracer.page.readings() > READINGS_PER_TICK;
-                if polls_clock || work.since_tick > STRETCH {
+            for (machine, busy) in self.table.busy.iter().enumerate() {
+                let readings = self.machines[machine].tracer.page.readings();
+                let polls_clock = !busy.is_over_cpu_limit && readings > READINGS_PER_TICK;
+                if polls_clock || busy.since_tick > CPU_PER_TICK_MAX {
+                    tracing::debug!(machine, readings, cpu = ?busy.since_tick, "a busy machine forces a tick");
                     return false;
                 }
             }
-            futile += 1;
+            empty_rounds += 1;
         }
         false
     }
 
-    /// Begins and ends the overtime of each machine, and shows the run how long it has been busy.
-    fn account(&mut self, is_idle: bool) {
+    /// Decides which machines are over their CPU limit. Publishes the busy time of each in its control page, where the harness
+    /// reads it to detect a node that spins.
+    fn update_busy_machines(&mut self, is_idle: bool) {
         for machine in 0..self.machines.len() {
-            let Work { since_idle, is_in_overtime, .. } = self.census.work[machine];
-            if is_idle && (!is_in_overtime || (self.census.has_paused(machine) && !has_event())) {
-                self.census.work[machine] = Work::default();
-            } else if !is_in_overtime && since_idle >= self.free_computing {
-                self.census.work[machine].is_in_overtime = true;
-                // Otherwise, each thread that wakes would wait for the end of a time slice of that machine.
-                for &thread in self.census.threads.keys().chain([&Pid::this()]) {
-                    set_preemptive(thread, !self.census.is_in_overtime(thread));
+            let BusyTime { since_idle, is_over_cpu_limit, .. } = self.table.busy[machine];
+            // `is_idle` says nothing about a machine that is over its limit, so such a machine needs its own check.
+            if is_idle && (!is_over_cpu_limit || (self.table.is_machine_idle(machine) && !has_event())) {
+                if is_over_cpu_limit {
+                    tracing::debug!(machine, cpu = ?since_idle, "a machine over its CPU limit is idle again");
+                }
+                self.table.busy[machine] = BusyTime::default();
+            } else if !is_over_cpu_limit && since_idle >= self.cpu_limit {
+                tracing::debug!(machine, cpu = ?since_idle, "a machine is over its CPU limit");
+                self.table.busy[machine].is_over_cpu_limit = true;
+                // The others must now be able to preempt this machine. Otherwise each wakeup would wait for the end of its time slice.
+                for &thread in self.table.threads.keys().chain([&Pid::this()]) {
+                    set_preemptive(thread, !self.table.is_over_cpu_limit(thread));
                 }
             }
-            self.machines[machine].0.page.set_busy(self.census.work[machine].since_idle);
+            self.machines[machine].tracer.page.set_busy(self.table.busy[machine].since_idle);
         }
     }
 
-    /// The ticks that may pass now. A machine in overtime gets as much processor time as it would on a processor of its own,
-    /// whatever the load is.
+    /// The number of ticks that may pass now. Stepped time must not outrun the CPU time of a machine that is over its limit. So
+    /// that machine gets as much done per stepped second as on a CPU of its own, whatever the load of the host is.
     fn ticks_allowed(&self) -> i64 {
-        let in_overtime = self.census.work.iter().filter(|work| work.is_in_overtime);
-        in_overtime.map(|work| work.since_tick.as_nanos() as i64 / TICK_NS).min().unwrap_or(i64::MAX)
+        let over_limit = self.table.busy.iter().filter(|busy| busy.is_over_cpu_limit);
+        over_limit.map(|busy| busy.since_tick.as_nanos() as i64 / TICK_NS).min().unwrap_or(i64::MAX)
     }
 
-    /// Lets the run use the processor. To yield is fastest, but it gives any other work a whole time slice.
-    fn pause(&mut self, futile: u64) {
-        if self.census.work.iter().any(|work| work.is_in_overtime) {
+    /// Lets the run use the CPU, which it shares with the stepper.
+    ///
+    /// sched_yield(2) is fastest, but it gives a whole time slice to any other work on this CPU. So the stepper sleeps instead if
+    /// there is such work, or if the run has been busy for several rounds.
+    fn yield_cpu(&mut self, empty_rounds: u64) {
+        if self.table.busy.iter().any(|busy| busy.is_over_cpu_limit) {
             self.contended = self.contended.max(2);
         }
-        if self.contended > 0 || futile > 8 {
+        if self.contended > 0 || empty_rounds > 8 {
             self.contended = self.contended.saturating_sub(1);
-            // Each event of a traced thread comes with a SIGCHLD, but a thread that falls asleep has none.
-            let limit = libc::timespec {
-                tv_sec: 0,
-                tv_nsec: 20_000
-                    << (if self.contended > 0 { futile } else { futile.saturating_sub(8) }).min(6),
-            };
+            // SIGCHLD ends the sleep at the next ptrace event. But no signal tells that a thread has blocked, so the sleep needs a
+            // timeout, which doubles from 20 µs to 1.28 ms.
+            let doublings = if self.contended > 0 { empty_rounds } else { empty_rounds.saturating_sub(8) };
+            let limit = libc::timespec { tv_sec: 0, tv_nsec: 20_000 << doublings.min(6) };
             // SAFETY: the call only reads the set and the time.
             unsafe {
                 libc::sigtimedwait(
@@ -270,86 +330,81 @@ impl Stepper {
         }
         let began = Instant::now();
         std::thread::yield_now();
+        // If the yield took much longer than the run has computed, other work has had the CPU.
         let excess = began.elapsed().saturating_sub(Duration::from_millis(1));
-        if !excess.is_zero() && excess > self.census.measure() {
+        if !excess.is_zero() && excess > self.table.measure() {
             self.contended = 100;
         }
     }
 
+    /// Handles a wait status of a traced thread: see "Stopped states" in ptrace(2). Whatever is not special to stepped runs is passed
+    /// on to the [`Tracer`] of the thread's machine, which also continues the thread.
     fn handle(&mut self, thread: Pid, status: i32) -> io::Result<()> {
         if !libc::WIFSTOPPED(status) {
-            // A node can also spin by starting processes that end at once.
-            if self.census.processes.contains_key(&thread) {
-                self.census.measure();
-            }
-            self.census.forget(thread);
-            self.in_file_call.remove(&thread);
-            for ((tracer, _), breakpoints) in self.machines.iter_mut().zip(&mut self.breakpoints) {
-                tracer.ended(thread, status);
-                breakpoints.forget(thread);
-            }
-            if thread == self.root {
-                self.end = Some(if libc::WIFEXITED(status) {
-                    libc::WEXITSTATUS(status)
-                } else {
-                    crate::os::memory::status_after(libc::WTERMSIG(status))
-                });
-            }
+            self.handle_exit(thread, status);
             return Ok(());
         }
-        self.census.meet(thread);
-        self.census.wake(thread);
-        let pid = self.census.threads.get(&thread).ok_or(io::ErrorKind::NotFound)?.process;
-        let process = self.census.process_of(thread).ok_or(io::ErrorKind::NotFound)?;
-        let machine = process.machine;
+        // The first stop of a new thread can arrive before the event of its parent.
+        self.table.register(thread);
+        self.table.wake(thread);
+        let pid = self.table.threads.get(&thread).ok_or(io::ErrorKind::NotFound)?.process;
+        let process = self.table.process_of(thread).ok_or(io::ErrorKind::NotFound)?;
+        let (machine, is_program) = (process.machine, process.is_program);
         let tracee = Tracee(thread);
-        match status >> 16 {
-            // No other stop can precede the return of the call.
+        // The event is 0 for the return of a system call and for a signal.
+        let (event, signal) = (status >> 16, libc::WSTOPSIG(status));
+        match event {
+            // The kernel reports the return of a call before any signal, so this stop is that return.
             0 if self.in_file_call.remove(&thread) => {
-                let _is_unmapped = self.file_times[machine].convert(tracee);
+                let _is_unmapped = self.machines[machine].file_times.convert(tracee);
                 return Ok(ptrace::cont(thread, None)?);
             }
-            0 if libc::WSTOPSIG(status) == libc::SIGTRAP && self.breakpoints[machine].hit(tracee, pid)? => {
+            0 if signal == libc::SIGTRAP && self.machines[machine].breakpoints.hit(tracee, pid)? => {
                 return self.resume_unless_paused(machine, thread);
             }
+            // Register the child at once. Otherwise the run could look idle before the child has reported its first stop.
             libc::PTRACE_EVENT_CLONE | libc::PTRACE_EVENT_FORK | libc::PTRACE_EVENT_VFORK => {
-                self.census.meet(Pid::from_raw(ptrace::getevent(thread)? as i32));
+                self.table.register(Pid::from_raw(ptrace::getevent(thread)? as i32));
             }
             libc::PTRACE_EVENT_EXEC => {
                 process.is_program = true;
-                // The hook reports a program whose stack cannot be read.
+                // The kernel gives each program 16 random bytes, which must come from the seed too: see getauxval(3). If the stack
+                // cannot be read, the installation of the clock hook fails as well, and reports that.
                 let _ = find_auxiliary(tracee, libc::AT_RANDOM)
                     .and_then(|(_, address)| self.write_random(machine, tracee, address, 16));
             }
+            // The seccomp filter has stopped the thread at the beginning of a system call.
             libc::PTRACE_EVENT_SECCOMP => {
-                let is_program = process.is_program;
                 let registers = tracee.registers()?;
-                match registers.orig_rax as i64 {
-                    libc::SYS_getppid => return self.serve(tracee, &registers),
-                    libc::SYS_clock_gettime => {
-                        let written =
-                            tracee.write(registers.rsi, &timespec(self.machines[0].0.page.stamp_ns()));
+                let call = SystemCall::of(&registers);
+                match (call.number, call.arguments) {
+                    (libc::SYS_getppid, arguments) => {
+                        return self.serve(tracee, StepperRequest::decode(arguments));
+                    }
+                    // Programs normally read clocks through the vDSO. A direct call for MONOTONIC is how a node gets an
+                    // unskewed timestamp for its trace, so it gets the clock of the history.
+                    (libc::SYS_clock_gettime, [_clock, result, ..]) => {
+                        let now_ns = self.machines[HARNESS].tracer.page.stamp_ns();
+                        let written = tracee.write(result, &timespec(now_ns));
                         return answer(tracee, registers, written.ok().and(Some(0)));
                     }
-                    libc::SYS_getrandom if is_program => {
-                        return answer(
-                            tracee,
-                            registers,
-                            self.write_random(machine, tracee, registers.rdi, registers.rsi).ok(),
-                        );
+                    (libc::SYS_getrandom, [buffer, length, ..]) if is_program => {
+                        let written = self.write_random(machine, tracee, buffer, length);
+                        return answer(tracee, registers, written.ok());
                     }
-                    libc::SYS_fsync | libc::SYS_fdatasync if is_program => {
+                    // Syncs are traced only if no disk of the run can lose data. They would then cost real time without any effect.
+                    (libc::SYS_fsync | libc::SYS_fdatasync, _) if is_program => {
                         return answer(tracee, registers, Some(0));
                     }
-                    call if file_times::CALLS.contains(&call) => {
+                    (number, _) if file_times::CALLS.contains(&number) => {
                         self.in_file_call.insert(thread);
                         return Ok(ptrace::syscall(thread, None)?);
                     }
-                    libc::SYS_kill | libc::SYS_pidfd_send_signal => self.census.is_signalled = true,
-                    call => {
-                        if let Some((_, name)) = breakpoints::CALLS.iter().find(|(number, _)| *number == call)
+                    (libc::SYS_kill | libc::SYS_pidfd_send_signal, _) => self.table.is_signalled = true,
+                    (number, _) => {
+                        if let Some((_, name)) = breakpoints::CALLS.iter().find(|(known, _)| *known == number)
                         {
-                            self.breakpoints[machine].call(thread, pid, name);
+                            self.machines[machine].breakpoints.call(thread, pid, name);
                             return self.resume_unless_paused(machine, thread);
                         }
                     }
@@ -357,236 +412,287 @@ impl Stepper {
             }
             _ => {}
         }
-        self.machines[machine].0.stopped(thread, libc::WSTOPSIG(status), status >> 16)
+        self.machines[machine].tracer.stopped(thread, signal, event)
     }
 
+    fn handle_exit(&mut self, thread: Pid, status: i32) {
+        // A node can also spin by starting processes that end at once, so each exit of a process is an occasion to measure.
+        if self.table.processes.contains_key(&thread) {
+            self.table.measure();
+        }
+        self.table.forget(thread);
+        self.in_file_call.remove(&thread);
+        for machine in &mut self.machines {
+            machine.tracer.ended(thread, status);
+            machine.breakpoints.forget(thread);
+        }
+        if thread == self.root {
+            self.exit_status = Some(if libc::WIFEXITED(status) {
+                libc::WEXITSTATUS(status)
+            } else {
+                crate::os::memory::status_after(libc::WTERMSIG(status))
+            });
+        }
+    }
+
+    /// Continues a thread that has stopped at a breakpoint, unless the fault `pause-thread` has chosen this hit.
     fn resume_unless_paused(&mut self, machine: usize, thread: Pid) -> io::Result<()> {
-        let tracer = &mut self.machines[machine].0;
-        if !self.breakpoints[machine].is_paused(thread) {
+        let Machine { tracer, breakpoints, .. } = &mut self.machines[machine];
+        if !breakpoints.is_paused(thread) {
             return tracer.resume(thread, 0);
         }
-        // Its last wait has ended, so the timeout of that wait must not interrupt it.
+        // The last wait of the thread has ended, so the deadline of that wait must not interrupt the pause.
         tracer.threads.entry(thread).or_default().wait = None;
         Ok(())
     }
 
-    /// Performs the command at this address of the run, and replaces it by the report.
-    fn command_thread(&mut self, machine: usize, run: Tracee, address: u64) -> io::Result<()> {
+    /// Reads a `ThreadCommand` at this address in the memory of the caller, performs it, and overwrites it with the report.
+    fn command_thread(&mut self, machine: usize, caller: Tracee, address: u64) -> io::Result<()> {
         let mut message: ThreadMessage = [0; _];
-        run.read(address, &mut message)?;
+        caller.read(address, &mut message)?;
         let command = postcard::from_bytes(&message).map_err(io::Error::other)?;
-        let server = self.census.largest_process(machine);
-        let (report, released) = self.breakpoints[machine].perform(&command, server, &mut self.symbols);
+        let server = self.table.server_process(machine);
+        let (report, released) =
+            self.machines[machine].breakpoints.perform(&command, server, &mut self.symbols);
         if let Some(thread) = released {
-            self.census.wake(thread);
-            let _has_ended = self.machines[machine].0.resume(thread, 0);
+            tracing::debug!(machine, %thread, "a paused thread continues");
+            self.table.wake(thread);
+            let _has_ended = self.machines[machine].tracer.resume(thread, 0);
         }
-        run.write(address, postcard::to_slice(&report, &mut message).map_err(io::Error::other)?)
+        caller.write(address, postcard::to_slice(&report, &mut message).map_err(io::Error::other)?)
     }
 
-    /// Returns the number of bytes. Like the kernel, it may write fewer than were requested.
+    /// Fills a buffer of a thread from the seed, and returns the number of bytes. Like getrandom(2), it may write fewer than requested.
     fn write_random(&mut self, machine: usize, tracee: Tracee, address: u64, length: u64) -> io::Result<u64> {
         let mut bytes = vec![0_u8; length.min(1 << 25) as usize];
-        self.machines[machine].1.fill(&mut bytes[..]);
+        self.machines[machine].rng.fill(&mut bytes[..]);
         tracee.write(address, &bytes).map(|()| bytes.len() as u64)
     }
 
-    /// Handles a call of the run.
-    fn serve(&mut self, tracee: Tracee, registers: &Registers) -> io::Result<()> {
-        let machine = self
-            .machines
-            .iter()
-            .position(|(tracer, _)| tracer.page.descriptor().as_raw_fd() as u64 == registers.rdx)
-            .unwrap_or(0);
-        match registers.rsi {
-            PACE => {
-                if self.paced.is_some() && registers.rdx != 0 {
+    /// Handles a request of the run. The caller continues at once, unless it must wait until the run is idle.
+    fn serve(&mut self, caller: Tracee, request: Option<StepperRequest>) -> io::Result<()> {
+        tracing::trace!(thread = %caller.0, ?request, "the run sends a request");
+        match request {
+            Some(StepperRequest::LimitToRealTime(is_limited)) => {
+                // A run that stays limited to real time sleeps for most of it, so another run may take its CPU.
+                if self.real_time_limit.is_some() && is_limited {
                     self.processor.release();
                 }
-                self.paced = (registers.rdx != 0).then(Instant::now);
+                self.real_time_limit = is_limited.then(Instant::now);
             }
-            STAND => self.is_standing = true,
-            SETTLE => {
-                self.settling.push_back(tracee.0);
+            Some(StepperRequest::FreezeTime) => self.is_frozen = true,
+            Some(StepperRequest::WaitUntilIdle) => {
+                self.idle_waiters.push_back(caller.0);
                 return Ok(());
             }
-            SKIP => {
-                let ticks = registers.r10 as i64;
-                let is_free = self.settling.is_empty() && self.paced.is_none() && !self.is_standing;
+            Some(StepperRequest::Skip { ticks }) => {
+                // Skip only if `wake_next` would do nothing else in this time. Otherwise the caller sleeps in the usual way.
+                let is_free =
+                    self.idle_waiters.is_empty() && self.real_time_limit.is_none() && !self.is_frozen;
                 if is_free
                     && ticks <= self.ticks_allowed()
-                    && self.next_alarm(None).is_none_or(|(due, ..)| due > ticks)
+                    && self.next_timer(None).is_none_or(|timer| timer.ticks > ticks)
                 {
                     self.advance(ticks * TICK_NS);
                 }
             }
-            JOIN => self.census.process_of(tracee.0).ok_or(io::ErrorKind::NotFound)?.machine = machine,
-            ADVANCE => {
-                self.solo = Some((machine, registers.r10 as i64));
-                self.solo_ticks += registers.r10 as i64;
-                self.settling.push_back(tracee.0);
+            Some(StepperRequest::Join { machine }) => {
+                self.table.process_of(caller.0).ok_or(io::ErrorKind::NotFound)?.machine = machine;
+            }
+            Some(StepperRequest::Advance { machine, ticks }) => {
+                tracing::debug!(machine, by_ms = ticks, "the clock of one machine advances alone");
+                self.solo = Some((machine, ticks));
+                self.solo_ticks += ticks;
+                self.idle_waiters.push_back(caller.0);
                 return Ok(());
             }
-            THREAD => self.command_thread(machine, tracee, registers.r10)?,
-            WITHHOLD => self.census.withheld += registers.rdx.cast_signed(),
-            _ => {}
+            Some(StepperRequest::CommandThread { machine, address }) => {
+                self.command_thread(machine, caller, address)?;
+            }
+            Some(StepperRequest::AddWithheldReplies(replies)) => self.table.withheld_replies += replies,
+            None => {}
         }
-        Ok(ptrace::cont(tracee.0, None)?)
+        Ok(ptrace::cont(caller.0, None)?)
     }
 
-    /// Wakes one thread: that of a node whose timeout is due, or else one that settles, or else the one with the next timeout.
+    /// Wakes one thread of an idle run. Waking only one keeps the kernel's scheduler from deciding the order of their effects.
     fn wake_next(&mut self) {
+        // While a single clock is advanced, it moves from timer to timer, so that the node reacts to each in turn. After the last
+        // one, it moves by the rest of the time, and the thread that has sent the request continues below.
         if let Some((machine, left)) = self.solo.take() {
-            let next = self.next_alarm(Some(machine)).filter(|(ticks, ..)| *ticks <= left);
-            let ticks = next
-                .map_or(left, |(ticks, ..)| if ticks == 0 { 0 } else { ticks.max(SOLO_TICKS_MIN).min(left) });
-            self.machines[machine].0.page.run_ahead(ticks * TICK_NS);
-            if let Some((.., alarm)) = next {
+            let next = self.next_timer(Some(machine)).filter(|timer| timer.ticks <= left);
+            let ticks = match next {
+                None => left,
+                Some(PendingTimer { ticks: 0, .. }) => 0,
+                Some(timer) => timer.ticks.max(SOLO_TICKS_MIN).min(left),
+            };
+            self.machines[machine].tracer.page.run_ahead(ticks * TICK_NS);
+            if let Some(timer) = next {
                 self.solo = Some((machine, left - ticks));
-                return self.ring(machine, alarm);
+                return self.fire_timer(timer);
             }
         }
-        match (self.next_alarm(None), self.settling.front()) {
-            _ if self.is_standing => std::thread::sleep(Duration::from_millis(10)),
-            (Some((0, false, machine, alarm)), _) => self.ring(machine, alarm),
+        match (self.next_timer(None), self.idle_waiters.front()) {
+            _ if self.is_frozen => std::thread::sleep(Duration::from_millis(10)),
+            // A node with a due timer still has work in this tick, which those who wait for idleness must see.
+            (Some(timer), _) if timer.ticks == 0 && !timer.is_of_harness => self.fire_timer(timer),
+            // A thread that waits for idleness continues before any time passes.
             (_, Some(&thread)) => {
-                self.settling.pop_front();
+                self.idle_waiters.pop_front();
                 let _has_ended = ptrace::cont(thread, None);
             }
-            (Some((ticks, ..)), None) if ticks > self.ticks_allowed() => {
+            // A machine over its CPU limit must compute more before the next timer is due. The sleep gives it the CPU.
+            (Some(timer), None) if timer.ticks > self.ticks_allowed() => {
                 self.advance(self.ticks_allowed() * TICK_NS);
                 std::thread::sleep(Duration::from_millis(1));
             }
-            (Some((ticks, _, machine, alarm)), None) => {
-                if let Some(real) = &mut self.paced {
-                    *real += Duration::from_nanos((ticks * TICK_NS) as u64);
+            // The usual case: nothing can happen before the next timer, so the time jumps there.
+            (Some(timer), None) => {
+                if let Some(real) = &mut self.real_time_limit {
+                    *real += Duration::from_nanos((timer.ticks * TICK_NS) as u64);
                     std::thread::sleep(real.saturating_duration_since(Instant::now()));
                 }
-                self.advance(ticks * TICK_NS);
-                self.ring(machine, alarm);
+                self.advance(timer.ticks * TICK_NS);
+                self.fire_timer(timer);
             }
             // The run waits for something outside, such as the reader of its output.
             (None, None) => std::thread::sleep(Duration::from_millis(1)),
         }
     }
 
-    /// Returns the first alarm: the ticks until it is due, whether it belongs to no node, and its machine. With `solo`, only
-    /// the MONOTONIC clock of that machine counts.
-    fn next_alarm(&self, solo: Option<usize>) -> Option<(i64, bool, usize, Alarm)> {
-        let mut alarms = Vec::new();
-        for (machine, (Tracer { page, threads, timers }, _)) in self.machines.iter().enumerate() {
-            let process_of = |thread| self.census.threads.get(&thread).map(|known| known.process);
+    /// Returns the timer that fires next. With `solo`, only the timers on the MONOTONIC clock of that machine count.
+    fn next_timer(&self, solo: Option<usize>) -> Option<PendingTimer> {
+        let mut pending = Vec::new();
+        for (machine, Machine { tracer: Tracer { page, threads, timers }, .. }) in
+            self.machines.iter().enumerate()
+        {
+            let process_of = |thread| self.table.threads.get(&thread).map(|known| known.process);
             let waits = threads.iter().filter_map(|(&thread, traced)| {
                 let wait = traced.wait.as_ref().filter(|wait| !wait.is_expired)?;
                 let (clock, mut due_ns) = wait.due?;
-                // The naps of Go are a third of all wakeups. They matter only while a system call keeps the program from its work.
-                let is_polling = || {
+                // Go's `sysmon` thread sleeps for 20 µs after each wakeup of its program, and these sleeps would be a third of all
+                // timers. It is needed when a goroutine blocks in a system call, so that others can run. If the scheduler waits in
+                // epoll, and no faulty disk blocks a call, there is nothing to run, and the sleep can last longer.
+                let is_runtime_idle = || {
                     threads.iter().any(|(&other, traced)| {
-                        traced.wait.as_ref().is_some_and(Wait::polls)
+                        traced.wait.as_ref().is_some_and(Wait::is_go_idle_call)
                             && process_of(other) == process_of(thread)
                     })
                 };
-                if wait.is_nap && !self.census.waits_for_faulty_disk && is_polling() {
-                    due_ns += OVERSLEEP_NS;
+                if wait.is_sysmon_sleep && !self.table.waits_for_faulty_disk && is_runtime_idle() {
+                    due_ns += SYSMON_DELAY_NS;
                 }
-                Some((
-                    Alarm::Wait { serial: self.census.threads.get(&thread)?.serial, thread },
-                    (clock, due_ns),
-                ))
+                let serial = self.table.threads.get(&thread)?.serial;
+                Some((TimerKind::Wait { serial, thread }, (clock, due_ns)))
             });
-            for (alarm, (clock, fake_ns)) in
-                waits.chain(timers.due().map(|(id, due)| (Alarm::Timer(id), due)))
+            for (kind, (clock, fake_ns)) in
+                waits.chain(timers.due().map(|(id, due)| (TimerKind::TimerFd(id), due)))
             {
+                // Deadlines are in the fake time of the node. They are converted each time, because a fault may have changed its
+                // clock since the wait began. In a stepped run, the "real" side of a mapping is the stepped time.
                 let due_ns = page.mapping(clock).map_or(fake_ns, |mapping| mapping.real_ns(fake_ns));
                 let left_ns =
                     page.stepped_ns(clock).map_or(HORIZON_NS, |now_ns| due_ns.saturating_sub(now_ns).max(0));
                 if left_ns < HORIZON_NS
                     && solo.is_none_or(|solo| solo == machine && Clock::Monotonic.ids().contains(&clock))
                 {
-                    alarms.push(((left_ns + TICK_NS - 1) / TICK_NS, machine == 0, machine, alarm));
+                    // Round up, because a wait must not end early.
+                    let ticks = (left_ns + TICK_NS - 1) / TICK_NS;
+                    pending.push(PendingTimer { ticks, is_of_harness: machine == HARNESS, machine, kind });
                 }
             }
         }
-        alarms.into_iter().min()
+        pending.into_iter().min()
     }
 
-    fn ring(&mut self, machine: usize, alarm: Alarm) {
-        let tracer = &mut self.machines[machine].0;
-        match alarm {
-            Alarm::Timer(id) => {
+    /// Fires a timer. The caller has moved the clock to its deadline.
+    fn fire_timer(&mut self, PendingTimer { ticks, machine, kind, .. }: PendingTimer) {
+        let at_ms = self.elapsed_ns / TICK_NS;
+        tracing::trace!(at_ms, waited_ms = ticks, machine, timer = ?kind, "a timer fires");
+        let tracer = &mut self.machines[machine].tracer;
+        match kind {
+            TimerKind::TimerFd(id) => {
                 if let Err(error) = tracer.timers.expire(id) {
-                    self.object(format!(
+                    self.report_unsteppable(format!(
                         "{} has a timerfd, which this kernel cannot step: {error}",
                         name(id.0)
                     ));
                 }
             }
-            Alarm::Wait { thread, .. } => {
+            // The interruption ends the system call. At its return, `Wait::end` gives it the result of a timeout.
+            TimerKind::Wait { thread, .. } => {
                 if let Some(wait) = tracer.threads.get_mut(&thread).and_then(|traced| traced.wait.as_mut()) {
                     wait.is_expired = true;
                 }
-                self.census.wake(thread);
+                self.table.wake(thread);
                 let _has_ended = ptrace::interrupt(thread);
             }
         }
     }
 
+    /// Lets stepped time pass for all machines.
     fn advance(&mut self, time_ns: i64) {
         if time_ns > 0 {
             self.elapsed_ns += time_ns;
+            tracing::trace!(at_ms = self.elapsed_ns / TICK_NS, by_ms = time_ns / TICK_NS, "the time jumps");
             self.begin_tick();
         }
     }
 
+    /// Publishes the stepped time in all control pages.
     fn begin_tick(&mut self) {
-        for (machine, (Tracer { page, .. }, _)) in self.machines.iter().enumerate() {
-            page.set_ticks(self.elapsed_ns / TICK_NS);
-            self.census.work[machine].since_tick = Duration::ZERO;
-            if let Some(mapping) = page.mapping_of_timers(libc::CLOCK_REALTIME) {
-                self.file_times[machine].tick(mapping.base_fake_ns);
+        for (machine, busy) in self.machines.iter_mut().zip(&mut self.table.busy) {
+            machine.tracer.page.set_ticks(self.elapsed_ns / TICK_NS);
+            busy.since_tick = Duration::ZERO;
+            if let Some(mapping) = machine.tracer.page.mapping_of_timers(libc::CLOCK_REALTIME) {
+                machine.file_times.tick(mapping.base_fake_ns);
             }
         }
     }
 
-    /// Objects if a node has a timer that runs in real time, which could make a correct node look stuck, or if the run is too slow.
-    fn audit(&mut self) {
+    /// Reports a run that is too slow to be stepped, and a node with a timer that runs in real time. Stepped time can pass much
+    /// faster than such a timer, so a correct node could look stuck.
+    fn check_steppable(&mut self) {
         let stepped = Duration::from_nanos((self.elapsed_ns + self.solo_ticks * TICK_NS) as u64);
-        if self.census.used > BOOT_COST_MAX + stepped * COST_MAX && !self.is_standing {
-            let used = std::mem::take(&mut self.census.used);
-            self.object(format!(
-                "the nodes are hardly ever idle: {:.0} s of their time took {:.0} s of a processor",
+        if self.table.used > BOOT_CPU_MAX + stepped * CPU_PER_SECOND_MAX && !self.is_frozen {
+            // Reset the sum, so that the report is not repeated in every round.
+            let used = std::mem::take(&mut self.table.used);
+            self.report_unsteppable(format!(
+                "the nodes are hardly ever idle: {:.0} s of their time took {:.0} s of CPU time",
                 stepped.as_secs_f64(),
                 used.as_secs_f64()
             ));
         }
-        if self.elapsed_ns < self.audited_ns + AUDIT_NS {
+        if self.elapsed_ns < self.checked_ns + CHECK_PERIOD_NS {
             return;
         }
-        self.audited_ns = self.elapsed_ns;
-        for (machine, (tracer, _)) in self.machines.iter().enumerate().skip(1) {
-            let processes = self.census.processes.iter().filter(|(_, process)| process.machine == machine);
+        self.checked_ns = self.elapsed_ns;
+        for (machine, Machine { tracer, .. }) in self.machines.iter().enumerate().skip(HARNESS + 1) {
+            let processes = self.table.processes.iter().filter(|(_, process)| process.machine == machine);
+            // A timer that clock faults cannot reach is not stepped either.
             if let Some(reason) =
-                tracer.page.unreached.by_faults(&Vec::from_iter(processes.map(|(&pid, _)| pid))).pop_first()
+                tracer.page.unhooked.by_faults(&Vec::from_iter(processes.map(|(&pid, _)| pid))).pop_first()
             {
-                self.object(reason);
+                self.report_unsteppable(reason);
             }
         }
     }
 
-    /// Tells the run why it should end. The reason concerns all nodes, so it goes to the first one.
-    fn object(&self, reason: String) {
-        self.machines[1].0.page.notify(&Notice::NotSteppable(reason));
+    /// Tells the harness why it should end the run. The reason concerns the whole run, so any node's notices can carry it.
+    fn report_unsteppable(&self, reason: String) {
+        tracing::debug!(%reason, "the run cannot be stepped");
+        self.machines[HARNESS + 1].tracer.page.notify(&Notice::NotSteppable(reason));
     }
 }
 
-/// Sets the clocks as well as NTP would: the nodes are a few milliseconds apart, and no two show the same millisecond or the same
-/// last digits. Nodes that seed their election timeouts from equal clocks would split every vote.
+/// Sets the initial readings of all clocks. The nodes are a few milliseconds apart, as under NTP, and differ in both the millisecond
+/// and, at random, the last digits. With equal clocks, nodes that seed their election timeouts from the time would split every vote.
 fn set_origins(pages: &[Arc<Page>], seed: u64, date: u64) {
     let mut rng = Rng::new(seed, pages.len() as u64);
     let date_s = date.clamp(1, u32::MAX.into()).cast_signed();
     for (clock, origin_s) in [(Clock::Monotonic, UPTIME_S), (Clock::Realtime, date_s)] {
-        pages[0].set_origin(clock, origin_s * SECOND_NS);
-        let mut nodes = pages[1..].to_vec();
+        pages[HARNESS].set_origin(clock, origin_s * SECOND_NS);
+        let mut nodes = pages[HARNESS + 1..].to_vec();
         nodes.shuffle(&mut rng);
         for (page, ticks) in nodes.iter().zip(0..) {
             page.set_origin(clock, origin_s * SECOND_NS + ticks * TICK_NS + rng.random_range(0..1000));
@@ -594,12 +700,14 @@ fn set_origins(pages: &[Arc<Page>], seed: u64, date: u64) {
     }
 }
 
+/// Whether a traced thread has a stop or an exit to report. The event stays pending.
 fn has_event() -> bool {
     let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT | WaitPidFlag::__WALL;
     waitid(Id::All, flags) != Ok(WaitStatus::StillAlive)
 }
 
-/// Skips the system call of a thread, and gives it this result. Without one, the kernel performs the call, and reports the bad address.
+/// Continues a thread that seccomp has stopped. With a `result`, the kernel skips the call, because its number becomes -1: see
+/// `SECCOMP_RET_TRACE` in seccomp(2). Without one, the kernel performs the call, and so reports a bad address to the program.
 fn answer(tracee: Tracee, registers: Registers, result: Option<u64>) -> io::Result<()> {
     if let Some(rax) = result {
         tracee.set_registers(Registers { orig_rax: u64::MAX, rax, ..registers })?;
@@ -607,7 +715,8 @@ fn answer(tracee: Tracee, registers: Registers, result: Option<u64>) -> io::Resu
     Ok(ptrace::cont(tracee.0, None)?)
 }
 
-/// Sets whether a thread that wakes takes the processor from the running one. Since Linux 6.12, that needs a shorter time slice.
+/// Sets whether a thread preempts the running one when it wakes. Under `SCHED_BATCH` it does not: see sched(7). Since Linux 6.12,
+/// preemption also needs a shorter time slice than that of the running thread.
 fn set_preemptive(thread: Pid, is_preemptive: bool) {
     const SHORTEST_SLICE_NS: u64 = 100_000;
     let attributes = libc::sched_attr {

@@ -1,5 +1,7 @@
 //! Finds the functions of an unmodified program, at whose entries a thread can be paused.
 //!
+//! [`super::breakpoints`] explains why threads are paused there.
+//!
 //! A Go program always has a table of its functions, even if it is stripped, because its runtime needs that for stack traces.
 //! Programs in Rust, C and C++ have their ELF symbols, unless they are stripped. An interpreter has only its own functions,
 //! which say nothing about the program that it runs.
@@ -18,8 +20,8 @@ const FUNCTIONS_MIN: usize = 10;
 /// Symbols that only an interpreter has.
 const INTERPRETERS: [&str; 4] = ["PyEval_EvalCode", "erl_start", "ruby_run_node", "uv_run"];
 
-/// How the names of runtimes and general libraries begin, separated by spaces. They are most of the executed code of a server. But a
-/// thread that stops there either holds up all others, or only delays one message, which other faults do too.
+/// The prefixes of the functions of runtimes and general libraries, separated by spaces. They are left out, although they are most
+/// of the executed code of a server: a thread that stops there either blocks all others, or only delays one message, which other faults do too.
 const LIBRARIES: &str = "type: type. go: go.shape golang.org/ google.golang.org/ go.uber.org/ go.opentelemetry.io/ \
     github.com/prometheus/ github.com/golang/ github.com/gogo/ github.com/grpc-ecosystem/ github.com/soheilhy/cmux \
     core:: alloc:: std:: hashbrown:: tokio futures mio:: hyper h2:: http tonic:: tower axum bytes:: serde prost:: tracing log:: \
@@ -132,7 +134,8 @@ fn of_go(elf: &Elf<'_>, table: &[u8]) -> Option<Vec<Function>> {
 /// Returns the address of the first of these functions, whose own addresses are relative to it.
 ///
 /// Newer tables do not contain it, and with cgo, some code in C comes first. A breakpoint at a wrong address would corrupt an
-/// instruction, and so crash a correct node. Therefore the address is proven: at the right one, most functions follow padding.
+/// instruction, and so crash a correct node. Therefore each candidate is checked: at the right address, more than three quarters
+/// of the functions directly follow the `int3` padding of the linker.
 fn start_of_go_code(elf: &Elf<'_>, functions: &[Function]) -> Option<u64> {
     let text = elf.section_by_name(".text")?;
     let code = text.data().ok()?;
@@ -147,7 +150,7 @@ fn start_of_go_code(elf: &Elf<'_>, functions: &[Function]) -> Option<u64> {
     Some(text.address() + (0..1 << 16).step_by(16).find(fits)? as u64)
 }
 
-/// Other import paths than those of the standard library begin with a host name.
+/// Whether a Go function belongs to the standard library. All other import paths begin with a host name, except `main`.
 fn is_standard_library(name: &str) -> bool {
     let without_generics = name.split('[').next().unwrap_or(name);
     let has_host = without_generics.split_once('/').is_some_and(|(first, _)| first.contains('.'));

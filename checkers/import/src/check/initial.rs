@@ -1,6 +1,6 @@
 //! The initial state of the objects of a recording.
 //!
-//! Objects start empty, unless the question names another state. A history cannot show whether a test began with a value
+//! Objects start empty, unless the options name another state. A history cannot show whether a test began with a value
 //! or whether its first read was wrong. So if only another initial value explains a history, the verdict is unknown, and
 //! the user must confirm the value.
 

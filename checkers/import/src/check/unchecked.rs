@@ -28,7 +28,7 @@ pub(super) fn qualified(
                 Some(line) => {
                     let reason =
                         format!("line {line}: neither this read nor another one returned, so there is nothing to check");
-                    return Finding::unknown(UnknownReason::MissedAim, reason).by(&finding.checker);
+                    return Finding::unknown(UnknownReason::NotExercised, reason).by(&finding.checker);
                 }
             }
         }
@@ -48,7 +48,7 @@ pub(super) fn qualified(
 /// Returns whether the operation is a read, or a transaction with a read.
 fn reads(operation: &Operation) -> bool {
     match &operation.op {
-        Op::Txn { ops } => ops.iter().any(|step| matches!(step, MicroOp::Read { .. })),
+        Op::Txn { ops } => ops.iter().any(|micro_op| matches!(micro_op, MicroOp::Read { .. })),
         op => matches!(op, Op::Read { .. }),
     }
 }

@@ -1,4 +1,8 @@
-//! The programs and timers of a node that do not follow its clocks. A probe cannot show them, because it is another program.
+//! Records the programs and timers of a node that do not follow its clocks.
+//!
+//! Such a timer expires at the wrong time, which can make a correct node look faulty, or leave a clock fault without effect.
+//! The [probe](crate::clock::probe) cannot show this, because it is another program. So the tracers record what they fail to
+//! adjust, and the harness asks for that before it trusts the clocks of a node.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -16,14 +20,14 @@ const RING_TIMEOUTS: [u8; 2] = [11, 15];
 
 /// What the tracers of a node have noticed.
 #[derive(Debug, Default)]
-pub(super) struct Unreached {
-    /// What has run in real time, also in processes that have ended.
+pub(super) struct UnhookedClocks {
+    /// Descriptions of the programs and timers that have run in real time, including those of processes that have ended.
     real_time: Mutex<BTreeSet<String>>,
     /// The processes that have set a [fixed timer](super::fixed_timers), each with the name of the call.
     fixed_timers: Mutex<BTreeSet<(Pid, &'static str)>>,
 }
 
-impl Unreached {
+impl UnhookedClocks {
     /// Records a failure of the tracer, unless the cause is that the thread was killed meanwhile.
     pub(super) fn add(&self, thread: Tracee, process: Pid, what: &str) {
         if thread.registers().is_ok() {
@@ -38,6 +42,7 @@ impl Unreached {
         self.fixed_timers.lock().unwrap_or_else(PoisonError::into_inner).insert((process, call));
     }
 
+    /// Describes what does not follow the speed of the cluster. `processes` are those of the node.
     pub(super) fn by_speed(&self, processes: &[Pid]) -> BTreeSet<String> {
         let mut found = self.real_time.lock().unwrap_or_else(PoisonError::into_inner);
         for &process in processes {
@@ -48,6 +53,7 @@ impl Unreached {
         found.clone()
     }
 
+    /// Describes what does not follow a clock fault or stepped time: the same, and the fixed timers of running processes.
     pub(super) fn by_faults(&self, processes: &[Pid]) -> BTreeSet<String> {
         let mut found = self.by_speed(processes);
         for (process, call) in self.fixed_timers.lock().unwrap_or_else(PoisonError::into_inner).iter() {
@@ -59,11 +65,13 @@ impl Unreached {
     }
 }
 
+/// The name of a process for messages, in backticks.
 pub(super) fn name(process: Pid) -> String {
     format!("`{}`", proc::text(process, "comm").ok().flatten().unwrap_or_default().trim())
 }
 
-/// Requests reach an io_uring through shared memory, where the latest ones remain. Requests that cannot be read may be timeouts.
+/// Whether a process has recently submitted a timeout to an io_uring. Requests reach the kernel through shared memory, so no filter
+/// sees them, but the latest ones remain there. If that memory cannot be read, we assume that it contains a timeout.
 fn has_ring_timeouts(process: Pid) -> bool {
     let rings = proc::mappings(process, "[io_uring]").unwrap_or_default();
     for ring in rings.iter().filter(|ring| ring.offset == RING_REQUESTS_OFFSET) {

@@ -1,10 +1,18 @@
-//! The directory in which a night leaves what the next one needs.
+//! The state directory (`--history`), through which a night passes its failures and its coverage on to the next one.
+//!
+//! The [parent module](super) defines the terms. A *series* is many runs with one report, a *night* is the nightly series of
+//! one date, and a *failure* collects the *occurrences*, in single runs, of what seems to be one bug.
+//!
+//! A rare failure does not occur every night. Without this state, the next night would pass although nothing was fixed.
 //!
 //! ```text
-//! 2026-12-22.json       the numbers of one night, for the trend, and what its searches have covered
+//! 2026-12-22.json       one night: its number of runs, its unresolved failures, and what its searches have covered
 //! failures/NAME.toml    the record of each failure, open or fixed
-//! faults.txt            the faults that the machines of all nights so far could inject
+//! faults.txt            each fault that some night could inject on all its machines; losing one is an error
 //! ```
+//!
+//! Nights may be reported twice or out of order, so writing never replaces a record by an older one, unless that reopens the
+//! failure.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,21 +27,23 @@ use crate::search::Coverage;
 
 pub(super) const FAULTS: &str = "faults.txt";
 
+/// The summary of one night.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Night {
     /// The date, for example `2026-12-22`.
     pub night: String,
     /// The number of runs of each case, without those that show nothing about the system.
     pub runs: BTreeMap<String, u64>,
-    /// The names of the failures that were red.
+    /// The names of the failures that were unresolved.
     pub failures: Vec<String>,
     /// What each case that is a search has covered.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub coverage: BTreeMap<String, Coverage>,
 }
 
+/// The contents of the state directory.
 #[derive(Debug, Default)]
-pub(super) struct History {
+pub(super) struct NightlyState {
     pub directory: PathBuf,
     /// Oldest first.
     pub nights: Vec<Night>,
@@ -41,13 +51,13 @@ pub(super) struct History {
     pub faults: FaultNames,
 }
 
-impl History {
-    /// A missing directory is an empty history, but a damaged file is an error.
+impl NightlyState {
+    /// A missing directory is an empty state, but a damaged file is an error.
     pub(super) fn read(directory: &Path) -> Result<Self> {
         let mut history = Self { directory: directory.to_owned(), ..Self::default() };
         history.records = FailureRecord::all(&directory.join("failures"))?;
         for record in &mut history.records {
-            // Only a committed file speaks for a person.
+            // A failure is accepted or closed only through a saved file, so deleting that file withdraws the decision.
             record.decision = None;
         }
         for path in record::list(directory)? {
@@ -65,7 +75,8 @@ impl History {
         Ok(history)
     }
 
-    /// What a case has covered in all nights before this one. A night that is repeated or continued thus gets the same queue.
+    /// Returns what a case has covered in all nights before this one. The night itself is excluded, so that it starts from the
+    /// same queue when it is repeated or resumed.
     pub(super) fn coverage_before(&self, night: &str, case: &str) -> Coverage {
         let mut sum = Coverage::default();
         for earlier in self.nights.iter().filter(|earlier| *earlier.night < *night) {
@@ -74,7 +85,7 @@ impl History {
         sum
     }
 
-    /// Adds a night. If an old night is reported again, it does not replace the records of later ones.
+    /// Stores a night and the records of its failures. Reporting an old night again does not overwrite what later nights wrote.
     pub(super) fn write<'a>(
         &self,
         night: &Night,
@@ -86,7 +97,8 @@ impl History {
             record.decision = None;
             if let Some(stored) = self.records.iter().find(|own| own.failure.name == *name) {
                 let (stored, new) = (&stored.nights, &mut record.nights);
-                // An occurrence counts against an earlier fix or acceptance, however late it is reported.
+                // A newer stored record normally wins. The exception is an occurrence that ends a fix or an acceptance: it must
+                // count even if its night is reported late.
                 let has_occurred = new.last == night.night && new.fixed.is_none();
                 let reopens = has_occurred
                     && stored.fixed.as_ref().map_or(stored.episode < new.episode, |date| *date <= new.last);

@@ -1,4 +1,7 @@
-//! When the runs of a case took place, and when they first showed each violation.
+//! How long the runs of a case took to find each violation, which measures how effective a search is.
+//!
+//! The [parent module](super) defines the terms. A *case* is one variation of a test in a suite. Reports and `summary.json`
+//! have these times in the field `growth`.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +12,13 @@ use super::journal::Record;
 
 /// All times are in seconds since the start of the series.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Growth {
+pub(super) struct DiscoveryTimes {
     began_s: Option<f64>,
     ended_s: f64,
     first_s: BTreeMap<String, f64>,
 }
 
-impl Growth {
+impl DiscoveryTimes {
     pub(super) fn add(&mut self, Record { ended_s, tally, .. }: &Record) {
         self.began_s = Some(self.began_s.unwrap_or(f64::MAX).min(ended_s - tally.seconds));
         self.ended_s = self.ended_s.max(*ended_s);
@@ -30,7 +33,7 @@ impl Growth {
         self.ended_s - self.began_s.unwrap_or(0.0)
     }
 
-    /// The time until a run had shown this known find.
+    /// The time from the start of the first run to the end of the first one that showed this known bug.
     pub(super) fn found_after_s(&self, find: &str) -> Option<f64> {
         Some(self.first_s.get(find)? - self.began_s?)
     }

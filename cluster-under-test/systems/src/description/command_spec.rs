@@ -1,5 +1,7 @@
-//! A step: one command or request that the harness performs for a node, from outside the node and within a time limit.
-//! The life cycle of a node and the actions of an operator consist of steps. `steps.log` of the node has their output.
+//! One command or request that the harness performs for a node, from outside the node and within a time limit.
+//!
+//! A description uses the same table for *startup commands* (`[[steps]]`), which follow the start of a node and are repeated
+//! until they succeed, and for the commands of an action, which are tried once. `steps.log` of the node has their output.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -14,6 +16,7 @@ use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
+use super::action_error::ActionError;
 use super::calculation::Condition;
 use super::pattern::{Pattern, Subject};
 use super::prepare::Nodes;
@@ -22,12 +25,11 @@ use super::values::Placeholders;
 use super::{CommandArgument, DescriptionFile, words};
 use crate::node::NodeSpec;
 
-/// The time between two attempts of a step in the life cycle.
+/// The time between two attempts of a startup command.
 const RETRY_PERIOD: Duration = Duration::from_millis(200);
 const POLL_PERIOD: Duration = Duration::from_millis(5);
-/// The number of characters of an output that `steps.log` and messages contain.
+/// The number of characters of an output that `steps.log` contains.
 const LOGGED_CHARS: usize = 2000;
-pub(super) const QUOTED_CHARS: usize = 300;
 
 /// The fields that ask for the state of one node, for which no other node may answer.
 const OF_ONE_NODE: [&str; 5] =
@@ -35,8 +37,8 @@ const OF_ONE_NODE: [&str; 5] =
 
 /// A command or a request, with what it must return.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, expecting = "a step: a table with `command` or `request`")]
-pub struct Step {
+#[serde(default, deny_unknown_fields, expecting = "a table with `command` or `request`")]
+pub struct CommandSpec {
     /// The program and its arguments.
     pub command: Option<Vec<CommandArgument>>,
     /// Whether the command runs on this machine, although the node has an image.
@@ -50,15 +52,15 @@ pub struct Step {
     pub headers: BTreeMap<String, String>,
     /// The output of a success. By default, a command must exit with status 0, and a request must have a status 2xx or `OK`.
     pub expect: Option<Pattern>,
-    /// The values that later steps get as placeholders. The step fails if its output lacks one.
+    /// The values that later commands get as placeholders. The command fails if its output lacks one.
     pub save: BTreeMap<String, Pattern>,
-    /// The step is omitted unless this condition holds.
+    /// The command is omitted unless this condition holds.
     pub r#if: Option<Condition>,
     /// The time limit of one attempt, in seconds.
     pub limit_s: Option<u64>,
-    /// In the life cycle: the nodes that perform the step. By default, n1, or all nodes with `each_start`.
+    /// For a startup command: the nodes that perform it. By default, n1, or all nodes with `each_start`.
     pub nodes: Option<Nodes>,
-    /// In the life cycle: whether the step follows each start of a node, and not only the first one.
+    /// For a startup command: whether it follows each start of a node, and not only the first one.
     pub each_start: bool,
     /// In `actions.members`: the pointer to the list of members. By default, the whole JSON, or else the lines.
     pub list: Option<String>,
@@ -68,29 +70,15 @@ pub struct Step {
     pub learner: Option<Pattern>,
 }
 
-/// Why a step or an action has failed. The cluster may still have made the change.
-#[derive(Debug, thiserror::Error)]
-pub enum ActionError {
-    /// The command or the request has failed, or its output does not match `expect` or `save`.
-    #[error("{}", printable(.0, QUOTED_CHARS))]
-    Failed(String),
-    /// The step has succeeded, but its output does not answer the question of the action.
-    #[error("{0}")]
-    Output(String),
-    /// A text needs the value with this name.
-    #[error("no step has saved {{{0}}} yet")]
-    NotSaved(String),
-}
-
-/// What a step has returned.
+/// What a command or a request has returned.
 #[derive(Default)]
-pub(super) struct StepOutput {
+pub(super) struct CommandOutput {
     /// The standard output of a command, or the status and the body of a response.
     pub(super) text: String,
     pub(super) saved: Vec<(String, String)>,
 }
 
-impl Step {
+impl CommandSpec {
     /// The texts with placeholders.
     pub(super) fn texts(&self) -> impl Iterator<Item = &String> {
         let command = self.command.iter().flat_map(|command| words(command));
@@ -100,19 +88,19 @@ impl Step {
             .chain(self.headers.values())
     }
 
-    /// Makes one attempt. `limit_s` applies unless the step has its own.
+    /// Makes one attempt. `limit_s` applies unless the table sets its own.
     pub(super) fn perform(
         &self,
         field: &str,
         values: Placeholders<'_>,
         limit_s: u64,
-    ) -> Result<StepOutput, ActionError> {
+    ) -> Result<CommandOutput, ActionError> {
         self.texts().try_for_each(|text| values.require(text))?;
         let limit = Duration::from_secs(self.limit_s.unwrap_or(limit_s));
         let (sent, result) = match (&self.command, &self.request) {
             (Some(command), _) => (values.arguments(command).join(" "), run(values, field, command, limit)),
             (None, request) => {
-                let request = request.as_ref().expect("a step has a command or a request");
+                let request = request.as_ref().expect("validation requires a command or a request");
                 (values.fill(&request.0), self.send(values, request, limit, !OF_ONE_NODE.contains(&field)))
             }
         };
@@ -128,7 +116,7 @@ impl Step {
                 Some(value) => Ok((name.clone(), value)),
                 None => Err(refusal(&format!("`save.{name}` does not match "))),
             });
-            Ok(StepOutput { saved: saved.collect::<Result<_, _>>()?, text })
+            Ok(CommandOutput { saved: saved.collect::<Result<_, _>>()?, text })
         });
         log(values.node, field, &sent, &result);
         result.map_err(ActionError::Failed)
@@ -194,7 +182,7 @@ fn run(values: Placeholders<'_>, field: &str, command: &[CommandArgument], limit
 }
 
 /// Appends an attempt to `steps.log`, unless it repeats the previous one. The trace has the results of status requests.
-fn log(node: &NodeSpec, field: &str, sent: &str, result: &Result<StepOutput, String>) {
+fn log(node: &NodeSpec, field: &str, sent: &str, result: &Result<CommandOutput, String>) {
     let text = match result {
         Ok(_) if field.ends_with(".status") => "ok".to_owned(),
         Ok(output) => format!("ok: {}", printable(output.text.trim(), LOGGED_CHARS)),
@@ -212,22 +200,22 @@ fn log(node: &NodeSpec, field: &str, sent: &str, result: &Result<StepOutput, Str
 }
 
 impl DescriptionFile {
-    /// Performs the steps that follow a start of this node, in order. Each step is repeated until it succeeds. After each
-    /// failure, `goes_on` gets its reason, and decides whether to try again. Returns whether all steps have succeeded.
+    /// Performs the startup commands of this node, in order. Each one is repeated until it succeeds. After each
+    /// failure, `goes_on` gets its reason, and decides whether to try again. Returns whether all commands have succeeded.
     pub fn follow_start(&self, node: &NodeSpec, goes_on: &dyn Fn(String) -> bool) -> bool {
         let values = Placeholders::new(self, node);
-        for (index, step) in self.description.steps.iter().enumerate() {
-            let nodes = step.nodes.unwrap_or(if step.each_start { Nodes::All } else { Nodes::First });
-            let is_done = !step.each_start && node.run.lock().done.contains(&(node.id, index));
+        for (index, spec) in self.description.steps.iter().enumerate() {
+            let nodes = spec.nodes.unwrap_or(if spec.each_start { Nodes::All } else { Nodes::First });
+            let is_done = !spec.each_start && node.run.lock().done.contains(&(node.id, index));
             if is_done
                 || !nodes.contain(node.id)
-                || step.r#if.as_ref().is_some_and(|condition| !values.holds(condition))
+                || spec.r#if.as_ref().is_some_and(|condition| !values.holds(condition))
             {
                 continue;
             }
             let field = format!("step {}", index + 1);
             let output = loop {
-                match step.perform(&field, values, self.description.node.boot_limit_s) {
+                match spec.perform(&field, values, self.description.node.boot_limit_s) {
                     Ok(output) => break output,
                     Err(reason) => {
                         std::thread::sleep(RETRY_PERIOD);

@@ -21,7 +21,7 @@ impl std::fmt::Display for LogEnd {
 
 /// The events that concern elections.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum StepKind {
+pub(super) enum ElectionEvent {
     Boot { vote: Option<NodeId> },
     Exit,
     Term { previous: Term, reason: Reason },
@@ -45,11 +45,11 @@ pub(super) enum Reason {
 
 /// An event, and the state of the node directly after it.
 #[derive(Clone, Copy)]
-pub(super) struct NodeStep<'a> {
+pub(super) struct NodeEvent<'a> {
     pub(super) place: Place<'a>,
     /// The time on the clock of the history.
     pub(super) at: Time,
-    pub(super) kind: StepKind,
+    pub(super) kind: ElectionEvent,
     pub(super) term: Term,
     pub(super) role: Role,
     /// Empty if the node knows no configuration.
@@ -60,23 +60,23 @@ pub(super) struct NodeStep<'a> {
     pub(super) progress: Option<Place<'a>>,
 }
 
-impl NodeStep<'_> {
+impl NodeEvent<'_> {
     /// Returns whether a majority of the voters satisfies `counts`.
     pub(super) fn has_majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         2 * self.voters.iter().filter(|&&voter| counts(voter)).count() > self.voters.len()
     }
 }
 
-/// The steps of one node.
-pub(super) struct NodeSteps<'a> {
+/// The events of one node.
+pub(super) struct NodeEvents<'a> {
     pub(super) id: NodeId,
     pub(super) trace: &'a Trace,
-    pub(super) steps: Vec<NodeStep<'a>>,
+    pub(super) events: Vec<NodeEvent<'a>>,
 }
 
-impl<'a> NodeSteps<'a> {
+impl<'a> NodeEvents<'a> {
     fn new(trace: &'a Trace, evidence: &Evidence, (mut voters, until): (&'a [NodeId], Time)) -> Self {
-        let mut steps = Vec::with_capacity(64);
+        let mut events = Vec::with_capacity(64);
         let mut term = 0;
         let mut role = Role::Follower;
         let mut log = None::<LogEnd>;
@@ -111,11 +111,11 @@ impl<'a> NodeSteps<'a> {
                     role = Role::Follower;
                     progress = None;
                     log = Some(LogEnd { term: last_term, index: last_index });
-                    StepKind::Boot { vote }
+                    ElectionEvent::Boot { vote }
                 }
                 TraceEvent::Term { term: entered } => {
                     progress = None;
-                    StepKind::Term {
+                    ElectionEvent::Term {
                         previous: std::mem::replace(&mut term, entered),
                         reason: Reason::Unknown,
                     }
@@ -124,62 +124,66 @@ impl<'a> NodeSteps<'a> {
                     term = current;
                     role = taken;
                     progress = None;
-                    StepKind::Role
+                    ElectionEvent::Role
                 }
                 TraceEvent::Members { voters: ref current, .. } => {
                     voters = current;
-                    StepKind::Members
+                    ElectionEvent::Members
                 }
-                TraceEvent::Vote { term, candidate } => StepKind::Vote { term, candidate },
-                TraceEvent::PreVote { .. } => StepKind::PreVote,
+                TraceEvent::Vote { term, candidate } => ElectionEvent::Vote { term, candidate },
+                TraceEvent::PreVote { .. } => ElectionEvent::PreVote,
                 TraceEvent::PreVoteAnswer { term, candidate, answer } => {
-                    StepKind::Answer { term, candidate, answer }
+                    ElectionEvent::Answer { term, candidate, answer }
                 }
-                TraceEvent::CampaignLost { .. } => StepKind::CampaignLost,
-                TraceEvent::Transfer { to, phase: TransferPhase::Sent, .. } => StepKind::TransferSent { to },
-                TraceEvent::Exit | TraceEvent::Failpoint { .. } => StepKind::Exit,
+                TraceEvent::CampaignLost { .. } => ElectionEvent::CampaignLost,
+                TraceEvent::Transfer { to, phase: TransferPhase::Sent, .. } => {
+                    ElectionEvent::TransferSent { to }
+                }
+                TraceEvent::Exit | TraceEvent::Failpoint { .. } => ElectionEvent::Exit,
                 _ => continue,
             };
             let at = evidence.time(place);
             let voters = if at < until { voters } else { &[] };
-            steps.push(NodeStep { place, at, kind, term, role, voters, log, progress });
+            events.push(NodeEvent { place, at, kind, term, role, voters, log, progress });
         }
-        for index in 0..steps.len() {
-            if let StepKind::Term { previous, .. } = steps[index].kind {
-                steps[index].kind = StepKind::Term { previous, reason: reason(&steps[index + 1..]) };
+        for index in 0..events.len() {
+            if let ElectionEvent::Term { previous, .. } = events[index].kind {
+                events[index].kind = ElectionEvent::Term { previous, reason: reason(&events[index + 1..]) };
             }
         }
-        Self { id: trace.node(), trace, steps }
+        Self { id: trace.node(), trace, events }
     }
 
-    /// Returns the steps from `from` to `until`, both included.
-    pub(super) fn between(&self, from: Time, until: Time) -> &[NodeStep<'a>] {
-        let steps = &self.steps[..self.steps.partition_point(|step| step.at <= until)];
-        &steps[steps.partition_point(|step| step.at < from)..]
+    /// Returns the events from `from` to `until`, both included.
+    pub(super) fn between(&self, from: Time, until: Time) -> &[NodeEvent<'a>] {
+        let events = &self.events[..self.events.partition_point(|event| event.at <= until)];
+        &events[events.partition_point(|event| event.at < from)..]
     }
 
-    /// Returns the last step before the time `at`.
-    pub(super) fn before(&self, at: Time) -> Option<&NodeStep<'a>> {
-        self.steps[..self.steps.partition_point(|step| step.at < at)].last()
+    /// Returns the last event before the time `at`.
+    pub(super) fn before(&self, at: Time) -> Option<&NodeEvent<'a>> {
+        self.events[..self.events.partition_point(|event| event.at < at)].last()
     }
 }
 
-/// Derives why a node entered a term from the steps that follow. A candidate that campaigns again records only the end
+/// Derives why a node entered a term from the events that follow. A candidate that campaigns again records only the end
 /// of its previous campaign, because its role does not change.
-fn reason(following: &[NodeStep<'_>]) -> Reason {
-    let lost = following.first().is_some_and(|step| step.kind == StepKind::CampaignLost);
+fn reason(following: &[NodeEvent<'_>]) -> Reason {
+    let lost = following.first().is_some_and(|event| event.kind == ElectionEvent::CampaignLost);
     match following.get(usize::from(lost)) {
-        None | Some(NodeStep { kind: StepKind::Exit | StepKind::Boot { .. }, .. }) => Reason::Unknown,
-        Some(NodeStep { role: Role::Candidate, .. }) => Reason::Campaign,
+        None | Some(NodeEvent { kind: ElectionEvent::Exit | ElectionEvent::Boot { .. }, .. }) => {
+            Reason::Unknown
+        }
+        Some(NodeEvent { role: Role::Candidate, .. }) => Reason::Campaign,
         Some(_) => Reason::Message,
     }
 }
 
 /// The period in which a node led a term.
 pub(super) struct Tenure<'a> {
-    pub(super) elected: NodeStep<'a>,
+    pub(super) elected: NodeEvent<'a>,
     /// `None` if the node leads at the end of its trace.
-    pub(super) ended: Option<NodeStep<'a>>,
+    pub(super) ended: Option<NodeEvent<'a>>,
 }
 
 impl Tenure<'_> {
@@ -188,55 +192,59 @@ impl Tenure<'_> {
     }
 
     pub(super) fn until(&self) -> Time {
-        self.ended.map_or(Time::MAX, |step| step.at)
+        self.ended.map_or(Time::MAX, |event| event.at)
     }
 }
 
-/// The steps of all nodes.
-pub(super) struct ClusterSteps<'a> {
-    pub(super) nodes: Vec<NodeSteps<'a>>,
+/// The events of all nodes.
+pub(super) struct ClusterEvents<'a> {
+    pub(super) nodes: Vec<NodeEvents<'a>>,
     pub(super) tenures: Vec<Tenure<'a>>,
-    /// The time until which the voters of the steps are certain.
+    /// The time until which the voters of the events are certain.
     pub(super) voters_until: Time,
 }
 
-impl<'a> ClusterSteps<'a> {
-    /// Returns no steps if a node left no trace, because the missing events could justify what the other nodes did.
+impl<'a> ClusterEvents<'a> {
+    /// Returns no events if a node left no trace, because the missing events could justify what the other nodes did.
     pub(super) fn new(evidence: &'a Evidence) -> Self {
         let traces = if super::silent_nodes(evidence).is_empty() { &evidence.traces[..] } else { &[] };
         let voters = super::voters::fixed_voters(evidence);
-        let nodes: Vec<_> = traces.iter().map(|trace| NodeSteps::new(trace, evidence, voters)).collect();
+        let nodes: Vec<_> = traces.iter().map(|trace| NodeEvents::new(trace, evidence, voters)).collect();
         let mut tenures = Vec::new();
-        for NodeSteps { steps, .. } in &nodes {
-            for (index, step) in steps.iter().enumerate() {
-                if step.kind == StepKind::Role && step.role == Role::Leader {
-                    let ends = |later: &&NodeStep<'_>| {
-                        later.role != Role::Leader || later.term != step.term || later.kind == StepKind::Exit
+        for NodeEvents { events, .. } in &nodes {
+            for (index, event) in events.iter().enumerate() {
+                if event.kind == ElectionEvent::Role && event.role == Role::Leader {
+                    let ends = |later: &&NodeEvent<'_>| {
+                        later.role != Role::Leader
+                            || later.term != event.term
+                            || later.kind == ElectionEvent::Exit
                     };
-                    tenures.push(Tenure { elected: *step, ended: steps[index..].iter().find(ends).copied() });
+                    tenures
+                        .push(Tenure { elected: *event, ended: events[index..].iter().find(ends).copied() });
                 }
             }
         }
         Self { nodes, tenures, voters_until: voters.1 }
     }
 
-    pub(super) fn node(&self, id: NodeId) -> Option<&NodeSteps<'a>> {
+    pub(super) fn node(&self, id: NodeId) -> Option<&NodeEvents<'a>> {
         self.nodes.iter().find(|node| node.id == id)
     }
 
-    /// Returns all steps, grouped by node.
-    pub(super) fn all(&self) -> impl Iterator<Item = &NodeStep<'a>> {
-        self.nodes.iter().flat_map(|node| &node.steps)
+    /// Returns all events, grouped by node.
+    pub(super) fn all(&self) -> impl Iterator<Item = &NodeEvent<'a>> {
+        self.nodes.iter().flat_map(|node| &node.events)
     }
 
-    /// Returns the latest step of this kind that `node` took at or before `until`.
-    pub(super) fn latest(&self, node: NodeId, kind: StepKind, until: Time) -> Option<&NodeStep<'a>> {
-        self.node(node)?.between(0, until).iter().rfind(|step| step.kind == kind)
+    /// Returns the latest event of this kind on `node` at or before `until`.
+    pub(super) fn latest(&self, node: NodeId, kind: ElectionEvent, until: Time) -> Option<&NodeEvent<'a>> {
+        self.node(node)?.between(0, until).iter().rfind(|event| event.kind == kind)
     }
 
     /// Returns whether the leader of `term` asked `to` to campaign, at or before `until`.
     pub(super) fn is_transferred(&self, to: NodeId, term: Term, until: Time) -> bool {
-        self.all()
-            .any(|step| step.kind == StepKind::TransferSent { to } && step.term == term && step.at <= until)
+        self.all().any(|event| {
+            event.kind == ElectionEvent::TransferSent { to } && event.term == term && event.at <= until
+        })
     }
 }

@@ -14,11 +14,11 @@ pub trait TimeSource {
     fn wait_until(&self, due: Duration) -> WaitEnd;
     /// Waits until `due`, even if the run is stopped, so that a heal can be completed.
     fn sleep_until(&self, due: Duration);
-    /// Whether nobody will use the cluster again, so that a heal gives up at its next wait.
+    /// Whether [`NemesisStop::abandon`] was called. Each heal then gives up at its next wait.
     fn is_abandoned(&self) -> bool {
         false
     }
-    /// How many times faster than this time the times of a schedule pass.
+    /// The factor by which the clocks of the nodes, and so the times of a schedule, run faster than this time source.
     fn speed(&self) -> u32 {
         1
     }

@@ -1,8 +1,13 @@
-//! What all sources of scripts share: the runs for which they draw, and the decision whether these allow a fault.
+//! What all generators of scripts share: the plans for which they draw, the random numbers, and the rules for which faults are
+//! allowed.
+//!
+//! A fault that a system never claimed to tolerate would produce a false alarm. So every generator asks
+//! [`ScheduleContext::allows`] before it uses a fault, and the answer depends on whether the user has asked for it
+//! ([`ChosenBy`]).
 
 use checkers::TraceCoverage;
 use nemesis::faults::{Fault, Needs, Params};
-use nemesis::script::{Injection, Script, Step};
+use nemesis::script::{Injection, Instruction, Script};
 use nemesis::target::Target;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -16,33 +21,37 @@ use crate::spec::left_out::LeftOut;
 /// Fails with the reason why the machine that will execute a plan cannot inject a fault with these settings.
 pub type FaultSupport = fn(&Fault, &Params) -> Result<()>;
 
-/// The plans that get one schedule: that of a single run, or those of the sides of a comparison.
-pub struct Stage<'a> {
+/// The state for drawing one schedule. It serves the plan of a single run, or the plans of all sides of a comparison, which
+/// must get the same faults.
+pub struct ScheduleContext<'a> {
     /// The first plan gives the number of nodes and the times.
     pub plan: &'a Plan,
     sides: Vec<(&'a Plan, &'static System)>,
     support: FaultSupport,
+    /// Whether the systems of all sides report their leader.
     pub(super) shows_leader: bool,
     /// The random numbers of the schedule.
     pub rng: nemesis::Rng,
-    /// How often the next scenario counts as drawn before. Its choices and crash points take turns.
+    /// How many passes over the named scenarios count as done. It begins at the seed minus 1, so that runs with successive
+    /// seeds continue the rotation through alternatives and crash points instead of repeating its start.
     pub(super) turn: u64,
     /// What the user has asked for, but the schedule does not contain.
     pub(super) left_out: LeftOut,
 }
 
-/// Who has chosen a fault. The less the user has said, the more certain it must be that a correct system tolerates it.
+/// Who has chosen a fault. The less specific the user's request, the more certain it must be that a correct system tolerates
+/// it.
 #[derive(Clone, Copy, PartialEq)]
 pub enum ChosenBy {
     /// The user has named the fault, or a scenario that contains it.
     Name,
     /// The user has named a group, such as `disk`.
     Group,
-    /// The user has left the faults open.
+    /// The harness has chosen the fault, at random or in a search.
     Seed,
 }
 
-impl<'a> Stage<'a> {
+impl<'a> ScheduleContext<'a> {
     /// Begins to draw a schedule for these plans, of which there must be at least one.
     pub fn new(plans: &'a [Plan], support: FaultSupport) -> Self {
         let sides: Vec<_> = plans.iter().map(|plan| (plan, plan.system())).collect();
@@ -85,15 +94,16 @@ impl<'a> Stage<'a> {
         fault.targets.iter().filter(is_possible).cloned().collect()
     }
 
-    /// Returns the step that injects a fault, and draws the settings that are missing.
-    pub fn inject(&mut self, fault: &'static Fault, params: &Params, target: Target) -> Step {
-        Step::Inject(Injection { fault, params: params.complete(fault.params, &mut self.rng), target })
+    /// Returns the instruction that injects a fault, with random values for the settings that `params` lacks.
+    pub fn inject(&mut self, fault: &'static Fault, params: &Params, target: Target) -> Instruction {
+        Instruction::Inject(Injection { fault, params: params.complete(fault.params, &mut self.rng), target })
     }
 
-    /// Returns the step of a line in the notation of plans; `None` for a fault that the seed may not choose.
-    pub(super) fn step(&mut self, line: &str) -> Option<Step> {
+    /// Parses a script line that the planner has generated. Returns `None` for a fault that the harness may not choose for
+    /// these plans.
+    pub(super) fn step(&mut self, line: &str) -> Option<Instruction> {
         match line.parse().expect("the planner writes only valid lines") {
-            Step::Inject(Injection { fault, params, target }) => {
+            Instruction::Inject(Injection { fault, params, target }) => {
                 self.allows(fault, &params, ChosenBy::Seed).ok()?;
                 target.check(self.plan.nodes.into()).ok()?;
                 Some(self.inject(fault, &params, target))
@@ -133,7 +143,7 @@ fn risk(
     if chosen == ChosenBy::Seed {
         if fault.needs == Needs::Steps && !plan.expectations.trace_coverage.covers(TraceCoverage::Leadership)
         {
-            return Some("its moves assume the elections of Raft");
+            return Some("its step commands assume the elections of Raft");
         }
         let own = &plan.settings;
         let usual = &system.default_settings;
@@ -152,14 +162,16 @@ fn risk(
             return None;
         }
     }
-    // A crash that loses nothing is a kill at a chosen moment.
+    // A `disk-crash` that keeps unsynced data is only a kill at a chosen moment, so it needs no more tolerance than `kill`.
     let is_kill = chosen == ChosenBy::Seed && params.has_word("unsynced", "kept");
     opt_in_reason(if is_kill { nemesis::faults::find("kill").expect("it is a fault") } else { fault }, system)
 }
 
 /// Gives the target of the last injection a role, so that a further fault can hit the same nodes. Returns that role.
 pub fn same_nodes(script: &mut Script) -> Option<Target> {
-    let Step::Inject(last) = script.steps.iter_mut().rfind(|step| matches!(step, Step::Inject(_)))? else {
+    let Instruction::Inject(last) =
+        script.steps.iter_mut().rfind(|step| matches!(step, Instruction::Inject(_)))?
+    else {
         return None;
     };
     if !matches!(last.target, Target::Role(_)) {

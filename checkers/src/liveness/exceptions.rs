@@ -1,6 +1,14 @@
-//! Exemptions: the reasons why a correct cluster may fail to serve for a long time. The evidence must show that one applies.
+//! Decides whether a correct Raft cluster could have had an outage.
 //!
-//! A setting that prevents a connected majority from electing a leader is not an exemption, but the cause of a violation.
+//! This is a part of [`super::availability`], which defines *connected majority* and *star*. An *outage* is a gap in the
+//! service to clients, and an *exception* is a stated condition under which it is no violation. A *trace* is the Raft events of
+//! one node.
+//!
+//! Raft is live only if a majority can communicate and its timing assumptions hold (Raft paper, §5.6). Faults break these
+//! assumptions on purpose, so a long outage is not always a bug. Each [`OutageException`] is one way in which they can be broken.
+//! It applies only if the recorded faults, and the traces as far as they exist, show its conditions.
+//!
+//! A setting that prevents a connected majority from electing a leader is not an exception, but the cause of a violation.
 //! [`Outage::cause`] reports such settings, for example PreVote without CheckQuorum.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,32 +21,34 @@ use evidence::{Evidence, Exception, Expectations, Quirk, TraceCoverage};
 
 use crate::raft::log_view::LogView;
 
-/// A disk hangs if a sync takes at least this number of election timeouts. Followers notice that, like a stopped leader.
+/// A disk counts as hanging if a sync takes at least this number of election timeouts. A leader with such a disk cannot store
+/// entries, so the cluster must replace it like a leader that has stopped.
 const HANG_TIMEOUTS: u64 = 3;
-/// The number of election timeouts that a node gets to catch up after a fault.
+/// For this number of election timeouts after a fault, a node whose log is not traced is assumed to lack entries.
 const CATCH_UP_TIMEOUTS: u64 = 5;
 
 /// A reason why a correct cluster may fail to serve clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Exemption {
+pub(crate) enum OutageException {
     /// Every node that is connected with a majority lacks entries, so none of these nodes may be elected (Raft paper,
     /// section 5.4.1; OmniPaxos, EuroSys 2023, section 2.2).
     ConstrainedElection,
     /// There is neither a connected majority nor a star (Raft paper, section 2).
     NoMajority,
-    /// A node may be connected with a majority, but each has a faulty node or link, or a member whose removal has an unknown
-    /// outcome (Raft thesis, section 4.1).
+    /// A node may be connected with a majority, but every such majority contains a faulty node or link, or depends on a removal
+    /// whose outcome is unknown (Raft thesis, section 4.1).
     NoHealthyMajority,
-    /// A node with a skewed clock, a slow disk, a slow processor or bad links led or campaigned, and the connected majority
-    /// received its messages (Raft paper, section 5.6). A disk that hangs or fails is no exemption.
+    /// A node with a skewed clock, a slow disk, a slow CPU or bad links led or campaigned, and the connected majority
+    /// received its messages (Raft paper, section 5.6). A disk that hangs or fails is no exception.
     FaultyLeader,
     /// The description of the system declares the outage.
     Known(Quirk),
 }
 
-impl Exemption {
-    /// Returns the exception as which an outage counts. Without a majority, the system promises nothing.
-    pub(crate) fn exception(self) -> Option<Exception> {
+impl OutageException {
+    /// Returns the category under which reports count the outage. Without a majority, Raft promises no service, so that outage
+    /// is not counted.
+    pub(crate) fn counted_as(self) -> Option<Exception> {
         match self {
             Self::NoMajority => None,
             Self::NoHealthyMajority | Self::ConstrainedElection | Self::FaultyLeader => {
@@ -48,7 +58,7 @@ impl Exemption {
         }
     }
 
-    /// Returns the exemption as a clause.
+    /// Returns the reason as a clause for reports.
     pub(crate) fn reason(self, expected: &Expectations) -> String {
         match self {
             Self::ConstrainedElection => {
@@ -68,7 +78,9 @@ impl Exemption {
 pub(crate) struct Outage<'a> {
     pub(crate) evidence: &'a Evidence,
     pub(crate) health: &'a Health<'a>,
+    /// The period without a change of faults or members that contains the outage.
     pub(crate) period: &'a StablePeriod,
+    /// The nodes that must serve: a connected majority, or all nodes of a star. `None` if there is neither.
     pub(crate) majority: Option<BTreeSet<NodeId>>,
     pub(crate) from: Time,
     pub(crate) until: Time,
@@ -77,16 +89,22 @@ pub(crate) struct Outage<'a> {
 }
 
 impl Outage<'_> {
-    /// Returns the first exemption that applies.
-    pub(crate) fn exemption(&self) -> Option<Exemption> {
+    /// Returns the first exception that applies; `None` if a correct cluster would have served.
+    pub(crate) fn exception(&self) -> Option<OutageException> {
         let period = self.period;
+
+        // 1. Without a connected majority, only a node such as the centre of a star can win an election. If the logs of all
+        //    such nodes are outdated, the voters must reject them, and Raft has no leader although it is correct.
         let mut could_lead = period.could_lead().peekable();
         if period.connected_majority().is_none()
             && could_lead.peek().is_some()
             && could_lead.all(|node| self.lacks_committed(node) || self.may_be_behind(node))
         {
-            return Some(Exemption::ConstrainedElection);
+            return Some(OutageException::ConstrainedElection);
         }
+
+        // 2. No set of nodes is required to serve. It remains to decide whether Raft promises nothing (no majority at all), or
+        //    whether a majority may exist but is not healthy, which reports count.
         let Some(majority) = &self.majority else {
             let is_impaired = period
                 .running
@@ -96,8 +114,16 @@ impl Outage<'_> {
                 Some(_) => is_impaired,
                 None => period.possible_leaders().next().is_some(),
             };
-            return Some(if is_unhealthy { Exemption::NoHealthyMajority } else { Exemption::NoMajority });
+            return Some(if is_unhealthy {
+                OutageException::NoHealthyMajority
+            } else {
+                OutageException::NoMajority
+            });
         };
+
+        // 3. A healthy majority exists, but a faulty node can still disturb it: a slow leader sends enough heartbeats to
+        //    prevent an election, and a node with a fast clock campaigns again and again. Its messages must have reached the
+        //    majority. A node whose only fault is a failing or hanging disk is no exception: the cluster must do without it.
         let hangs =
             |delay_ms: u64| delay_ms.saturating_mul(1_000_000) >= self.election.saturating_mul(HANG_TIMEOUTS);
         let cannot_store = |node| period.has_only_faulty_disk(node) && period.disks[&node].is_none_or(hangs);
@@ -107,23 +133,27 @@ impl Outage<'_> {
             .filter(|&node| received(node) && !cannot_store(node))
             .any(|node| self.led_or_campaigned(node))
         {
-            return Some(Exemption::FaultyLeader);
+            return Some(OutageException::FaultyLeader);
         }
-        // Bad links do not keep a leader without a majority from stepping down.
+
+        // 4. The same for a node outside of the majority whose links are bad. Its campaigns are an exception. Its
+        //    leadership is one only if it may still reach a majority, because otherwise it must step down, however bad its links.
         for &node in period.running.difference(majority) {
             if period.has_impaired_link(node) && received(node) {
                 let could_lead = period.possible_leaders().any(|other| other == node);
                 if self.campaigned(node) || (could_lead && self.led_or_campaigned(node)) {
-                    return Some(Exemption::FaultyLeader);
+                    return Some(OutageException::FaultyLeader);
                 }
             }
         }
+
+        // 5. Raft would have served. Only an exception that the description declares for this kind of fault is left.
         let applies = |limit: &&Quirk| match limit {
             Quirk::PartialPartition => period.is_partially_partitioned(),
             Quirk::FaultyDisk => period.disks.keys().any(|node| period.running.contains(node)),
             _ => false,
         };
-        self.evidence.expectations.exceptions.keys().find(applies).map(|&limit| Exemption::Known(limit))
+        self.evidence.expectations.exceptions.keys().find(applies).map(|&limit| OutageException::Known(limit))
     }
 
     /// Returns the trace events of all nodes until the end of the outage.
@@ -148,6 +178,7 @@ impl Outage<'_> {
     /// Returns whether the log of the node lacked a committed entry, or another node rejected its PreVote because of its
     /// log.
     fn lacks_committed(&self, node: NodeId) -> bool {
+        // Replay the node's log until the end of the outage, and look in it for the highest entry that any node has committed.
         let mut log = LogView::default();
         self.events().filter(|(of, ..)| *of == node).for_each(|(.., event)| log.follow(event));
         let committed = self.events().filter_map(|(.., event)| match event {
@@ -160,7 +191,8 @@ impl Outage<'_> {
         is_behind || self.answers(PreVoteAnswer::LogBehind).iter().any(|(_, candidate)| *candidate == node)
     }
 
-    /// Returns whether the traces do not show the log of the node, and a fault has recently kept entries from it.
+    /// Returns whether the node may lack entries although no trace can show it: the system has no full trace, and a fault acted
+    /// on the node or its links shortly before the period.
     fn may_be_behind(&self, node: NodeId) -> bool {
         let recently = Window::ending(self.period.from, self.election.saturating_mul(CATCH_UP_TIMEOUTS));
         let hinders = |Episode { impact, .. }: &Episode| {
@@ -170,6 +202,7 @@ impl Outage<'_> {
         !self.evidence.is_traced() && self.health.in_force(recently).any(hinders)
     }
 
+    /// Returns the leaderships that overlap the outage.
     fn leaders(&self) -> Vec<LeadershipInterval> {
         let mut leaders = leadership_intervals(self.evidence);
         leaders.retain(|interval| interval.touches(self.from, self.until));
@@ -185,7 +218,8 @@ impl Outage<'_> {
         all.filter(|(_, times)| *times > 0).collect()
     }
 
-    /// Returns whether the node campaigned during the outage, or the traces do not show campaigns.
+    /// Returns whether the node may have campaigned during the outage. If the traces do not show campaigns, it is assumed to
+    /// have, so that missing evidence cannot cause a false violation.
     fn campaigned(&self, node: NodeId) -> bool {
         !self.evidence.expectations.trace_coverage.covers(TraceCoverage::Leadership)
             || self.evidence.traces.is_empty()
@@ -211,6 +245,7 @@ impl Outage<'_> {
                 ));
                 continue;
             }
+            // This leader cannot commit. But followers that still receive its heartbeats reject PreVotes, so no other node can win.
             let refusing = refusals
                 .iter()
                 .filter(|(node, _)| **node != leader && self.period.receives_from(**node, leader));

@@ -10,15 +10,15 @@ use crate::read::{RecordedOperation, Recording};
 
 /// The result of one pass over a recording.
 #[derive(Default)]
-pub(crate) struct Survey<'a> {
+pub(crate) struct OperationStats<'a> {
     /// The names of the operations.
     pub(crate) functions: BTreeSet<&'a str>,
-    /// The names of the steps of transactions.
-    pub(crate) steps: BTreeSet<String>,
+    /// The names of the micro-operations of transactions.
+    pub(crate) micro_ops: BTreeSet<String>,
     pub(crate) has_final: bool,
     pub(crate) writes_collection: bool,
-    /// Whether a step of a transaction has a collection as its value.
-    pub(crate) has_step_with_collection: bool,
+    /// Whether a micro-operation of a transaction has a collection as its value.
+    pub(crate) has_micro_op_with_collection: bool,
     /// The shapes of the replies.
     pub(crate) replies: BTreeSet<Shape>,
     /// Whether a read returned more than nil. A tool that records no results writes nil for every read.
@@ -42,11 +42,11 @@ pub(crate) enum Shape {
     Other,
 }
 
-impl<'a> Survey<'a> {
-    pub(crate) fn of(recording: &'a Recording) -> Survey<'a> {
-        let mut survey = Survey::default();
-        recording.for_each_operation(&mut |operation| survey.add(operation));
-        survey
+impl<'a> OperationStats<'a> {
+    pub(crate) fn of(recording: &'a Recording) -> OperationStats<'a> {
+        let mut stats = OperationStats::default();
+        recording.for_each_operation(&mut |operation| stats.add(operation));
+        stats
     }
 
     fn add(&mut self, operation: &RecordedOperation<'a>) {
@@ -54,11 +54,11 @@ impl<'a> Survey<'a> {
         self.functions.insert(function);
         self.has_final |= operation.is_final;
         self.writes_collection |= *function == "write" && request.elements().is_some();
-        for step in operation.steps().into_iter().flatten().filter_map(Edn::elements) {
-            if let Some(name) = step[0].word().filter(|name| !self.steps.contains(*name)) {
-                self.steps.insert(name.to_owned());
+        for micro_op in operation.micro_ops().into_iter().flatten().filter_map(Edn::elements) {
+            if let Some(name) = micro_op[0].word().filter(|name| !self.micro_ops.contains(*name)) {
+                self.micro_ops.insert(name.to_owned());
             }
-            self.has_step_with_collection |= step.get(2).and_then(Edn::elements).is_some();
+            self.has_micro_op_with_collection |= micro_op.get(2).and_then(Edn::elements).is_some();
         }
         if let Some(reply) = operation.reply() {
             self.replies.insert(match reply {
@@ -97,10 +97,10 @@ impl<'a> Survey<'a> {
     }
 }
 
-/// A step of a transaction, such as `[:append x 1]`, `[:w x 1]` or `[:r x nil]`.
-pub(super) struct RecordedStep<'a> {
+/// A micro-operation of a transaction, such as `[:append x 1]`, `[:w x 1]` or `[:r x nil]`.
+pub(super) struct RecordedMicroOp<'a> {
     pub(super) action: RecordedAction,
-    /// The key of the step; `None` for a single operation.
+    /// The key of the micro-operation; `None` for a single operation.
     pub(super) key: Option<&'a Edn>,
     pub(super) value: &'a Edn,
 }
@@ -121,26 +121,27 @@ fn action(name: &str) -> Option<RecordedAction> {
     }
 }
 
-/// Returns the steps of a transaction. A single append, read or write has one step. Returns `None` for other operations.
-pub(super) fn accesses<'a>(operation: &'a RecordedOperation<'_>) -> Option<Vec<RecordedStep<'a>>> {
-    let step = |form: &'a Edn| {
+/// Returns the micro-operations of a transaction. A single append, read or write has one. Returns `None` for other operations.
+pub(super) fn accesses<'a>(operation: &'a RecordedOperation<'_>) -> Option<Vec<RecordedMicroOp<'a>>> {
+    let micro_op = |form: &'a Edn| {
         let [name, key, rest @ ..] = form.elements()? else { return None };
         match (action(name.word()?)?, rest) {
-            (action, [value]) => Some(RecordedStep { action, key: Some(key), value }),
+            (action, [value]) => Some(RecordedMicroOp { action, key: Some(key), value }),
             (RecordedAction::Read, []) => {
-                Some(RecordedStep { action: RecordedAction::Read, key: Some(key), value: &Edn::Nil })
+                Some(RecordedMicroOp { action: RecordedAction::Read, key: Some(key), value: &Edn::Nil })
             }
             _ => None,
         }
     };
     let value = operation.reply().unwrap_or(&operation.request);
-    let steps: Option<Vec<_>> = value.elements().and_then(|steps| steps.iter().map(step).collect());
-    match (steps, action(operation.function)) {
-        (Some(steps), single) if !steps.is_empty() || single.is_none() => Some(steps),
+    let micro_ops: Option<Vec<_>> =
+        value.elements().and_then(|micro_ops| micro_ops.iter().map(micro_op).collect());
+    match (micro_ops, action(operation.function)) {
+        (Some(micro_ops), single) if !micro_ops.is_empty() || single.is_none() => Some(micro_ops),
         // Some clients do not return the value of an append or a write.
         (_, single) => {
             let action = single?;
-            Some(vec![RecordedStep {
+            Some(vec![RecordedMicroOp {
                 action,
                 key: None,
                 value: if action == RecordedAction::Read { value } else { &operation.request },

@@ -34,7 +34,7 @@ pub(super) struct KnownMembers<'a> {
 
 /// The entries of all leaders.
 #[derive(Default)]
-pub(super) struct Lineage<'a> {
+pub(super) struct LeaderLogs<'a> {
     branches: BTreeMap<Term, Branch<'a>>,
     /// The initial configurations. A node that joins later may start with another one than the founders.
     initial: Vec<KnownMembers<'a>>,
@@ -50,20 +50,20 @@ struct Branch<'a> {
     configurations: Vec<KnownMembers<'a>>,
 }
 
-impl<'a> Lineage<'a> {
+impl<'a> LeaderLogs<'a> {
     pub(super) fn of(evidence: &'a Evidence) -> Self {
-        let mut lineage = Self::read(evidence).unwrap_or_default();
+        let mut leader_logs = Self::read(evidence).unwrap_or_default();
         // A parent has a lower term, so its branch is complete before it is needed.
-        for (term, mut branch) in std::mem::take(&mut lineage.branches) {
-            branch.configurations.splice(..0, lineage.configuration(branch.parent));
-            lineage.branches.insert(term, branch);
+        for (term, mut branch) in std::mem::take(&mut leader_logs.branches) {
+            branch.configurations.splice(..0, leader_logs.configuration(branch.parent));
+            leader_logs.branches.insert(term, branch);
         }
-        lineage
+        leader_logs
     }
 
     /// Returns `None` if the logs do not form a tree.
     fn read(evidence: &'a Evidence) -> Option<Self> {
-        let mut lineage = Self::default();
+        let mut leader_logs = Self::default();
         // The parent of the first entry of each term, in the log of each node.
         let mut parents: Vec<(Term, EntryId)> = Vec::new();
         for trace in &evidence.traces {
@@ -81,7 +81,7 @@ impl<'a> Lineage<'a> {
                                 parents.push((term, parent));
                             }
                             if let Some((_, elected)) = leads.filter(|(led, _)| *led == term) {
-                                lineage.create(term, elected, parent)?;
+                                leader_logs.create(term, elected, parent)?;
                             }
                             parent = (parent.0 + 1, term);
                         }
@@ -89,9 +89,9 @@ impl<'a> Lineage<'a> {
                     TraceEvent::Members { index, ref voters, ref learners } => {
                         let configuration = KnownMembers { index, voters, learners, place };
                         if index == 0 {
-                            lineage.initial.push(configuration);
+                            leader_logs.initial.push(configuration);
                         } else if let Some(branch) =
-                            leads.and_then(|(term, _)| lineage.branches.get_mut(&term))
+                            leads.and_then(|(term, _)| leader_logs.branches.get_mut(&term))
                         {
                             branch.configurations.push(configuration);
                         }
@@ -101,9 +101,9 @@ impl<'a> Lineage<'a> {
             }
         }
         let agrees = |(term, parent): &(Term, EntryId)| {
-            lineage.branches.get(term).is_none_or(|branch| branch.parent == *parent)
+            leader_logs.branches.get(term).is_none_or(|branch| branch.parent == *parent)
         };
-        parents.iter().all(agrees).then_some(lineage)
+        parents.iter().all(agrees).then_some(leader_logs)
     }
 
     /// Adds the entry that a leader appended after `parent`. Returns `None` if it does not continue its branch.

@@ -12,7 +12,7 @@ use checkers::{Budget, Evidence, Finding, LINEARIZABLE, TRANSACTIONS, Verdict, W
 
 use crate::convert::foreign::{ForeignWorkload, REGISTER_TRANSACTIONS};
 use crate::convert::model::ModelName;
-use crate::convert::survey::{Shape, Survey};
+use crate::convert::stats::{OperationStats, Shape};
 use crate::convert::{Converted, convert};
 use crate::read::Recording;
 
@@ -20,7 +20,7 @@ pub use initial::InitialValue;
 
 /// What a recording is judged by. By default, the operations determine the model, and objects start empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Question {
+pub struct CheckOptions {
     /// The model; `None` if the operations determine the model.
     pub model: Option<ModelName>,
     /// The consistency level of transactions, and of single operations on lists. `None` for strict
@@ -33,7 +33,7 @@ pub struct Question {
     pub budget: Budget,
 }
 
-impl Question {
+impl CheckOptions {
     fn initial(&self) -> Option<&Edn> {
         self.initial.as_ref().map(|initial| &initial.0)
     }
@@ -43,14 +43,14 @@ impl Question {
     }
 }
 
-/// The answer to a [`Question`].
+/// The result of [`judge`].
 #[derive(Clone, Debug)]
-pub struct Assessment {
+pub struct CheckOutcome {
     /// The model that the recording was judged by.
     pub model: ModelName,
     /// What the recording was judged by, in one line: `register, initially nil`.
     pub judged_as: String,
-    /// The options that select what the question has left to the operations, such as `--model`.
+    /// The options that the caller has not set and that would change how the recording is judged, such as `--model`.
     pub open_options: &'static [&'static str],
     /// The findings, the most important first.
     pub findings: Vec<Finding>,
@@ -62,59 +62,59 @@ pub struct Assessment {
     pub reported: Option<String>,
 }
 
-impl Assessment {
+impl CheckOutcome {
     /// Returns the worst verdict of the findings.
     pub fn verdict(&self) -> Verdict {
         checkers::verdict(&self.findings)
     }
 }
 
-/// A part of a question does not fit the model. The message names the option.
+/// An option does not fit the model. The message names the option.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct UnfitQuestion(String);
+pub struct InvalidCheckOptions(String);
 
 /// Judges a recording. The verdict is unknown if the model cannot interpret all operations, or if the recording is valid only
 /// with another initial value.
 ///
 /// # Errors
 ///
-/// Fails if a part of the question would have no effect on the model.
-pub fn judge(mut recording: Recording, question: &Question) -> Result<Assessment, UnfitQuestion> {
-    let survey = Survey::of(&recording);
-    let model = question.model.unwrap_or_else(|| suggested(&recording, &survey, question));
-    let foreign = ForeignWorkload::of(&survey);
+/// Fails if an option would have no effect on the model.
+pub fn judge(mut recording: Recording, options: &CheckOptions) -> Result<CheckOutcome, InvalidCheckOptions> {
+    let stats = OperationStats::of(&recording);
+    let model = options.model.unwrap_or_else(|| suggested(&recording, &stats, options));
+    let foreign = ForeignWorkload::of(&stats);
     if foreign.is_none() {
-        check_question(model, question).map_err(UnfitQuestion)?;
+        validate_options(model, options).map_err(InvalidCheckOptions)?;
     }
-    let is_strict = question.level() == Level::STRICT_SERIALIZABLE;
+    let is_strict = options.level() == Level::STRICT_SERIALIZABLE;
     let as_transactions =
-        model == ModelName::ListAppend && (!is_strict || survey.has(&["txn"]) || !survey.steps.is_empty());
-    let Converted { history, misfit, mut unchecked } = convert(&recording, &survey, model, as_transactions);
-    if model == ModelName::Lock && survey.replies.iter().any(|shape| *shape != Shape::Nil) {
+        model == ModelName::ListAppend && (!is_strict || stats.has(&["txn"]) || !stats.micro_ops.is_empty());
+    let Converted { history, misfit, mut unchecked } = convert(&recording, &stats, model, as_transactions);
+    if model == ModelName::Lock && stats.replies.iter().any(|shape| *shape != Shape::Nil) {
         unchecked.push("the tokens or other values of the operations");
     }
     let fits = foreign.is_none()
-        && (question.model.is_some()
-            || !survey.steps.is_empty()
-            || survey.functions.iter().any(|name| model.knows(name)));
+        && (options.model.is_some()
+            || !stats.micro_ops.is_empty()
+            || stats.functions.iter().any(|name| model.knows(name)));
     let (warnings, reported) =
         (std::mem::take(&mut recording.warnings), recording.results.as_ref().and_then(reported::summary));
     // The objects of the harness start empty.
-    let can_guess = question.initial.is_none() && recording.workload.is_none();
+    let can_guess = options.initial.is_none() && recording.workload.is_none();
     drop(recording);
 
     let mut evidence = Evidence::from(history);
-    evidence.expectations.consistency = question.level().into();
-    evidence.history.begin_with(question.initial().unwrap_or(&Edn::Nil));
+    evidence.expectations.consistency = options.level().into();
+    evidence.history.begin_with(options.initial().unwrap_or(&Edn::Nil));
     let check = |evidence: &Evidence| {
         let history = &evidence.history;
         let check = || match model {
-            _ if as_transactions => TRANSACTIONS.check(evidence, question.budget),
+            _ if as_transactions => TRANSACTIONS.check(evidence, options.budget),
             ModelName::SetFull => eventual_set(history),
-            ModelName::TotalQueue => DELIVERY.check(evidence, question.budget),
+            ModelName::TotalQueue => DELIVERY.check(evidence, options.budget),
             ModelName::UnorderedQueue => unordered_queue(history),
-            _ => LINEARIZABLE.check(evidence, question.budget),
+            _ => LINEARIZABLE.check(evidence, options.budget),
         };
         checkers::survive(model.name(), &check).unwrap_or_else(|finding| *finding)
     };
@@ -139,37 +139,37 @@ pub fn judge(mut recording: Recording, question: &Question) -> Result<Assessment
 
     let mut judged_as = model.to_string();
     if as_transactions {
-        judged_as += &format!(", {}", question.level().name().replace('-', " "));
+        judged_as += &format!(", {}", options.level().name().replace('-', " "));
     }
-    if question.initial.is_some() || model == ModelName::Register {
-        judged_as += &format!(", initially {}", question.initial().unwrap_or(&Edn::Nil).shown());
+    if options.initial.is_some() || model == ModelName::Register {
+        judged_as += &format!(", initially {}", options.initial().unwrap_or(&Edn::Nil).shown());
     }
-    let open_options: &[&str] = match (question.model, question.level) {
+    let open_options: &[&str] = match (options.model, options.level) {
         (None, None) if fits && as_transactions => &["--model", "--consistency"],
         (None, _) if fits => &["--model"],
         _ => &[],
     };
     let judged_as = if fits { judged_as } else { "none fits the operations".to_owned() };
-    Ok(Assessment { model, judged_as, open_options, findings, evidence, warnings, reported })
+    Ok(CheckOutcome { model, judged_as, open_options, findings, evidence, warnings, reported })
 }
 
-/// Returns the model that fits the operations of a recording, the question, and the results of Jepsen's checkers if they are
+/// Returns the model that fits the operations of a recording, the options, and the results of Jepsen's checkers if they are
 /// known.
-fn suggested(recording: &Recording, survey: &Survey<'_>, question: &Question) -> ModelName {
+fn suggested(recording: &Recording, stats: &OperationStats<'_>, options: &CheckOptions) -> ModelName {
     let allows_stale = || recording.results.as_ref().is_some_and(reported::allows_stale_elements);
-    let has_options = question.level.is_some() || question.initial.is_some();
-    match ModelName::of(survey, recording.workload.as_deref()) {
+    let has_options = options.level.is_some() || options.initial.is_some();
+    match ModelName::of(stats, recording.workload.as_deref()) {
         ModelName::Set if allows_stale() => ModelName::SetFull,
         // Reads alone also fit registers, which have any initial value.
-        ModelName::Counter if has_options && survey.has_only_reads() => ModelName::Register,
+        ModelName::Counter if has_options && stats.has_only_reads() => ModelName::Register,
         model => model,
     }
 }
 
-/// Checks that each part of the question has an effect on the model.
-fn check_question(model: ModelName, question: &Question) -> Result<(), String> {
+/// Checks that each option has an effect on the model.
+fn validate_options(model: ModelName, options: &CheckOptions) -> Result<(), String> {
     let no_effect = |option: &str| format!("{option} has no effect on the model {model}");
-    if question.level.is_some() && !matches!(model, ModelName::Register | ModelName::ListAppend) {
+    if options.level.is_some() && !matches!(model, ModelName::Register | ModelName::ListAppend) {
         let stricter = match model {
             ModelName::UnorderedQueue | ModelName::TotalQueue => {
                 "; to check the order, use --model fifo-queue"
@@ -179,10 +179,10 @@ fn check_question(model: ModelName, question: &Question) -> Result<(), String> {
         };
         return Err(no_effect("--consistency") + stricter);
     }
-    if model == ModelName::Register && question.level() != Level::STRICT_SERIALIZABLE {
+    if model == ModelName::Register && options.level() != Level::STRICT_SERIALIZABLE {
         return Err(format!("--consistency: {REGISTER_TRANSACTIONS}"));
     }
-    let Some(initial) = question.initial() else { return Ok(()) };
+    let Some(initial) = options.initial() else { return Ok(()) };
     let (fits, expected) = match model {
         ModelName::Register => return Ok(()),
         ModelName::Counter => (initial.integer().is_some(), "an integer"),

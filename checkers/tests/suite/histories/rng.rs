@@ -2,11 +2,11 @@
 //! random history.
 
 /// The random number generator SplitMix64.
-pub struct Dice(u64);
+pub struct SeededRng(u64);
 
-impl Dice {
-    pub fn new(seed: u64) -> Dice {
-        Dice(seed)
+impl SeededRng {
+    pub fn new(seed: u64) -> SeededRng {
+        SeededRng(seed)
     }
 
     pub fn roll(&mut self) -> u64 {

@@ -1,0 +1,419 @@
+//! Takes and records the steps of a stepped run.
+//!
+//! A log alone does not show which message or timeout has caused a line. In a stepped run, the switch keeps the TCP data of each link
+//! until it is told to deliver it. So a *step* can give one node one input, wait until the run is idle, and then read what the node
+//! has logged, sent and synced. Whatever a node does between two steps was caused by its timers, and is recorded as a step too.
+//!
+//! A background thread delivers the data of each link when its latency has passed. It leaves out the links that the fault `hold` has
+//! taken: there, the step commands of a script (`elect`, `deliver`, …) choose the steps, through the methods of [`StepController`].
+//!
+//! The invariant is that the output of a node is read before it gets its next input. So the lock of the [`StepRecorder`] is held for
+//! the whole of a step.
+
+use super::{Error, RunDir, monotonic_ns};
+use crate::error::Result;
+use crate::results::steps::{Cause, StepRecord};
+use crate::run::observer::{Observer, Tail};
+use checkers::history::NodeId;
+use checkers::log_lines::printable;
+use checkers::timeline::NodeState;
+use nemesis::clock::{NodeClock, stepped};
+use nemesis::cluster::Request;
+use nemesis::disk::{Disk, FaultyDisk};
+use nemesis::net::{Endpoint, LATENCY_MAX, Link, Network};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+
+/// The record of a step has at most this number of log lines, each cut to `LINE_CHARS`. The log files have the rest.
+const LINES_MAX: usize = 12;
+const LINE_CHARS: usize = 240;
+/// A client may need several messages before its request, such as the settings of HTTP/2.
+const REQUEST_DELIVERIES_MAX: usize = 8;
+/// A message storm is a chain of more than this number of hops, each of which follows the last within the usual latency. It would
+/// take minutes of real time, so the network becomes slower during it.
+const STORM_HOPS: u32 = 1000;
+/// Each further hop of a storm adds this latency.
+const STORM_LATENCY: Duration = Duration::from_micros(10);
+/// The latency in a storm is at most the election timeout divided by this number, which Raft must tolerate.
+const STORM_LATENCY_DIVISOR: u32 = 25;
+/// The longest sleep of the delivering thread. So a timeout that sends no message is recorded within this time.
+const QUIET_MAX: Duration = Duration::from_millis(100);
+
+/// Owns the delivering thread, and takes the steps that a script asks for.
+pub(super) struct StepController {
+    shared: Arc<Mutex<StepRecorder>>,
+    thread: Option<JoinHandle<()>>,
+    /// The request that a script wants a client to send, and its node. `is_wanted` wakes the task that starts such clients.
+    wanted: Mutex<(NodeId, Request)>,
+    is_wanted: Notify,
+}
+
+/// The state of the steps. The thread that holds its lock takes the next step.
+struct StepRecorder {
+    network: Network,
+    observer: Arc<Observer>,
+    cursors: BTreeMap<NodeId, NodeCursor>,
+    /// The links on which only the script delivers.
+    held: BTreeSet<Link>,
+    /// `steps.jsonl`, or the error that has ended the recording.
+    file: io::Result<BufWriter<File>>,
+    /// The number of recorded steps.
+    taken: usize,
+    /// The line of the script with which the next recorded step is labelled.
+    line: Option<String>,
+    /// The length of the current chain of messages: see [`STORM_HOPS`].
+    hops: u32,
+    /// The end of the additional latency of a storm.
+    no_delivery_before: Instant,
+    latency_max: Duration,
+    /// The stepped time up to which the effects of timers have been recorded.
+    timers_recorded_at: Instant,
+    /// For `replay --until`: the step after which the time is frozen, and the task to notify then.
+    until: Option<(usize, Arc<Notify>)>,
+    has_ended: bool,
+}
+
+/// How much of the output of a node the recorded steps cover. Whatever lies beyond belongs to its next step.
+struct NodeCursor {
+    logs: Vec<Tail>,
+    disk: Option<Arc<Disk>>,
+    state: NodeState,
+    /// How often the node has started or ended. The two alternate.
+    transitions: u64,
+    syncs: u64,
+    /// The number of data segments that it has sent to nodes.
+    sent: u64,
+}
+
+impl StepController {
+    pub(super) fn start(
+        run: &RunDir,
+        nodes: &[NodeId],
+        election: Duration,
+        network: &Network,
+        observer: &Arc<Observer>,
+        disks: &BTreeMap<NodeId, Arc<Disk>>,
+    ) -> Result<Self> {
+        let file = File::create(run.steps()).map_err(|error| Error::io("create", &run.steps(), &error))?;
+        let cursor = |node| NodeCursor {
+            logs: run.logs(node).into_iter().take(2).map(Tail::new).collect(),
+            disk: disks.get(&node).cloned(),
+            state: NodeState::default(),
+            transitions: 0,
+            syncs: 0,
+            sent: 0,
+        };
+        let shared = Arc::new(Mutex::new(StepRecorder {
+            network: network.clone(),
+            observer: Arc::clone(observer),
+            cursors: nodes.iter().map(|&node| (node, cursor(node))).collect(),
+            held: BTreeSet::new(),
+            file: Ok(BufWriter::new(file)),
+            taken: 0,
+            line: None,
+            hops: 0,
+            latency_max: election / STORM_LATENCY_DIVISOR,
+            no_delivery_before: Instant::now(),
+            timers_recorded_at: Instant::now(),
+            until: None,
+            has_ended: false,
+        }));
+        let recorder = Arc::clone(&shared);
+        let network = network.clone();
+        let thread = std::thread::spawn(move || {
+            let mut is_idle = false;
+            loop {
+                let Some(due) = recorder.lock().take_due_steps(is_idle) else { return };
+                // Stepped time passes when the run is idle, so a wait that reaches its deadline ends in an idle run. But if a new
+                // segment ends the wait, its sender may still be running, and must finish before its output is recorded.
+                let before = Instant::now();
+                let has_changed = network.await_segments(due);
+                is_idle = Instant::now() != before;
+                if has_changed && is_idle {
+                    stepped::wait_until_idle();
+                }
+            }
+        });
+        Ok(Self {
+            shared,
+            thread: Some(thread),
+            wanted: Mutex::new((nodes[0], Request::Write)),
+            is_wanted: Notify::new(),
+        })
+    }
+
+    pub(super) fn label_next_step(&self, line: String) {
+        self.shared.lock().line = Some(line);
+    }
+
+    /// Stops or resumes the automatic delivery on a link.
+    pub(super) fn hold(&self, link: Link, is_held: bool) {
+        let mut recorder = self.shared.lock();
+        if is_held {
+            recorder.held.insert(link);
+        } else {
+            recorder.held.remove(&link);
+            recorder.line = Some("heal".to_owned());
+        }
+        recorder.network.set_watched(link, !is_held);
+    }
+
+    /// Takes one step that delivers the first segment of a link, or with `all`, those that are due within the usual latency.
+    pub(super) fn deliver(&self, link: Link, all: bool) {
+        self.shared.lock().deliver(link, all.then(|| Instant::now() + LATENCY_MAX));
+    }
+
+    /// Loses the data that waits on a link. That resets its connections, so the sender may react too.
+    pub(super) fn lose(&self, link: Link) {
+        let mut recorder = self.shared.lock();
+        recorder.step(link.to, &|network| {
+            Ok(Cause::Loss { from: node_of(link.from), bytes: network.lose(link)? })
+        });
+        if let Some(sender) = node_of(link.from) {
+            recorder.record_effects(sender, Cause::Reset);
+        }
+    }
+
+    pub(super) fn advance(&self, node: NodeId, clock: &NodeClock, time: Duration) {
+        self.shared.lock().step(node.into(), &|_| {
+            clock.advance(time);
+            Ok(Cause::Timer)
+        });
+    }
+
+    /// Makes a new client send a request, and delivers it to the node. Does not wait for the response.
+    pub(super) fn request(&self, node: NodeId, request: Request) {
+        let mut recorder = self.shared.lock();
+        *self.wanted.lock() = (node, request);
+        self.is_wanted.notify_one();
+        stepped::wait_until_idle();
+        let link = Link::new(Endpoint::Harness, node);
+        for _ in 0..REQUEST_DELIVERIES_MAX {
+            if recorder.network.waiting(link).due.is_some() {
+                recorder.deliver(link, None);
+            }
+        }
+    }
+
+    /// Waits for a call of [`request`](Self::request).
+    pub(super) async fn next_request(&self) -> (NodeId, Request) {
+        self.is_wanted.notified().await;
+        *self.wanted.lock()
+    }
+
+    /// Freezes the time after this number of steps. Returns when that has happened.
+    pub(super) async fn freeze_after(&self, steps: usize) {
+        let frozen = Arc::new(Notify::new());
+        self.shared.lock().until = Some((steps, Arc::clone(&frozen)));
+        frozen.notified().await;
+    }
+
+    /// Completes the record. Fails if any step has failed.
+    pub(super) fn finish(&self) -> io::Result<()> {
+        std::mem::replace(&mut self.shared.lock().file, Err(io::ErrorKind::BrokenPipe.into()))?.flush()
+    }
+}
+
+impl Drop for StepController {
+    fn drop(&mut self) {
+        self.shared.lock().has_ended = true;
+        // Without this thread, all nodes look stuck, so the run must not get a verdict.
+        if let Some(Err(panic)) = self.thread.take().map(JoinHandle::join)
+            && !std::thread::panicking()
+        {
+            std::panic::resume_unwind(panic);
+        }
+    }
+}
+
+impl StepRecorder {
+    /// Takes the steps that are due. Returns the time at which to call it again; `None` after the end of the run. `is_idle` says
+    /// whether the run is known to be idle.
+    fn take_due_steps(&mut self, mut is_idle: bool) -> Option<Instant> {
+        self.record_timers();
+        let ends: Vec<_> = self.cursors.keys().map(|&node| node.into()).chain([Endpoint::Harness]).collect();
+        loop {
+            let now = Instant::now();
+            let links = ends.iter().flat_map(|&from| ends.iter().map(move |&to| Link::new(from, to)));
+            // The order by due time and then by link is the same in every replay.
+            let waiting: BTreeSet<_> = links
+                .filter(|link| !self.held.contains(link))
+                .filter_map(|link| Some((self.network.waiting(link).due?, link)))
+                .collect();
+            match waiting.first() {
+                _ if self.has_ended => return None,
+                _ if now < self.no_delivery_before => return Some(self.no_delivery_before),
+                Some(&(due, _)) if due <= now => {
+                    let links = waiting.iter().take_while(|(due, _)| *due <= now).map(|&(_, link)| link);
+                    self.deliver_together(links, now);
+                    is_idle = true;
+                }
+                // The next message arrives within the usual latency, so the current chain of messages continues.
+                Some(&(due, _)) if due <= now + LATENCY_MAX => {
+                    self.hops += 1;
+                    self.no_delivery_before =
+                        now + (STORM_LATENCY * self.hops.saturating_sub(STORM_HOPS)).min(self.latency_max);
+                    let due = due.max(self.no_delivery_before);
+                    // Most messages answer the previous one, and no timer is due while they travel. The time can then jump without
+                    // a sleep, which would cost another check for idleness.
+                    if is_idle {
+                        stepped::skip(due - now);
+                    }
+                    if Instant::now() < due {
+                        return Some(due);
+                    }
+                    // The jump has succeeded, so no timer has fired, and there is nothing to record.
+                    self.timers_recorded_at = Instant::now();
+                }
+                first => {
+                    // A storm may have short breaks, so its length decays and is not reset.
+                    self.hops = self.hops * 7 / 8;
+                    return Some(first.map_or(now + QUIET_MAX, |&(due, _)| due));
+                }
+            }
+        }
+    }
+
+    /// Takes one step at each receiver of these links. Nodes cannot affect each other within a step, because what they send
+    /// stays in the switch. So one wait for idleness serves them all.
+    fn deliver_together(&mut self, links: impl Iterator<Item = Link>, now: Instant) {
+        self.record_timers();
+        // `replay --until` must not deliver beyond its last step.
+        let steps_max = self.until.as_ref().map_or(usize::MAX, |(last, _)| last.saturating_sub(self.taken));
+        let mut receivers = BTreeSet::new();
+        let mut deliveries = Vec::new();
+        for link in links.filter(|link| receivers.insert(link.to)).take(steps_max.max(1)) {
+            deliveries.push((link.to, delivery(&self.network, link, Some(now))));
+        }
+        stepped::wait_until_idle();
+        for (at, cause) in deliveries {
+            self.finish_step(at, cause);
+        }
+    }
+
+    fn deliver(&mut self, link: Link, due_by: Option<Instant>) {
+        self.step(link.to, &|network| delivery(network, link, due_by));
+    }
+
+    /// Takes one step, whose input `act` gives to the endpoint.
+    fn step(&mut self, at: Endpoint, act: &dyn Fn(&Network) -> io::Result<Cause>) {
+        self.record_timers();
+        let cause = act(&self.network);
+        // `NodeClock::advance` returns only when the run is idle.
+        if !matches!(cause, Ok(Cause::Timer)) {
+            stepped::wait_until_idle();
+        }
+        self.finish_step(at, cause);
+    }
+
+    /// Records a step after the run has become idle. A delivery to a client is not recorded.
+    fn finish_step(&mut self, at: Endpoint, cause: io::Result<Cause>) {
+        match (cause, node_of(at)) {
+            (Err(error), _) => self.file = Err(error),
+            (Ok(cause), Some(node)) => self.record_effects(node, cause),
+            (Ok(_), None) => {}
+        }
+    }
+
+    /// Records what timers have caused, if time has passed. It must precede each input, or the input would get their effects.
+    fn record_timers(&mut self) {
+        if std::mem::replace(&mut self.timers_recorded_at, Instant::now()) != self.timers_recorded_at {
+            for node in Vec::from_iter(self.cursors.keys().copied()) {
+                self.record_effects(node, Cause::Timer);
+            }
+        }
+    }
+
+    /// Records a step with all output of the node since its last step. A timer or a reset without an effect is not recorded.
+    fn record_effects(&mut self, node: NodeId, cause: Cause) {
+        let (state, transitions) = self.observer.refresh(node);
+        let sent = self.cursors.keys().map(|&to| self.network.waiting(Link::new(node, to)).sent).sum();
+        let cursor = self.cursors.get_mut(&node).expect("each node has a cursor");
+        let syncs = cursor.disk.as_ref().map_or(0, |disk| disk.counts().syncs);
+        // The observer reports a log that cannot be read.
+        let text: Vec<_> = cursor
+            .logs
+            .iter_mut()
+            .flat_map(|log| log.read_with(false, |_| true).unwrap_or_default())
+            .collect();
+        let mut log: Vec<_> =
+            String::from_utf8_lossy(&text).lines().map(|line| printable(line, LINE_CHARS)).collect();
+        log.dedup();
+        log.truncate(LINES_MAX);
+        let mut step = StepRecord {
+            at_ns: monotonic_ns(),
+            node,
+            cause,
+            line: None,
+            role: state.role,
+            term: state.term,
+            syncs: syncs.saturating_sub(std::mem::replace(&mut cursor.syncs, syncs)),
+            log,
+        };
+        let has_sent = std::mem::replace(&mut cursor.sent, sent) != sent;
+        let has_changed = std::mem::replace(&mut cursor.state, state) != state;
+        // Each start and each end of the node is a step of its own. If there is one, it explains the output better than a timer.
+        let mut causes = Vec::new();
+        for transition in std::mem::replace(&mut cursor.transitions, transitions)..transitions {
+            causes.push(if transition % 2 == 0 { Cause::Start } else { Cause::Crash });
+        }
+        let has_effect = has_sent || has_changed || step.syncs > 0 || !step.log.is_empty();
+        if !matches!(cause, Cause::Timer | Cause::Reset) || (has_effect && causes.is_empty()) {
+            causes.push(cause);
+        }
+        // The output cannot be divided among several causes, so the last one gets all of it.
+        let Some(last) = causes.pop() else { return };
+        for cause in causes {
+            self.record(&StepRecord { cause, role: None, line: None, syncs: 0, log: Vec::new(), ..step });
+        }
+        step.cause = last;
+        step.line = self.line.take();
+        self.record(&step);
+    }
+
+    fn record(&mut self, step: &StepRecord) {
+        if let Ok(file) = &mut self.file
+            && let Err(error) =
+                writeln!(file, "{}", serde_json::to_string(step).expect("all keys are strings"))
+        {
+            self.file = Err(error);
+        }
+        self.taken += 1;
+        if let Some((_, frozen)) = self.until.take_if(|(last, _)| self.taken >= *last) {
+            self.freeze_time(&frozen);
+        }
+    }
+
+    /// Freezes the time, and delivers only the requests of clients, so that the user can query the nodes. Returns after Ctrl-C.
+    fn freeze_time(&mut self, frozen: &Notify) {
+        let _is_reported_at_the_end = self.file.as_mut().map(Write::flush);
+        stepped::freeze_time();
+        frozen.notify_one();
+        // The next tick comes only when the stepper has ended the freeze.
+        let next = Instant::now() + Duration::from_millis(1);
+        while Instant::now() < next {
+            self.network.await_segments(next);
+            for &node in self.cursors.keys() {
+                let link = Link::new(Endpoint::Harness, node);
+                while self.network.waiting(link).due.is_some() && self.network.deliver(link, None).is_ok() {}
+            }
+        }
+    }
+}
+
+fn delivery(network: &Network, link: Link, due_by: Option<Instant>) -> io::Result<Cause> {
+    Ok(Cause::Delivery { from: node_of(link.from), bytes: network.deliver(link, due_by)? })
+}
+
+fn node_of(endpoint: Endpoint) -> Option<NodeId> {
+    match endpoint {
+        Endpoint::Node(node) => Some(node),
+        Endpoint::Harness => None,
+    }
+}
