@@ -42,7 +42,7 @@ enum Line {
         count: u32,
     },
     Violation {
-        /// The same in every run that has this bug, because failures are told apart by it.
+        /// The same in every run that has this bug, because failures are grouped by it.
         kind: String,
         text: String,
         /// The field `id` of the operations that prove it.

@@ -35,7 +35,7 @@ pub(super) fn requests(evidence: &Evidence) -> Option<Anomaly> {
     let history = &evidence.history;
     let MajorityService::Required(times) = &evidence.expectations.majority_service else { return None };
     let election = times.answer_ms.saturating_mul(MILLISECOND);
-    // A user's client program is told to give up after nine tenths of the timeout.
+    // A user's client program must give up after nine tenths of the timeout.
     let timeout = times.operation_timeout_ms.saturating_mul(MILLISECOND / 10 * 9);
     let patient = timeout.min(election.saturating_mul(PATIENT_TIMEOUTS)).max(PATIENT_MIN);
     let leaders = leadership_intervals(evidence);

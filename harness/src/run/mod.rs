@@ -182,7 +182,7 @@ impl RunContext<'_> {
         Ok(())
     }
 
-    /// For `replay --until`: waits until time is frozen, and tells the user how to reach the nodes.
+    /// For `replay --until`: waits until time is frozen, and prints how to reach the nodes.
     async fn freeze_time(&self, cluster: &RunningCluster) -> Result<()> {
         let (Some(recorded), Some(step_controller)) = (self.options.until_step, cluster.step_controller())
         else {

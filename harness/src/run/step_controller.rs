@@ -1,7 +1,7 @@
 //! Takes and records the steps of a stepped run.
 //!
 //! A log alone does not show which message or timeout has caused a line. In a stepped run, the switch keeps the TCP data of each link
-//! until it is told to deliver it. So a *step* can give one node one input, wait until the run is idle, and then read what the node
+//! until the step controller delivers it. So a *step* can give one node one input, wait until the run is idle, and then read what the node
 //! has logged, sent and synced. Whatever a node does between two steps was caused by its timers, and is recorded as a step too.
 //!
 //! A background thread delivers the data of each link when its latency has passed. It leaves out the links that the fault `hold` has

@@ -538,7 +538,7 @@ impl<'a> Triage<'a> {
         let run = self.worker.relative(&RunDir::open(&smallest.run)?).unwrap_or_default();
         let shrunk = Occurrence { failure: failure.clone(), run, ..occurrence };
         self.worker.journal.observe(Observation::Occurred(shrunk.into()))?;
-        // Fast or stepped clocks may have caused the failure. One run in real time tells the reader whether it recurs without
+        // Fast or stepped clocks may have caused the failure. One run in real time shows whether it recurs without
         // them.
         let Some(normal) = in_normal_time(&failure, &failure.plan.read()?) else { return Ok(None) };
         let ran = runner.run_until(&plan.admit(normal)?, &|| self.left().is_zero()).transpose();

@@ -48,7 +48,7 @@ fn each_crate_has_at_most_twelve_modules_and_no_import_cycle() {
         assert!(imports.len() <= 12, "{member} has the modules {:?}", imports.keys());
         refuse_cycles(member, imports);
     }
-    // These modules have so many files that the rule also holds among those.
+    // The rule also holds among the files of these large modules.
     for (member, module) in [("harness", "series"), ("cluster-under-test/systems", "description")] {
         refuse_cycles(module, imports(&source(member).join(module), &format!("(?:super|crate::{module})")));
     }

@@ -27,7 +27,7 @@ pub fn limit() -> Option<String> {
     limit_bytes().map(|bytes| format!("the limit of {} MiB", bytes >> 20))
 }
 
-/// The exit status that passes on the end of a run by this signal. After a lack of memory, it also tells the user.
+/// The exit status that passes on the end of a run by this signal. After a lack of memory, it also prints an error.
 pub(crate) fn status_after(signal: i32) -> i32 {
     let Some(reason) = lack().filter(|_| signal == libc::SIGKILL) else { return 128 + signal };
     eprintln!("error: the kernel has killed the run {reason}; that is no bug of the system under test");

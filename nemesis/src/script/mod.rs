@@ -208,7 +208,7 @@ impl Script {
         self.injections().any(|injection| injection.fault.needs == Needs::Steps)
     }
 
-    /// Returns the first step command outside of a `hold`. That is invalid: only the record of `hold` tells the checkers that
+    /// Returns the first step command outside of a `hold`. That is invalid: only the record of `hold` shows the checkers that
     /// clocks may have been advanced and messages lost.
     pub fn step_command_without_hold(&self) -> Option<&Instruction> {
         let mut holds = Vec::new();

@@ -141,7 +141,7 @@ impl Page {
         }
     }
 
-    /// Tells the harness what a tracer has seen. A notice is dropped if the queue is full. That takes hundreds of earlier notices, which
+    /// Reports to the harness what a tracer has seen. A notice is dropped if the queue is full. That takes hundreds of earlier notices, which
     /// already decide the verdict.
     pub(super) fn notify(&self, notice: &Notice) {
         let _is_full =

@@ -39,9 +39,9 @@ pub(super) const CALLS: [(i64, &str); 7] = [
     (libc::SYS_unlink, "unlink"),
 ];
 
-/// The thread is paused at one of the next so many [`CALLS`]. A node makes fewer for one request of a client.
+/// The thread is paused within this number of [`CALLS`]. A node makes fewer for one request of a client.
 const CALLS_MAX: u64 = 32;
-/// The thread is paused in one of the next so many rare functions. The installation of a snapshot executes a few hundred.
+/// The thread is paused within this number of rare functions. The installation of a snapshot executes a few hundred.
 const RARE_HITS_MAX: u64 = 256;
 const PAGE_BYTES: u64 = 4096;
 /// The length to which names are cut in reports. Generic functions have names of several kilobytes.

@@ -71,7 +71,7 @@ pub(super) struct Thread {
     stat: Option<File>,
     /// Whether it was last seen in a wait that no other machine can end.
     waits_for_own_machine: bool,
-    /// Whether it only answers the requests to a faulty disk; its name tells. `None` until it has blocked once, because a new
+    /// Whether it only answers the requests to a faulty disk; its name shows that. `None` until it has blocked once, because a new
     /// thread sets its name only after its start.
     serves_disk: Option<bool>,
     uninterruptible_since: Option<Instant>,
@@ -301,7 +301,7 @@ enum State {
 }
 
 impl Thread {
-    /// Reads the state of the thread. `wchan` comes first, because it also tells what can wake the thread.
+    /// Reads the state of the thread. `wchan` comes first, because it also shows what can wake the thread.
     fn examine(&mut self) -> State {
         let mut buffer = [0; 64];
         let cause = woken_by(str::from_utf8(read(self.wchan.as_ref(), &mut buffer)).unwrap_or_default());

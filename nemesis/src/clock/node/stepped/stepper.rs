@@ -314,7 +314,7 @@ impl Stepper {
         }
         if self.contended > 0 || empty_rounds > 8 {
             self.contended = self.contended.saturating_sub(1);
-            // SIGCHLD ends the sleep at the next ptrace event. But no signal tells that a thread has blocked, so the sleep needs a
+            // SIGCHLD ends the sleep at the next ptrace event. But no signal reports that a thread has blocked, so the sleep needs a
             // timeout, which doubles from 20 µs to 1.28 ms.
             let doublings = if self.contended > 0 { empty_rounds } else { empty_rounds.saturating_sub(8) };
             let limit = libc::timespec { tv_sec: 0, tv_nsec: 20_000 << doublings.min(6) };
@@ -678,7 +678,7 @@ impl Stepper {
         }
     }
 
-    /// Tells the harness why it should end the run. The reason concerns the whole run, so any node's notices can carry it.
+    /// Reports to the harness why it should end the run. The reason concerns the whole run, so any node's notices can carry it.
     fn report_unsteppable(&self, reason: String) {
         tracing::debug!(%reason, "the run cannot be stepped");
         self.machines[HARNESS + 1].tracer.page.notify(&Notice::NotSteppable(reason));
