@@ -162,7 +162,7 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
             "exact",
             vec![format!(
                 "{}: {exactness}",
-                if is_exact { "the one with the recorded randomness" } else { "none" }
+                if is_exact { "the replay with the recorded randomness" } else { "no replay" }
             )],
         ),
         (

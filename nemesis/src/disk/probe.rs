@@ -65,11 +65,13 @@ pub struct ProbeResults {
 pub(super) fn look(files: &[(PathBuf, Vec<Range<u64>>)]) -> io::Result<Vec<Option<FileState>>> {
     let names = files.iter().map(|(path, _)| c_path(path)).collect::<io::Result<Vec<_>>>()?;
     let mut buffer = vec![0_u8; 1 << 20];
-    let results = in_child(RESPONSE_LIMIT, files.len(), &mut || {
+    let read = || {
         for (name, (_, ranges)) in names.iter().zip(files) {
             report(read_ranges(name, ranges, &mut buffer));
         }
-    })?;
+    };
+    // SAFETY: the names and the buffer are allocated before the fork.
+    let results = unsafe { in_child(RESPONSE_LIMIT, files.len(), read) }?;
     let state = |result: Result<[u64; 2], Errno>| match result {
         Ok([bytes, hash]) => Ok(Some(FileState { bytes, hash })),
         Err(Errno::ENOENT) => Ok(None),
@@ -80,7 +82,8 @@ pub(super) fn look(files: &[(PathBuf, Vec<Range<u64>>)]) -> io::Result<Vec<Optio
 
 pub(super) fn byte(root: &Path, path: &str, offset: u64) -> io::Result<u8> {
     let name = c_path(&root.join(path))?;
-    let results = in_child(RESPONSE_LIMIT, 1, &mut || report(read_byte(&name, offset)))?;
+    // SAFETY: the name is allocated before the fork, and the rest are system calls.
+    let results = unsafe { in_child(RESPONSE_LIMIT, 1, || report(read_byte(&name, offset))) }?;
     Ok(results[0]?[0] as u8)
 }
 
@@ -88,7 +91,7 @@ pub(super) fn byte(root: &Path, path: &str, offset: u64) -> io::Result<u8> {
 /// of the sync.
 pub(super) fn probe(root: &Path, path: &str, delay: Duration) -> io::Result<ProbeResults> {
     let name = c_path(&root.join(path))?;
-    let results = in_child(RESPONSE_LIMIT + delay, 4, &mut || {
+    let steps = || {
         let file = match open(&name, OFlag::O_CREAT | OFlag::O_RDWR) {
             Ok(file) => file,
             Err(errno) => return (0..4).for_each(|_| report(Err(errno.into()))),
@@ -100,7 +103,9 @@ pub(super) fn probe(root: &Path, path: &str, delay: Duration) -> io::Result<Prob
         // The file is opened again. The kernel then drops its cached pages, so the read reaches the FUSE server.
         report(read_byte(&name, 0));
         let _ = unlink(name.as_c_str());
-    })?;
+    };
+    // SAFETY: the name is allocated before the fork, and the rest are system calls.
+    let results = unsafe { in_child(RESPONSE_LIMIT + delay, 4, steps) }?;
     let [create, write, sync, read] = [0, 1, 2, 3].map(|step| results[step].map(drop));
     let sync_time = Duration::from_nanos(results[2].map_or(0, |[ns, _]| ns));
     Ok(ProbeResults { create, write, sync, read, sync_time })
@@ -114,7 +119,9 @@ pub(super) fn write(root: &Path, path: &str, bytes: &[u8], is_synced: bool) -> i
         file.write_all_at(bytes, 0)?;
         if is_synced { file.sync_all() } else { Ok(()) }
     };
-    Ok(in_child(RESPONSE_LIMIT, 1, &mut || report(write().map(|()| [0; 2])))?[0].map(drop)?)
+    // SAFETY: the name is allocated before the fork, and the rest are system calls.
+    let results = unsafe { in_child(RESPONSE_LIMIT, 1, || report(write().map(|()| [0; 2]))) }?;
+    Ok(results[0].map(drop)?)
 }
 
 /// Syncs the whole disk, including the changed pages of mapped files. Waits for as long as a fault delays the sync.
@@ -125,7 +132,9 @@ pub(super) fn sync_all(root: &Path) -> io::Result<()> {
         nix::unistd::syncfs(&directory)?;
         directory.sync_all()
     };
-    Ok(in_child(super::HANG, 1, &mut || report(sync().map(|()| [0; 2])))?[0].map(drop)?)
+    // SAFETY: the name is allocated before the fork, and the rest are system calls.
+    let results = unsafe { in_child(super::HANG, 1, || report(sync().map(|()| [0; 2]))) }?;
+    Ok(results[0].map(drop)?)
 }
 
 /// The descriptor of the pipe in the child.
@@ -133,13 +142,18 @@ const OUTPUT: RawFd = 0;
 
 /// Runs `work` in a child process, and returns the `count` results that it must [`report`]. `limit` is the maximum time
 /// between two reports.
-fn in_child(
+///
+/// # Safety
+///
+/// `work` runs after a fork of a process with several threads. It must be async-signal-safe (signal-safety(7)): it must not
+/// allocate memory, take a lock, or panic.
+unsafe fn in_child(
     limit: Duration,
     count: usize,
-    work: &mut dyn FnMut(),
+    work: impl FnOnce(),
 ) -> io::Result<Vec<Result<[u64; 2], Errno>>> {
     let (from_child, to_parent) = io::pipe()?;
-    // SAFETY: the child does not allocate memory and never returns.
+    // SAFETY: the child only runs `work`, for which the caller vouches, and never returns.
     let ForkResult::Parent { child } = unsafe { fork() }? else {
         // SAFETY: the calls take only file descriptors. The child closes all descriptors except the pipe, including the
         // FUSE device.

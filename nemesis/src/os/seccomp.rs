@@ -14,6 +14,9 @@ nix::ioctl_readwrite!(send_result, b'!', 1, libc::seccomp_notif_resp);
 nix::ioctl_write_ptr!(check_call, b'!', 2, u64);
 nix::ioctl_write_ptr!(add_descriptor, b'!', 3, libc::seccomp_notif_addfd);
 
+/// The bit of `seccomp_data.arch` that all 64-bit calling conventions have (`linux/audit.h`).
+const AUDIT_ARCH_64BIT: u32 = 0x8000_0000;
+
 /// A system call that a filter intercepts.
 #[derive(Clone, Copy)]
 pub(crate) enum Intercepted {
@@ -50,7 +53,9 @@ impl CallListener {
         let if_equal = |value, then, otherwise| op(libc::BPF_JMP | libc::BPF_JEQ, value, then, otherwise);
         let notify = op(libc::BPF_RET, libc::SECCOMP_RET_USER_NOTIF, 0, 0);
         let allow = op(libc::BPF_RET, libc::SECCOMP_RET_ALLOW, 0, 0);
-        let mut program = vec![load(0)];
+        // A 32-bit program numbers its calls differently: its `pipe` would be taken for `connect`. So it is not intercepted.
+        let if_64_bit = op(libc::BPF_JMP | libc::BPF_JSET, AUDIT_ARCH_64BIT, 1, 0);
+        let mut program = vec![load(4), if_64_bit, allow, load(0)];
         for call in calls {
             match *call {
                 Intercepted::Always(number) => program.extend([if_equal(number as u32, 0, 1), notify]),
