@@ -1,7 +1,10 @@
 //! What failures of the same bug have in common. Series, `replay` and `shrink` compare failures only by this module.
 //!
-//! A run has one [`Problem`] for each kind of violation, each different crash, and each reason for an unknown verdict.
-//! All of them count, because a frequent failure would otherwise hide a rare one.
+//! A run has one [`Problem`] for each kind of violation, each different crash, and each reason for an unknown verdict. All of
+//! them count, because a frequent failure would otherwise hide a rare one.
+//!
+//! A *crash* is a violation. A *death* is an unexpected exit of a node without a crash, which only makes the verdict unknown. A
+//! *doubt* is a checker's reason for an unknown verdict.
 
 use std::fmt;
 
@@ -25,7 +28,8 @@ pub(crate) enum ProblemKind {
 pub(crate) struct Problem {
     pub checker: String,
     pub kind: ProblemKind,
-    /// The message and place of a crash or death, or the measure of a bound. Empty for other kinds.
+    /// What distinguishes problems of the same kind: the message and place of a crash or death, or the counter that a
+    /// scenario's `assert` limits. Empty for other kinds.
     pub identity: String,
 }
 
@@ -59,6 +63,7 @@ pub(crate) fn problems(findings: &[Finding]) -> Vec<(Problem, String)> {
             );
         }
     }
+    // Drop each reason for an unknown verdict that is only a consequence of a violation or death in the same run.
     let ended_early =
         all.iter().any(|(problem, _)| problem.kind == ProblemKind::Unknown(UnknownReason::Incomplete));
     let failures =
@@ -79,8 +84,8 @@ pub(crate) struct Symptom {
     pub period: Option<(Time, Time)>,
 }
 
-/// Returns the violations and deaths of a run, [grouped](checkers::finding::failures) into failures. The first symptom of each
-/// one leads, and the earliest failure comes first.
+/// Returns the violations and deaths of a run, [grouped](checkers::finding::failures) into failures, the earliest failure
+/// first. Each failure is named after the first symptom in its list.
 pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<Symptom>> {
     let owned = |symptom: checkers::finding::Symptom<'_>| Symptom {
         problem: Problem::of(symptom.finding, symptom.anomaly),
@@ -102,7 +107,7 @@ pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<Symptom>> {
     all
 }
 
-/// Returns at most five sentences on the affected node before this problem, the most telling first.
+/// Returns at most five sentences on what had happened to the affected node before this problem, the most relevant first.
 pub(crate) fn story(evidence: &Evidence, findings: &[Finding], problem: &Problem) -> Vec<String> {
     let mut symptoms = checkers::diagnose(evidence, findings).into_iter().flatten();
     let own = symptoms.find(|symptom| Problem::of(&symptom.finding, symptom.anomaly()) == *problem);
@@ -129,6 +134,7 @@ impl Problem {
         }
     }
 
+    /// Whether the run has not reached the situation that it was meant to test.
     pub(crate) fn is_not_exercised(&self) -> bool {
         self.kind == ProblemKind::Unknown(UnknownReason::NotExercised)
     }
@@ -142,7 +148,8 @@ impl Problem {
         matches!(self.kind, ProblemKind::Violation(_) | ProblemKind::Unknown(UnknownReason::Death))
     }
 
-    /// Whether no other failure of the run can excuse it.
+    /// Whether it is a reason for an unknown verdict that counts against a case even if the run also has an allowed violation:
+    /// a death, a possible busy loop, an unreadable response, or a checker that has failed.
     pub(crate) fn always_counts(&self) -> bool {
         use UnknownReason::{CheckerFailed, Death, PossibleSpin, UnreadableResponse};
         matches!(self.kind, ProblemKind::Unknown(Death | PossibleSpin | UnreadableResponse | CheckerFailed))
@@ -201,10 +208,10 @@ impl Problem {
         format!("{}: {kind}{separator}{}", self.checker, self.identity)
     }
 
-    /// Returns the problems as which a run can report the same damage, including this one.
+    /// Returns the problems that a run may report for the same event, including this one.
     ///
-    /// Two checkers notice a lost write, depending on the keys that it hits. And only later reads show whether an old value was
-    /// stale or the newer one lost.
+    /// Either of two checkers may notice a lost write, depending on the keys that it hits. And a read of an old value may be a
+    /// stale read or a lost write; if no later read decides that, it is reported as `StaleReadOrLostWrite`.
     pub(crate) fn forms(&self) -> Vec<Self> {
         use AnomalyKind::{LostWrite, StaleRead, StaleReadOrLostWrite};
         let linearizable = checkers::LINEARIZABLE.name;
@@ -253,7 +260,7 @@ impl Problem {
         )
     }
 
-    /// Whether it breaks an `assert` of a scenario, and no rule that holds in every run.
+    /// Whether it violates an `assert` of a scenario, as opposed to a promise that holds in every run.
     pub(crate) fn is_assertion(&self) -> bool {
         self.checker == "bounds"
     }
@@ -280,7 +287,8 @@ pub(crate) struct Signature {
     pub system: String,
     #[serde(flatten)]
     pub problem: Problem,
-    /// The known find whose symptoms the run has. It must not hide another failure of the same kind.
+    /// The known bug of a released system whose symptoms the run has, by its name in the suite `finds`. It is part of the
+    /// signature, so that the known bug is not grouped with another failure of the same kind, which it would hide.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub like: Option<String>,
 }
@@ -300,7 +308,8 @@ impl Signature {
         self.name_in("")
     }
 
-    /// A name for its occurrence in one run.
+    /// A name for its occurrence in the run with this path: the checker and the title, and a digest of the signature and the
+    /// path.
     pub(crate) fn name_in(&self, run: &str) -> String {
         let digest = systems::program::sha256_of(format!("{self}{run}").as_bytes());
         let plain = |character: char| if character.is_ascii_alphanumeric() { character } else { '-' };

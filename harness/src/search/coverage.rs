@@ -79,6 +79,7 @@ pub struct Visits {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+/// How often one operator action has succeeded, and how often it has failed on a healthy cluster.
 struct Requests {
     succeeded: u64,
     failed: u64,
@@ -110,6 +111,7 @@ impl Coverage {
         }
         let history = &evidence.history;
         let records = script_records(schedule, evidence);
+        // `Phase` here is a stage of the run, such as the final reads, and not a phase of the search.
         let recovery = history.phase_start(Phase::Recovery);
         let final_reads = history.phase_start(Phase::FinalReads).unwrap_or(history.last_time());
 
@@ -199,6 +201,7 @@ impl Coverage {
         coverage
     }
 
+    /// Counts one attempt of a combination.
     fn count(&mut self, combination: &str, has_occurred: bool, is_covered: bool) {
         let visits = self.combinations.entry(combination.to_owned()).or_default();
         visits.attempts += 1;

@@ -38,7 +38,7 @@ pub(crate) struct Grid {
 pub(crate) struct Row {
     pub name: String,
     kind: RowKind,
-    /// Two texts for reports: one if the row was never attempted, and one if it was attempted but never occurred.
+    /// Two texts for reports: `[0]` if the row was never attempted, and `[1]` if it was attempted but never occurred.
     missing: [String; 2],
     /// What the description must add, so that the logs show the phase.
     pub lacks: Option<String>,
@@ -47,6 +47,7 @@ pub(crate) struct Row {
 }
 
 impl Row {
+    /// The names of its cells, such as `installing+power-loss`.
     fn combinations(&self) -> Vec<String> {
         match self.kind {
             RowKind::Scenario => vec![self.name.clone()],

@@ -148,7 +148,8 @@ impl Queue {
         // The first visit of the batch fixes the setup of the run, and the round before which all others must be due.
         let mut chosen: Option<(T, f64)> = None;
         let mut length = 0.0;
-        // Sorted by descending due time, so that `pop` returns the most urgent visit.
+        // Each element is the due time, the entry and its next visit. They are sorted by descending due time, so that `pop`
+        // returns the most urgent visit.
         waiting.sort_by(|one, other| other.0.total_cmp(&one.0));
         while let Some((due, entry, mut visit)) = waiting.pop() {
             let name = entry.combination.name.as_str();

@@ -69,8 +69,10 @@ struct Family {
     name: String,
     faults: Vec<String>,
     #[serde(default)]
+    /// Whether its fault takes the place `EARLY` in a template, before the event of the phase, instead of `LATE`.
     is_early: bool,
     turns: Option<f64>,
+    /// What replaces `WAIT` in a template, and so determines how long the fault lasts.
     wait: Option<String>,
 }
 
@@ -92,12 +94,14 @@ struct Phase {
     roles: BTreeMap<String, RoleChoice>,
     /// The families of faults that are injected in this phase; by default, all.
     families: Option<Vec<String>>,
+    /// The counter whose rise shows that the phase has occurred.
     counter: Option<String>,
     /// Whether its script must be the first of its run.
     #[serde(default)]
     is_first: bool,
     /// Multiplies the visits per round of each family in this row.
     turns: Option<f64>,
+    /// The template of the script. `Combination::scenario` replaces its placeholders, such as `FAULT`.
     steps: String,
 }
 

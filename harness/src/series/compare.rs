@@ -23,7 +23,8 @@ pub(crate) const DECISIVE: [(&str, &str); 5] = [
     ("write_gap_ms", "without writes"),
 ];
 
-/// The statistics of one counter, over all pairs in which both runs have a value for it.
+/// The statistics of one counter, over all pairs in which both runs have a value for it. A is the first case of the entry,
+/// which is its control if it has one, and B the second. `a` and `b` are their medians.
 #[derive(Debug, Serialize)]
 pub(super) struct CounterRow {
     pub counter: String,
@@ -86,6 +87,7 @@ fn samples(tallies: &[Tally], end: u64) -> Vec<(&Sample, &Sample)> {
     a.samples.range(..end).filter_map(|(seed, a)| Some((a, b.samples.get(seed)?))).collect()
 }
 
+/// Whether both runs of a pair have a verdict other than unknown, and have exercised their scenario.
 fn is_judged((a, b): &(&Sample, &Sample)) -> bool {
     a.is_usable && b.is_usable
 }

@@ -10,15 +10,19 @@ use serde::Serialize;
 use super::covered::Dimension;
 use super::journal::Record;
 
-/// All times are in seconds since the start of the series.
+/// The times of the runs of one case, in seconds since the start of the series.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct DiscoveryTimes {
+    /// The start of the first run, and the end of the last one.
     began_s: Option<f64>,
     ended_s: f64,
+    /// The end of the first run with each violation. The key is the name of the known bug that the violation resembles, or else
+    /// its signature.
     first_s: BTreeMap<String, f64>,
 }
 
 impl DiscoveryTimes {
+    /// Adds the journal line of one finished run. Its `tally` has its duration and its violations.
     pub(super) fn add(&mut self, Record { ended_s, tally, .. }: &Record) {
         self.began_s = Some(self.began_s.unwrap_or(f64::MAX).min(ended_s - tally.seconds));
         self.ended_s = self.ended_s.max(*ended_s);
@@ -33,7 +37,8 @@ impl DiscoveryTimes {
         self.ended_s - self.began_s.unwrap_or(0.0)
     }
 
-    /// The time from the start of the first run to the end of the first one that showed this known bug.
+    /// The time from the start of the first run to the end of the first one that showed a known bug of a released system.
+    /// `find` is the name of that bug in the suite `finds`.
     pub(super) fn found_after_s(&self, find: &str) -> Option<f64> {
         Some(self.first_s.get(find)? - self.began_s?)
     }

@@ -20,7 +20,11 @@ use crate::os::record;
 use crate::results::{run_dir::RunDir, signature::Problem};
 use crate::spec::refuse_unused;
 
-/// What the runs of a case must show. By default, all must be valid. [`Problem::is_of_kind`] describes the kinds of violations.
+/// What the runs of a case must show. By default, all must be valid.
+///
+/// A *kind* of violation is written as `any`, `CHECKER`, `CHECKER: KIND` or `CHECKER: KIND: TEXT`; see [`Problem::is_of_kind`].
+/// A suite may also write `"valid"` for the default, and `"invalid"` for `violations = ["any"]`. `suite::entry` expands these
+/// two into tables before they are deserialized.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(
     default,
@@ -41,18 +45,21 @@ pub(crate) struct Expect {
     pub nodes: Option<usize>,
     /// Further kinds of violations that are no failure of the case.
     pub allowed: Vec<String>,
-    /// The known bugs that the system has. The report says how long it took to find each; missing one is no failure. If this
-    /// field is set, the case allows every violation that resembles a known bug that this version may have.
+    /// The known bugs to look for, by their names in the suite `finds`. The report says how long it took to find each; missing
+    /// one is no failure. If this field is set, `Tally::of_run` also allows every violation that resembles any bug of that
+    /// suite which this version may have, whether or not it is listed here.
     pub finds: Option<Vec<String>>,
 
-    /// A compared counter must be significantly higher than in the control. This can stand in for a violation.
+    /// One of the counters in the entry's `compare` must be significantly higher than in the *control*, the other case of the
+    /// entry, which its `controls` names. This can stand in for a violation.
     pub higher: bool,
     /// Whether the case passes even if no run shows the violation.
     pub optional: bool,
 }
 
 impl Expect {
-    /// A planted bug counts as found only by a checker of the rule that it breaks.
+    /// The expectation for a planted bug. It counts as found only by a violation of a kind that the bug lists in `breaks`.
+    /// Other violations are allowed, but do not count as finding it.
     pub(super) fn of_bug(bug: &Bug) -> Self {
         let violations = bug.breaks.iter().map(ToString::to_string).collect();
         Self { violations, allowed: vec!["any".to_owned()], ..Self::default() }
@@ -95,7 +102,8 @@ impl Expect {
         self.violations.iter().chain(&self.allowed).any(|kind| kind == "any")
     }
 
-    /// Whether a run meets the conditions of the expected violation.
+    /// Whether a run meets the conditions of the expected violation. `findings` has the result of each checker, and `evidence`
+    /// is what the run has recorded.
     pub(super) fn fits(&self, findings: &[Finding], evidence: &Evidence, run: &RunDir) -> bool {
         self.fits_before(&|problem| problem.is_of_kind(&self.violations), findings, evidence, run)
     }
@@ -108,7 +116,7 @@ impl Expect {
         evidence: &Evidence,
         run: &RunDir,
     ) -> bool {
-        // A fault after the violation, such as the final power loss of a search, has not caused it.
+        // A fault after the violation has not caused it. For example, a run of a search may end with a crash of all nodes.
         let mut shown_at = Time::MAX;
         for finding in findings {
             let expected = finding.violations().filter(|anomaly| is_meant(&Problem::of(finding, anomaly)));
@@ -125,6 +133,7 @@ impl Expect {
             _ => None,
         });
         let has_logged = |text: &String| {
+            // `evidence.expectations` is what the checkers assume about the run, and is unrelated to `Expect`.
             let nodes = evidence.expectations.nodes.iter();
             let mut logs =
                 nodes.filter_map(|&node| record::read(run.path(), &run.node(node).join("stderr.log")).ok());
@@ -161,10 +170,11 @@ impl fmt::Display for Expect {
 pub(crate) struct Rule {
     /// The rule, as a statement.
     pub about: String,
-    /// The kinds of violations that break it. It can hold only if the checker of the first kind has reached a verdict in some
-    /// run.
+    /// The kinds of violations that break it. The first kind names the checker that can confirm the rule: the rule holds only
+    /// if that checker has reached a verdict in some run.
     pub broken_by: Vec<String>,
-    /// The situations that must have occurred: counters, or entries of `checked` in the finding of that checker.
+    /// The situations that must have occurred. Each is a key of `checked`, in which that checker counts what it has examined
+    /// (such as `campaigns`), or else the name of a counter.
     #[serde(default)]
     pub needs: Vec<String>,
 }

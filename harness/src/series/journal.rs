@@ -38,7 +38,7 @@ use crate::search::Grid;
 
 pub(crate) const FILE: &str = "journal.jsonl";
 
-/// The reports beside a journal whose series has ended.
+/// The reports beside a journal whose series has ended. `report::write` produces their texts in this order.
 pub(super) const REPORTS: [&str; 4] = ["summary.md", "junit.xml", "index.html", "summary.json"];
 
 /// Part `number` of `of` parts of a series, counted from 1.
@@ -101,6 +101,7 @@ pub(super) struct SeriesEnd {
     pub budget: Option<Duration>,
     /// The cases that have not got all their runs, by index, each with the reason.
     pub unfinished: BTreeMap<usize, String>,
+    /// Errors of the series as a whole, such as a saved run for which other checkers fail now.
     pub problems: Vec<String>,
 }
 
@@ -154,6 +155,7 @@ impl SeriesJournal {
             }
             return Ok((journal, Vec::new()));
         }
+        // Whether the present budget exceeds the one that has ended the earlier attempt.
         let has_more = |ended_by: Duration| budget.is_none_or(|budget| budget > ended_by);
         let reason = match read(directory) {
             Err(error) => error.message,

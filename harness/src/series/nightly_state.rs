@@ -100,6 +100,8 @@ impl NightlyState {
                 // A newer stored record normally wins. The exception is an occurrence that ends a fix or an acceptance: it must
                 // count even if its night is reported late.
                 let has_occurred = new.last == night.night && new.fixed.is_none();
+                // It ends a stored fix if it is not older than that fix. Without a stored fix, it counts if it has begun a new
+                // episode.
                 let reopens = has_occurred
                     && stored.fixed.as_ref().map_or(stored.episode < new.episode, |date| *date <= new.last);
                 if !reopens && (stored.updated > new.updated || stored.episode > new.episode) {

@@ -103,6 +103,7 @@ pub(crate) fn write(
     let shard =
         if header.shard == Shard::WHOLE { String::new() } else { format!(", shard {}", header.shard) };
     let page = document::page(&format!("{} {}{shard}", header.suite, header.label), &blocks);
+    // In the order of `REPORTS`.
     let texts = [document::markdown(&blocks), junit(&summary), page, super::encode::json(&summary) + "\n"];
     for (name, text) in
         REPORTS.into_iter().zip(&texts).chain(pictures.iter().map(|(file, _, svg)| (&**file, svg)))
@@ -246,6 +247,7 @@ impl SeriesSummary {
     }
 }
 
+/// Formats a median with its interval, as in `5 [3, 8]`.
 fn interval(Estimate { value, low, high }: Estimate) -> String {
     if low == high { number(value) } else { format!("{} [{}, {}]", number(value), number(low), number(high)) }
 }

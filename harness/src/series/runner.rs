@@ -114,6 +114,7 @@ impl<'a> SeriesRunner<'a> {
         self.state.lock()
     }
 
+    /// The time that the series has used in all its attempts, in seconds.
     fn elapsed_s(&self) -> f64 {
         self.used_s + self.began.elapsed().as_secs_f64()
     }
@@ -264,6 +265,7 @@ impl<'a> SeriesRunner<'a> {
         (state.running.is_empty() || occupied + needed <= capacity).then_some(needed)
     }
 
+    /// Marks the number of a run as started, and reserves its `room`.
     fn start(&self, state: &mut RunnerState, job: &RunJob, room: f64) {
         state.cases[job.case].began_s.get_or_insert(self.elapsed_s());
         state.cases[job.case].started.extend(job.number);
@@ -302,6 +304,7 @@ impl<'a> SeriesRunner<'a> {
             let turn = if started.is_multiple_of(2) { case } else { usize::MAX - case };
             (place, round, self.cases[case].case.entry, started, turn)
         };
+        // `order` is compared field by field, and the least case runs next.
         let open =
             (0..self.cases.len()).filter(|&case| has_time(case) && self.next_seed(state, case).is_some());
         let case = open.min_by_key(order)?;
@@ -405,6 +408,7 @@ fn result(tally: &Tally) -> String {
     }
     let (groups, remark) =
         if tally.failures.is_empty() { (&tally.tolerated, " (allowed)") } else { (&tally.failures, "") };
+    // Show the worst verdict, and among equal ones the kind that is declared first.
     let Some(worst) =
         groups.iter().max_by_key(|group| (group.verdict, std::cmp::Reverse(group.signature.problem.kind)))
     else {

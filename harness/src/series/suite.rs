@@ -72,6 +72,7 @@ pub(crate) struct SuiteEntry {
     pub seed: Option<u64>,
     /// The share of the runs, relative to other entries.
     pub weight: Option<u32>,
+    /// How its plans are drawn. `None`: guided if its runs draw their scenarios and it records no counters, otherwise random.
     pub search: Option<SearchKind>,
     /// The counters that the report shows.
     pub counters: Vec<String>,
@@ -105,6 +106,7 @@ pub(crate) struct SuiteCase {
     pub variation: String,
     pub spec: RunSpec,
     pub expect: Expect,
+    /// Whether it is a search, in which a queue chooses the scripts of each run.
     pub is_guided: bool,
     /// Whether some runs may fail to reach the situation that their scenario tests (`not-exercised`) without counting against
     /// the case. That is normal in a search, in a comparison, in a test of rules, and where a bug is expected.

@@ -41,13 +41,13 @@ use crate::reproduce::record::SimilarRun;
 use crate::search::{Coverage, Grid};
 use crate::series::HistoryOptions;
 
-/// The result of a series. It determines the exit status, which is 0 for the first two.
+/// The result of a series, from best to worst, so that `max` combines results. The exit status is 0 for `Valid` and `Known`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::Display)]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "lowercase")]
 pub(super) enum SeriesVerdict {
     Valid,
-    /// There are failures, but a person has accepted all of them.
+    /// There are failures, but a person has accepted all of them. This is unrelated to the *known bugs* of released systems.
     Known,
     Unknown,
     Invalid,
@@ -100,7 +100,7 @@ pub(super) struct CaseResult {
     pub pairs: Option<PairCounts>,
     /// What its runs say about the rules of the protocol that its entry lists.
     pub rules: Vec<RuleResult>,
-    /// When its runs first showed each violation.
+    /// When its runs began and ended, and when they first showed each violation.
     pub growth: DiscoveryTimes,
     /// For a search: its possible combinations of phase and fault, and what earlier nights have covered.
     #[serde(skip)]
@@ -487,6 +487,9 @@ fn check_same_series(directory: &Path, header: &SeriesHeader, other: &SeriesHead
 }
 
 /// Compares the runs of a case with its expectation. Failures are not considered here; `SeriesSummary::decide` adds them.
+///
+/// `is_higher` says that a compared counter is significantly higher in the second case of its entry, and `is_whole` that the
+/// tally covers all shards.
 fn outcome(
     case: &SuiteCase,
     tally: &Tally,

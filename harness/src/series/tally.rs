@@ -42,8 +42,9 @@ pub(super) struct Tally {
     /// The part of `cpu_s` that the nodes have used.
     pub nodes_cpu_s: f64,
     pub leader_changes: u64,
+    /// What the runs have exercised and shown: faults, counters, violations and so on.
     pub covered: CoverageCounts,
-    /// What the scripts of a search have covered.
+    /// The combinations of phase and fault that the scripts of a search have covered.
     #[serde(default, skip_serializing_if = "Coverage::is_empty")]
     pub search: Coverage,
     /// What each checker has checked, by its name.
@@ -86,7 +87,8 @@ pub(super) struct Sample {
     pub is_usable: bool,
 }
 
-/// The problems of several runs that have the same signature.
+/// The problems of several runs that have the same signature. Unlike a failure of the tracker, a group has exactly one problem,
+/// which may also be an allowed one or a reason for an unknown verdict.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct FailureGroup {
     pub signature: Signature,
@@ -161,6 +163,7 @@ impl Tally {
                 own.runs = 1;
                 own.checked.clone_from(&finding.checked);
             } else if let Some(checker) = CHECKERS.iter().find(|checker| checker.name == finding.checker) {
+                // This run is not among `own.runs`, so the entry is 0. It only makes the promise appear in `lacking`.
                 own.lacking.insert(checker.promise().to_owned(), 0);
             }
         }

@@ -1,8 +1,10 @@
-//! The extra runs with which a series investigates its failures. There are three kinds:
+//! The extra runs with which a series investigates its failures.
 //!
 //! The [parent module](super) defines the terms. A *series* is many runs with one report, a *night* is the nightly series of
 //! one date, and a *failure* collects the *occurrences*, in single runs, of what seems to be one bug. A failure is *accepted*
 //! if a person has decided that it may occur. To *shrink* it is to remove faults from its plan as long as it recurs.
+//!
+//! There are three kinds of extra runs. `tracker` defines the two kinds of replay and the sets of faults that appear here.
 //!
 //! - **Replay.** A night begins by running the plans of the failures that it knows, to see whether they are fixed or have
 //!   returned.
@@ -86,6 +88,7 @@ impl<'a> Triage<'a> {
         Self { worker, deadline: Instant::now() + left, shrink_time, progress }
     }
 
+    /// The failures as of now. Without the numbers of ordinary runs, their rates in those runs are empty.
     fn failures(&self, tracker: &Tracker) -> Vec<TrackedFailure> {
         tracker.failures(&self.worker.journal.header.label, &BTreeMap::new())
     }
@@ -118,6 +121,7 @@ impl<'a> Triage<'a> {
         with_programs(&plan.read()?, &self.worker.cases[case].planner()?.base)
     }
 
+    /// Returns a runner whose runs continue after a violation, with as many in parallel as `--jobs` or the CPUs allow.
     fn runner(&self, case: usize, plan: &Plan) -> Runner {
         let fitting = cores() as f64 / self.worker.cases[case].processors(plan).max(1.0);
         let jobs = self.worker.options.jobs.unwrap_or((fitting as u32).max(1));
@@ -143,8 +147,8 @@ impl<'a> Triage<'a> {
             let number = digest(tracked.name()).bytes().map(u64::from).sum();
             tracked.state != State::New && tracked.needs_replay() && self.worker.options.shard.has(0, number)
         });
-        // Within a state, the least replayed come first. So if the time does not suffice for all, the next night begins with
-        // the others.
+        // The order of the states puts unresolved failures first. Within a state, the least replayed come first. So if the time
+        // does not suffice for all, the next night begins with the others.
         failures.sort_by_key(|tracked| (tracked.state, tracked.record.nights.replays));
         let end = Instant::now() + self.left() / 2;
         for (nth, tracked) in failures.iter().enumerate() {
@@ -184,6 +188,8 @@ impl<'a> Triage<'a> {
             return Err(Error::harness("its case has other settings now"));
         }
         let recorded = self.admit(case, failure.recorded.as_ref().unwrap_or(&failure.plan))?;
+        // Each plan is paired with `is_varied`. The count of earlier replays offsets the seeds, so that each night has new
+        // ones.
         let further = (1..).take_while(|&nth| nth == 1 || Instant::now() < end);
         let further = further.map(|nth| (true, varied(&plan, nights.replays + nth)));
         let plans = std::iter::once((false, Plan::clone(&recorded))).chain(further);
@@ -306,6 +312,9 @@ impl<'a> Triage<'a> {
                 for tracked in &failures {
                     let Some(Decision { faults, .. }) = tracked.acceptance_for(occurrence) else { continue };
                     let is_likely = is_likely_cause(faults, failure) || tracked.is_replayed_by(occurrence);
+                    // Attribution is worth its runs only if all accepted faults have preceded the failure, and they are its
+                    // likely cause, or one of them or a stronger variant is among the faults of the scripts during which it
+                    // happened.
                     let is_recent = |fault: &String| failure.faults.iter().any(|own| includes(own, fault));
                     if has_all(&failure.preceding, faults) && (is_likely || faults.iter().any(is_recent)) {
                         attributed.insert(failure.name.clone(), false);
@@ -321,7 +330,7 @@ impl<'a> Triage<'a> {
     ///
     /// - the occurrence with `needs` set, if the failure vanished without each of them;
     /// - the occurrence of a smaller run, if the failure recurred without one of them;
-    /// - `None`, if only shrinking can tell.
+    /// - `None`, if only shrinking can decide.
     ///
     /// A stronger variant of an accepted fault, such as `power-loss` for `kill`, triggers the accepted bug too, but may also
     /// trigger another. So the first test replaces the variants by the plain faults. If the failure recurs, the variants are

@@ -1,7 +1,8 @@
 //! The sentences about one case and about one failure, which the terminal, Markdown, HTML and JUnit reports share.
 //!
 //! The [parent module](super) defines the terms. A *case* is one variation of a test in a suite, and a *failure* collects the
-//! *occurrences*, in single runs, of what seems to be one bug. [`super::summary`] contrasts the kinds of results.
+//! *occurrences*, in single runs, of what seems to be one bug. [`super::summary`] contrasts the kinds of results, and `tracker`
+//! explains replays, similar runs and what proves a fix.
 
 use std::collections::BTreeSet;
 
@@ -17,12 +18,16 @@ use checkers::text::{count, joined};
 use checkers::timeline::Counter;
 
 impl CaseResult {
+    /// Its variation, such as `pre-vote=off`, or its name if it has none.
     pub(super) fn label(&self) -> &str {
         if self.case.variation.is_empty() { &self.name } else { &self.case.variation }
     }
 
-    /// For a search: how many combinations of phase and fault it has covered, and its biggest gap.
+    /// For a search: how many combinations it has covered, and its biggest gap. A combination is one fault in one phase, a
+    /// situation of the cluster such as installing a snapshot.
     pub(super) fn coverage(&self) -> Option<String> {
+        // `grid` has the possible combinations, `earlier` what earlier nights have covered, and `tally.search` what this series
+        // has. `count` returns the number of covered combinations, and then the total.
         let (grid, earlier) = self.grid.as_ref()?;
         let mut text = grid.headline(&self.tally.search);
         if !earlier.is_empty() {
@@ -33,7 +38,8 @@ impl CaseResult {
         Some(text)
     }
 
-    /// Says where the CPU time of a search went.
+    /// Says where the CPU time of a search went. It splits the same total in two independent ways: by process (the nodes or
+    /// not), and by part of the run (the scripts, or startup and final checks). The second is an estimate from their durations.
     pub(super) fn time_spent(&self) -> Option<String> {
         let (grid, _) = self.grid.as_ref()?;
         let Tally { cpu_s, nodes_cpu_s, search, .. } = &self.tally;
@@ -61,6 +67,7 @@ impl CaseResult {
         self.case.expect.finds.iter().flatten().map(|find| (find, self.growth.found_after_s(find)))
     }
 
+    /// Its outcome in a few words, for the table of cases. `hits` counts the runs with the expected violation.
     pub(super) fn result(&self) -> String {
         let Tally { hits, runs, .. } = self.tally;
         let words = match self.outcome {
@@ -72,22 +79,27 @@ impl CaseResult {
             CaseOutcome::Missed => "MISSED",
             CaseOutcome::Untested if runs == 0 => "NOT RUN",
             CaseOutcome::Untested => "TOO FEW RESULTS",
+            // `Open` is no error: the expected violation is optional, or this is one shard and the others may show it.
             CaseOutcome::Open if runs == 0 => "in other shards",
             CaseOutcome::Open => "not found",
         };
         words.to_owned()
     }
 
+    /// Explains a case that has not met its expectation: what was expected, and why it has not got all its runs, if it has not.
     pub(super) fn expectation(&self, summary: &SeriesSummary) -> Vec<String> {
         let about = &summary.header.entries[self.case.entry].about;
         let expected =
             format!("expected: {}{}{about}", self.case.expect, if about.is_empty() { "" } else { "; " });
+        // A planted bug can keep a cluster from booting, so the errors of such a case need not count as errors of the series,
+        // and are shown here. Those of other cases are at the top of the report.
         let errors = self.tally.errors.iter().filter(|_| self.case.spec.cluster.bug.is_some());
         [expected].into_iter().chain(self.unfinished.iter().chain(errors).cloned()).collect()
     }
 }
 
 impl TrackedFailure {
+    /// The verdict of an unresolved failure or the state of a resolved one, and then its system and its first symptom.
     pub(super) fn title(&self) -> String {
         let label =
             if self.state.fails_series() { self.verdict().to_string() } else { self.state.to_string() };
@@ -103,6 +115,7 @@ impl TrackedFailure {
         let member = members.find(|member| member.failure.first_symptom() == failure.first_symptom());
         let example = member.map_or(failure, |member| &member.failure);
         let mut lines = vec![failure.cause()];
+        // The details matter only while the bug is taken to be present: in every state but closed and fixed.
         if self.state <= State::Accepted {
             if !example.nodes.is_empty() {
                 lines[0] += &format!("; affects {}", joined(&example.nodes, ", "));
@@ -113,9 +126,11 @@ impl TrackedFailure {
             let mut similar = BTreeSet::from_iter(self.record.similar.iter().flat_map(|run| &run.symptoms));
             similar.retain(|symptom| failure.symptoms().all(|own| own != *symptom));
             lines.extend(similar.iter().map(|symptom| format!("in a similar run: {symptom}")));
+            // `self.search` here and `failure.rate` below are rates, which print as "3 of 20".
             lines.push(format!("in {} runs of this series", self.search));
         }
         lines.extend(member.map(|member| match member.source {
+            // A short run without faults before the ordinary runs, which measures what the system supports.
             Source::Trial => format!("in a calibration run of {}", member.case),
             _ => format!("seed {} of {}", example.seed, member.case),
         }));
@@ -134,21 +149,27 @@ impl TrackedFailure {
         [lines, self.remarks.clone()].concat()
     }
 
-    /// Why a failure that has not occurred tonight does not count as fixed.
+    /// Why a failure that has not occurred tonight does not count as fixed; `None` if it has occurred, or is closed or fixed.
+    /// The reasons mirror the conditions for a fix in `Tracker::after_replays`.
     fn why_not_fixed(&self, has_history: bool) -> Option<String> {
         let FailureRecord { failure, nights, .. } = &self.record;
         if self.state > State::Accepted || !self.members.is_empty() || self.replays.has_recurred() {
             return None;
         }
         let reason = match failure.rate.passes_for_fix() {
+            // A fix needs a replay of the recorded plan with its original seed, and a conclusive replay with a new seed.
             _ if !self.replays.have_both_kinds() => "too few of its replays have ended with a result",
             None => {
+                // Only replays with a new seed ("new randomness") measure the rate. Without a hit, it may be arbitrarily low,
+                // so no number of passes is enough.
                 "it has never recurred with new randomness, so replays cannot prove a fix; a person can close it"
             }
+            // The description and its files, including the programs, are the build. An unchanged build still has the bug.
             _ if !self.has_changed => "neither the description nor a file that it names has changed",
             _ if !has_history => {
                 "without the state of earlier nights (--history), no failure counts as fixed"
             }
+            // The only condition left concerns the runs that were grouped with this failure by resemblance alone.
             Some(needed) if nights.passes >= needed => "the plans of its similar runs have not passed yet",
             Some(needed) => &format!(
                 "{} of the {needed} replays that its failure rate requires have passed",

@@ -120,6 +120,7 @@ impl<'a> Worker<'a> {
         self.occurrences_in(case, &self.tally(case, &judged), &judged, source)
     }
 
+    /// Groups the symptoms of a run into occurrences. A group counts only if one of its symptoms is in `tally.failures`.
     fn occurrences_in(
         &self,
         case: usize,
@@ -230,6 +231,7 @@ impl<'a> Worker<'a> {
         // Of the allowed problems of a run, only one gets an example: the expected violation, or else the first in causal
         // order.
         let expected = &self.cases[record.case].case.expect.violations;
+        // `false` sorts first, so `min_by_key` prefers an expected violation.
         let typical = problems(&found.findings)
             .into_iter()
             .map(|(problem, _)| problem)
@@ -344,6 +346,7 @@ impl<'a> Worker<'a> {
         let run = RunDir::open(path).ok()?;
         let (plan, history, _) = read_plan_and_history(&run).ok()?;
         // A run does not record its case, and the suite may have changed since. Take the case with the most similar options.
+        // The system matters most, then the planted bug, then the other options.
         let similarity = |case: &usize| {
             self.cases[*case].config().map(|own| {
                 (own.system == plan.system, own.settings.bug == plan.settings.bug, own.spec == plan.spec)

@@ -33,8 +33,9 @@ pub struct Failover {
 /// The state of the waits for failovers in one run.
 #[derive(Default)]
 pub(super) struct FailoverWatch {
-    /// When a fault last disabled the leader, by the time source and in the time of the history. Only a write that was invoked
-    /// later proves a failover, because the old leader may have committed an earlier one.
+    /// When a fault last disabled the leader: first by the time source, for the nemesis's own waits, and second in the time of
+    /// the history, to compare with operations. Only a write that was invoked later proves a failover, because the old leader
+    /// may have committed an earlier one.
     loss: Option<(Duration, Time)>,
     /// The number of waits that have expired.
     expired: u32,

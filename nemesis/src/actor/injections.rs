@@ -131,7 +131,8 @@ impl<'a, I: Injector> Injections<'a, I> {
         }
     }
 
-    /// Each script has its own roles, and numbers its faults from 1.
+    /// Each script has its own roles. Its `heal` instructions number its faults from 1, whereas `OpenFault::number` is the
+    /// position in the whole schedule, from 0.
     pub(super) fn begin_script(&mut self, script: &Script) {
         self.roles.clone_from(&script.roles);
         self.assigned.clear();
@@ -139,6 +140,7 @@ impl<'a, I: Injector> Injections<'a, I> {
         self.records.waits.push(Source::Trigger.saw(format!("scenario {}", script.name)));
     }
 
+    /// Whether an injection has no record yet, because it waits or will be retried.
     pub(super) fn is_injecting(&self) -> bool {
         self.open.values().any(|(_, stage)| matches!(stage, Stage::Injecting(_) | Stage::Retrying(_)))
     }
@@ -154,6 +156,7 @@ impl<'a, I: Injector> Injections<'a, I> {
         })
     }
 
+    /// The effect of each open fault, including the changes so far of one that is still being injected or healed.
     pub(super) fn effects(&self) -> impl Iterator<Item = FaultEffect> {
         self.open.values().map(|(open, _)| open.changes.effect())
     }
@@ -180,6 +183,7 @@ impl<'a, I: Injector> Injections<'a, I> {
         Rng::new(self.seed, (self.draws << 32) + self.begun as u64)
     }
 
+    /// Collects the state from which a target is resolved. A node is *affected* if it is down or the target of an open fault.
     fn resolver(&mut self) -> Resolver<'_> {
         // `hold` (`Needs::Steps`) only hands the delivery of messages to the script, so its nodes count as unaffected.
         let mut affected = self.down();
@@ -212,6 +216,7 @@ impl<'a, I: Injector> Injections<'a, I> {
         self.record_skipped(OpenFault { last_skip: Some(skipped(reason)), ..open });
     }
 
+    /// Gives an injection the next position in the schedule, and returns its state before the first attempt.
     fn next(&mut self, injection: &'a Injection) -> OpenFault<'a, I> {
         self.begun += 1;
         OpenFault {

@@ -31,13 +31,15 @@ pub trait Injector: Sized {
     fn steps(&mut self) -> Option<&dyn crate::cluster::StepControl> {
         None
     }
-    /// See [`Cluster::between_scripts`](crate::cluster::Cluster::between_scripts).
+    /// Examines the nodes after they have recovered from a script:
+    /// [`Cluster::between_scripts`](crate::cluster::Cluster::between_scripts).
     fn between_scripts(&mut self) {}
-    /// See [`Cluster::has_lost_a_node`](crate::cluster::Cluster::has_lost_a_node).
+    /// Whether a node has exited by itself and stays down. See
+    /// [`Cluster::has_lost_a_node`](crate::cluster::Cluster::has_lost_a_node).
     fn has_lost_a_node(&mut self) -> bool {
         false
     }
-    /// See [`Cluster::may_spin`](crate::cluster::Cluster::may_spin).
+    /// Whether a node may be in a busy loop. See [`Cluster::may_spin`](crate::cluster::Cluster::may_spin).
     fn may_spin(&mut self, _node: NodeId) -> bool {
         false
     }

@@ -52,6 +52,8 @@ impl<I: Injector> Nemesis<'_, I> {
     fn execute_step_command(&mut self, command: &StepCommand) -> Result<bool, TargetError> {
         let all = self.faults.injector.nodes();
         let links = self.faults.links_of(command.targets()[0])?;
+        // `nodes` has one list per target of the command. The first has the nodes that it acts on. For `elect`, that is the
+        // candidate, and an optional second list has the voters.
         let mut nodes = Vec::new();
         for target in command.targets() {
             nodes.push(self.faults.nodes_of(target)?);
@@ -113,7 +115,8 @@ struct StepDriver<'a> {
 }
 
 impl StepDriver<'_> {
-    /// Advances the clock of a node by one heartbeat interval. Returns whether the time has passed for all nodes.
+    /// Advances the clock of a node by one heartbeat interval. Returns whether that has also advanced the clocks of all other
+    /// nodes.
     fn advance_heartbeat(&self, node: NodeId) -> bool {
         self.steps.advance(node, Duration::from_millis(self.heartbeat_ms))
     }
@@ -173,6 +176,7 @@ impl StepDriver<'_> {
 
     /// Delivers until no segment waits or the stop condition holds. Returns whether it holds.
     fn deliver_until_quiet(&self, links: &[Link], stop: StopCondition<'_>) -> bool {
+        // `Some(true)` is a pass that has delivered something, `Some(false)` one in which nothing waited, and `None` the stop.
         (0..TRIPS_MAX)
             .map(|_| self.deliver_once(links, Some(stop)))
             .find(|delivered| *delivered != Some(true))

@@ -1,7 +1,8 @@
 //! Allocates the loopback addresses of one run.
 //!
 //! The [relay](super) is the TCP proxy that injects network faults without namespaces. Peers know a node by its *public*
-//! address, at which the relay listens; the node itself uses its *hidden* one. An *endpoint* is a node or the harness.
+//! address, at which the relay listens. The node is configured with that address too, but `sockets` intercepts its socket
+//! calls, and gives its TCP sockets the *hidden* address instead. An *endpoint* is a node or the harness.
 //!
 //! Linux treats all of 127.0.0.0/8 as local, so these addresses need neither configuration nor privileges. Concurrent runs use
 //! the same ports, so each reserves its own /22 subnet. Within it, two bits are the [`AddressKind`] and the last byte is the
@@ -17,7 +18,8 @@ const FIRST: Ipv4Addr = Ipv4Addr::new(127, 64, 0, 0);
 const SUBNETS: u32 = 4096;
 const SUBNET_BITS: u32 = 10;
 
-/// The four addresses of an endpoint. They have the same last byte, the *host*.
+/// The four addresses of an endpoint. They have the same last byte, the *host*. The position of a variant, from 0 to 3, is the
+/// value of the two lowest bits of the third byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(in crate::net) enum AddressKind {
     /// The address in the configuration of the node, its peers and its clients. The relay listens here.
@@ -26,7 +28,8 @@ pub(in crate::net) enum AddressKind {
     Hidden,
     /// Replaces 127.0.0.1 for this node, so that several nodes can bind the same port at localhost.
     Local,
-    /// Replaces ::1 in the same way. It is an IPv4 address too, because IPv6 has only one loopback address.
+    /// Replaces ::1 in the same way. It is an IPv4 address too, because IPv6 has only one loopback address. An IPv6 socket gets
+    /// it in its IPv4-mapped form, `::ffff:127.x.y.z`.
     LocalV6,
 }
 

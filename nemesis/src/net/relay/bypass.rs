@@ -1,11 +1,15 @@
 //! Detects traffic between nodes that bypasses the relay: UDP datagrams and Unix sockets.
 //!
 //! The [relay](super) is the TCP proxy that injects network faults without namespaces. A *link* is one direction between two
-//! nodes.
+//! nodes. An *endpoint* is a node or the harness, identified by its index.
 //!
-//! The relay can neither cut nor delay such traffic, so a partition might leave the nodes connected. This module matches the
-//! addresses that one node binds with those that another sends to, and counts each match in the `bypassed` counter of the link.
-//! Once that counter is above zero, a partition is no longer reported as having taken effect.
+//! The relay can neither cut nor delay such traffic, so a partition might leave the nodes connected. A seccomp filter hands the
+//! nodes' `bind`, `connect`, `sendto` and `sendmsg` calls to `sockets`, which reports their addresses here. This module matches
+//! the addresses that one node binds with those that another sends to, and counts each match in the `bypassed` counter of the
+//! link. A UDP datagram with an explicit destination needs no match: `sockets` calls `bypassed` for it directly.
+//!
+//! Nodes that bypass the relay on one link may do so on each. So once that counter is above zero for any link between nodes, no
+//! partition or packet fault in the rest of the run is reported as having taken effect.
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -54,7 +58,8 @@ impl RelayState {
         }
     }
 
-    /// Records that `from` has reached `to` without the relay. Traffic within one node crosses no link, and does not count.
+    /// Records that `from` has reached `to` without the relay, in the counters of that link and as a note for the report.
+    /// Traffic within one node crosses no link, and does not count.
     pub(super) fn bypassed(&self, from: usize, to: usize, means: &'static str) {
         if from != to {
             self.table.counted(self.table.link(from, to)).bypassed += 1;

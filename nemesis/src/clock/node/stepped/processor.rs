@@ -38,7 +38,8 @@ impl Processor {
         Self { allowed: allowed(), current: None, claim: None, sample: None }
     }
 
-    /// Moves the stepper and its child to the first CPU with the fewest claims.
+    /// Moves the stepper and `child`, the root process of the run, to the first CPU with the fewest claims. The threads and
+    /// nodes that `child` starts later inherit its affinity.
     pub(super) fn choose(&mut self, child: Pid) {
         // A CPU can have several claims, numbered from 0. Try claim 0 of every CPU, then claim 1, and so on.
         let turns = (0..1024).flat_map(|turn| self.allowed.iter().map(move |&processor| (processor, turn)));
@@ -48,7 +49,8 @@ impl Processor {
         }
     }
 
-    /// Gives up the claim, because the run will leave its CPU mostly idle.
+    /// Gives up the claim, so that another run may take the CPU. The stepper calls this if the run stays limited to the pace of
+    /// real time, in which it mostly sleeps. The run remains pinned.
     pub(super) fn release(&mut self) {
         self.claim = None;
     }
