@@ -232,7 +232,7 @@ impl Failure {
             && !self.damaged_files.is_disjoint(&other.damaged_files)
             && (self.first_symptom().ends_node() || other.first_symptom().ends_node());
         let verdict = |failure: &Self| failure.symptoms().map(Problem::verdict).max();
-        self.uncertainty() == 0
+        self.untested_fault_count() == 0
             && verdict(self) >= verdict(other)
             && has_all(&other.preceding, &self.needed())
             && (may_cause(self, other) || may_cause(other, self) || may_lack_same_sync)
@@ -245,7 +245,7 @@ impl Failure {
 
     /// How little is known about its cause: the number of untested faults, or the maximum if it is not shrunk. 0 means fully
     /// tested.
-    pub(crate) fn uncertainty(&self) -> usize {
+    pub(crate) fn untested_fault_count(&self) -> usize {
         self.shrunk.as_ref().map_or(usize::MAX, |shrunk| shrunk.untested.len())
     }
 

@@ -96,7 +96,7 @@ impl Replays {
     }
 
     /// Whether the recorded plan has been replayed, and at least one replay with new randomness was conclusive.
-    pub(crate) fn have_both_kinds(&self) -> bool {
+    pub(crate) fn has_recorded_and_varied(&self) -> bool {
         self.0.iter().any(|replay| !replay.is_varied) && self.rate().runs > 0
     }
 

@@ -181,8 +181,8 @@ pub(crate) struct Rule {
 
 impl Rule {
     pub(super) fn check(&self) -> Result<()> {
-        if self.broken_by.is_empty() {
-            return Err(Error::usage("rule.broken-by: name a checker"));
+        if self.broken_by.first().is_none_or(|kind| kind == "any") {
+            return Err(Error::usage("rule.broken-by: first name the checker that can confirm the rule"));
         }
         Expect { allowed: self.broken_by.clone(), ..Expect::default() }.check()
     }

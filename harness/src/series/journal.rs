@@ -259,12 +259,12 @@ impl SeriesJournal {
             }
             self.observe(Observation::Remark { name: tracked.name().clone(), text })?;
         }
-        // The rate of a failure is its occurrences in ordinary runs (`Source::Search`), divided by the number of runs. The runs
+        // The rate of a failure is its occurrences in ordinary runs (`Source::Ordinary`), divided by the number of runs. The runs
         // of that attempt are not copied, so its occurrences would inflate the rate. As `Source::Other`, they do not count for
         // it.
         for occurrence in earlier.occurrences {
             let source =
-                if occurrence.source == Source::Search { Source::Other } else { occurrence.source.clone() };
+                if occurrence.source == Source::Ordinary { Source::Other } else { occurrence.source.clone() };
             self.observe(Observation::Occurred(Occurrence { source, ..occurrence }.into()))?;
         }
         Ok(())

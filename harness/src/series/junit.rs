@@ -11,7 +11,8 @@ use maud::html;
 /// has a failure or an error if and only if the exit status is not 0. A case with only accepted failures is marked as skipped.
 pub(super) fn junit(summary: &SeriesSummary) -> String {
     let suite = &summary.header.suite;
-    let cases = summary.cases.iter().filter(|case| case.outcome != CaseOutcome::Open).collect::<Vec<_>>();
+    let cases =
+        summary.cases.iter().filter(|case| case.outcome != CaseOutcome::Undecided).collect::<Vec<_>>();
     let with = |verdict| cases.iter().filter(|case| case.outcome.verdict() == verdict).count();
     let tests = cases.len() + summary.problems.len();
     let errors = with(SeriesVerdict::Unknown) + summary.problems.len();

@@ -342,7 +342,7 @@ fn failure_item(
     if tracked.state.fails_series() {
         // If shrinking has tested for each fault whether the failure needs it, the next thing to do is to fix and replay it.
         // Otherwise, it should be shrunk first.
-        let is_tested = tracked.record.failure.uncertainty() == 0;
+        let is_tested = tracked.record.failure.untested_fault_count() == 0;
         let (purpose, command) =
             if is_tested { ("a fix", "replay") } else { ("which faults it needs", "shrink") };
         lines.push(format!("$ harness {command} {example}  # tests {purpose}"));
@@ -432,7 +432,7 @@ fn case_table(summary: &SeriesSummary) -> ReportBlock {
     let is_black_box = summary.cases.iter().any(|case| case.tally.client_hits.is_some());
     let row = |case: &CaseResult| {
         let Tally { runs, invalid, unknown, samples, failures, tolerated, .. } = &case.tally;
-        let verdict = (case.outcome != CaseOutcome::Open).then(|| case.outcome.verdict());
+        let verdict = (case.outcome != CaseOutcome::Undecided).then(|| case.outcome.verdict());
         let mut cells = vec![case.name.clone(), case.result()];
         cells.extend([runs, &runs.saturating_sub(invalid + unknown), invalid, unknown].map(u64::to_string));
         for &counter in &counters {
@@ -442,7 +442,7 @@ fn case_table(summary: &SeriesSummary) -> ReportBlock {
         if is_black_box {
             let by_clients = case.tally.client_hits.map_or("–", |hits| if hits > 0 { "found" } else { "no" });
             cells.extend([
-                format!("{:.0}", case.growth.length_s()),
+                format!("{:.0}", case.discovery_times.length_s()),
                 format!("{:.0}", case.tally.cpu_s),
                 by_clients.to_owned(),
             ]);

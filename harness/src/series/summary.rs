@@ -11,7 +11,6 @@
 //!   about the system. The *doubts* are the reasons for unknown verdicts.
 //! - A case is *unfinished* if it has not got all its runs, *untested* if too few have a result, and *missed* if none has shown
 //!   the expected violation. The last two make it *incomplete*. The word `INCOMPLETE` in a report means `problems` instead.
-//! - [`CaseOutcome::Open`] is a case that is undecided, and [`State::Open`] a failure that an earlier night has left unresolved.
 //! - `history` is the state directory that earlier nights have left, and not the history of operations in a run.
 //!
 //! The tallies of each case are added up and compared with its expectation, and the tracker supplies the failures. The verdict
@@ -68,14 +67,14 @@ pub(super) enum CaseOutcome {
     Missed,
     /// The case has too few runs with a result.
     Untested,
-    /// Undecided, but no error: the expected violation is optional, or this is one shard and the others may show it.
-    Open,
+    /// Not an error: the expected violation is optional, or this is one shard and the others may show it.
+    Undecided,
 }
 
 impl CaseOutcome {
     pub(super) fn verdict(self) -> SeriesVerdict {
         match self {
-            Self::AsExpected | Self::Open => SeriesVerdict::Valid,
+            Self::AsExpected | Self::Undecided => SeriesVerdict::Valid,
             Self::Known => SeriesVerdict::Known,
             Self::Unknown | Self::Missed | Self::Untested => SeriesVerdict::Unknown,
             Self::Violated => SeriesVerdict::Invalid,
@@ -101,7 +100,7 @@ pub(super) struct CaseResult {
     /// What its runs say about the rules of the protocol that its entry lists.
     pub rules: Vec<RuleResult>,
     /// When its runs began and ended, and when they first showed each violation.
-    pub growth: DiscoveryTimes,
+    pub discovery_times: DiscoveryTimes,
     /// For a search: its possible combinations of phase and fault, and what earlier nights have covered.
     #[serde(skip)]
     pub grid: Option<(Grid, Coverage)>,
@@ -267,7 +266,7 @@ impl SeriesSummary {
         };
         summary.add_cases(cases, &tallies, unfinished);
         for (position, case) in summary.cases.iter_mut().enumerate() {
-            case.growth = discovery_times.remove(&position).unwrap_or_default();
+            case.discovery_times = discovery_times.remove(&position).unwrap_or_default();
             if let Some(grid) = grids.remove(&position) {
                 case.combinations = Some(grid.count(&case.tally.search));
                 case.grid = Some((grid, summary.history.coverage_before(&summary.night.night, &case.name)));
@@ -331,7 +330,7 @@ impl SeriesSummary {
                 not_checked: tally.not_checked(),
                 pairs,
                 rules,
-                growth: DiscoveryTimes::default(),
+                discovery_times: DiscoveryTimes::default(),
                 grid: None,
                 combinations: None,
                 failures: Vec::new(),
@@ -512,7 +511,7 @@ fn outcome(
     }
     let is_left_to_others = !is_whole && (expect.is_violation_expected() || tally.runs == 0);
     if !is_unfinished && (is_left_to_others || (expect.optional && tally.runs > 0)) {
-        return CaseOutcome::Open;
+        return CaseOutcome::Undecided;
     }
     // A case with an optional violation gets here only if it is unfinished or has no runs.
     if tally.runs == 0 || expect.optional {

@@ -30,7 +30,7 @@
 //!   the recorded schedule adjusted to make the failure more likely.
 //!
 //! `Replays::has_recurred` considers both kinds. `Replays::rate` counts only the conclusive varied replays, because only they
-//! are independent samples. A fix needs `have_both_kinds`: a recorded replay, and at least one conclusive varied one. It also
+//! are independent samples. A fix needs `has_recorded_and_varied`: a recorded replay, and at least one conclusive varied one. It also
 //! needs a changed *build*, which is the digest of the programs under test and their description.
 //!
 //! # The sets of faults
@@ -41,7 +41,7 @@
 //! - `Occurrence::injected`: all faults of the run that were not skipped.
 //! - `Failure::preceding`: those that began before the history proved the failure. Any of them may be a cause.
 //! - `Failure::faults`: the likely causes, which are those of the scripts during which the failure happened.
-//! - `Failure::needed()`: those without which the failure vanished during shrinking; empty until it is shrunk. `uncertainty()`
+//! - `Failure::needed()`: those without which the failure vanished during shrinking; empty until it is shrunk. `untested_fault_count()`
 //!   counts the rest of `faults`, so 0 means that the cause is fully tested. It is `usize::MAX` until the failure is shrunk.
 //! - `Decision::faults`: the *accepted* faults. `Occurrence::needs` is a copy of them, set when attribution has succeeded.
 //!
@@ -111,11 +111,11 @@ pub(super) struct Occurrence {
 pub(super) enum Source {
     /// An ordinary run of its case, whether a search or the seed alone has chosen its faults. Only these count for the rate of
     /// a failure in the series.
-    Search,
+    Ordinary,
     /// A replay of the failure with this name.
     Replay(String),
     /// A calibration run: a short run without faults that measures what the system supports, such as faster clocks.
-    Trial,
+    Calibration,
     /// A run that shrinks or attributes another failure, the repetition of a similar run, an interrupted run, or a run from a
     /// journal that was replaced when its series started anew.
     Other,
@@ -254,7 +254,7 @@ impl Tracker {
         // tested cause and few faults go first, so that they define the new failures and the less understood ones join them.
         let mut order = Vec::from_iter(self.occurrences.iter().enumerate());
         order.sort_by_key(|(_, Occurrence { failure, source, .. })| {
-            (failure.uncertainty(), failure.needed().len(), !matches!(source, Source::Replay(_)))
+            (failure.untested_fault_count(), failure.needed().len(), !matches!(source, Source::Replay(_)))
         });
         for (position, occurrence) in order {
             let candidates = failures
@@ -372,7 +372,7 @@ impl Tracker {
         // The build has changed and no replay has failed. The passes add up over nights, until they are too many to be luck at
         // the measured rate.
         nights.passes += replays.rate().runs;
-        let is_proven = replays.have_both_kinds()
+        let is_proven = replays.has_recorded_and_varied()
             && !similar.iter().any(SimilarRun::is_pending)
             && failure.rate.passes_for_fix().is_some_and(|needed| nights.passes >= needed);
         if is_proven && self.has_history && matches!(state, State::Open | State::Accepted) {
@@ -491,7 +491,7 @@ impl TrackedFailure {
         }
         // If the cause of this failure is not fully tested, it must at least have come after the faults that the occurrence
         // needs. Otherwise it happened without them, and the two cannot have the same cause.
-        let is_possible = own.uncertainty() == 0 || has_all(&own.preceding, &other.needed());
+        let is_possible = own.untested_fault_count() == 0 || has_all(&own.preceding, &other.needed());
         is_possible.then(|| {
             if has_all(&other.faults, &own.faults) { MatchReason::SameFaults } else { MatchReason::Similar }
         })
@@ -505,12 +505,17 @@ impl TrackedFailure {
         // failure, including the plan for varied replays. The name and the recorded plan stay, so that the failure keeps its
         // identity across nights.
         if self.state.fails_series()
-            && other.uncertainty() < failure.uncertainty()
+            && other.untested_fault_count() < failure.untested_fault_count()
             && has_all(&failure.preceding, &other.faults)
         {
             let old = std::mem::replace(failure, other.clone());
             failure.add_symptoms(&old);
             (failure.name, failure.recorded) = (old.name, old.recorded);
+            // The replays keep running the programs of the first case. With the build of other programs stored here, they would
+            // seem to run on a changed build, and their passes would count towards a fix.
+            if failure.selector != old.selector {
+                (failure.selector, failure.build) = (old.selector, old.build);
+            }
         }
         // If a person later accepts this failure, the acceptance is derived from the symptoms that are added here. An
         // occurrence that merely may share its damage is too weak a match for that, so its symptoms stay with its similar run.
@@ -529,7 +534,7 @@ impl TrackedFailure {
         }
         date.clone_into(&mut nights.last);
         nights.passes = 0;
-        self.search.hits += u32::from(*source == Source::Search);
+        self.search.hits += u32::from(*source == Source::Ordinary);
         self.members.push(position);
     }
 

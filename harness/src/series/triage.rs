@@ -481,7 +481,7 @@ impl<'a> Triage<'a> {
                 } else {
                     own.faults.is_empty() || own.faults.iter().any(is_recent)
                 };
-                let is_unclear = own.uncertainty() > 0 || !is_explained;
+                let is_unclear = own.untested_fault_count() > 0 || !is_explained;
                 if is_unclear && attributed.get(name) != Some(&false) && !shrunk.contains_key(name) {
                     shrunk.insert(name.clone(), false);
                     let accepted = failures

@@ -64,7 +64,7 @@ impl CaseResult {
 
     /// The known bugs that the case lists, each with the seconds until a run showed it.
     pub(super) fn finds(&self) -> impl Iterator<Item = (&String, Option<f64>)> {
-        self.case.expect.finds.iter().flatten().map(|find| (find, self.growth.found_after_s(find)))
+        self.case.expect.finds.iter().flatten().map(|find| (find, self.discovery_times.found_after_s(find)))
     }
 
     /// Its outcome in a few words, for the table of cases. `hits` counts the runs with the expected violation.
@@ -80,8 +80,8 @@ impl CaseResult {
             CaseOutcome::Untested if runs == 0 => "NOT RUN",
             CaseOutcome::Untested => "TOO FEW RESULTS",
             // `Open` is no error: the expected violation is optional, or this is one shard and the others may show it.
-            CaseOutcome::Open if runs == 0 => "in other shards",
-            CaseOutcome::Open => "not found",
+            CaseOutcome::Undecided if runs == 0 => "in other shards",
+            CaseOutcome::Undecided => "not found",
         };
         words.to_owned()
     }
@@ -131,7 +131,7 @@ impl TrackedFailure {
         }
         lines.extend(member.map(|member| match member.source {
             // A short run without faults before the ordinary runs, which measures what the system supports.
-            Source::Trial => format!("in a calibration run of {}", member.case),
+            Source::Calibration => format!("in a calibration run of {}", member.case),
             _ => format!("seed {} of {}", example.seed, member.case),
         }));
         if failure.shrunk.is_some() && failure.rate.runs > 0 {
@@ -158,7 +158,7 @@ impl TrackedFailure {
         }
         let reason = match failure.rate.passes_for_fix() {
             // A fix needs a replay of the recorded plan with its original seed, and a conclusive replay with a new seed.
-            _ if !self.replays.have_both_kinds() => "too few of its replays have ended with a result",
+            _ if !self.replays.has_recorded_and_varied() => "too few of its replays have ended with a result",
             None => {
                 // Only replays with a new seed ("new randomness") measure the rate. Without a hit, it may be arbitrarily low,
                 // so no number of passes is enough.

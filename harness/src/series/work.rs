@@ -240,7 +240,7 @@ impl<'a> Worker<'a> {
         let judged = FinishedRun { plan, evidence, found: &found, run: &run };
         let mut tally = self.tally(record.case, &judged);
         // Journal the occurrences now. After an interruption the run is repeated, but its failure may not recur.
-        let source = if record.unit.is_some() { Source::Search } else { Source::Trial };
+        let source = if record.unit.is_some() { Source::Ordinary } else { Source::Calibration };
         self.write(self.occurrences_in(record.case, &tally, &judged, &source)?)?;
         if is_cut_short && !has_failure {
             // The run is unknown only because it was stopped. It counts as no run, but what it has exercised is kept.

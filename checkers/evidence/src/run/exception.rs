@@ -52,7 +52,7 @@ impl Exception {
                 "an outage, a late or early timer, a campaign or a missing line in a log, while a fault that can cause it acts on the nodes or links concerned"
             }
             Self::Load => {
-                "only in real time: lateness within the extended limit of an overloaded machine, or a rule about timers that is broken fewer than three times, or at most twice as often as it is kept"
+                "unless the run is stepped: a delay within the longer time limits of an overloaded machine; or a timer that is late or early fewer than three times, or on at most two thirds of its occasions, which load can explain"
             }
             Self::ExpectedExit => {
                 "a node exits on purpose: because of a fault of its own disk or clock, after its removal, or to attempt its boot or its join again"
@@ -61,7 +61,7 @@ impl Exception {
                 "a fault did not take effect, or a wait or a step command did not succeed, and the plan does not require it"
             }
             Self::Quirk => {
-                "a deviation from Raft that the description or the preset of its library declares, or an event for which they have no log pattern"
+                "a deviation from Raft that the description or the preset of its library declares, or the absence of an event for which neither has a log pattern"
             }
         }
     }
@@ -111,7 +111,9 @@ impl Quirk {
             Self::StopOnClockSkew => {
                 "a node stops with the declared message, while its own clock or those of half of the nodes are skewed, or within 5 s afterwards"
             }
-            Self::LateFounder => "a node campaigns for term 1 without PreVotes after the boot",
+            Self::LateFounder => {
+                "an initial member that is initialized after the others serve campaigns for term 1 without PreVotes"
+            }
             Self::TermAfterResignation => {
                 "a leader that has stepped down enters the next term without a campaign"
             }
@@ -123,7 +125,7 @@ impl Quirk {
                 "the log of a leader shows a truncation before its step-down, and another log shows a newer leader within 2 s"
             }
             Self::SampledLog => {
-                "the log of a candidate lacks a received PreVote during a `hold`, in which a logger with a limit per second drops lines"
+                "the log of a candidate lacks a received PreVote during the fault `hold`, which packs many elections into one second of a node's clock and so exceeds the rate limit of its logger"
             }
         }
     }

@@ -60,7 +60,7 @@ pub(super) fn occurrence(name: String, problem: &Problem, fault: &str) -> Occurr
         failure,
         case: "a".to_owned(),
         run: "none".into(),
-        source: Source::Search,
+        source: Source::Ordinary,
         injected: [fault.to_owned()].into(),
         needs: None,
     }
@@ -115,7 +115,7 @@ impl World {
         let mut occurrence = Occurrence { source, ..occurrence(format!("f{seed}"), &problem, FAULTS[bug.1]) };
         let failure = &mut occurrence.failure;
         (failure.seed, failure.build) = (seed as u64, self.build.to_string());
-        if occurrence.source != Source::Search {
+        if occurrence.source != Source::Ordinary {
             failure.shrunk = None;
         } else if self.rng.random_bool(0.2) {
             // There was no time to shrink it, and its run had both faults.
@@ -189,7 +189,7 @@ impl World {
         }
         for bug in Vec::from_iter(self.bugs.keys().copied()).repeat(RUNS as usize) {
             if bug.1 < faults.len() && self.strikes(bug) {
-                self.occur(&journal, bug, Source::Search, seen);
+                self.occur(&journal, bug, Source::Ordinary, seen);
             }
         }
         let tally = Tally { runs: RUNS, ..Tally::default() };
@@ -311,6 +311,29 @@ fn a_wrong_answer_is_counted_as_a_lost_write_with_a_tested_cause_but_its_plan_is
         Vec::from_iter(failures.iter().map(|tracked| tracked.record.similar.len()))
     };
     assert_eq!((similar_runs(true), similar_runs(false)), (vec![2], vec![0, 0, 0]));
+}
+
+#[test]
+fn a_better_tested_occurrence_with_other_programs_does_not_replace_the_build() {
+    let kind = ProblemKind::Violation(AnomalyKind::LostWrite);
+    let problem = Problem { checker: "linearizable".to_owned(), kind, identity: String::new() };
+    let in_case = |case: &str| {
+        let mut new = occurrence(case.to_owned(), &problem, "kill");
+        new.case = case.to_owned();
+        (new.failure.selector, new.failure.build) = (vec![case.to_owned()], case.to_owned());
+        new
+    };
+    let mut record = FailureRecord::new(in_case("a").failure, "2027-01-01");
+    record.failure.shrunk = None;
+    record.nights.cases = vec!["a".to_owned(), "b".to_owned()];
+    let mut tracker = Tracker::default();
+    tracker.remember(record);
+    tracker.add(Observation::Occurred(in_case("b").into()));
+
+    let failures = tracker.failures("2027-01-02", &BTreeMap::new());
+    let [tracked] = &failures[..] else { panic!("one failure is expected: {failures:?}") };
+    assert!(tracked.record.failure.shrunk.is_some(), "the occurrence replaces the failure");
+    assert_eq!(tracked.record.failure.build, "a");
 }
 
 #[test]
