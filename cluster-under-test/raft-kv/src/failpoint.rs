@@ -41,58 +41,34 @@ pub const EXIT_FAILPOINT: i32 = 86;
 pub struct Failpoint {
     /// The name of the failpoint in the failpoint file.
     pub name: &'static str,
-    /// The state of the node when it reaches the failpoint.
-    pub about: &'static str,
 }
 
-pub(crate) const AFTER_RECOVERY: &Failpoint = &Failpoint {
-    name: "after-recovery",
-    about: "the node has started and recovered its state from disk, but has not sent a message",
-};
-pub(crate) const BEFORE_APPEND_SYNC: &Failpoint =
-    &Failpoint { name: "before-append-sync", about: "log records are written, but not synced" };
-pub(crate) const AFTER_APPEND_SYNC: &Failpoint = &Failpoint {
-    name: "after-append-sync",
-    about: "log records are synced, but the protocol does not know it yet",
-};
-pub(crate) const BEFORE_SNAPSHOT_RENAME: &Failpoint = &Failpoint {
-    name: "before-snapshot-rename",
-    about: "a snapshot is written and synced, but still has its temporary name",
-};
-pub(crate) const AFTER_SNAPSHOT_RENAME: &Failpoint = &Failpoint {
-    name: "after-snapshot-rename",
-    about: "a snapshot has its final name, but the log does not refer to it yet",
-};
-pub(crate) const BEFORE_VOTE_REPLY: &Failpoint = &Failpoint {
-    name: "before-vote-reply",
-    about: "a granted vote is durable, but not sent to the candidate",
-};
-pub(crate) const BEFORE_APPEND_REPLY: &Failpoint = &Failpoint {
-    name: "before-append-reply",
-    about: "entries are durable, but not acknowledged to the leader",
-};
-pub(crate) const BEFORE_APPLY: &Failpoint =
-    &Failpoint { name: "before-apply", about: "an entry is committed, but not applied on this node" };
-pub(crate) const BEFORE_CLIENT_REPLY: &Failpoint = &Failpoint {
-    name: "before-client-reply",
-    about: "a write is committed and applied, but its client has no reply",
-};
-pub(crate) const BEFORE_SNAPSHOT_INSTALL: &Failpoint = &Failpoint {
-    name: "before-snapshot-install",
-    about: "the last chunk of a leader's snapshot has arrived, but the snapshot is not installed",
-};
-pub(crate) const AFTER_LEADER_ELECTED: &Failpoint = &Failpoint {
-    name: "after-leader-elected",
-    about: "the node has won an election, but has not sent a message as leader",
-};
-pub(crate) const AFTER_MEMBERS_APPENDED: &Failpoint = &Failpoint {
-    name: "after-members-appended",
-    about: "a new membership configuration is in the log in memory, but not written to disk",
-};
-pub(crate) const BEFORE_TIMEOUT_NOW: &Failpoint = &Failpoint {
-    name: "before-timeout-now",
-    about: "the target of a leadership transfer has caught up, but has not received `TimeoutNow`",
-};
+/// The node has started and recovered its state from disk, but has not sent a message.
+pub(crate) const AFTER_RECOVERY: &Failpoint = &Failpoint { name: "after-recovery" };
+/// Log records are written, but not synced.
+pub(crate) const BEFORE_APPEND_SYNC: &Failpoint = &Failpoint { name: "before-append-sync" };
+/// Log records are synced, but the protocol does not know it yet.
+pub(crate) const AFTER_APPEND_SYNC: &Failpoint = &Failpoint { name: "after-append-sync" };
+/// A snapshot is written and synced, but still has its temporary name.
+pub(crate) const BEFORE_SNAPSHOT_RENAME: &Failpoint = &Failpoint { name: "before-snapshot-rename" };
+/// A snapshot has its final name, but the log does not refer to it yet.
+pub(crate) const AFTER_SNAPSHOT_RENAME: &Failpoint = &Failpoint { name: "after-snapshot-rename" };
+/// A granted vote is durable, but not sent to the candidate.
+pub(crate) const BEFORE_VOTE_REPLY: &Failpoint = &Failpoint { name: "before-vote-reply" };
+/// Entries are durable, but not acknowledged to the leader.
+pub(crate) const BEFORE_APPEND_REPLY: &Failpoint = &Failpoint { name: "before-append-reply" };
+/// An entry is committed, but not applied on this node.
+pub(crate) const BEFORE_APPLY: &Failpoint = &Failpoint { name: "before-apply" };
+/// A write is committed and applied, but its client has no reply.
+pub(crate) const BEFORE_CLIENT_REPLY: &Failpoint = &Failpoint { name: "before-client-reply" };
+/// The last chunk of a leader's snapshot has arrived, but the snapshot is not installed.
+pub(crate) const BEFORE_SNAPSHOT_INSTALL: &Failpoint = &Failpoint { name: "before-snapshot-install" };
+/// The node has won an election, but has not sent a message as leader.
+pub(crate) const AFTER_LEADER_ELECTED: &Failpoint = &Failpoint { name: "after-leader-elected" };
+/// A new membership configuration is in the log in memory, but not written to disk.
+pub(crate) const AFTER_MEMBERS_APPENDED: &Failpoint = &Failpoint { name: "after-members-appended" };
+/// The target of a leadership transfer has caught up, but has not received `TimeoutNow`.
+pub(crate) const BEFORE_TIMEOUT_NOW: &Failpoint = &Failpoint { name: "before-timeout-now" };
 
 /// All failpoints, in the order in which a node usually reaches them.
 pub const FAILPOINTS: &[&Failpoint] = &[
@@ -116,7 +92,7 @@ pub const USUAL: &[&Failpoint] =
     &[BEFORE_APPEND_SYNC, AFTER_APPEND_SYNC, BEFORE_APPEND_REPLY, BEFORE_APPLY, BEFORE_CLIENT_REPLY];
 
 /// Returns the failpoint with this name.
-pub fn find(name: &str) -> Option<&'static Failpoint> {
+pub(crate) fn find(name: &str) -> Option<&'static Failpoint> {
     FAILPOINTS.iter().copied().find(|point| point.name == name)
 }
 
@@ -156,7 +132,7 @@ struct ArmedPoint {
 impl ArmedFailpoints {
     /// Arms the failpoints that the file at `path` lists. `trace` is a separate handle of the trace file, because the
     /// thread that reaches a failpoint may not own the node's main handle.
-    pub fn watch(path: &Path, trace: TraceWriter) -> Self {
+    pub(crate) fn watch(path: &Path, trace: TraceWriter) -> Self {
         let failpoints = Self::new(Some(path.to_owned()), trace);
         failpoints.refresh();
         failpoints
@@ -173,7 +149,7 @@ impl ArmedFailpoints {
     }
 
     /// Reads the failpoint file again and updates the armed failpoints.
-    pub fn refresh(&self) {
+    pub(crate) fn refresh(&self) {
         let Some(path) = self.0.as_ref().and_then(|shared| shared.path.as_ref()) else { return };
         // A missing file counts as empty. The file is small, so reading it costs hardly more than checking its
         // modification time.
@@ -254,11 +230,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_failpoint_is_described_and_found() {
+    fn every_failpoint_is_found_by_its_name() {
         let names: BTreeSet<_> = FAILPOINTS.iter().map(|point| point.name).collect();
         assert_eq!(names.len(), FAILPOINTS.len(), "names are unique");
         for point in FAILPOINTS {
-            assert!(!point.about.is_empty() && find(point.name).is_some(), "{}", point.name);
+            assert!(find(point.name).is_some(), "{}", point.name);
         }
     }
 

@@ -20,7 +20,7 @@ impl Default for Hasher {
 impl Hasher {
     /// Adds bytes without their length. Use [`Hasher::field`] for adjacent fields of variable length.
     #[must_use]
-    pub fn bytes(mut self, bytes: &[u8]) -> Self {
+    pub(crate) fn bytes(mut self, bytes: &[u8]) -> Self {
         for byte in bytes {
             self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
         }
@@ -29,7 +29,7 @@ impl Hasher {
 
     /// Adds a number, as eight little-endian bytes.
     #[must_use]
-    pub fn number(self, number: u64) -> Self {
+    pub(crate) fn number(self, number: u64) -> Self {
         self.bytes(&number.to_le_bytes())
     }
 

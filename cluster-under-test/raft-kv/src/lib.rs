@@ -16,7 +16,7 @@ pub mod bully;
 pub mod cli;
 pub mod failpoint;
 pub mod hash;
-pub mod kv;
+mod kv;
 pub mod node;
 pub mod raft;
 pub mod storage;

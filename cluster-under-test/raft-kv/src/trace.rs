@@ -26,7 +26,7 @@ use crate::raft::{NodeId, Recovered};
 
 /// Writes the trace of one node.
 #[derive(Debug)]
-pub struct TraceWriter {
+pub(crate) struct TraceWriter {
     node: NodeId,
     file: Option<File>,
     lines: Vec<u8>,
@@ -35,7 +35,7 @@ pub struct TraceWriter {
 impl TraceWriter {
     /// Opens the trace in `path` to append to it. Removes an incomplete last line, which a full disk or a power loss
     /// can leave. If the node wrote more lines after an incomplete line, this line would look like damage.
-    pub fn open(path: &Path, node: NodeId) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path, node: NodeId) -> io::Result<Self> {
         let mut file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
         let end = end_of_last_line(&mut file)?;
         if end < file.metadata()?.len() {
@@ -45,12 +45,12 @@ impl TraceWriter {
     }
 
     /// Returns a writer that discards all events.
-    pub fn none(node: NodeId) -> Self {
+    pub(crate) fn none(node: NodeId) -> Self {
         Self { node, file: None, lines: Vec::new() }
     }
 
     /// Adds a line, to be written by the next [`TraceWriter::flush`].
-    pub fn push(&mut self, event: TraceEvent) {
+    pub(crate) fn push(&mut self, event: TraceEvent) {
         if self.file.is_none() {
             return;
         }
@@ -58,7 +58,7 @@ impl TraceWriter {
     }
 
     /// Writes all added lines, with one `write` call unless the kernel accepts fewer bytes.
-    pub fn flush(&mut self) -> io::Result<()> {
+    pub(crate) fn flush(&mut self) -> io::Result<()> {
         if let Some(file) = &mut self.file
             && !self.lines.is_empty()
         {
@@ -87,7 +87,7 @@ fn end_of_last_line(file: &mut File) -> io::Result<u64> {
 
 /// Reads `CLOCK_MONOTONIC` in nanoseconds with the raw system call. Libraries use `clock_gettime` of the vDSO, which
 /// the harness can replace to skew a node's clock. The timestamps of the trace must not be skewed.
-pub fn monotonic_ns() -> u64 {
+pub(crate) fn monotonic_ns() -> u64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `time` is a valid, writable timespec for the whole call, and the kernel writes nothing else.
     let result = unsafe { libc::syscall(libc::SYS_clock_gettime, libc::CLOCK_MONOTONIC, &raw mut time) };

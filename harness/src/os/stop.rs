@@ -23,17 +23,17 @@ pub struct StopRequest(watch::Sender<bool>);
 
 impl StopRequest {
     /// Requests the end of the run.
-    pub fn request(&self) {
+    pub(crate) fn request(&self) {
         self.0.send_replace(true);
     }
 
     /// Whether the end of the run was requested.
-    pub fn requested(&self) -> bool {
+    pub(crate) fn requested(&self) -> bool {
         *self.0.borrow()
     }
 
     /// Waits until the end of the run is requested.
-    pub async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         self.0
             .subscribe()
             .wait_for(|is_requested| *is_requested)
@@ -42,7 +42,7 @@ impl StopRequest {
     }
 
     /// Sleeps for this time, or until the end of the run is requested. Returns `false` if the end was requested.
-    pub async fn sleep(&self, time: Duration) -> bool {
+    pub(crate) async fn sleep(&self, time: Duration) -> bool {
         tokio::select! {
             () = tokio::time::sleep(time) => !self.requested(),
             () = self.wait() => false,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// A calibration run: a short run without faults, which answers one question of the planner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::Display)]
 #[serde(rename_all = "kebab-case")]
-pub enum Trial {
+pub(crate) enum Trial {
     /// How fast can the clocks of the nodes run, and how many CPUs does the cluster then need?
     #[strum(to_string = "fast clocks")]
     Speed,
@@ -46,7 +46,7 @@ pub struct Calibration {
     /// The highest factor by which the clocks may be accelerated. Without it, they keep their normal speed.
     pub speed_max: Option<u32>,
     /// What each trial has shown: `None` if the system works that way, or else why it does not.
-    pub obstacles: BTreeMap<Trial, Option<String>>,
+    pub(crate) obstacles: BTreeMap<Trial, Option<String>>,
 }
 
 impl Calibration {

@@ -36,7 +36,8 @@ mod validate;
 use std::path::Path;
 use std::time::Duration;
 
-pub use calibration::{Calibration, Trial};
+pub use calibration::Calibration;
+pub(crate) use calibration::Trial;
 use checkers::history::NodeId;
 use checkers::model::Object;
 use checkers::text::count;
@@ -60,7 +61,7 @@ use crate::spec::{Mode, RunSpec};
 use crate::workload::{self};
 
 /// The version of the format of plans.
-pub const FORMAT: u32 = 2;
+pub(crate) const FORMAT: u32 = 2;
 
 /// An estimate of the real time that injecting and healing one fault takes.
 const INJECTION_TIME: Duration = Duration::from_millis(100);
@@ -220,7 +221,7 @@ impl Plan {
     }
 
     /// How the time of the run passes.
-    pub fn mode(&self) -> Mode {
+    pub(crate) fn mode(&self) -> Mode {
         if self.stepped { Mode::Stepped } else { Mode::RealTime }
     }
 
@@ -250,7 +251,7 @@ impl Plan {
 
     /// The same plan at another speed.
     #[must_use]
-    pub fn at_speed(mut self, speed: u32) -> Self {
+    pub(crate) fn at_speed(mut self, speed: u32) -> Self {
         self.expectations.speed = Some(speed).filter(|speed| *speed > 1);
         self
     }
@@ -258,7 +259,7 @@ impl Plan {
     /// Converts the times that the harness and its clients use from the accelerated time of the nodes to real time. The
     /// schedule is unchanged, because the nemesis converts it itself.
     #[must_use]
-    pub fn in_real_time(&self) -> Self {
+    pub(crate) fn in_real_time(&self) -> Self {
         let speed = self.speed().max(1);
         let expectations = self.expectations.clone().in_real_time();
         let real = |time_ms: u64| time_ms.div_ceil(speed.into());
@@ -281,7 +282,7 @@ impl Plan {
     }
 
     /// The real time for which clients and faults are expected to run.
-    pub fn duration(&self) -> Duration {
+    pub(crate) fn duration(&self) -> Duration {
         if self.deadline_ms.is_some() {
             return Duration::from_millis(self.time_limit_ms) / self.speed();
         }
@@ -359,7 +360,7 @@ impl Plan {
     }
 
     /// A summary in one line: nodes, clients, duration and faults.
-    pub fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let steps = &self.schedule;
         format!(
             "{}, {}, {} s: {steps}",
@@ -371,7 +372,7 @@ impl Plan {
 
     /// The commands that the plan starts, and the configuration files that the harness writes for these commands. Empty
     /// if the system is built into harness.
-    pub fn commands(&self) -> Vec<String> {
+    pub(crate) fn commands(&self) -> Vec<String> {
         let Some(program) = &self.program else { return Vec::new() };
         let mut commands = self.system().file.commands(&program.path);
         let other = self.other_program.iter().map(|other| shell::quoted(&other.path));
@@ -389,7 +390,7 @@ impl Plan {
     }
 
     /// The text of `plan.json`.
-    pub fn to_json(&self) -> String {
+    pub(crate) fn to_json(&self) -> String {
         serde_json::to_string_pretty(self).expect("a plan has only string keys") + "\n"
     }
 }

@@ -38,7 +38,7 @@ impl Plan {
     /// # Errors
     ///
     /// Returns a usage error that names the invalid field and the file at `path`, from which the plan was read.
-    pub fn check(&self, path: &Path) -> Result<()> {
+    pub(crate) fn check(&self, path: &Path) -> Result<()> {
         self.check_fields().map_err(|error| error.within(path.display()))
     }
 

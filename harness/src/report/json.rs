@@ -11,7 +11,7 @@ use crate::results::signature::problems;
 const FORMAT: u32 = 1;
 
 /// The run directory of a judgement, for the JSON object.
-pub struct JudgedRun<'a> {
+pub(crate) struct JudgedRun<'a> {
     /// The path of the run directory, as the user would type it.
     pub path: &'a str,
     /// The plan of the run.
@@ -19,7 +19,7 @@ pub struct JudgedRun<'a> {
 }
 
 /// The object that `--json` prints. The fields of the run are null for a history without a run directory.
-pub fn object(judgement: &Judgement, run: Option<&JudgedRun<'_>>) -> Json {
+pub(crate) fn object(judgement: &Judgement, run: Option<&JudgedRun<'_>>) -> Json {
     let finding = |finding: &Finding| {
         let anomaly = finding.anomalies.first().filter(|_| finding.verdict() == Verdict::Invalid);
         let (kind, title) = anomaly.map(|anomaly| (anomaly.kind, &anomaly.title)).unzip();

@@ -8,10 +8,11 @@ mod progress;
 pub mod statistics;
 mod terminal;
 
-pub use json::{JudgedRun, object};
-pub use progress::{DriveState, ProgressView, print_progress};
+pub(crate) use json::{JudgedRun, object};
+pub(crate) use progress::DriveState;
+pub use progress::{ProgressView, print_progress};
 pub(crate) use progress::{leads, print_if_silent};
-pub use terminal::{NextSteps, outcome};
+pub(crate) use terminal::{NextSteps, outcome};
 
 /// Indented lines, of which the first begins with a label. The label is padded to `width` columns.
 pub(crate) fn labelled(label: &str, width: usize, lines: &[String]) -> String {

@@ -37,7 +37,7 @@ pub struct ProgressView {
 }
 
 /// The state of the run during the drive phase.
-pub struct DriveState {
+pub(crate) struct DriveState {
     /// Time since the drive phase began.
     pub elapsed: Duration,
     /// The planned duration of the drive phase.
@@ -85,7 +85,7 @@ impl ProgressView {
     }
 
     /// Sets what [`remind`](Self::remind) says.
-    pub fn waiting(&self, label: &str, text: &str) {
+    pub(crate) fn waiting(&self, label: &str, text: &str) {
         *self.waiting.lock() = format!("{label:<LABEL_COLUMNS$}{text}");
     }
 
@@ -101,13 +101,13 @@ impl ProgressView {
     }
 
     /// Prints a line with a label.
-    pub fn phase(&self, label: &str, text: &str) {
+    pub(crate) fn phase(&self, label: &str, text: &str) {
         self.waiting(label, text);
         print_progress(&self.waiting.lock());
     }
 
     /// Prints a warning.
-    pub fn warn(&self, text: &str) {
+    pub(crate) fn warn(&self, text: &str) {
         print_progress(&format!("{:<LABEL_COLUMNS$}{text}", "warning"));
     }
 
@@ -120,7 +120,7 @@ impl ProgressView {
     }
 
     /// Shows the progress of the drive phase: updates the bar, or prints a line every few seconds.
-    pub fn drive(&self, state: &DriveState) {
+    pub(crate) fn drive(&self, state: &DriveState) {
         let seconds = state.elapsed.as_secs_f64();
         let rate = if seconds > 0.0 { state.ok as f64 / seconds } else { 0.0 };
         let changes = count(state.leader_changes as usize, "leader change");

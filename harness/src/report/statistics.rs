@@ -52,7 +52,7 @@ pub fn median(values: &[f64]) -> Option<Estimate> {
 
 /// The rate of `hits` in `tries`, with the exact interval of Clopper and Pearson (1934). Returns `None` if there were no
 /// tries.
-pub fn rate(hits: usize, tries: usize) -> Option<Estimate> {
+pub(crate) fn rate(hits: usize, tries: usize) -> Option<Estimate> {
     if tries == 0 {
         return None;
     }

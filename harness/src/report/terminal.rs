@@ -27,7 +27,7 @@ const NOT_CHECKED_SHOWN: usize = 2;
 
 /// The data for the commands and files that the outcome suggests to the user after the verdict.
 #[derive(Debug, Default)]
-pub struct NextSteps {
+pub(crate) struct NextSteps {
     /// The program as the user started it, such as `harness` or `target/release/harness`.
     pub program: String,
     /// The run directory as an argument for this program. `None` for a history without a run directory.
@@ -42,7 +42,7 @@ pub struct NextSteps {
 
 /// Formats the outcome of a run as lines of text. With `verbose`, the text also lists every checker and every
 /// counter.
-pub fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) -> String {
+pub(crate) fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) -> String {
     let mut text = String::new();
     for warning in &judgement.warnings {
         line(&mut text, "warning", &warning.to_string());

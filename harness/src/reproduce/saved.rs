@@ -24,7 +24,7 @@ pub const DIRECTORY: &str = "saved";
 /// # Errors
 ///
 /// Fails if the verdict of the run is not `invalid`, or if the name is invalid or already used.
-pub fn save(run: &RunDir, results: &Path, name: &str) -> Result<PathBuf> {
+pub(crate) fn save(run: &RunDir, results: &Path, name: &str) -> Result<PathBuf> {
     check_name(name)?;
     // Judge the run with this build, so that the saved findings match the current checkers.
     let verdict = judge_run(run)?.verdict;

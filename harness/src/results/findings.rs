@@ -19,7 +19,7 @@ pub struct SavedFindings {
     pub findings: Vec<Finding>,
     /// The promises that the verdict does not cover.
     #[serde(default)]
-    pub not_checked: Vec<NotChecked>,
+    pub(crate) not_checked: Vec<NotChecked>,
 }
 
 /// Reads the saved findings of a failure.

@@ -16,36 +16,36 @@ use crate::os::record;
 /// The result of the checkers for a run.
 pub struct Judgement {
     /// The worst verdict of all findings.
-    pub verdict: Verdict,
+    pub(crate) verdict: Verdict,
     /// One finding per checker.
     pub findings: Vec<Finding>,
     /// Counts of operations, leader changes and faults.
-    pub summary: Summary,
+    pub(crate) summary: Summary,
     /// The symptoms of each failure, beginning with its lead.
-    pub failures: Vec<Vec<Diagnosis>>,
+    pub(crate) failures: Vec<Vec<Diagnosis>>,
     /// The position of the symptom, among those of all failures, at which `explain` and the page open.
-    pub shown: usize,
+    pub(crate) shown: usize,
     /// The counters by name. Empty for a history without a run directory.
-    pub counters: BTreeMap<String, u64>,
+    pub(crate) counters: BTreeMap<String, u64>,
     /// Defects in the files of the run that did not prevent the checkers from judging the run.
-    pub warnings: Vec<Warning>,
+    pub(crate) warnings: Vec<Warning>,
     /// The counterexample as an SVG timeline, if a finding has a counterexample.
-    pub picture: Option<String>,
+    pub(crate) picture: Option<String>,
     /// Whether `report.html` was written.
-    pub has_report: bool,
+    pub(crate) has_report: bool,
     /// Errors while writing to the run directory.
-    pub unwritten: Vec<Error>,
+    pub(crate) unwritten: Vec<Error>,
     /// What the history of another tool was judged by, and the options that can change it.
-    pub judged_as: Option<(String, &'static [&'static str])>,
+    pub(crate) judged_as: Option<(String, &'static [&'static str])>,
     /// The consistency levels that transactions satisfy and refute, if they violate their level.
-    pub levels: Option<Boundary>,
+    pub(crate) levels: Option<Boundary>,
     /// The results of Jepsen's own checkers, if they were stored beside the history.
-    pub reported: Option<String>,
+    pub(crate) reported: Option<String>,
 }
 
 impl Judgement {
     /// The symptom at which `explain` and the page open.
-    pub fn diagnosis(&self) -> Option<&Diagnosis> {
+    pub(crate) fn diagnosis(&self) -> Option<&Diagnosis> {
         self.failures.iter().flatten().nth(self.shown)
     }
 

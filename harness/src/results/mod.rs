@@ -4,7 +4,7 @@ pub(crate) mod earlier;
 pub mod evidence;
 pub mod findings;
 pub(crate) mod history_file;
-pub mod judgement;
+pub(crate) mod judgement;
 pub(crate) mod recorded;
 pub mod run_dir;
 pub(crate) mod signature;

@@ -113,7 +113,7 @@ impl RunDir {
     /// # Errors
     ///
     /// Fails if the directory cannot be deleted.
-    pub fn remove(self) -> Result<()> {
+    pub(crate) fn remove(self) -> Result<()> {
         fs::remove_dir_all(&self.path).map_err(|error| Error::io("remove", &self.path, &error))
     }
 
@@ -173,7 +173,7 @@ impl RunDir {
     }
 
     /// The path of `plan.json`.
-    pub fn plan(&self) -> PathBuf {
+    pub(crate) fn plan(&self) -> PathBuf {
         self.path.join("plan.json")
     }
 
@@ -183,37 +183,37 @@ impl RunDir {
     }
 
     /// The path of `steps.jsonl`.
-    pub fn steps(&self) -> PathBuf {
+    pub(crate) fn steps(&self) -> PathBuf {
         stored(self.path.join("steps.jsonl"))
     }
 
     /// The path of `findings.json`.
-    pub fn findings(&self) -> PathBuf {
+    pub(crate) fn findings(&self) -> PathBuf {
         self.path.join("findings.json")
     }
 
     /// The path of `checker.json`, which has the output of the program `workload.check`.
-    pub fn checker_output(&self) -> PathBuf {
+    pub(crate) fn checker_output(&self) -> PathBuf {
         self.path.join("checker.json")
     }
 
     /// The path of `counterexample.svg`.
-    pub fn picture(&self) -> PathBuf {
+    pub(crate) fn picture(&self) -> PathBuf {
         self.path.join("counterexample.svg")
     }
 
     /// The path of `report.html`.
-    pub fn report(&self) -> PathBuf {
+    pub(crate) fn report(&self) -> PathBuf {
         self.path.join("report.html")
     }
 
     /// The path of `harness.log`.
-    pub fn log(&self) -> PathBuf {
+    pub(crate) fn log(&self) -> PathBuf {
         self.path.join("harness.log")
     }
 
     /// The path of `network.pcap`.
-    pub fn pcap(&self) -> PathBuf {
+    pub(crate) fn pcap(&self) -> PathBuf {
         self.path.join("network.pcap")
     }
 
@@ -223,27 +223,27 @@ impl RunDir {
     }
 
     /// The paths of a node's logs: its standard output, its standard error, and the standard error of its client program.
-    pub fn logs(&self, node: NodeId) -> [PathBuf; 3] {
+    pub(crate) fn logs(&self, node: NodeId) -> [PathBuf; 3] {
         ["stdout.log", "stderr.log", "client.log"].map(|name| self.node(node).join(name))
     }
 
     /// The path of a node's `status.log`, which has the responses to `leader.status`.
-    pub fn status_log(&self, node: NodeId) -> PathBuf {
+    pub(crate) fn status_log(&self, node: NodeId) -> PathBuf {
         self.node(node).join("status.log")
     }
 
     /// The path of a node's `stacks.txt`, which only a stuck cluster has.
-    pub fn stacks(&self, node: NodeId) -> PathBuf {
+    pub(crate) fn stacks(&self, node: NodeId) -> PathBuf {
         self.node(node).join("stacks.txt")
     }
 
     /// The path of a node's `lives.jsonl`, which says when it started and ended.
-    pub fn lives(&self, node: NodeId) -> PathBuf {
+    pub(crate) fn lives(&self, node: NodeId) -> PathBuf {
         self.node(node).join("lives.jsonl")
     }
 
     /// The path of a node's `trace.jsonl`.
-    pub fn trace(&self, node: NodeId) -> PathBuf {
+    pub(crate) fn trace(&self, node: NodeId) -> PathBuf {
         stored(self.node(node).join("trace.jsonl"))
     }
 
@@ -258,7 +258,7 @@ impl RunDir {
     }
 
     /// The data directory of a node.
-    pub fn data(&self, node: NodeId) -> PathBuf {
+    pub(crate) fn data(&self, node: NodeId) -> PathBuf {
         self.node(node).join("data")
     }
 }
@@ -302,7 +302,7 @@ pub(crate) fn fresh_directory(parent: &Path, name: &str) -> Result<PathBuf> {
 }
 
 /// The date in UTC, for example `2026-11-24`.
-pub fn date(time: SystemTime) -> String {
+pub(crate) fn date(time: SystemTime) -> String {
     humantime::format_rfc3339_seconds(time).to_string()[..10].to_owned()
 }
 

@@ -15,7 +15,7 @@ use std::io::BufReader;
 
 /// One input of a node, and what it has caused there.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct StepRecord {
+pub(crate) struct StepRecord {
     /// The time, on the clock of the traces.
     pub at_ns: u64,
     /// The node.
@@ -40,7 +40,7 @@ pub struct StepRecord {
 /// The input of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "cause", rename_all = "kebab-case")]
-pub enum Cause {
+pub(crate) enum Cause {
     /// Data arrives.
     Delivery {
         /// The sender; `None` for a client.
@@ -70,7 +70,7 @@ pub enum Cause {
 /// # Errors
 ///
 /// The file is damaged. A last line that an interruption has cut off is ignored.
-pub fn read(run: &RunDir) -> Result<Vec<StepRecord>> {
+pub(crate) fn read(run: &RunDir) -> Result<Vec<StepRecord>> {
     let path = run.steps();
     if !path.exists() {
         return Ok(Vec::new());
@@ -118,7 +118,7 @@ impl fmt::Display for StepRecord {
 
 /// How far a replay has repeated the recorded steps.
 #[derive(Debug, Serialize)]
-pub struct ReplayMatch {
+pub(crate) struct ReplayMatch {
     /// The number of equal steps at the beginning.
     pub equal: usize,
     /// The next step of the record and of the replay, unless one of them ends there.
@@ -129,7 +129,7 @@ pub struct ReplayMatch {
 
 impl ReplayMatch {
     /// Compares two runs up to the end of the shorter one, because a run may end early at a violation.
-    pub fn of(recorded: &[StepRecord], replayed: &[StepRecord]) -> Self {
+    pub(crate) fn of(recorded: &[StepRecord], replayed: &[StepRecord]) -> Self {
         let equal = recorded
             .iter()
             .zip(replayed)

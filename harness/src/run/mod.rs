@@ -49,7 +49,7 @@ use crate::spec::left_out::{LeftOut, Omitted};
 
 /// Options of a run that are not part of the plan.
 #[derive(Clone, Copy, Debug)]
-pub struct RunOptions<'a> {
+pub(crate) struct RunOptions<'a> {
     /// Whether the packet capture and long logs are kept even if the run is valid.
     pub keep_pcap: bool,
     /// Whether the run continues until its time limit even if a violation has been found. Otherwise, the violation ends
@@ -66,7 +66,7 @@ pub struct RunOptions<'a> {
 
 /// Runs a plan in a sandbox and judges the run. Whatever ends it early, such as Ctrl-C or a failed boot, the events
 /// recorded so far are judged.
-pub async fn run(
+pub(crate) async fn run(
     plan: &Admitted<Plan>,
     run: &RunDir,
     sandbox: &Sandbox,

@@ -34,21 +34,21 @@ const FAILURES_MIN: u64 = 2;
 #[serde(default)]
 pub struct CoverageGoal {
     /// The name of the combination.
-    pub combination: String,
+    pub(crate) combination: String,
     /// The number of earlier visits of the combination, which determines the victim, the settings and the crash point.
-    pub visit: u64,
+    pub(crate) visit: u64,
     /// The index of its load level, if the phase takes one. The first of `counters` shows whether this load was enough.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub effort: Option<usize>,
+    pub(crate) effort: Option<usize>,
     /// The fault of the combination; `None` for a named scenario.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub fault: Option<String>,
+    pub(crate) fault: Option<String>,
     /// The indexes of the injections in the script that must take effect. If it is empty, any one of them must.
-    pub injections: Vec<usize>,
+    pub(crate) injections: Vec<usize>,
     /// The counters that must rise.
-    pub counters: Vec<String>,
+    pub(crate) counters: Vec<String>,
     /// Whether the logs of the system can show the phase.
-    pub is_provable: bool,
+    pub(crate) is_provable: bool,
 }
 
 /// What some runs of a search have covered. [`add`](Self::add) is commutative, so runs and shards can be merged in any order.
@@ -69,13 +69,13 @@ pub struct Coverage {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Visits {
     /// The scripts that have begun.
-    pub attempts: u64,
+    pub(crate) attempts: u64,
     /// Those in which the phase occurred.
-    pub occurred: u64,
+    pub(crate) occurred: u64,
     /// Those in which the phase occurred and the fault took effect.
     pub covered: u64,
     /// Their share of the CPU time of their runs, in milliseconds.
-    pub cpu_ms: u64,
+    pub(crate) cpu_ms: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -255,7 +255,7 @@ impl Coverage {
     }
 
     /// Adds the coverage of other runs.
-    pub fn add(&mut self, other: &Self) {
+    pub(crate) fn add(&mut self, other: &Self) {
         for (name, more) in &other.combinations {
             let visits = self.combinations.entry(name.clone()).or_default();
             visits.attempts += more.attempts;
@@ -290,7 +290,7 @@ impl Coverage {
     }
 
     /// Whether a run has shown this combination.
-    pub fn is_covered(&self, combination: &str) -> bool {
+    pub(crate) fn is_covered(&self, combination: &str) -> bool {
         self.visits(combination).covered > 0
     }
 

@@ -37,5 +37,6 @@ pub use coverage::{Coverage, CoverageGoal};
 pub(crate) use grid::Grid;
 pub use queue::{Batch, Visit};
 pub(crate) use queue::{Queue, RunRequirements};
-pub use space::{Combination, phases};
+pub(crate) use space::Combination;
+pub use space::phases;
 pub(crate) use space::{RowKind, is_special, select, workloads};

@@ -148,7 +148,7 @@ pub(crate) enum RowKind {
 
 /// One cell of the grid: a phase or a workload with a fault, or a named scenario.
 #[derive(Clone, Debug)]
-pub struct Combination {
+pub(crate) struct Combination {
     /// Such as `installing+power-loss`, `lease+pause` or `figure-8`. `--scenario` accepts it.
     pub name: String,
     /// The name of its row, which is the part of `name` before the `+`.

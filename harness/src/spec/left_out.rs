@@ -20,7 +20,7 @@ pub struct LeftOut(BTreeSet<Omission>);
 /// What kind of thing was left out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Omitted {
+pub(crate) enum Omitted {
     /// An operation of the workload that the clients do not send.
     Operation,
     /// A fault that is not injected.
@@ -44,7 +44,7 @@ struct Omission {
 
 impl LeftOut {
     /// Records that something was left out.
-    pub fn add(&mut self, kind: Omitted, name: &str, reason: impl Into<String>) {
+    pub(crate) fn add(&mut self, kind: Omitted, name: &str, reason: impl Into<String>) {
         self.0.insert(Omission { kind, name: name.to_owned(), reason: reason.into() });
     }
 
@@ -55,7 +55,7 @@ impl LeftOut {
     }
 
     /// Adds everything that `other` contains.
-    pub fn extend(&mut self, other: &Self) {
+    pub(crate) fn extend(&mut self, other: &Self) {
         self.0.extend(other.0.iter().cloned());
     }
 
@@ -72,7 +72,7 @@ impl LeftOut {
 
     /// What both runs leave out, with the reasons of both. A fault that one of them contains is not missing from the series.
     #[must_use]
-    pub fn common(self, other: Self) -> Self {
+    pub(crate) fn common(self, other: Self) -> Self {
         let names =
             |of: &Self| of.0.iter().map(|item| (item.kind, item.name.clone())).collect::<BTreeSet<_>>();
         let both = &names(&self) & &names(&other);
@@ -88,12 +88,12 @@ impl LeftOut {
     }
 
     /// Whether nothing was left out.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// One line per reason, such as `compact, lose-majority: the reason`.
-    pub fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         let mut names = BTreeMap::<_, Vec<&str>>::new();
         for item in &self.0 {
             names.entry((item.kind, &item.reason)).or_default().push(&item.name);
@@ -108,7 +108,7 @@ impl LeftOut {
     }
 
     /// The lines with their label, for the terminal.
-    pub fn to_text(&self) -> String {
+    pub(crate) fn to_text(&self) -> String {
         self.lines().iter().map(|line| format!("  left out {line}\n")).collect()
     }
 }

@@ -8,7 +8,8 @@ use checkers::text::ParseError;
 use clap::ValueEnum;
 use clap::builder::NonEmptyStringValueParser;
 use serde::{Deserialize, Serialize};
-pub use span::{ClientTimeouts, Span, Timeout};
+pub(crate) use span::Timeout;
+pub use span::{ClientTimeouts, Span};
 use systems::parameters::Assignments;
 use systems::{Reads, Settings, System};
 
@@ -23,7 +24,7 @@ pub(crate) mod syntax;
 /// The value of an option that is `on` or `off`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum OnOff {
+pub(crate) enum OnOff {
     /// The setting is enabled.
     On,
     /// The setting is disabled.
@@ -63,31 +64,31 @@ pub struct ClusterSpec {
     ///
     /// A scenario has its own default
     #[arg(long, value_name = "N")]
-    pub nodes: Option<u16>,
+    pub(crate) nodes: Option<u16>,
     /// Settings that only this system has, such as w=2,r=1
     ///
     /// `harness list parameters --system NAME` shows all
     #[arg(long, value_name = "LIST")]
-    pub param: Option<Assignments>,
+    pub(crate) param: Option<Assignments>,
     /// Whether nodes use PreVote [default: on]
     ///
     /// A node asks whether it could win before it starts an election (Raft thesis, 9.6). A description has its own default
     #[arg(long, value_name = "on|off", hide_possible_values = true)]
-    pub pre_vote: Option<OnOff>,
+    pub(crate) pre_vote: Option<OnOff>,
     /// CheckQuorum: a leader that receives no responses from a majority steps down (Raft thesis, 6.2) [default: on, or as in
     /// the system's description]
     #[arg(long, value_name = "on|off", hide_possible_values = true, help_heading = CLUSTER)]
-    pub check_quorum: Option<OnOff>,
+    pub(crate) check_quorum: Option<OnOff>,
     /// Interval between heartbeats [default: 100ms, or as in the system's description]
     #[arg(long, value_name = "TIME", help_heading = CLUSTER)]
-    pub heartbeat: Option<Timeout>,
+    pub(crate) heartbeat: Option<Timeout>,
     /// Minimum election timeout; each timeout is random, up to twice as long [default: 1s, or as in the
     /// system's description]
     #[arg(long, value_name = "TIME", help_heading = CLUSTER)]
-    pub election_timeout: Option<Timeout>,
+    pub(crate) election_timeout: Option<Timeout>,
     /// Number of applied log entries between two snapshots [default: 1000, or as in the scenario]
     #[arg(long, value_name = "N", help_heading = CLUSTER)]
-    pub snapshot_entries: Option<u64>,
+    pub(crate) snapshot_entries: Option<u64>,
     /// How a node serves reads: `read-index` asks a majority each time; `lease` trusts the leader's lease, which is unsafe
     /// when clocks run at different speeds; `serializable` returns local data, which may be old [default: read-index]
     #[arg(
@@ -96,10 +97,10 @@ pub struct ClusterSpec {
         hide_possible_values = true,
         help_heading = CLUSTER
     )]
-    pub reads: Option<Reads>,
+    pub(crate) reads: Option<Reads>,
     /// Start the nodes without fsync, if the system has such a setting
     #[arg(long, help_heading = CLUSTER)]
-    pub unsafe_no_fsync: bool,
+    pub(crate) unsafe_no_fsync: bool,
     /// Planted bug of raft-kv (`harness list bugs`)
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub bug: Option<String>,
@@ -197,7 +198,7 @@ const VERDICT: &str = "Limits and promises";
 /// # Errors
 ///
 /// Fails if an item is empty.
-pub fn list(text: &str) -> std::result::Result<String, ParseError> {
+pub(crate) fn list(text: &str) -> std::result::Result<String, ParseError> {
     if text.split(',').any(|item| item.trim().is_empty()) {
         return Err(ParseError("an item of the list is empty; is a shell variable not set?".to_owned()));
     }
@@ -221,18 +222,18 @@ impl ClusterSpec {
     /// # Errors
     ///
     /// Fails if the system does not exist, or if its description is invalid.
-    pub fn system(&self) -> Result<(&'static System, Option<&str>)> {
+    pub(crate) fn system(&self) -> Result<(&'static System, Option<&str>)> {
         systems::find_version(self.system.as_deref().unwrap_or(SYSTEM))
     }
 
     /// Number of nodes.
-    pub fn nodes(&self) -> u16 {
+    pub(crate) fn nodes(&self) -> u16 {
         self.nodes.unwrap_or(NODES)
     }
 
     /// The settings of the nodes. A setting that this specification does not contain has the default value of the
     /// system.
-    pub fn settings(&self, system: &System) -> Settings {
+    pub(crate) fn settings(&self, system: &System) -> Settings {
         let defaults = &system.default_settings;
         let is_on = |switch: Option<OnOff>, default| switch.map(|switch| switch == OnOff::On).or(default);
         Settings {

@@ -56,18 +56,18 @@ pub struct Scenario {
     pub name: String,
     /// The SHA-256 of its file, by which a series notices a change.
     #[serde(skip)]
-    pub digest: String,
+    pub(crate) digest: String,
     /// What happens, in one line.
     #[serde(default)]
     pub about: String,
     /// The defaults of options, such as `pre-vote=off`. A run leaves out those that the system or the user's options do not allow.
     #[serde(default, deserialize_with = "options")]
-    pub prefers: RunSpec,
+    pub(crate) prefers: RunSpec,
     /// The sizes of clusters for which it is drawn; by default, 3 nodes or more. The first is the default of `--nodes`.
     #[serde(default)]
-    pub nodes: Vec<u16>,
+    pub(crate) nodes: Vec<u16>,
     /// How many times in a row it runs; by default once.
-    pub repeat: Option<usize>,
+    pub(crate) repeat: Option<usize>,
     /// The targets from which the definition of each role is drawn.
     #[serde(default)]
     pub(crate) roles: BTreeMap<String, RoleChoice>,
@@ -77,7 +77,7 @@ pub struct Scenario {
     pub(crate) lines: Vec<Vec<Line>>,
     /// What a run of it must show.
     #[serde(skip)]
-    pub expectations: Vec<Expectation>,
+    pub(crate) expectations: Vec<Expectation>,
 }
 
 /// `leader`, or a choice such as `{leader|follower}`.
@@ -112,7 +112,7 @@ pub(crate) fn options<'de, D: serde::Deserializer<'de>>(text: D) -> Result<RunSp
 /// # Errors
 ///
 /// Fails if a name is unknown, or if a file has a mistake.
-pub fn select(list: &str) -> Result<Vec<Arc<Scenario>>> {
+pub(crate) fn select(list: &str) -> Result<Vec<Arc<Scenario>>> {
     let mut selected = Vec::new();
     for name in list.split(',').map(str::trim) {
         if name.contains(['.', '/']) {

@@ -16,7 +16,7 @@ const WEEK_MS: u64 = 7 * 24 * 3_600_000;
 pub struct Span<const NEEDS_UNIT: bool = false>(pub u64);
 
 /// A duration for which `500` could be mistaken for milliseconds, and so needs its unit.
-pub type Timeout = Span<true>;
+pub(crate) type Timeout = Span<true>;
 
 impl<const NEEDS_UNIT: bool> FromStr for Span<NEEDS_UNIT> {
     type Err = &'static str;

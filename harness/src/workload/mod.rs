@@ -28,7 +28,7 @@ mod work_queue;
 mod writes;
 
 pub(crate) use custom::CUSTOM;
-pub use writes::WRITES;
+pub(crate) use writes::WRITES;
 
 /// Every workload, in the order shown by `harness list`.
 pub const WORKLOADS: &[&Workload] = &[
@@ -66,25 +66,25 @@ pub struct Workload {
     /// Description of the workload in one line.
     pub about: &'static str,
     /// The kind of object that the keys represent.
-    pub object: Object,
+    pub(crate) object: Object,
     /// The kinds of operations that clients send. If no operation of one of these kinds succeeds in a run, the verdict
     /// is unknown.
     pub operation_kinds: &'static [OpKind],
     /// The default load of the workload. `None` if the general defaults are suitable.
-    pub load: Option<Load>,
+    pub(crate) load: Option<Load>,
     /// How updates of the workload use leases. `None` if the workload does not use leases.
-    pub lease: Option<Lease>,
+    pub(crate) lease: Option<Lease>,
     /// The condition under which updates of the workload take effect.
-    pub guard: Guard,
+    pub(crate) guard: Guard,
     /// The default of `--consistency`.
-    pub consistency: Consistency,
+    pub(crate) consistency: Consistency,
     /// Creates the generator for one run.
     pub generator: fn() -> Box<dyn Generator>,
 }
 
 impl Workload {
     /// Whether its clients keep no state at a node, and no timer of their own.
-    pub fn is_plain(&self) -> bool {
+    pub(crate) fn is_plain(&self) -> bool {
         let has_state = |kind: &OpKind| matches!(kind, OpKind::Acquire | OpKind::Campaign | OpKind::Watch);
         self.lease.is_none() && self.load.is_none() && !self.operation_kinds.iter().any(has_state)
     }
@@ -114,7 +114,7 @@ const DEFAULTS: Workload = register::REGISTER;
 
 /// The default load of a workload. Options of the command line override it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Load {
+pub(crate) struct Load {
     /// Number of clients.
     pub concurrency: u32,
     /// Operations per second, of all clients together.
@@ -128,9 +128,9 @@ pub struct Load {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientSlot {
     /// The number of the slot, unique in the run.
-    pub number: u32,
+    pub(crate) number: u32,
     /// The kinds of operations that the processes in this slot send.
-    pub part: Part,
+    pub(crate) part: Part,
 }
 
 impl ClientSlot {
@@ -154,7 +154,7 @@ impl ClientSlot {
 /// writes, no client would notice stale reads of an isolated leader. So each node has processes that only read. A
 /// process always uses the same node, so that a stale read can be attributed to this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
+pub(crate) enum Part {
     /// The process sends all kinds of operations.
     Mixed,
     /// The process only reads. If a workload has no reads, its documentation describes what the process does instead.
@@ -163,7 +163,7 @@ pub enum Part {
 
 /// The operations with which a client checks whether its node serves requests. All these operations belong to the
 /// workload, because the client might not support other operations. The run must not use the key.
-pub fn probe(workload: &Workload, key: &str) -> Vec<Op> {
+pub(crate) fn probe(workload: &Workload, key: &str) -> Vec<Op> {
     let key = || key.to_owned();
     let has = |kind| workload.operation_kinds.contains(&kind);
     if has(OpKind::Txn) {
@@ -190,7 +190,7 @@ pub fn probe(workload: &Workload, key: &str) -> Vec<Op> {
 ///
 /// Fails if the clients do not support an operation of the workload other than compare-and-set. The error lists the
 /// supported workloads.
-pub fn operation_kinds(workload: &Workload, system: &System) -> Result<Vec<OpKind>> {
+pub(crate) fn operation_kinds(workload: &Workload, system: &System) -> Result<Vec<OpKind>> {
     let all = workload.operation_kinds.iter().copied();
     let (supported, missing) = all.partition::<Vec<_>, _>(|&kind| system.supports(kind));
     let Some(kind) = missing.into_iter().find(|&kind| kind != OpKind::Cas) else { return Ok(supported) };

@@ -7,7 +7,7 @@ use rand_pcg::Pcg64Mcg;
 use super::{ClientSlot, DEFAULTS, Generator, Workload};
 
 /// The last resort, if the clients support no other workload.
-pub const WRITES: Workload = Workload {
+pub(crate) const WRITES: Workload = Workload {
     name: "writes",
     about: "only writes, for a system that has nothing to read; checks no consistency: write",
     operation_kinds: &[OpKind::Write],

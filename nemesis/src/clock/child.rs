@@ -19,7 +19,7 @@ use crate::os::Pidfd;
 #[derive(Debug)]
 pub struct Child {
     /// The standard input of the process, if it is a pipe.
-    pub stdin: Option<ChildStdin>,
+    pub(crate) stdin: Option<ChildStdin>,
     /// The standard output of the process, if it is a pipe.
     pub stdout: Option<ChildStdout>,
     pid: Pid,

@@ -96,9 +96,9 @@ pub struct ClockReading {
     /// The reading of the probe.
     pub fake_ns: i64,
     /// The reading of the machine's clock before the request.
-    pub after_ns: i64,
+    pub(crate) after_ns: i64,
     /// The reading of the machine's clock after the response.
-    pub before_ns: i64,
+    pub(crate) before_ns: i64,
 }
 
 impl ProbeProcess {

@@ -113,11 +113,11 @@ pub struct Paused {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Flip {
     /// The node whose disk contains the bit.
-    pub node: NodeId,
+    pub(crate) node: NodeId,
     /// The file that contains the bit.
-    pub file: FileId,
+    pub(crate) file: FileId,
     /// The path of the file when the bit was flipped, relative to the root of the disk.
-    pub path: String,
+    pub(crate) path: String,
     /// The offset of the byte in the file.
     pub offset: u64,
     /// The number of the bit in the byte, from 0 for the least significant bit.
@@ -139,9 +139,9 @@ pub(crate) struct Storm {
 #[derive(Clone, Debug)]
 pub struct Slowed {
     /// The main process of the node.
-    pub identity: Identity,
+    pub(crate) identity: Identity,
     /// The percentage of the time for which the node may run.
-    pub percent: u32,
+    pub(crate) percent: u32,
     /// The throttle that limits the time for which the node runs.
     pub throttle: Arc<Throttle>,
 }

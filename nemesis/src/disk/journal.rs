@@ -36,7 +36,7 @@ pub struct Counts {
     /// Completed writes.
     pub writes: u64,
     /// Bytes written.
-    pub written_bytes: u64,
+    pub(crate) written_bytes: u64,
     /// Completed syncs of files and directories.
     pub syncs: u64,
     /// Operations that failed because of a fault.
@@ -44,7 +44,7 @@ pub struct Counts {
     /// Pages that were dropped by a sync that reported success.
     pub dropped_pages: u64,
     /// Syncs that a fault delayed.
-    pub delayed: u64,
+    pub(crate) delayed: u64,
 }
 
 #[derive(Debug)]

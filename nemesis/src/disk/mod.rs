@@ -41,7 +41,8 @@ pub use mount::{Disk, MountError};
 pub use power::{FileLoss, Losses, Mode, Unsynced};
 pub use probe::{FileState, ProbeResults};
 pub use rules::{ArmedRules, DiskAction, DiskOperation, DiskRule, Pattern, RuleId};
-pub use self_test::{DEVICE, self_test};
+pub use self_test::DEVICE;
+pub(crate) use self_test::self_test;
 pub use tree::FileId;
 
 /// The delay of a sync on a disk that hangs, which is longer than any run. The heal ends every delay.

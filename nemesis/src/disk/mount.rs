@@ -51,11 +51,11 @@ pub struct Disk {
 #[error("failed to {step} {}: {source}", .path.display())]
 pub struct MountError {
     /// The step that failed.
-    pub step: &'static str,
+    pub(crate) step: &'static str,
     /// The path that the step used.
-    pub path: PathBuf,
+    pub(crate) path: PathBuf,
     /// The cause.
-    pub source: io::Error,
+    pub(crate) source: io::Error,
 }
 
 impl MountError {
@@ -143,7 +143,7 @@ impl Disk {
     }
 
     /// The mount point.
-    pub fn root(&self) -> &Path {
+    pub(crate) fn root(&self) -> &Path {
         &self.root
     }
 

@@ -28,7 +28,7 @@ const CAPACITY_BYTES: u64 = 1 << 20;
 /// # Errors
 ///
 /// A step of the test failed. The error contains the step and a possible solution.
-pub fn self_test() -> Result<(), ProbeError> {
+pub(crate) fn self_test() -> Result<(), ProbeError> {
     may_fork()?;
     let directory = tempfile::tempdir()
         .map_err(|error| missing(format!("failed to create a temporary directory: {error}")))?;

@@ -134,8 +134,6 @@ pub struct Fault {
     /// Whether the fault waits until its targets write to disk. A node that is not a member of the cluster may never
     /// write.
     pub waits_for_writes: bool,
-    /// Whether the targets may lose data that they wrote but did not sync.
-    pub loses_unsynced: bool,
     /// The reason why even a correct system may fail under this fault; `None` if a correct system must not fail. A
     /// fault with such a reason is opt-in, which means that it is injected only if the user selects it by name.
     pub opt_in_reason: Option<&'static str>,
@@ -196,7 +194,6 @@ impl Fault {
             params: &[],
             takes_down: false,
             waits_for_writes: false,
-            loses_unsynced: false,
             opt_in_reason: None,
             affected_nodes: usize::min,
             mechanism: Mechanism::Custom(|_, _, _| Ok(()), None),
@@ -307,7 +304,7 @@ impl Fault {
 
     /// The interval at which [`repeat_fault`](Self::repeat_fault) is called while the fault is in force; `None` if the fault acts
     /// only once.
-    pub fn period(&self, params: &Params) -> Option<Duration> {
+    pub(crate) fn period(&self, params: &Params) -> Option<Duration> {
         self.repeat.map(|_| params.millis("period_ms"))
     }
 

@@ -102,7 +102,7 @@ pub struct Params(BTreeMap<String, ParamValue>);
 
 impl Params {
     /// Whether no parameter is set.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 

@@ -34,7 +34,7 @@ pub struct Report {
     /// The better kinds, each with the reason why the machine refuses it.
     pub refusals: Vec<(SandboxKind, MissingCapability)>,
     /// Why the network of a stepped run cannot be built, although that of other runs can.
-    pub no_stepping: Option<MissingCapability>,
+    pub(crate) no_stepping: Option<MissingCapability>,
     /// One line per check.
     pub checks: Vec<DoctorLine>,
 }

@@ -43,5 +43,5 @@ pub use rule::{Flap, Rule, Spread};
 pub use rules::{Endpoint, Link, LinkCounters, UnroutedPackets};
 
 pub use sandbox::{Request, Sandbox, SandboxError, SandboxKind, enter, prepare};
-pub use setup::{SetupError, SetupStage};
+pub use setup::SetupError;
 pub use tcp::{Resets, Tcp, TcpStacks, TcpState};

@@ -88,7 +88,7 @@ pub struct LinkCounters {
     /// Packets in which a bit was flipped without correcting the checksum.
     pub corrupted: u64,
     /// Packets in which a bit was flipped and the checksum was corrected.
-    pub altered: u64,
+    pub(crate) altered: u64,
     /// Packets that were delayed for any reason.
     pub delayed: u64,
     /// Packets that were dropped because the queue for `bandwidth` or the memory for delayed packets was full.
@@ -98,9 +98,9 @@ pub struct LinkCounters {
     /// TCP segments that were dropped, and sent again by the switch when the link was healed.
     pub redelivered: u64,
     /// The resets that the switch has returned to the source. Their causes count as `blocked`.
-    pub refused: u64,
+    pub(crate) refused: u64,
     /// How often the source has addressed the destination in a way that does not pass the relay, such as UDP.
-    pub bypassed: u64,
+    pub(crate) bypassed: u64,
 }
 
 /// The numbers of packets that belong to no link, since the network was created. The switch drops all of these packets.

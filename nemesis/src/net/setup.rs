@@ -10,7 +10,7 @@ use nix::errno::Errno;
 
 /// A stage in the creation of a sandbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SetupStage {
+pub(crate) enum SetupStage {
     /// Creating namespaces without a user namespace, as root.
     #[error("unshare namespaces")]
     Namespaces,
@@ -66,9 +66,9 @@ pub enum SetupStage {
 #[error("failed to {stage}: {source}")]
 pub struct SetupError {
     /// The stage that failed.
-    pub stage: SetupStage,
+    pub(crate) stage: SetupStage,
     /// The error.
-    pub source: io::Error,
+    pub(crate) source: io::Error,
 }
 
 impl SetupError {

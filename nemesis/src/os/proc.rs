@@ -25,7 +25,7 @@ pub struct Identity {
     /// The pid.
     pub pid: Pid,
     /// The start time, in clock ticks since the machine booted.
-    pub start_ticks: u64,
+    pub(crate) start_ticks: u64,
 }
 
 /// The fields of `/proc/PID/stat` or `/proc/PID/task/TID/stat` that faults use.
@@ -37,7 +37,7 @@ pub struct Stat {
     /// ended but not reaped, ….
     pub state: char,
     /// The start time, in clock ticks since the machine booted.
-    pub start_ticks: u64,
+    pub(crate) start_ticks: u64,
     /// The user and system CPU time, in clock ticks. The CPU time of a process is the sum over all its threads.
     pub cpu_ticks: u64,
 }

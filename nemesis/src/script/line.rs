@@ -79,7 +79,7 @@ pub enum StepCommand {
 
 impl StepCommand {
     /// Its targets, the main one first.
-    pub fn targets(&self) -> Vec<&Target> {
+    pub(crate) fn targets(&self) -> Vec<&Target> {
         match self {
             Self::Elect { candidate, voters } => [candidate].into_iter().chain(voters).collect(),
             Self::Deliver { links: target, .. }

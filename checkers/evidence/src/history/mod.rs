@@ -31,11 +31,11 @@ pub use operation::{is_update, is_write};
 pub use receipt::{Observation, Outcome, Receipt, Source};
 pub use text::{Header, HistoryReader, write_line};
 pub use values::Values;
-pub use watch_event::revisions;
+pub(crate) use watch_event::revisions;
 pub use watch_event::{Revision, WatchEvent};
 
 /// The version of the history format.
-pub const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 1;
 
 /// Nanoseconds since the start of the run ([`Header::origin_ns`]). All times come from the same clock, which no fault
 /// changes.

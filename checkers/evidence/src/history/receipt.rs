@@ -111,7 +111,7 @@ impl Source {
     }
 
     /// Whether the source is a probe, whose result does not depend on the system under test.
-    pub fn is_probe(self) -> bool {
+    pub(crate) fn is_probe(self) -> bool {
         matches!(self, Self::LinkProbe | Self::ClockProbe | Self::DiskProbe)
     }
 }

@@ -13,7 +13,7 @@ use crate::history::json::{self, Line, Malformed, Warning};
 use crate::history::{Completion, EventRef, NodeId, Op};
 
 /// The version of the trace format.
-pub const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 1;
 
 /// A Raft term, counted from 1; 0 means "before the first election".
 pub type Term = u64;
@@ -121,7 +121,7 @@ impl Progress {
 }
 
 /// One event of a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, strum::IntoStaticStr, strum::VariantNames)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, strum::IntoStaticStr)]
 #[serde(tag = "event", rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum TraceEvent {
@@ -444,9 +444,6 @@ impl TraceEvent {
         matches!(self, Self::Boot { .. } | Self::Exit | Self::Failpoint { .. })
     }
 }
-
-/// The names of all events in a trace.
-pub const EVENTS: &[&str] = <TraceEvent as strum::VariantNames>::VARIANTS;
 
 /// The answer to a PreVote request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

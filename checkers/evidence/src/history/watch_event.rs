@@ -31,7 +31,7 @@ impl fmt::Display for WatchEvent {
 }
 
 /// Formats the revisions of events in their order, with consecutive revisions as ranges: `revisions 3–7, 9`.
-pub fn revisions(events: &[WatchEvent]) -> String {
+pub(crate) fn revisions(events: &[WatchEvent]) -> String {
     const RANGES_MAX: usize = 6;
     let runs = events.chunk_by(|one, next| next.revision.checked_sub(one.revision) == Some(1));
     let ranges = runs.take(RANGES_MAX + 1).enumerate().map(|(number, run)| match run {

@@ -28,7 +28,7 @@ pub enum Observable {
 
 impl Observable {
     /// The field of a description that makes this visible.
-    pub fn field(self) -> &'static str {
+    pub(crate) fn field(self) -> &'static str {
         match self {
             Self::Candidate => "leader.candidate",
             Self::PreCandidate => "leader.pre_candidate",

@@ -20,11 +20,11 @@ use crate::raft::{MemberChange, NodeId, RejectReason, Term};
 /// Translates the requests to one node.
 pub struct Gateway {
     /// The ids for the header of each reply.
-    pub identity: HeaderIds,
+    pub(crate) identity: HeaderIds,
     /// The addresses at which the nodes listen for each other.
     pub addresses: BTreeMap<NodeId, SocketAddr>,
     /// The rules of the node.
-    pub rules: &'static Rules,
+    pub(crate) rules: &'static Rules,
 }
 
 /// The response to a client.

@@ -30,7 +30,7 @@ struct HttpServer {
 }
 
 /// Serves clients until the returned future is dropped.
-pub async fn serve(
+pub(crate) async fn serve(
     listener: TcpListener,
     gateway: Gateway,
     requests: mpsc::Sender<ApiRequest>,

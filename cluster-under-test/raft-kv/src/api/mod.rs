@@ -29,7 +29,7 @@ mod request;
 use tokio::sync::oneshot;
 
 pub use self::gateway::{Gateway, PendingReply, Response};
-pub use self::http::serve;
+pub(crate) use self::http::serve;
 use crate::kv::{Txn, TxnOutcome};
 use crate::raft::{Index, MemberChange, Members, NodeId, RejectReason, Role, Term};
 
@@ -38,7 +38,7 @@ pub(crate) const API_REQUESTS_MAX: usize = 1024;
 
 /// The ids of the cluster and the node, which the header of each reply contains.
 #[derive(Clone, Copy, Debug)]
-pub struct HeaderIds {
+pub(crate) struct HeaderIds {
     /// The id of the cluster, which is the same on all nodes of the cluster.
     pub cluster: u64,
     /// The id of this node.
@@ -92,31 +92,31 @@ pub enum ApiRequest {
 #[derive(Debug)]
 pub struct Done {
     /// The result that the state machine returned.
-    pub outcome: TxnOutcome,
+    pub(crate) outcome: TxnOutcome,
     /// The term of the node that replies.
-    pub term: Term,
+    pub(crate) term: Term,
 }
 
 /// The members of the cluster, as one node knows them.
 #[derive(Clone, Debug)]
 pub struct KnownMembers {
     /// All members, with their addresses.
-    pub members: Members,
+    pub(crate) members: Members,
     /// The term of the node that replies.
-    pub term: Term,
+    pub(crate) term: Term,
     /// The revision of this node's store.
-    pub revision: i64,
+    pub(crate) revision: i64,
 }
 
 /// The status of a node.
 #[derive(Clone, Debug)]
 pub struct Status {
     /// The role of the node.
-    pub role: Role,
+    pub(crate) role: Role,
     /// The term of the node.
-    pub term: Term,
+    pub(crate) term: Term,
     /// The leader of the node's current term, if the node knows the leader.
-    pub leader: Option<NodeId>,
+    pub(crate) leader: Option<NodeId>,
     /// The membership configuration that the node uses.
     pub members: Members,
     /// The commit index of the node.
@@ -124,9 +124,9 @@ pub struct Status {
     /// The index of the last applied entry.
     pub applied_index: Index,
     /// The revision of the node's store.
-    pub revision: i64,
+    pub(crate) revision: i64,
     /// The total size of all keys and values in the store, in bytes.
-    pub size_bytes: usize,
+    pub(crate) size_bytes: usize,
     /// The hash of all keys and values.
     pub hash: u64,
 }

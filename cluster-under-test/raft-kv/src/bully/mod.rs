@@ -53,7 +53,7 @@ use election::run_elections;
 use group::{BullyNode, RequestResult};
 
 /// The settings of a node.
-pub struct BullySettings {
+pub(crate) struct BullySettings {
     /// The number of this node.
     pub id: NodeId,
     /// All nodes, including this one, with the addresses at which they listen for each other.
@@ -71,7 +71,11 @@ pub struct BullySettings {
 /// # Errors
 ///
 /// Returns an error if the trace cannot be written, or if the kernel does not provide a socket or a signal handler.
-pub async fn run(settings: BullySettings, clients: TcpListener, listener: TcpListener) -> io::Result<()> {
+pub(crate) async fn run(
+    settings: BullySettings,
+    clients: TcpListener,
+    listener: TcpListener,
+) -> io::Result<()> {
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let trace = match &settings.trace {
         Some(path) => TraceWriter::open(path, settings.id)?,

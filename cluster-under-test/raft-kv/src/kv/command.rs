@@ -12,16 +12,16 @@ use super::KeyValue;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Txn {
     /// The conditions that decide between `success` and `failure`.
-    pub compares: Vec<Compare>,
+    pub(crate) compares: Vec<Compare>,
     /// The operations that are executed if all conditions hold.
-    pub success: Vec<TxnOp>,
+    pub(crate) success: Vec<TxnOp>,
     /// The operations that are executed if a condition does not hold.
-    pub failure: Vec<TxnOp>,
+    pub(crate) failure: Vec<TxnOp>,
 }
 
 /// A condition on the keys of a range.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Compare {
+pub(crate) struct Compare {
     /// The keys for which the condition must hold.
     pub keys: KeyRange,
     /// The field of each key to compare, and the value to compare the field with.
@@ -32,7 +32,7 @@ pub struct Compare {
 
 /// A field of a key, and the value to compare the field with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CompareTarget {
+pub(crate) enum CompareTarget {
     /// The number of puts since the key was created.
     Version(i64),
     /// The revision that created the key.
@@ -47,7 +47,7 @@ pub enum CompareTarget {
 
 /// The relation between the key's field and the given value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Relation {
+pub(crate) enum Relation {
     /// The key's field is equal to the given value.
     Equal,
     /// The key's field is greater than the given value.
@@ -60,7 +60,7 @@ pub enum Relation {
 
 /// One operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum TxnOp {
+pub(crate) enum TxnOp {
     /// Sets a key.
     Put {
         /// The key.
@@ -92,7 +92,7 @@ pub enum TxnOp {
 
 /// A range of keys in byte order, in etcd's format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyRange {
+pub(crate) struct KeyRange {
     /// The first key of the range.
     pub key: Vec<u8>,
     /// The end of the range (exclusive). If `range_end` is empty, the range contains only `key`. If `range_end` is one
@@ -101,11 +101,11 @@ pub struct KeyRange {
 }
 
 /// A key with its value and revisions.
-pub type Pair = (Vec<u8>, KeyValue);
+pub(crate) type Pair = (Vec<u8>, KeyValue);
 
 /// The result of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TxnOutcome {
+pub(crate) struct TxnOutcome {
     /// The revision after the transaction.
     pub revision: i64,
     /// Whether all conditions held.
@@ -116,7 +116,7 @@ pub struct TxnOutcome {
 
 /// The result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum OpResult {
+pub(crate) enum OpResult {
     /// The result of a put.
     Put {
         /// The previous value, if requested.
@@ -142,7 +142,7 @@ pub enum OpResult {
 
 impl Txn {
     /// Returns a transaction without conditions and with one operation.
-    pub fn only(op: TxnOp) -> Self {
+    pub(crate) fn only(op: TxnOp) -> Self {
         Self { success: vec![op], ..Self::default() }
     }
 
@@ -155,24 +155,19 @@ impl Txn {
     }
 
     /// Encodes the transaction as the command of a log entry.
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         postcard::to_stdvec(self).expect("a transaction encodes into memory")
     }
 
     /// Decodes the bytes that [`Txn::encode`] returned.
-    pub fn decode(bytes: &[u8]) -> Result<Self, postcard::Error> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, postcard::Error> {
         postcard::from_bytes(bytes)
     }
 }
 
 impl KeyRange {
-    /// Returns a range that consists of a single key.
-    pub fn one(key: impl Into<Vec<u8>>) -> Self {
-        Self { key: key.into(), range_end: Vec::new() }
-    }
-
     /// Whether the range contains `key`.
-    pub fn contains(&self, key: &[u8]) -> bool {
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
         match self.range_end.as_slice() {
             [] => key == self.key,
             [0] => key >= self.key.as_slice(),

@@ -25,14 +25,16 @@ use crate::trace::Digest;
 use pieces::SharedPieces;
 use sessions::Sessions;
 
-pub use command::{Compare, CompareTarget, KeyRange, OpResult, Pair, Relation, Txn, TxnOp, TxnOutcome};
+pub(crate) use command::{
+    Compare, CompareTarget, KeyRange, OpResult, Pair, Relation, Txn, TxnOp, TxnOutcome,
+};
 
 /// The version of the format in which the state is encoded.
 const FORMAT: u8 = 1;
 
 /// The value and the revisions of a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyValue {
+pub(crate) struct KeyValue {
     /// The value of the key.
     pub value: Vec<u8>,
     /// The revision that created the key.
@@ -49,7 +51,7 @@ pub struct KeyValue {
 
 /// The key-value store. Cloning the store is cheap, regardless of the number of keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Kv {
+pub(crate) struct Kv {
     revision: i64,
     keys: SharedPieces,
     /// The total size of all keys and values, in bytes.
@@ -80,7 +82,7 @@ pub enum DecodeError {
 
 impl Kv {
     /// Returns the revision of the store, which starts at 1.
-    pub fn revision(&self) -> i64 {
+    pub(crate) fn revision(&self) -> i64 {
         self.revision
     }
 
@@ -90,7 +92,7 @@ impl Kv {
     }
 
     /// Records a request in the session table. Returns false if the request may have been executed before.
-    pub fn admit(&mut self, request: RequestId) -> bool {
+    pub(crate) fn admit(&mut self, request: RequestId) -> bool {
         self.sessions.admit(request)
     }
 
@@ -100,7 +102,7 @@ impl Kv {
     }
 
     /// Executes a transaction. Each key that is put stores `salt`, which is never sent to clients.
-    pub fn apply(&mut self, txn: &Txn, salt: u64) -> TxnOutcome {
+    pub(crate) fn apply(&mut self, txn: &Txn, salt: u64) -> TxnOutcome {
         let succeeded = self.holds(&txn.compares);
         let revision = self.revision + 1;
         let mut changed = false;
@@ -129,7 +131,7 @@ impl Kv {
     }
 
     /// Executes a read-only transaction.
-    pub fn read(&self, txn: &Txn) -> TxnOutcome {
+    pub(crate) fn read(&self, txn: &Txn) -> TxnOutcome {
         assert!(txn.is_read_only(), "a transaction that may write must go through the log");
         let succeeded = self.holds(&txn.compares);
         let branch = if succeeded { &txn.success } else { &txn.failure };
@@ -138,12 +140,12 @@ impl Kv {
     }
 
     /// Returns the hash of the keys with their values and revisions.
-    pub fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         self.sum
     }
 
     /// Returns the digest of the whole state.
-    pub fn digest(&self) -> Digest {
+    pub(crate) fn digest(&self) -> Digest {
         Digest(
             Hasher::default()
                 .number(self.revision.cast_unsigned())
@@ -153,7 +155,7 @@ impl Kv {
     }
 
     /// Encodes the state for a snapshot. Equal states give equal bytes.
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let state = (FORMAT, self.revision, &self.keys);
         // Only nodes that retry writes have a session table.
         let encoded = match self.sessions.is_empty() {
@@ -164,7 +166,7 @@ impl Kv {
     }
 
     /// Decodes the bytes that [`Kv::encode`] returned.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (format, rest) = postcard::take_from_bytes::<u8>(bytes)?;
         if format != FORMAT {
             return Err(DecodeError::Version(format));

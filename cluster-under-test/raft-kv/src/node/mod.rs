@@ -231,7 +231,7 @@ impl Node {
         });
         while !inputs.is_empty() {
             let before = self.leadership;
-            let mut outputs = self.raft.step_all(inputs.drain(..));
+            let mut outputs = self.raft.step(inputs.drain(..));
             self.carry_out(&mut outputs, host)?;
             self.raft.reuse(outputs);
             if self.leadership != before {

@@ -21,7 +21,7 @@ use crate::trace::{TraceEvent, TraceWriter, monotonic_ns};
 use crate::transport::Transport;
 
 /// The files of a node.
-pub struct Paths {
+pub(crate) struct Paths {
     /// The directory of the log and the snapshots.
     pub data_dir: PathBuf,
     /// The trace file, or `None` for no trace.
@@ -47,7 +47,7 @@ struct ProcessHost {
 }
 
 /// Runs a node until it receives SIGTERM or SIGINT.
-pub async fn run(
+pub(crate) async fn run(
     settings: RaftKvSettings,
     paths: Paths,
     clients: TcpListener,

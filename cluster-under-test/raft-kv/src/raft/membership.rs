@@ -99,7 +99,7 @@ impl Members {
     }
 
     /// Whether the node has a vote.
-    pub fn is_voter(&self, node: NodeId) -> bool {
+    pub(crate) fn is_voter(&self, node: NodeId) -> bool {
         self.0.get(&node).is_some_and(|member| member.suffrage == Suffrage::Voter)
     }
 

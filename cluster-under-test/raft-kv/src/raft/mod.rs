@@ -1,6 +1,6 @@
 //! The Raft protocol as a pure state machine.
 //!
-//! [`Raft::step`] takes one [`Input`] (a tick, a message, a client's request, a completed write) and returns the
+//! [`Raft::step`] takes [`Input`]s (ticks, messages, requests of clients, completed writes) and returns the
 //! [`Output`]s, which the caller carries out in order. The core uses no sockets, files, clocks or threads. The only
 //! random values are the election timeouts, which come from a seeded generator. The same inputs therefore give the same
 //! outputs, on a real network and in simulated time.
@@ -193,14 +193,9 @@ impl Raft {
         (raft, outputs)
     }
 
-    /// Handles one input. Carry out the outputs in order before the next step.
-    pub fn step(&mut self, input: Input) -> Vec<Output> {
-        self.step_all([input])
-    }
-
-    /// Handles several inputs in order, with the same effect as separate steps. The commands of one call share one
+    /// Handles inputs in order. Carry out the outputs in order before the next step. The commands of one call share one
     /// write, and are sent to each follower together.
-    pub fn step_all(&mut self, inputs: impl IntoIterator<Item = Input>) -> Vec<Output> {
+    pub fn step(&mut self, inputs: impl IntoIterator<Item = Input>) -> Vec<Output> {
         for input in inputs {
             match input {
                 Input::Tick => self.on_tick(),
@@ -240,7 +235,7 @@ impl Raft {
     }
 
     /// Has the effect of this number of ticks, which must be at most [`Raft::idle_ticks`].
-    pub fn skip_ticks(&mut self, ticks: u32) {
+    pub(crate) fn skip_ticks(&mut self, ticks: u32) {
         self.now += u64::from(ticks);
         match &mut self.state {
             RoleState::Leader(leader) => leader.advance(ticks),
@@ -249,7 +244,7 @@ impl Raft {
     }
 
     /// Returns the id of this node.
-    pub fn id(&self) -> NodeId {
+    pub(crate) fn id(&self) -> NodeId {
         self.config.id
     }
 
@@ -266,11 +261,6 @@ impl Raft {
     /// Returns the current term.
     pub fn term(&self) -> Term {
         self.term
-    }
-
-    /// Returns the candidate for which this node has voted in the current term.
-    pub fn vote(&self) -> Option<NodeId> {
-        self.vote
     }
 
     /// Returns the leader of the current term, which can be this node. Returns `None` if the leader is not known.

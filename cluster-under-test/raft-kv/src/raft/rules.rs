@@ -11,7 +11,7 @@ use crate::raft::{Index, NodeId, Role, Term};
 
 /// The last entry of a log. Elections compare logs by the term first, then by the index (§5.4.1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LogEnd {
+pub(crate) struct LogEnd {
     /// Term of the last entry.
     pub term: Term,
     /// Index of the last entry.
@@ -26,150 +26,150 @@ pub struct Rules {
     ///
     /// Any two majorities have a node in common. The common node prevents a second leader in the same term (§5.2), and
     /// a new leader that lacks committed entries (§5.4.3).
-    pub is_quorum: fn(votes: usize, voters: usize) -> bool,
+    pub(crate) is_quorum: fn(votes: usize, voters: usize) -> bool,
     /// Whether the node panics when an invariant is violated.
     ///
     /// The paper's rules violate no invariant, so a violation is a defect of this program, and the node must stop. A
     /// planted bug violates invariants on purpose. A node with a planted bug continues, so that the checkers can find
     /// the effects of the bug.
-    pub enforces_invariants: bool,
+    pub(crate) enforces_invariants: bool,
     /// Whether the vote is written to disk before it is sent or counted (Figure 2, persistent state).
     ///
     /// A voter that forgets its vote when it restarts can vote again in the same term, which can lead to two leaders.
-    pub persists_vote: bool,
+    pub(crate) persists_vote: bool,
     /// Whether a node remembers its vote when it becomes a follower in the same term.
     ///
     /// A candidate that receives a message from the leader of its own term becomes a follower (§5.2). The former
     /// candidate must not vote again in the same term, because it has voted for itself.
-    pub keeps_vote_on_step_down: bool,
+    pub(crate) keeps_vote_on_step_down: bool,
     /// Whether a log that ends at `candidate` is at least as up-to-date as a log that ends at `voter` (§5.4.1).
     ///
     /// Every majority contains a voter that has all committed entries and therefore refuses candidates that lack one.
     /// If voters did not compare their logs with the candidate's log, a new leader could overwrite committed entries.
-    pub is_up_to_date: fn(candidate: LogEnd, voter: LogEnd) -> bool,
+    pub(crate) is_up_to_date: fn(candidate: LogEnd, voter: LogEnd) -> bool,
     /// Whether a vote counts only in the term in which it was granted (§5.1: messages of old terms are rejected).
     ///
     /// If delayed votes of an earlier term counted, a term could have two leaders.
-    pub checks_term_of_votes: bool,
+    pub(crate) checks_term_of_votes: bool,
     /// Whether a leader ignores replies to the entries that it sent in an earlier term (§5.1).
     ///
     /// Another leader may have replaced the acknowledged entries in the meantime.
-    pub checks_term_of_acknowledgements: bool,
+    pub(crate) checks_term_of_acknowledgements: bool,
     /// Whether a voter is counted once, even if its reply arrives several times.
     ///
     /// If duplicate replies counted, a candidate in a cluster of five could win with the vote of one other node.
-    pub counts_voter_once: bool,
+    pub(crate) counts_voter_once: bool,
     /// Whether a follower keeps its term when it receives an `Append` of an earlier term (§5.1).
-    pub term_never_decreases: bool,
+    pub(crate) term_never_decreases: bool,
     /// Whether a leader steps down when a reply contains a newer term (Figure 2, rules for all servers).
-    pub adopts_term_of_append_reply: bool,
+    pub(crate) adopts_term_of_append_reply: bool,
     /// Whether a candidate requests and counts only the votes of voters (thesis §4.2.1).
-    pub only_voters_elect: bool,
+    pub(crate) only_voters_elect: bool,
 
     // PreVote and CheckQuorum.
     /// Whether a node that receives a `PreVote` request keeps its own term (thesis §9.6).
     ///
     /// Otherwise, a node that was cut off for some time could depose a working leader with its `PreVote` request.
-    pub pre_vote_keeps_term: bool,
+    pub(crate) pre_vote_keeps_term: bool,
     /// Whether a node refuses a `PreVote` request while it receives messages from a leader (thesis §9.6).
     ///
     /// Otherwise, a node that cannot receive the leader's messages but can reach the other nodes would depose one
     /// working leader after another.
-    pub refuses_pre_vote_despite_leader: bool,
+    pub(crate) refuses_pre_vote_despite_leader: bool,
     /// Whether a `PreVote` request of an old term is answered with the newer term.
     ///
     /// Thesis §9.6 does not specify a reply to such an old request, and some systems did not send a reply. Without the
     /// reply, a node with a longer log and an older term never learns the newer term. If the other nodes cannot win
     /// without the vote of the node with the longer log, the cluster never elects a leader.
-    pub answers_stale_pre_vote: bool,
+    pub(crate) answers_stale_pre_vote: bool,
     /// Whether a leader steps down if it receives no replies from a majority for one election timeout (thesis §6.2).
     ///
     /// Otherwise, a leader that can send but not receive prevents its followers from electing a working leader.
-    pub leader_checks_quorum: bool,
+    pub(crate) leader_checks_quorum: bool,
     /// Whether a node with this role sends `PreVote` requests when its election timeout expires, if PreVote is on
     /// (thesis §9.6).
-    pub asks_for_pre_votes: fn(role: Role) -> bool,
+    pub(crate) asks_for_pre_votes: fn(role: Role) -> bool,
     /// Whether a node leaves its election timer running when it grants a PreVote (thesis §9.6).
-    pub pre_vote_keeps_timer: bool,
+    pub(crate) pre_vote_keeps_timer: bool,
     /// Whether a follower treats a `PreVote` request of its former leader like any other (thesis §9.6).
-    pub grants_pre_vote_to_former_leader: bool,
+    pub(crate) grants_pre_vote_to_former_leader: bool,
     /// Whether a pre-candidate adopts a newer term from a refusal (§5.1).
-    pub adopts_term_of_pre_vote_refusal: bool,
+    pub(crate) adopts_term_of_pre_vote_refusal: bool,
     /// Whether a node forgets its leader when it becomes a pre-candidate (thesis §9.6).
-    pub pre_candidate_forgets_leader: bool,
+    pub(crate) pre_candidate_forgets_leader: bool,
     /// Whether each round of `PreVote` requests starts without grants (thesis §9.6).
-    pub discards_old_pre_votes: bool,
+    pub(crate) discards_old_pre_votes: bool,
     /// Whether a leader ignores a PreVote that arrives after its election (thesis §9.6).
-    pub ignores_late_pre_votes: bool,
+    pub(crate) ignores_late_pre_votes: bool,
     /// Whether a node ignores `Vote` requests while it receives messages from a leader, if CheckQuorum is on (thesis
     /// §4.2.3).
-    pub sticks_to_leader: bool,
+    pub(crate) sticks_to_leader: bool,
 
     // Replication.
     /// Whether an `Append` from the leader of an earlier term is rejected (Figure 2, AppendEntries step 1).
     ///
     /// Otherwise, the old leader's entries could overwrite entries that the follower has received from a newer leader.
-    pub rejects_old_leader: bool,
+    pub(crate) rejects_old_leader: bool,
     /// Whether a follower may append the entries of an `Append` (Figure 2, AppendEntries step 2). `prev` is the term of
     /// the entry that precedes the new entries in the leader's log. `own` is the term of the follower's entry at the
     /// same index, or `None` if there is no such entry.
     ///
     /// This check is the induction step of log matching (§5.3). Two logs that have an entry with the same index and
     /// term are identical up to this entry.
-    pub prev_log_matches: fn(own: Option<Term>, prev: Term) -> bool,
+    pub(crate) prev_log_matches: fn(own: Option<Term>, prev: Term) -> bool,
     /// Whether a follower removes entries only if one of its entries conflicts with an entry of the leader. The
     /// follower then removes the first conflicting entry and all entries after it (Figure 2, AppendEntries step 3).
     ///
     /// A delayed `Append` contains no information about the entries that follow its last entry. If the follower removed
     /// all entries after a delayed `Append`, it could lose entries that it has acknowledged.
-    pub truncates_only_at_conflict: bool,
+    pub(crate) truncates_only_at_conflict: bool,
     /// Returns the index up to which a follower reports its log as identical to the leader's log. `checked` is the last
     /// index that the `Append` covered (previous index plus number of entries). `last` is the last index of the
     /// follower's log.
     ///
     /// The follower's entries after `checked` may come from a former leader.
-    pub match_index: fn(checked: Index, last: Index) -> Index,
+    pub(crate) match_index: fn(checked: Index, last: Index) -> Index,
     /// Whether entries are durable before a follower acknowledges them (Figure 2, persistent state).
     ///
     /// Entries that a majority has acknowledged are committed, and a power loss must not remove them.
-    pub syncs_before_ack: bool,
+    pub(crate) syncs_before_ack: bool,
     /// Whether the log is synced to disk at all (Figure 2, persistent state).
     ///
     /// Data that is written but not synced exists only in the kernel's page cache. A crash of the node does not destroy
     /// this data, but a power loss does.
     pub syncs_writes: bool,
     /// Whether only a successful reply changes the match index of a follower (Figure 2, leaders).
-    pub rejection_keeps_match_index: bool,
+    pub(crate) rejection_keeps_match_index: bool,
     /// Whether a follower also removes the first conflicting entry itself (Figure 2, AppendEntries step 3).
-    pub truncates_conflicting_entry: bool,
+    pub(crate) truncates_conflicting_entry: bool,
     /// Whether a leader continues with earlier entries after a rejection (§5.3).
-    pub backs_up_after_rejection: bool,
+    pub(crate) backs_up_after_rejection: bool,
 
     // Commit.
     /// Returns the highest index whose entry a quorum has. `matched` contains the match index of each member (Figure 2,
     /// leaders).
-    pub quorum_index: fn(rules: &Self, matched: &[Index]) -> Index,
+    pub(crate) quorum_index: fn(rules: &Self, matched: &[Index]) -> Index,
     /// Whether a leader counts replicas only to commit entries of its own term (§5.4.2). Entries of earlier terms are
     /// committed together with an entry of the leader's own term.
     ///
     /// An entry of an earlier term is not safe even if a majority has it. A new leader whose last entry has a later
     /// term can overwrite this old entry (Figure 8).
-    pub commits_only_current_term: bool,
+    pub(crate) commits_only_current_term: bool,
     /// Returns the commit index of a follower after an `Append` that covered the log up to `checked`. `leader` is the
     /// leader's commit index, and `last` is the last index of the follower's log (Figure 2, AppendEntries step 5).
     ///
     /// The follower's entries after `checked` may differ from the leader's entries, so the follower must not commit
     /// them yet.
-    pub follower_commit: fn(leader: Index, checked: Index, last: Index) -> Index,
+    pub(crate) follower_commit: fn(leader: Index, checked: Index, last: Index) -> Index,
     /// Whether a new leader starts its term with an empty entry (§8).
     ///
     /// Without the empty entry, a new leader cannot commit the entries of former leaders until a client writes. Until
     /// the leader has committed an entry in its own term, it does not know which entries are committed.
-    pub appends_noop: bool,
+    pub(crate) appends_noop: bool,
     /// Whether a client receives the reply only after its command is committed and applied (§5.3, §8).
     ///
     /// An entry that only the leader's log contains is lost if the leader fails.
-    pub answers_after_commit: bool,
+    pub(crate) answers_after_commit: bool,
 
     // Membership.
     /// Whether a membership change waits until the leader has committed an entry in its term.
@@ -177,121 +177,121 @@ pub struct Rules {
     /// The original thesis (§4.1) allowed a new leader to change the membership at once. Two successive leaders could
     /// therefore each append a change to the same configuration. The majorities of the two new configurations need not
     /// overlap (found by Ongaro in 2015).
-    pub changes_wait_for_commit_of_term: bool,
+    pub(crate) changes_wait_for_commit_of_term: bool,
     /// Whether a membership change waits until the previous membership change is committed (thesis §4.1).
     ///
     /// If two configurations differ by more than one voter, their majorities need not overlap.
-    pub changes_one_at_a_time: bool,
+    pub(crate) changes_one_at_a_time: bool,
     /// Whether removing a configuration entry from the log restores the previous configuration (thesis §4.1).
     ///
     /// Otherwise, the node would count votes and replicas of members that no other node knows.
-    pub truncation_restores_members: bool,
+    pub(crate) truncation_restores_members: bool,
     /// Whether a leader that is not a voter in its latest configuration counts its own replica and stays leader.
     /// According to thesis §4.2.2, a removed leader does not count itself, and steps down when its removal is
     /// committed.
-    pub counts_itself_when_removed: bool,
+    pub(crate) counts_itself_when_removed: bool,
     /// Whether replicas on learners count towards a commit. According to thesis §4.2.1, only replicas on voters count.
-    pub counts_learners: bool,
+    pub(crate) counts_learners: bool,
     /// Whether the target of a leadership transfer has the leader's complete log before it receives `TimeoutNow`
     /// (thesis §3.10).
     ///
     /// A target that lacks entries loses the election, and the cluster has no leader in the meantime.
-    pub transfer_waits_for_catch_up: bool,
+    pub(crate) transfer_waits_for_catch_up: bool,
     /// Whether a node that starts uses the latest configuration in its log, applied or not (thesis §4.1).
-    pub recovers_members_from_log: bool,
+    pub(crate) recovers_members_from_log: bool,
     /// Whether a leader without a quorum leaves the membership unchanged (thesis §4.1).
-    pub keeps_unreachable_members: bool,
+    pub(crate) keeps_unreachable_members: bool,
 
     // Leases (thesis §6.4.1).
     /// Whether a lease starts when the leader sends the heartbeat, not when the replies of a majority arrive.
     ///
     /// A follower grants no vote for a fixed time after it has received a heartbeat. When the follower's reply reaches
     /// the leader, most of this time may already have passed.
-    pub lease_begins_at_send: bool,
+    pub(crate) lease_begins_at_send: bool,
     /// Whether a leadership transfer ends the leader's lease. During a transfer, the target can win an election before
     /// the lease of the old leader has expired.
-    pub transfer_ends_lease: bool,
+    pub(crate) transfer_ends_lease: bool,
     /// Returns the duration of a lease in ms. `granted_ms` is the configured duration, which is less than the minimum
     /// election timeout.
-    pub lease_ms: fn(granted_ms: u64) -> u64,
+    pub(crate) lease_ms: fn(granted_ms: u64) -> u64,
     /// The clock with which leases are measured.
-    pub lease_clock: LeaseClock,
+    pub(crate) lease_clock: LeaseClock,
 
     // Reads.
     /// Whether a leader confirms with a majority, after the read has arrived, that it is still the leader (§8, thesis
     /// §6.4 step 3).
     ///
     /// Without this confirmation, a leader that does not know that it was replaced would return old values.
-    pub confirms_leadership_for_reads: bool,
+    pub(crate) confirms_leadership_for_reads: bool,
     /// Whether reads wait until the leader has committed an entry in its term (§8, thesis §6.4 step 1).
     ///
     /// Until a new leader has committed an entry in its term, its commit index can be lower than the former leader's.
-    pub reads_wait_for_commit_of_term: bool,
+    pub(crate) reads_wait_for_commit_of_term: bool,
     /// Whether each confirmation round serves only the reads that arrived before the round started (thesis §6.4).
     ///
     /// A reply that a follower sent before a read arrived does not prove that the node was still the leader when the
     /// read arrived.
-    pub reads_begin_new_round: bool,
+    pub(crate) reads_begin_new_round: bool,
     /// Whether a node serves a read only after its state machine has applied all entries up to the read index (thesis
     /// §6.4 step 4).
-    pub reads_wait_for_apply: bool,
+    pub(crate) reads_wait_for_apply: bool,
     /// Whether a restarted node asks the leader for a read index, even before it has applied its log again (§8).
-    pub reads_wait_for_replay: bool,
+    pub(crate) reads_wait_for_replay: bool,
 
     // Snapshots and the state machine.
     /// Whether a follower keeps its state when it receives a snapshot that ends at or before its commit index.
     ///
     /// A delayed or duplicated snapshot (§7) would otherwise revert the state and the log.
-    pub keeps_newer_state: bool,
+    pub(crate) keeps_newer_state: bool,
     /// Returns the value that the store saves with each key. The default is 0, because state machines must be
     /// deterministic (§2): the state must not depend on the node, its clock or its memory. With a planted bug, the
     /// value depends on the node.
-    pub state_salt: fn(node: NodeId) -> u64,
+    pub(crate) state_salt: fn(node: NodeId) -> u64,
     /// Returns the last index of a snapshot whose state includes the entries up to `applied` (§7).
-    pub snapshot_index: fn(applied: Index) -> Index,
+    pub(crate) snapshot_index: fn(applied: Index) -> Index,
     /// Whether a follower keeps the entries after a received snapshot that matches its log (Figure 13, step 6).
-    pub snapshot_keeps_later_entries: bool,
+    pub(crate) snapshot_keeps_later_entries: bool,
     /// Whether a snapshot contains the session table (thesis §6.3).
-    pub snapshots_contain_sessions: bool,
+    pub(crate) snapshots_contain_sessions: bool,
     /// Whether a leader sends its snapshot to a follower that needs compacted entries (§7).
-    pub sends_snapshots: bool,
+    pub(crate) sends_snapshots: bool,
     /// Returns the index whose membership configuration a snapshot up to `index` contains. `last` is the last index of
     /// the log (§7).
-    pub snapshot_members_index: fn(index: Index, last: Index) -> Index,
+    pub(crate) snapshot_members_index: fn(index: Index, last: Index) -> Index,
     /// Whether followers execute committed commands (Figure 2, rules for all servers).
-    pub followers_apply: bool,
+    pub(crate) followers_apply: bool,
 
     // Storage.
     /// Whether a new term and the vote in this term are stored in one record (Figure 2, persistent state).
-    pub writes_term_and_vote_together: bool,
+    pub(crate) writes_term_and_vote_together: bool,
     /// Whether the log on disk is discarded when a snapshot replaces the log in memory (Figure 13, step 7).
-    pub snapshot_resets_stored_log: bool,
+    pub(crate) snapshot_resets_stored_log: bool,
     /// Whether a snapshot file is synced before it is renamed and the log is compacted (thesis §5.1).
-    pub syncs_snapshots: bool,
+    pub(crate) syncs_snapshots: bool,
     /// Whether a node refuses to start if a synced record of its log is damaged.
-    pub refuses_damaged_log: bool,
+    pub(crate) refuses_damaged_log: bool,
     /// Whether a node stops when a sync of its log fails.
-    pub stops_after_failed_sync: bool,
+    pub(crate) stops_after_failed_sync: bool,
     /// Whether a node leaves a damaged data directory to the operator (thesis §3.8).
-    pub keeps_damaged_directory: bool,
+    pub(crate) keeps_damaged_directory: bool,
 
     // Transport and client requests.
     /// Whether the state machine skips a retried request that it has executed before (thesis §6.3).
-    pub detects_duplicates: bool,
+    pub(crate) detects_duplicates: bool,
     /// Whether the API reports that a write that has timed out may still take effect (§8).
-    pub timeouts_are_indefinite: bool,
+    pub(crate) timeouts_are_indefinite: bool,
     /// Whether a node that shuts down tells its clients that their waiting requests had no effect.
-    pub rejects_waiting_requests_at_stop: bool,
+    pub(crate) rejects_waiting_requests_at_stop: bool,
     /// Whether a leader concludes from refused connections that no other node runs, and serves reads without a majority.
-    pub refusal_proves_death: bool,
+    pub(crate) refusal_proves_death: bool,
     /// Whether a node answers a client only when the applied entry contains the request of this client (§8).
-    pub answers_by_request_id: bool,
+    pub(crate) answers_by_request_id: bool,
     /// Whether a node repeats a write under the id of the original request (thesis §6.3).
-    pub retries_keep_request_id: bool,
+    pub(crate) retries_keep_request_id: bool,
     /// Returns how many of the last messages of a failed connection the transport sends again.
-    pub messages_resent_after_reconnect: usize,
+    pub(crate) messages_resent_after_reconnect: usize,
     /// Whether the transport verifies the checksum of each message.
-    pub verifies_frames: bool,
+    pub(crate) verifies_frames: bool,
 }
 
 /// The rules of Raft as published.
@@ -376,7 +376,7 @@ pub const PAPER: Rules = Rules {
 
 /// A clock with which a node can measure leases.
 #[derive(Clone, Copy, Debug)]
-pub enum LeaseClock {
+pub(crate) enum LeaseClock {
     /// The monotonic clock, which also advances while the process is paused.
     Monotonic,
     /// The time of day.

@@ -87,7 +87,7 @@ pub struct EncodedState {
 
 impl EncodedState {
     /// Returns the digest of the bytes.
-    pub fn digest(&self) -> Digest {
+    pub(crate) fn digest(&self) -> Digest {
         self.digest
     }
 }

@@ -67,7 +67,7 @@ pub enum StorageError {
 }
 
 /// Returns the kernel's error message, followed by the name of the errno.
-pub fn describe(error: &io::Error) -> String {
+pub(crate) fn describe(error: &io::Error) -> String {
     match error.raw_os_error().map(nix::errno::Errno::from_raw) {
         Some(errno) => format!("{} ({errno:?})", errno.desc().to_lowercase()),
         None => error.to_string(),

@@ -69,7 +69,8 @@ use crate::failpoint::{self, ArmedFailpoints};
 use crate::raft::{HardState, Index, Recovered, Term, Write};
 
 pub use self::directory::{Directory, OpenFile, OsDirectory};
-pub use self::error::{StorageError, describe};
+pub use self::error::StorageError;
+pub(crate) use self::error::describe;
 pub use self::files::Files;
 pub use self::snapshot::write_taken;
 pub use self::writer::Writer;

@@ -107,7 +107,7 @@ impl Decoder {
     }
 
     /// Returns the sender, or `None` if its hello message is still incomplete.
-    pub fn hello(&mut self) -> io::Result<Option<NodeId>> {
+    pub(crate) fn hello(&mut self) -> io::Result<Option<NodeId>> {
         if self.from.is_some() {
             return Ok(self.from);
         }

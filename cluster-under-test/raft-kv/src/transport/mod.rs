@@ -169,7 +169,7 @@ impl Transport {
     }
 
     /// Whether all peers have refused their last connection attempt.
-    pub fn is_refused_by_all(&self) -> bool {
+    pub(crate) fn is_refused_by_all(&self) -> bool {
         self.peers.values().all(|peer| peer.refuses.load(Ordering::Relaxed))
     }
 

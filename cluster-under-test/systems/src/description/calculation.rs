@@ -77,7 +77,7 @@ fn apply(left: Option<String>, operator: char, right: Option<String>) -> Option<
 /// Comparisons or placeholders that are joined by `and` and `or`, each with an optional `not`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String")]
-pub struct Condition(pub(crate) String);
+pub(crate) struct Condition(pub(crate) String);
 
 impl TryFrom<String> for Condition {
     type Error = ParseError;

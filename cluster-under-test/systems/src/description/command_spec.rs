@@ -40,34 +40,34 @@ const OF_ONE_NODE: [&str; 5] =
 #[serde(default, deny_unknown_fields, expecting = "a table with `command` or `request`")]
 pub struct CommandSpec {
     /// The program and its arguments.
-    pub command: Option<Vec<CommandArgument>>,
+    pub(crate) command: Option<Vec<CommandArgument>>,
     /// Whether the command runs on this machine, although the node has an image.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub on_host: bool,
+    pub(crate) on_host: bool,
     /// The method, the port if it is not that of the clients, and the path.
-    pub request: Option<RequestLine>,
+    pub(crate) request: Option<RequestLine>,
     /// The body of the request.
-    pub body: String,
+    pub(crate) body: String,
     /// The headers of the request, in addition to those of the clients.
-    pub headers: BTreeMap<String, String>,
+    pub(crate) headers: BTreeMap<String, String>,
     /// The output of a success. By default, a command must exit with status 0, and a request must have a status 2xx or `OK`.
-    pub expect: Option<Pattern>,
+    pub(crate) expect: Option<Pattern>,
     /// The values that later commands get as placeholders. The command fails if its output lacks one.
-    pub save: BTreeMap<String, Pattern>,
+    pub(crate) save: BTreeMap<String, Pattern>,
     /// The command is omitted unless this condition holds.
-    pub r#if: Option<Condition>,
+    pub(crate) r#if: Option<Condition>,
     /// The time limit of one attempt, in seconds.
-    pub limit_s: Option<u64>,
+    pub(crate) limit_s: Option<u64>,
     /// For a startup command: the nodes that perform it. By default, n1, or all nodes with `each_start`.
-    pub nodes: Option<Nodes>,
+    pub(crate) nodes: Option<Nodes>,
     /// For a startup command: whether it follows each start of a node, and not only the first one.
-    pub each_start: bool,
+    pub(crate) each_start: bool,
     /// In `actions.members`: the pointer to the list of members. By default, the whole JSON, or else the lines.
-    pub list: Option<String>,
+    pub(crate) list: Option<String>,
     /// In `actions.members`: the ID of a member.
-    pub id: Option<Pattern>,
+    pub(crate) id: Option<Pattern>,
     /// In `actions.members`: a member without a vote.
-    pub learner: Option<Pattern>,
+    pub(crate) learner: Option<Pattern>,
 }
 
 /// What a command or a request has returned.

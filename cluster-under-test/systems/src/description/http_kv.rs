@@ -40,45 +40,45 @@ use crate::protocol::{BoxFuture, Client, ClientOptions, OpResult, RequestError, 
 #[serde(default, deny_unknown_fields, expecting = "a table with the requests of the client")]
 pub struct HttpKvOptions {
     /// The client port of each node.
-    pub port: u16,
+    pub(crate) port: u16,
     /// The `.proto` files of the calls of gRPC, relative to the description.
-    pub proto: Option<Texts>,
+    pub(crate) proto: Option<Texts>,
     /// The request that reads a key.
-    pub read: RequestLine,
+    pub(crate) read: RequestLine,
     /// Its body.
-    pub read_body: String,
+    pub(crate) read_body: String,
     /// The request that reads the node's own copy of a key, for `--reads serializable`.
-    pub local_read: Option<RequestLine>,
+    pub(crate) local_read: Option<RequestLine>,
     /// Its body; by default, that of a read.
-    pub local_read_body: Option<String>,
+    pub(crate) local_read_body: Option<String>,
     /// The request that writes a key.
-    pub write: RequestLine,
+    pub(crate) write: RequestLine,
     /// Its body.
-    pub body: String,
+    pub(crate) body: String,
     /// The request that writes a key if it has the value `{from}`, or the revision `{revision}`.
-    pub cas: Option<RequestLine>,
+    pub(crate) cas: Option<RequestLine>,
     /// Its body; by default, that of a write.
-    pub cas_body: Option<String>,
+    pub(crate) cas_body: Option<String>,
     /// The headers of all requests.
-    pub headers: BTreeMap<String, String>,
+    pub(crate) headers: BTreeMap<String, String>,
     /// The value in the response to a read: a number, or a number in Base64.
-    pub value: Pattern,
+    pub(crate) value: Pattern,
     /// The revision of the key in the response to a read, if a compare-and-set compares revisions.
-    pub revision: Option<Pattern>,
+    pub(crate) revision: Option<Pattern>,
     /// The response to a read of a key that does not exist.
-    pub absent: Pattern,
+    pub(crate) absent: Pattern,
     /// The response to an update that succeeded. By default, one that says nothing else.
-    pub written: Option<Pattern>,
+    pub(crate) written: Option<Pattern>,
     /// The response to a compare-and-set whose condition did not hold.
-    pub conflict: Pattern,
+    pub(crate) conflict: Pattern,
     /// A response that guarantees that the update had no effect and never will.
-    pub refused: Pattern,
+    pub(crate) refused: Pattern,
     /// The response with which a follower refuses any request. The client then tries the other nodes.
     pub not_leader: Option<Pattern>,
     /// The leader in a response that names it in its body: its address, name or number.
-    pub redirect: Option<Pattern>,
+    pub(crate) redirect: Option<Pattern>,
     /// Whether `{value}` and `{from}` may have many leading zeros, which makes values large.
-    pub large_values: bool,
+    pub(crate) large_values: bool,
 }
 
 impl Default for HttpKvOptions {

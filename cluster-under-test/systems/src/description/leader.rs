@@ -28,11 +28,11 @@ macro_rules! table {
         #[serde(default, deny_unknown_fields, expecting = "the table [leader]")]
         pub struct LeaderTable {
             /// The output stream with the log. By default, standard error, or both streams with a library.
-            pub log: Option<OutputStream>,
+            pub(crate) log: Option<OutputStream>,
             /// The command or request whose output the patterns are applied to, instead of a log; see [`TraceCoverage::Polled`].
             pub status: Option<CommandSpecs>,
             /// What the terms of the system promise.
-            pub terms: Option<Terms>,
+            pub(crate) terms: Option<Terms>,
             $($(#[$doc])+
             #[serde(skip_serializing_if = "Option::is_none")]
             pub $field: Option<Pattern>,)+
@@ -111,7 +111,7 @@ table! {
 /// What the terms of a system promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Terms {
+pub(crate) enum Terms {
     /// As in Raft, a node stores its term. This is the default.
     Durable,
     /// Each term has one leader, but a restarted node may have a lower term.
@@ -123,7 +123,7 @@ pub enum Terms {
 /// An output stream of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum OutputStream {
+pub(crate) enum OutputStream {
     /// Standard error.
     Stderr,
     /// Standard output.
@@ -201,7 +201,7 @@ impl Description {
     }
 
     /// Returns what the log and the actions can show.
-    pub fn observables(&self) -> BTreeSet<Observable> {
+    pub(crate) fn observables(&self) -> BTreeSet<Observable> {
         let table = self.leader_table().filter(|table| table.status.is_none()).unwrap_or_default();
         let mut status = self.actions.get(&Action::Status).into_iter().flat_map(|specs| &specs.0);
         let shown = [

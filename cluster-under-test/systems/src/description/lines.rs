@@ -45,23 +45,23 @@ const START_LIMIT: Duration = Duration::from_secs(30);
 #[serde(deny_unknown_fields, expecting = "the table [client.lines]")]
 pub struct LinesOptions {
     /// The program and its arguments.
-    pub command: Vec<CommandArgument>,
+    pub(crate) command: Vec<CommandArgument>,
     /// The built-in operations that the client program supports. By default all, or none if there is a table `[workload]`.
-    pub operations: Option<Vec<OpKind>>,
+    pub(crate) operations: Option<Vec<OpKind>>,
     /// The environment variables of the client program, in addition to those of the harness.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub env: BTreeMap<String, String>,
+    pub(crate) env: BTreeMap<String, String>,
     /// Whether the client program pads the value of a write to the size in the field `bytes`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub large_values: bool,
+    pub(crate) large_values: bool,
     /// Whether each update of a list or a counter has a condition, so that the unguarded workloads would show nothing new.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub guards_updates: bool,
+    pub(crate) guards_updates: bool,
     /// The client port of each node, to which `harness up` forwards connections.
-    pub port: Option<u16>,
+    pub(crate) port: Option<u16>,
     /// The shell commands that `harness up` suggests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub examples: Vec<String>,
+    pub(crate) examples: Vec<String>,
 }
 
 /// Creates the command of a client program, with its standard error. An error is a message for the user.

@@ -76,11 +76,11 @@ pub struct Description {
     /// A description of the system in one line.
     pub about: String,
     /// The version of the system in reports. The default version consists of the first digits of the program's SHA-256.
-    pub version: Option<String>,
+    pub(crate) version: Option<String>,
     /// The program under test, if it is not the first word of `node.command`.
-    pub program: Option<String>,
+    pub(crate) program: Option<String>,
     /// A command that prints the version of the program.
-    pub version_command: Option<Vec<CommandArgument>>,
+    pub(crate) version_command: Option<Vec<CommandArgument>>,
     /// The changes of version that a running cluster supports.
     #[serde(default)]
     pub version_changes: VersionChanges,
@@ -97,10 +97,10 @@ pub struct Description {
     pub parameters: Parameters,
     /// Further placeholders.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub values: BTreeMap<String, Defined>,
+    pub(crate) values: BTreeMap<String, Defined>,
     /// The conditions that the options of a run must meet, each with the message if they do not.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub requires: BTreeMap<Condition, String>,
+    pub(crate) requires: BTreeMap<Condition, String>,
     /// How a node is started.
     pub node: NodeTable,
     /// The further processes of a node, by name.
@@ -111,7 +111,7 @@ pub struct Description {
     pub steps: Vec<CommandSpec>,
     /// What an operator can do.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub actions: BTreeMap<Action, CommandSpecs>,
+    pub(crate) actions: BTreeMap<Action, CommandSpecs>,
     /// The default settings of the nodes, which command-line options override.
     #[serde(default)]
     pub settings: NodeSettings,
@@ -122,7 +122,7 @@ pub struct Description {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub elections: BTreeMap<String, LeaderTable>,
     /// Prints one line per operation in the system's own log: `{"index":5,"op":{"f":"add","key":"c1","value":14}}`.
-    pub log: Option<CommandSpec>,
+    pub(crate) log: Option<CommandSpec>,
     /// The faults that the system is known not to tolerate, each with the reason. They are injected only by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub opt_in_faults: BTreeMap<String, String>,
@@ -135,7 +135,7 @@ pub struct Description {
     pub exceptions: BTreeMap<Quirk, Declaration>,
     /// The errors that even a healthy cluster returns. The outcome of their operations stays unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub expected_errors: Option<pattern::Pattern>,
+    pub(crate) expected_errors: Option<pattern::Pattern>,
     /// The points in the code at which a node can be made to crash.
     pub failpoints: Option<FailpointTable>,
     /// How clients send operations to a node.
@@ -154,7 +154,7 @@ pub struct FailpointTable {
     pub usual: Vec<String>,
     /// Further points, which a fault must name.
     #[serde(default)]
-    pub rare: Vec<String>,
+    pub(crate) rare: Vec<String>,
     /// The exit status of a node at a failpoint.
     pub exit_status: i32,
 }
@@ -183,7 +183,7 @@ pub enum Declaration {
 
 impl Declaration {
     /// The reason, for reports.
-    pub fn reason(&self) -> &str {
+    pub(crate) fn reason(&self) -> &str {
         let (Self::Reason(reason) | Self::Logged { reason, .. }) = self;
         reason
     }
@@ -203,44 +203,44 @@ impl Declaration {
 pub struct NodeTable {
     /// The program and its arguments. With `image`, the arguments of its entry point; by default, those of the image.
     #[serde(default)]
-    pub command: Vec<CommandArgument>,
+    pub(crate) command: Vec<CommandArgument>,
     /// The path of an OCI layout, or of an archive of `docker save` or `podman save`. All commands of the node then run in this image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
     /// What replaces the entry point of the image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub entrypoint: Option<Vec<String>>,
+    pub(crate) entrypoint: Option<Vec<String>>,
     /// The path in the image at which `{data}` is mounted. By default, the volume that the image declares.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub volume: Option<PathBuf>,
+    pub(crate) volume: Option<PathBuf>,
     /// The environment variables of the node, in addition to `PATH`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub env: BTreeMap<String, String>,
+    pub(crate) env: BTreeMap<String, String>,
     /// The working directory. By default `{data}`, or `{files}` if `files` has a relative path.
-    pub directory: Option<String>,
+    pub(crate) directory: Option<String>,
     /// The name of the user as which the node sees itself, for programs that refuse to run as root.
     pub user: Option<String>,
     /// The files to which the node logs. The name of a file may contain `*`. Their lines are added to the standard error.
-    pub logs: Option<Texts>,
+    pub(crate) logs: Option<Texts>,
     /// The capacity of the faulty disk. Pages of zeros do not count.
     #[serde(default = "default_disk_mib")]
     pub disk_mib: u32,
     /// Files that the harness writes before each start of the node. Each key is the path of a file, and its value is
     /// the contents of the file.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub files: BTreeMap<String, String>,
+    pub(crate) files: BTreeMap<String, String>,
     /// Like `files`, but a file that exists is kept, because the node stores its state in it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub initial_files: BTreeMap<String, String>,
+    pub(crate) initial_files: BTreeMap<String, String>,
     /// Commands that create the data of the node before it starts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub prepare: Vec<Prepare>,
+    pub(crate) prepare: Vec<Prepare>,
     /// The format of one node in a list of nodes.
     #[serde(default = "default_member")]
-    pub member: String,
+    pub(crate) member: String,
     /// The separator between two nodes in a list.
     #[serde(default = "default_separator")]
-    pub separator: String,
+    pub(crate) separator: String,
     /// Whether the harness, like a service manager, restarts a node that exits by itself.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restart: bool,
@@ -259,7 +259,7 @@ pub struct NodeTable {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sync_after_boot: bool,
     /// The events that the node writes to `{trace}`; by default, all.
-    pub trace: Option<TraceCoverage>,
+    pub(crate) trace: Option<TraceCoverage>,
     /// The ports that the node opens at `{listen_address}`. With them, the relay needs no seccomp notifications.
     #[serde(default)]
     pub ports: Vec<u16>,
@@ -279,10 +279,10 @@ pub struct NodeTable {
 #[serde(deny_unknown_fields, expecting = "a table with `command`")]
 pub struct ProcessTable {
     /// The program and its arguments.
-    pub command: Vec<CommandArgument>,
+    pub(crate) command: Vec<CommandArgument>,
     /// Further environment variables.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub env: BTreeMap<String, String>,
+    pub(crate) env: BTreeMap<String, String>,
 }
 
 /// The defaults of options of a run, which the command line and scenarios override.
@@ -329,20 +329,20 @@ pub enum CommandArgument {
 #[serde(deny_unknown_fields, expecting = "the table [settings]")]
 pub struct NodeSettings {
     /// The default of `--heartbeat`.
-    pub heartbeat_ms: Option<u64>,
+    pub(crate) heartbeat_ms: Option<u64>,
     /// The default of `--election-timeout`. The durations of faults are multiples of the election timeout.
     pub election_ms: Option<u64>,
     /// The time within which a connected majority serves clients again after a fault begins, in milliseconds. The default
     /// is 12 election timeouts.
-    pub failover_ms: Option<u64>,
+    pub(crate) failover_ms: Option<u64>,
     /// The same time in election timeouts; 0 if the system promises no limit.
     pub failover_timeouts: Option<u64>,
     /// The default of `--snapshot-entries`.
-    pub snapshot_entries: Option<u64>,
+    pub(crate) snapshot_entries: Option<u64>,
     /// The default of `--pre-vote`.
-    pub pre_vote: Option<bool>,
+    pub(crate) pre_vote: Option<bool>,
     /// The default of `--check-quorum`.
-    pub check_quorum: Option<bool>,
+    pub(crate) check_quorum: Option<bool>,
     /// The time within which a leader without a majority steps down, if that can be longer than two election timeouts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step_down_ms: Option<u64>,

@@ -15,7 +15,7 @@ use super::values::Placeholders;
 /// A command that runs before a start of a node, if its result does not exist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table [[node.prepare]]")]
-pub struct Prepare {
+pub(crate) struct Prepare {
     /// The program and its arguments.
     pub command: Vec<CommandArgument>,
     /// A file or directory that the command creates.
@@ -28,7 +28,7 @@ pub struct Prepare {
 /// A selection of nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Nodes {
+pub(crate) enum Nodes {
     /// Every node.
     #[default]
     All,

@@ -24,7 +24,7 @@ const REDIRECTS_MAX: usize = 3;
 /// A method, an optional port and a path: `PUT /{key}` or `GET :8080/status`. A call of gRPC has no method: `KV/Put` or `:9000/KV/Put`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String")]
-pub struct RequestLine(pub(crate) String);
+pub(crate) struct RequestLine(pub(crate) String);
 
 impl RequestLine {
     pub(super) fn parts(&self) -> Option<(Option<Method>, Option<u16>, &str)> {

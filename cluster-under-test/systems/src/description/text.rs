@@ -16,7 +16,7 @@ static PLACEHOLDER: LazyLock<Regex> = LazyLock::new(|| {
 /// One text, or a list of texts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged, expecting = "expected a text, or a list of texts")]
-pub enum Texts {
+pub(crate) enum Texts {
     One(String),
     All(Vec<String>),
 }

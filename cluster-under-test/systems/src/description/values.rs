@@ -58,7 +58,7 @@ pub(super) const OF_EXAMPLES: &[&str] = &["address", "port", "here", "root", "pr
     deny_unknown_fields,
     expecting = "a value must be a text, { if = \"…\", then = \"…\" }, { each = \"…\", of = \"members|others|earlier|first\", separator = \"…\" }, or a list of these"
 )]
-pub enum Defined {
+pub(crate) enum Defined {
     /// A text with placeholders.
     Text(String),
     /// A text if the condition holds, and otherwise nothing.
@@ -72,7 +72,7 @@ pub enum Defined {
 /// A list of nodes, as one node sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum NodeList {
+pub(crate) enum NodeList {
     Members,
     Others,
     Earlier,

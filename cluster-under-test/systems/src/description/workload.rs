@@ -16,9 +16,9 @@ pub(super) const PLACEHOLDERS: &[&str] = &["here", "root", "program", "version"]
 #[serde(deny_unknown_fields, expecting = "the table [workload]")]
 pub struct WorkloadTable {
     /// Prints operations, which depend only on `HARNESS_SEED`.
-    pub generate: Vec<CommandArgument>,
+    pub(crate) generate: Vec<CommandArgument>,
     /// Reads the operations with their results, and prints the violations and what it has checked.
-    pub check: Vec<CommandArgument>,
+    pub(crate) check: Vec<CommandArgument>,
     /// The time limit of `check`, in seconds.
     #[serde(default = "default_check_limit_s")]
     pub check_limit_s: u64,

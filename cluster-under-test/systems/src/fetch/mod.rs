@@ -8,7 +8,8 @@ use crate::node::program::Program;
 use crate::system::System;
 
 pub use crate::file::cache;
-pub use crate::node::package::{Debian, Package, is_installed};
+pub(crate) use crate::node::package::Debian;
+pub use crate::node::package::{Package, is_installed};
 pub use cache::cached;
 
 mod cache;

@@ -108,7 +108,7 @@ impl NodeSpec {
     }
 
     /// Returns the directory that all nodes of the run share. No fault affects it.
-    pub fn shared(&self) -> PathBuf {
+    pub(crate) fn shared(&self) -> PathBuf {
         let node = self.trace.parent().unwrap_or(&self.trace);
         node.with_file_name("shared")
     }
@@ -130,7 +130,7 @@ impl NodeSpec {
     }
 
     /// Returns the directory for files of the node that are neither data nor logs.
-    pub fn files(&self) -> PathBuf {
+    pub(crate) fn files(&self) -> PathBuf {
         self.trace.with_file_name("files")
     }
 

@@ -16,34 +16,34 @@ pub struct Package {
     /// The upstream version.
     pub version: String,
     /// The path of the program, relative to the root.
-    pub program: String,
+    pub(crate) program: String,
     /// The packages from Debian.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub debian: Option<Debian>,
+    pub(crate) debian: Option<Debian>,
     /// The packages from conda-forge, each as `NAME==VERSION`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub conda: Vec<String>,
+    pub(crate) conda: Vec<String>,
     /// The artifacts from Maven Central, each as `GROUP:NAME:VERSION`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub maven: Vec<String>,
+    pub(crate) maven: Vec<String>,
     /// The programs to build with Go, by their names, each as `PACKAGE@VERSION`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub go: BTreeMap<String, String>,
+    pub(crate) go: BTreeMap<String, String>,
     /// The packages from PyPI, each as `NAME==VERSION`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub pypi: Vec<String>,
+    pub(crate) pypi: Vec<String>,
     /// The packages from npm, each as `NAME@VERSION`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub npm: Vec<String>,
+    pub(crate) npm: Vec<String>,
     /// A file from any server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub archive: Option<Archive>,
+    pub(crate) archive: Option<Archive>,
 }
 
 /// A tar or zip file, or the program itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table with `url` and `sha256`")]
-pub struct Archive {
+pub(crate) struct Archive {
     /// The URL, whose path ends with the name of the file.
     pub url: String,
     /// The SHA-256 of the file, in hexadecimal.
@@ -59,7 +59,7 @@ impl Archive {
 /// Packages from one suite of Debian.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table with `suite` and `packages`")]
-pub struct Debian {
+pub(crate) struct Debian {
     /// The code name of the suite, such as `trixie` or `sid`.
     pub suite: String,
     /// The names of the packages, whose dependencies are downloaded too. The first package must have the version of the system.

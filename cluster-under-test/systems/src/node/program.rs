@@ -46,7 +46,7 @@ impl Program {
     /// # Errors
     ///
     /// Fails if a file cannot be read.
-    pub fn renew(&mut self) -> Result<bool> {
+    pub(crate) fn renew(&mut self) -> Result<bool> {
         let mut has_changed = false;
         // A description that was copied from another machine may have its scripts elsewhere.
         let others = self.others.iter_mut().filter(|(path, _)| path.exists());

@@ -20,7 +20,6 @@ mod tracer;
 mod world;
 
 use std::path::Path;
-use std::time::Duration;
 
 use checkers::{Budget, CHECKERS, Evidence, Finding};
 use harness::error::Result;
@@ -64,10 +63,8 @@ pub struct SimulatedRun {
     pub evidence: Evidence,
     /// The history and the traces, each with its path in a run directory. Only [`Simulation::run_with_files`] returns them.
     pub files: Vec<(String, String)>,
-    /// The virtual time of the run.
-    pub duration: Duration,
     /// The number of messages between nodes.
-    pub messages: u64,
+    pub(crate) messages: u64,
 }
 
 impl SimulatedRun {

@@ -303,7 +303,7 @@ impl World {
     }
 
     fn recording(self, plan: &Plan, with_files: bool) -> SimulatedRun {
-        let SimContext { history, agenda, network, .. } = self.shared;
+        let SimContext { history, network, .. } = self.shared;
         let header = Header {
             origin_ns: 0,
             system: plan.system_label(),
@@ -325,12 +325,7 @@ impl World {
         let history = History::new(header, history).expect("the simulation records well-formed histories");
         let evidence =
             Evidence { history, traces, expectations: plan.expectations.clone(), checker_output: None };
-        SimulatedRun {
-            evidence,
-            files,
-            duration: Duration::from_nanos(agenda.now),
-            messages: network.messages,
-        }
+        SimulatedRun { evidence, files, messages: network.messages }
     }
 }
 

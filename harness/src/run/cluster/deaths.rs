@@ -55,7 +55,7 @@ const FROM_RELAY: &str = ", perhaps because of the relay (repeat the run with na
 
 /// The end of a node that was not killed by the harness.
 #[derive(Clone, Debug)]
-pub struct Death {
+pub(crate) struct Death {
     /// The node that ended.
     pub node: NodeId,
     /// The exit status as text, such as `signal 9 (SIGKILL)`.
@@ -78,7 +78,7 @@ pub struct Death {
 impl RunningCluster {
     /// Returns the nodes that ended by themselves since the last call. If a system normally runs under a service
     /// manager, this function also restarts ended nodes after a short delay.
-    pub fn deaths(&self) -> Vec<Death> {
+    pub(crate) fn deaths(&self) -> Vec<Death> {
         self.reap();
         let due = self.states().restarts.extract_if(.., |_, at| *at <= Instant::now()).collect::<Vec<_>>();
         due.into_iter().for_each(|(node, _)| self.restart(node));
@@ -123,7 +123,7 @@ impl RunningCluster {
     }
 
     /// The nodes that have ended by themselves and stay down, so that no wait for them can succeed.
-    pub fn exited(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn exited(&self) -> BTreeSet<NodeId> {
         self.states().exited.clone()
     }
 

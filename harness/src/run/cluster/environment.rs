@@ -142,7 +142,7 @@ impl RunningCluster {
     }
 
     /// What the nodes have tried, but the sandbox does not provide.
-    pub fn unsupported(&self) -> LeftOut {
+    pub(crate) fn unsupported(&self) -> LeftOut {
         let (mut all, network) = (LeftOut::default(), self.network());
         for call in self.shared.disks.values().flat_map(|disk| disk.unsupported()) {
             all.add(

@@ -53,7 +53,7 @@ mod stacks;
 mod states;
 mod steps;
 
-pub use deaths::Death;
+pub(crate) use deaths::Death;
 pub(super) use spins::SpinWatch;
 pub(super) use stacks::Intrusion;
 
@@ -244,7 +244,7 @@ impl RunningCluster {
     }
 
     /// The specifications of all nodes.
-    pub fn specs(&self) -> impl Iterator<Item = &NodeSpec> {
+    pub(crate) fn specs(&self) -> impl Iterator<Item = &NodeSpec> {
         self.shared.specs.values()
     }
 
@@ -254,7 +254,7 @@ impl RunningCluster {
     }
 
     /// The observer, which derives the current leader from the traces.
-    pub fn observer(&self) -> &Observer {
+    pub(crate) fn observer(&self) -> &Observer {
         &self.shared.observer
     }
 
@@ -284,7 +284,7 @@ impl RunningCluster {
     }
 
     /// The network that connects the nodes.
-    pub fn network(&self) -> &Network {
+    pub(crate) fn network(&self) -> &Network {
         &self.shared.network
     }
 

@@ -40,7 +40,7 @@ pub(crate) enum Incarnation {
 
 /// All logs of one node.
 #[derive(Default)]
-pub struct NodeLogs {
+pub(crate) struct NodeLogs {
     /// The files of `node.logs`.
     pub(super) further: LogFiles,
     bounded: Vec<BoundedLog>,

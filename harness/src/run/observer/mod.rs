@@ -41,7 +41,7 @@ pub(crate) const READ_PERIOD: Duration = Duration::from_millis(10);
 const STATUS_REPEAT: Duration = Duration::from_secs(1);
 
 /// Reads the growing traces of all nodes until this value is dropped.
-pub struct Observer {
+pub(crate) struct Observer {
     traces: Arc<Traces>,
     threads: Mutex<Vec<Periodic>>,
 }
@@ -97,7 +97,7 @@ impl Traces {
 }
 
 /// The files of one node that the observer reads.
-pub struct ObservedFiles {
+pub(crate) struct ObservedFiles {
     /// The node that writes the files.
     pub node: NodeId,
     /// The file that the observer reads: the trace, or the log with its translator.
@@ -128,7 +128,7 @@ struct NodeView {
 
 impl Observer {
     /// Starts the thread that reads the traces.
-    pub fn start(nodes: Vec<ObservedFiles>) -> Result<Self> {
+    pub(crate) fn start(nodes: Vec<ObservedFiles>) -> Result<Self> {
         let mut sources = BTreeMap::new();
         for ObservedFiles { node, observe, trace, logs } in nodes {
             let source = TraceSource::new(node, observe, trace.clone(), logs);
@@ -150,7 +150,7 @@ impl Observer {
     }
 
     /// Starts a thread that asks a node for its status after each period.
-    pub fn poll(
+    pub(crate) fn poll(
         &self,
         node: NodeId,
         period: Duration,
@@ -170,7 +170,7 @@ impl Observer {
     }
 
     /// The index that the node has last reported as its status, with the time of the report.
-    pub fn reached(&self, node: NodeId) -> Option<(u64, Instant)> {
+    pub(crate) fn reached(&self, node: NodeId) -> Option<(u64, Instant)> {
         let (status, at) = self.traces.view.lock().nodes.get(&node)?.status?;
         Some((status.reached()?, at))
     }
@@ -181,13 +181,13 @@ impl Observer {
     /// # Errors
     ///
     /// Fails if the log of a node cannot be read, or if its trace cannot be written.
-    pub fn finish(&self) -> io::Result<()> {
+    pub(crate) fn finish(&self) -> io::Result<()> {
         self.threads.lock().clear();
         self.traces.error.lock().take().map_or(Ok(()), Err)
     }
 
     /// The leader of the highest known term, and that term. This leader may be down or isolated by now.
-    pub fn leader(&self) -> Option<(NodeId, u64)> {
+    pub(crate) fn leader(&self) -> Option<(NodeId, u64)> {
         self.traces.view.lock().timeline.state.leader()
     }
 
@@ -204,19 +204,19 @@ impl Observer {
     }
 
     /// Reads what a node has just written. Returns its state, and how often it has started or ended.
-    pub fn refresh(&self, node: NodeId) -> (NodeState, u64) {
+    pub(crate) fn refresh(&self, node: NodeId) -> (NodeState, u64) {
         self.traces.follow(node, TraceSource::read);
         let view = self.traces.view.lock();
         (view.timeline.state.nodes[&node], view.nodes.get(&node).map_or(0, |seen| seen.transitions))
     }
 
     /// Asks a node for its status now.
-    pub fn ask(&self, node: NodeId, ask: &dyn Fn() -> Option<Progress>) -> Option<Progress> {
+    pub(crate) fn ask(&self, node: NodeId, ask: &dyn Fn() -> Option<Progress>) -> Option<Progress> {
         self.traces.poll(node, ask)
     }
 
     /// The role and the term of a node, such as `follower` and 5. `None` if the node is down or has reported no role.
-    pub fn role(&self, node: NodeId) -> Option<(String, u64)> {
+    pub(crate) fn role(&self, node: NodeId) -> Option<(String, u64)> {
         let state = self.traces.view.lock().timeline.state.nodes[&node];
         Some((serde_json::json!(state.role?).as_str()?.to_owned(), state.term))
     }
@@ -229,7 +229,7 @@ impl Observer {
     }
 
     /// Adds what a client or the nemesis has just done to the timeline, and returns its time.
-    pub fn follow(&self, event: TimelineEvent<'_>) -> Time {
+    pub(crate) fn follow(&self, event: TimelineEvent<'_>) -> Time {
         let mut view = self.traces.view.lock();
         let now = monotonic_ns();
         view.timeline.follow(now, event);
@@ -237,17 +237,17 @@ impl Observer {
     }
 
     /// Whether the faults in force leave a healthy majority.
-    pub fn has_majority(&self) -> bool {
+    pub(crate) fn has_majority(&self) -> bool {
         self.traces.view.lock().timeline.state.links.spares_majority()
     }
 
     /// The counters so far.
-    pub fn counts(&self) -> CounterValues {
+    pub(crate) fn counts(&self) -> CounterValues {
         self.traces.view.lock().timeline.counts()
     }
 
     /// Records that a node is about to start; with `is_empty`, after its data was deleted.
-    pub fn up(&self, node: NodeId, is_empty: bool) {
+    pub(crate) fn up(&self, node: NodeId, is_empty: bool) {
         self.traces.follow(node, |source| source.start(is_empty));
         self.traces.view.lock().nodes.entry(node).or_default().transitions |= 1;
     }
@@ -255,7 +255,7 @@ impl Observer {
     /// Records that the processes of a node have ended. The node no longer counts as leader, and an exit event is added
     /// to its trace after all events that the node reported. The caller must not restart the node before this function
     /// returns.
-    pub fn down(&self, node: NodeId) {
+    pub(crate) fn down(&self, node: NodeId) {
         self.traces.follow(node, TraceSource::exit);
         // The exit event is not written if the node has never reported an event, so update the view directly.
         let view = &mut *self.traces.view.lock();

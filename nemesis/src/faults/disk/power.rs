@@ -50,7 +50,6 @@ pub(in crate::faults) struct PowerCut {
 const BEFORE_OPERATION: Fault = Fault {
     targets: &[Target::Leader, Target::One, Target::Minority, Target::Majority],
     waits_for_writes: true,
-    loses_unsynced: true,
     ..DISK
 };
 
@@ -59,7 +58,6 @@ pub(crate) const POWER_LOSS: Fault = Fault {
     about: "kill the target nodes and discard their unsynced data, as in a power loss, then restart them",
     params: &[MODE],
     targets: &[Target::Majority, Target::Leader, Target::One, Target::All],
-    loses_unsynced: true,
     mechanism: Mechanism::CutPower(|params| PowerCut {
         freeze: None,
         mode: mode(params),

@@ -152,7 +152,7 @@ impl Network {
         let Some(raft) = &mut node.raft else { return };
         node.ticks += inputs.iter().filter(|input| matches!(input, Input::Tick)).count() as u64;
         raft.observe_clock(TICK_MS * node.ticks + 1);
-        let outputs = raft.step_all(inputs);
+        let outputs = raft.step(inputs);
         self.carry_out(id, outputs);
         if !self.nodes[&id].slow_disk {
             self.persist(id, usize::MAX);

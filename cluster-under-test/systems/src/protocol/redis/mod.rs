@@ -99,23 +99,23 @@ const SWAP: &str = "local held = redis.call('GET', KEYS[1]) \
 #[serde(deny_unknown_fields, expecting = "the table [client.redis]")]
 pub struct RedisOptions {
     /// The client port of each node.
-    pub port: u16,
+    pub(crate) port: u16,
     /// The operations that the server supports. By default, the server must support all operations of the Redis client.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub operations: Option<Vec<OpKind>>,
+    pub(crate) operations: Option<Vec<OpKind>>,
     /// The sentinel of each node, which reports the master. Without it, a client uses the server of its node.
-    pub sentinel: Option<Sentinel>,
+    pub(crate) sentinel: Option<Sentinel>,
     /// The number of replicas that must have received a write before the client reports success, or a placeholder for it.
-    pub wait_replicas: Option<String>,
+    pub(crate) wait_replicas: Option<String>,
     /// The shell commands that `harness up` suggests.
     #[serde(default)]
-    pub examples: Vec<String>,
+    pub(crate) examples: Vec<String>,
 }
 
 /// The sentinel of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table such as { port = 26379, master = \"mymaster\" }")]
-pub struct Sentinel {
+pub(crate) struct Sentinel {
     /// Its port.
     pub port: u16,
     /// The name under which it monitors the master.
