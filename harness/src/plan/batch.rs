@@ -114,7 +114,7 @@ impl Planner {
             let visit =
                 Visit { combination: combination.clone(), number: 0, load_level: None, is_basic: false };
             let requirements = self.requirements(&visit).inspect_err(|error| {
-                tracing::debug!(combination = %combination.name, reason = %error.message, "left out of the search");
+                tracing::trace!(combination = %combination.name, reason = %error.message, "left out of the search");
             });
             match (requirements, combination.workload()) {
                 (Ok(_), _) => space.possible.push((combination.clone(), self.lacks(combination))),

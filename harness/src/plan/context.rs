@@ -80,7 +80,13 @@ impl<'a> ScheduleContext<'a> {
                 return Err(Error::usage(message).help("raise --nodes, or choose other --faults"));
             }
             if let Some(reason) = risk(plan, system, fault, params, chosen) {
-                return Err(Error::usage(reason));
+                let error = Error::usage(reason);
+                let is_opt_in = opt_in_reason(fault, system) == Some(reason);
+                return Err(if is_opt_in {
+                    error.help("to inject it anyway, name it with --faults")
+                } else {
+                    error
+                });
             }
         }
         Ok(())

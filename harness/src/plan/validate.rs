@@ -266,7 +266,7 @@ impl Plan {
             && (!system.file.has(Action::Members) || system.starts_in_order() || !system.steps.is_empty())
         {
             return Err(Error::usage(format!(
-                "the boot cannot show that {name} counts a node that has never run"
+                "the harness cannot verify that {name} has a member that has never run"
             ))
             .help("it needs `actions.members`, and nodes that get all members on their command line"));
         }

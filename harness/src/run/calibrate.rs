@@ -127,7 +127,7 @@ impl Calibrator<'_> {
             return (unfinished, false);
         }
         print_progress(&format!(
-            "calibrating {} (only once): does it work with {trial}?",
+            "calibrating {} (once per program and description): does it work with {trial}?",
             plan.system_label()
         ));
         let runner = Runner {

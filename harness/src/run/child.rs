@@ -236,7 +236,7 @@ fn wait(mut child: Child, seed: u64) -> io::Result<Output> {
             print_if_silent(|| {
                 let last = String::from_utf8_lossy(lines.last().map_or(b"starting", Vec::as_slice));
                 let words = Vec::from_iter(last.split_whitespace());
-                format!("waiting for seed {seed} since {} s: {}", began.elapsed().as_secs(), words.join(" "))
+                format!("run with seed {seed}, after {} s: {}", began.elapsed().as_secs(), words.join(" "))
             });
         }
         Ok(Output { stderr: lines.join(&b'\n'), ..output.join().expect("waiting does not panic")? })

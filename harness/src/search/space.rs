@@ -341,7 +341,7 @@ impl Combination {
         let row = &self.row;
         match (self.kind(), self.phase()) {
             (RowKind::Phase, Some(phase)) => {
-                [format!("not tried yet: {}", phase.about), phase.missing.clone()]
+                [format!("no budget was left for the phase in which {}", phase.about), phase.missing.clone()]
             }
             (RowKind::Workload, _) => [
                 format!("the workload {row} did not run"),

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use checkers::finding::AnomalyKind;
 use checkers::{CHECKERS, Verdict};
 use serde::{Deserialize, Serialize};
 
@@ -162,7 +163,10 @@ impl Tally {
             if finding.verdict() != Verdict::Unknown {
                 own.runs = 1;
                 own.checked.clone_from(&finding.checked);
-            } else if let Some(checker) = CHECKERS.iter().find(|checker| checker.name == finding.checker) {
+            } else if let Some(checker) = CHECKERS.iter().find(|checker| checker.name == finding.checker)
+                // An unexpected exit only makes the verdict unknown, but the checker that reports it has done its work.
+                && !finding.anomalies.iter().any(|anomaly| anomaly.kind == AnomalyKind::NodeExitedWithoutACrash)
+            {
                 // This run is not among `own.runs`, so the entry is 0. It only makes the promise appear in `lacking`.
                 own.lacking.insert(checker.promise().to_owned(), 0);
             }

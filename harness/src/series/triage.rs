@@ -537,7 +537,7 @@ impl<'a> Triage<'a> {
         drop(progress);
         let Some(smallest) = smallest? else {
             return Ok(Some(format!(
-                "seed {} was not reproduced within {} s",
+                "shrinking of seed {} ended after {} s, before any of its runs had failed",
                 failure.seed,
                 began.elapsed().as_secs()
             )));

@@ -57,9 +57,9 @@ pub(crate) fn check_support(fault: &Fault, system: &System) -> Result<()> {
             return Err(Error::harness(format!("{name} has only one version")));
         }
         Needs::Membership if fault.removes_members() => {
-            (Action::Remove, "does not support membership changes")
+            (Action::Remove, "has no membership change that the harness can request")
         }
-        Needs::Membership => (Action::Transfer, "does not support leadership transfers"),
+        Needs::Membership => (Action::Transfer, "has no leadership transfer that the harness can request"),
         Needs::Compaction => (Action::Compact, "has no compaction that the harness can request"),
         Needs::Defragmentation => (Action::Defragment, "has no defragmentation that the harness can request"),
         Needs::Backups | Needs::Copies => (Action::Backup, "has no backup procedure that the harness knows"),

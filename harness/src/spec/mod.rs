@@ -122,8 +122,9 @@ pub struct RunSpec {
     pub faults: Option<String>,
     /// Scenarios of faults and waits [default: all]
     ///
-    /// Names from `harness list scenarios`, or files, which run in this order. With `all`, the seed chooses them.
-    /// Plain `harness test` runs `tour` instead
+    /// Names from `harness list scenarios`, or files, which run in this order. With `all`, the seed chooses them, and
+    /// --budget or --runs starts a search.
+    /// For raft-kv, the default is random --faults instead, and plain `harness test` runs `tour`
     #[arg(long, value_name = "LIST", conflicts_with = "faults", value_parser = list)]
     pub scenario: Option<String>,
     /// Run the clocks of all nodes N times faster [default: 1; with --scenario all, so that an election timeout takes 200ms]

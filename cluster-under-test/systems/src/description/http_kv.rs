@@ -154,8 +154,8 @@ impl HttpKvOptions {
             None if self.refused.is_match(response) => fail(shortened(response.text)),
             // Some servers report errors with the status 200.
             None if *is_success && !reports_error(response) => {
-                let help = "matches none of the patterns `value`, `absent` and `refused`";
-                fail(FailureReason::invalid_response(&format!("`{}` {help}", shortened(response.text))))
+                let help = "none of the patterns `value`, `absent` and `refused` matches";
+                fail(FailureReason::invalid_response(&format!("{help} `{}`", shortened(response.text))))
             }
             None => fail(FailureReason::undeclared(shortened(response.text))),
         }

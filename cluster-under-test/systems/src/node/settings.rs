@@ -86,7 +86,8 @@ impl Settings {
         {
             return Err(Error::usage(format!(
                 "--heartbeat and --election-timeout must be 1 to {TIMEOUT_MAX_MS} ms"
-            )));
+            ))
+            .help("without these options, correct `settings.heartbeat_ms` or `settings.election_ms` in the description"));
         }
         if self.reads == Reads::Lease && self.check_quorum == Some(false) {
             return Err(Error::usage("--reads lease needs --check-quorum on").help(

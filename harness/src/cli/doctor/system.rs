@@ -308,5 +308,5 @@ fn phases(plan: &Admitted<Plan>) -> Result<()> {
         .left_out
         .of_kind(Omitted::Scenario)
         .map(|(name, reason)| (name.to_owned(), Some(reason.to_owned())));
-    availability("search", rows.chain(left_out))
+    availability("phases", rows.chain(left_out))
 }

@@ -137,5 +137,5 @@ fn a_search_skips_a_size_that_a_system_refuses_but_not_one_at_which_it_crashes()
 fn a_slow_boot_shows_progress_and_the_end_of_a_search_abandons_it() {
     let checkout = with_toy("slow-boot", "node.boot_limit_s = 3600", "time.sleep(100000)");
     let text = checkout.run(2, "test --system mine.toml --budget 15s --jobs 1 --speed 1");
-    assert!(text.contains("waiting for seed") && text.contains("NOT RUN"), "{text}");
+    assert!(text.contains("run with seed") && text.contains("NOT RUN"), "{text}");
 }
