@@ -221,7 +221,7 @@ impl Plan {
     }
 
     /// Checks that a script may hold messages and advance single clocks.
-    fn check_conducting(&self) -> Result<()> {
+    fn check_step_commands(&self) -> Result<()> {
         let system = self.system();
         let (reason, help) = if !self.stepped {
             ("it needs a stepped run", "add --mode stepped")
@@ -244,7 +244,7 @@ impl Plan {
                 .help("choose --mode real-time"));
         }
         if fault.needs == Needs::Steps {
-            self.check_conducting()?;
+            self.check_step_commands()?;
         }
         if fault.needs == Needs::Threads && !self.stepped {
             return Err(Error::usage("it needs a stepped run").help("add --mode stepped"));

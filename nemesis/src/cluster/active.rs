@@ -51,11 +51,12 @@ pub struct ActiveFault {
     pub cut: BTreeMap<Link, LinkCounters>,
     /// Those of them that refuse connections.
     pub(crate) refused: BTreeSet<Link>,
-    /// The links whose messages wait for the script, and the nodes whose clocks and messages it may control meanwhile.
+    /// The links whose messages wait for the script.
     pub(crate) held: BTreeSet<Link>,
     /// The links on which only the busy connections are held.
     pub(crate) stalled: BTreeSet<Link>,
-    pub(crate) conducted: BTreeSet<NodeId>,
+    /// The nodes whose clocks and messages the script may control during a `hold`.
+    pub(crate) controlled: BTreeSet<NodeId>,
     /// Links whose connections are reset repeatedly.
     pub(crate) reset: BTreeSet<Link>,
     /// The connections that were reset so far, and those that stayed open.
@@ -198,8 +199,8 @@ impl ActiveFault {
         };
         effect.faulty_disk.extend(self.flips.iter().map(|flip| flip.node));
         effect.impaired.extend(self.tcp.keys().chain(self.processes.iter().map(|(node, _)| node)));
-        effect.skewed.extend(&self.conducted);
-        effect.impaired.extend(self.conducted.iter().chain(&self.paused_threads));
+        effect.skewed.extend(&self.controlled);
+        effect.impaired.extend(self.controlled.iter().chain(&self.paused_threads));
         for link in self.cut.keys() {
             match (link.from, link.to) {
                 (Endpoint::Node(from), Endpoint::Node(to)) => drop(effect.cut.insert((from, to))),
@@ -222,7 +223,7 @@ impl ActiveFault {
         effect
     }
 
-    /// Combines the changes of these faults.
+    /// Combines the changes of these faults that a heal must respect: those that two faults can make to the same node or link.
     pub fn union<'a>(faults: impl IntoIterator<Item = &'a Self>) -> Self {
         let mut union = Self::default();
         for active in faults {

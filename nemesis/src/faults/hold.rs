@@ -1,4 +1,4 @@
-//! The fault under which a script conducts a stepped run.
+//! The fault under which a script controls a stepped run.
 
 use std::time::Duration;
 
@@ -50,7 +50,7 @@ fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &mut Rn
     } else {
         cx.active.held = links;
     }
-    cx.active.conducted = cx.cluster.nodes().into_iter().collect();
+    cx.active.controlled = cx.cluster.nodes().into_iter().collect();
     if injection.params.has_word(CONNECTIONS.name, "abandoned") {
         cx.active.stalled.clone().into_iter().try_for_each(|link| abandon(cx, link))?;
     }
@@ -73,7 +73,7 @@ fn abandon(cx: &mut FaultContext<'_>, link: Link) -> FaultResult {
 }
 
 pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultResult {
-    cx.active.conducted.clear();
+    cx.active.controlled.clear();
     for &link in std::mem::take(&mut cx.active.stalled).difference(&others.stalled) {
         let waiting = cx.cluster.steps().ok_or(Needs::Steps)?.stall(link, false);
         cx.proof

@@ -229,7 +229,7 @@ fn a_move_needs_a_hold_and_a_stepped_run() {
 
 #[apply(case)]
 #[ignore = "second tier"]
-fn a_conducted_read_reaches_a_deposed_leader_behind_a_stalled_connection() {
+fn a_scripted_read_reaches_a_deposed_leader_behind_a_stalled_connection() {
     let checkout = with_steps(
         "read-at",
         "hold all; elect n1; deliver all; elect n2 by n3; hold:connections=busy n2->n1; write 3 at n2; deliver n2+n3; deliver n2->n1; read at n1; heal; wait 3",
