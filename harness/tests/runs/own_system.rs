@@ -166,11 +166,13 @@ fn a_system_whose_clients_support_only_queues_is_tested() {
     let lines = "[client.lines]\ncommand = ['python3', '{here}/client.py', '{address}:2379']\n\
                  operations = ['enqueue', 'dequeue']\n";
     std::fs::write(&file, format!("name = \"queues\"\n{NODE}\n{lines}")).expect("our own file");
-    let (status, object) = run(&scratch, &file, &["--workload", "queue", "--faults", "none"]);
+    // By default, the harness chooses a workload that the client supports.
+    let (status, object) = run(&scratch, &file, &["--faults", "none"]);
     assert_eq!(status, Some(0), "{object}");
 
-    // The default workload needs `read`. The error suggests a workload that the client supports.
-    let system = ["test", "--binary", HARNESS, "--system", file.to_str().expect("a path of ours")];
+    // The workload `register` needs `read`. The error suggests the one that works.
+    let file = file.to_str().expect("a path of ours");
+    let system = ["test", "--binary", HARNESS, "--system", file, "--workload", "register"];
     let output = harness(scratch.path(), &system).output().expect("it starts");
     assert_eq!(output.status.code(), Some(254), "{}", shown(&output));
     let error = String::from_utf8_lossy(&output.stderr);
