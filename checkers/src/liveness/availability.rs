@@ -6,6 +6,9 @@
 //! node, the centre, is still connected with all voters. A successful update on any node counts as service, because it proves
 //! that a majority commits entries. [`super::exceptions`] lists the reasons why a correct cluster may still fail to serve.
 //!
+//! An *update* is a request to change the state that does not wait for another client, as a lock would. A *write* is an operation
+//! that was acknowledged and has changed the state, so a compare-and-set with a mismatch is none. Only a write is a success here.
+//!
 //! The time that the cluster gets for this is the *limit*. A fault that ends within it cannot cause a violation. So the nemesis
 //! keeps a fault that disables the leader in force until a write succeeds. If a run has neither such a failover nor a longer
 //! fault, the property is reported as not checked.
@@ -41,6 +44,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     };
     let mut service = Service::of(evidence);
     let periods = limit.map_or(0, |limit| service.judge_majority(limit));
+    // The planned limit is a sum: the time for a failover, and allowances such as a second election without PreVote.
     let limit = limit.map(TimeLimit::total);
     if let Some(limit_ms) = expected.unavailable_max_ms {
         service.judge_nodes(limit_ms.saturating_mul(1_000_000));
@@ -48,7 +52,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let Service { mut anomalies, overloaded, ignored, extended, .. } = service;
     anomalies.extend(super::unanswered::requests(evidence));
 
-    // Each exception could hide a bug, so the finding counts every outage that was ignored.
+    // Each exception could hide a bug, so the finding counts every outage that was ignored. That includes `extended`: outages
+    // that were in time only because their period got a longer limit, for example for the boot of a restarted node.
     let mut outages = Vec::new();
     let mut exceptions = Vec::from_iter(extended.into_iter().map(|exception| (exception, 1)));
     for (cause, lengths) in ignored {
@@ -94,6 +99,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if opportunities > 0 {
         for outage in outages {
             finding = finding.without("service under every fault", &outage);
+        }
+        if let Some(obstacle) = super::unanswered::obstacle(evidence) {
+            finding = finding.without("a healthy cluster answers every request", obstacle);
         }
     }
     for (exception, times) in exceptions {

@@ -1,6 +1,7 @@
 //! Finds requests that a healthy cluster never answers.
 //!
-//! This is a part of [`super::availability`]. The cluster is *healthy* while no fault acts on it.
+//! This is a part of [`super::availability`]. The cluster is *healthy* while no fault acts on it. A fault still acts for a
+//! while after its heal, until the nodes have had time to reconnect.
 //!
 //! A server that drops one request in a hundred is linearizable, and has no outage. Only its clients notice, as timeouts. But
 //! faults, elections and slow machines cause timeouts too. So a request counts as *overtaken* only if all of this holds:
@@ -27,15 +28,29 @@ const OVERTAKEN_MIN: usize = 3;
 const PROMPT_PART: Time = 10;
 /// A request counts as dropped after this number of election timeouts, or at the client's timeout if that is shorter.
 const PATIENT_TIMEOUTS: Time = 4;
-/// The minimum of that time. With `--speed`, timeouts shrink, but real pauses of a node, such as a garbage collection, do not.
+/// No shorter wait counts as dropped, so clients with a shorter timeout cannot show a violation. With `--speed`, timeouts shrink,
+/// but real pauses of a node, such as a garbage collection, do not.
 const PATIENT_MIN: Time = 1500 * MILLISECOND;
+
+/// Returns why [`requests`] can find nothing in this run, so that the report does not claim to have checked it.
+pub(super) fn obstacle(evidence: &Evidence) -> Option<&'static str> {
+    let MajorityService::Required(times) = &evidence.expectations.majority_service else { return None };
+    if times.operation_timeout_ms.saturating_mul(MILLISECOND) < PATIENT_MIN {
+        Some("clients time out within 1.5 s of real time; raise --operation-timeout, or lower --speed")
+    } else if leadership_intervals(evidence).is_empty() {
+        Some("no log shows a leader, so an election could explain any lost request")
+    } else {
+        None
+    }
+}
 
 /// Returns the violation, if the run has one.
 pub(super) fn requests(evidence: &Evidence) -> Option<Anomaly> {
     let history = &evidence.history;
     let MajorityService::Required(times) = &evidence.expectations.majority_service else { return None };
+    // A working cluster must answer within one election timeout, so the plan sets `answer_ms` to that.
     let election = times.answer_ms.saturating_mul(MILLISECOND);
-    // A user's client program must give up after nine tenths of the timeout.
+    // A user's client program gives up after nine tenths of the timeout, so that wait must already count as the full timeout.
     let timeout = times.operation_timeout_ms.saturating_mul(MILLISECOND / 10 * 9);
     let patient = timeout.min(election.saturating_mul(PATIENT_TIMEOUTS)).max(PATIENT_MIN);
     let leaders = leadership_intervals(evidence);

@@ -9,6 +9,7 @@
 //! expect traces leadership truncation   (which events the traces contain, and further observables; default: all)
 //! expect consistency sequential (or: exclusive, at-least-once, or stale-ms=500)
 //! expect raft 100 1000 pre-vote check-quorum simulated   (heartbeat and election timeout in milliseconds, and what is on)
+//! expect client-timeout 1000    (in milliseconds; default: 2000)
 //! expect step-down 5000         (the time that the description allows for it)
 //! workload append-list          (determines the model of each key; default: register)
 //! checker {"type":"checked",…}  (a line that the user's checker has printed; also: checker-failure TEXT)
@@ -247,6 +248,12 @@ impl<'a> StoryLine<'a> {
                     operation_timeout_ms: 2000,
                 };
                 expectations.majority_service = MajorityService::Required(times);
+            }
+            "client-timeout" => {
+                let MajorityService::Required(times) = &mut expectations.majority_service else {
+                    panic!("`expect majority-serves` must come first");
+                };
+                times.operation_timeout_ms = self.number();
             }
             "bound" => {
                 let counter = self.next().to_owned();
