@@ -39,7 +39,7 @@ pub(crate) enum OutageException {
     /// whose outcome is unknown (Raft thesis, section 4.1).
     NoHealthyMajority,
     /// A node with a skewed clock, a slow disk, a slow CPU or bad links led or campaigned, and the connected majority
-    /// received its messages (Raft paper, section 5.6). A disk that hangs or fails is no exception.
+    /// received its messages (Raft paper, section 5.6). A disk that hangs or fails does not excuse an outage.
     FaultyLeader,
     /// The description of the system declares the outage.
     Known(Quirk),
@@ -103,8 +103,10 @@ impl Outage<'_> {
             return Some(OutageException::ConstrainedElection);
         }
 
-        // 2. No set of nodes is required to serve. It remains to decide whether Raft promises nothing (no majority at all), or
-        //    whether a majority may exist but is not healthy, which reports count.
+        // 2. No set of nodes is required to serve. Reports count the outage if a node is connected with a majority while some
+        //    node is faulty or some link is slow or lossy. They also count it if a node has a majority in only some of the
+        //    configurations of a membership change (`possible_leaders`), and no node has one in all (`could_lead`). Otherwise
+        //    stopped nodes and cut links alone leave no connected majority, even if one node still reaches a majority.
         let Some(majority) = &self.majority else {
             let is_impaired = period
                 .running
@@ -123,7 +125,7 @@ impl Outage<'_> {
 
         // 3. A healthy majority exists, but a faulty node can still disturb it: a slow leader sends enough heartbeats to
         //    prevent an election, and a node with a fast clock campaigns again and again. Its messages must have reached the
-        //    majority. A node whose only fault is a failing or hanging disk is no exception: the cluster must do without it.
+        //    majority. A node whose only fault is a failing or hanging disk excuses nothing: the cluster must do without it.
         let hangs =
             |delay_ms: u64| delay_ms.saturating_mul(1_000_000) >= self.election.saturating_mul(HANG_TIMEOUTS);
         let cannot_store = |node| period.has_only_faulty_disk(node) && period.disks[&node].is_none_or(hangs);

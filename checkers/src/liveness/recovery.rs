@@ -4,7 +4,8 @@
 //! no fault can explain an outage any more, so this checker requires service from every node. The limit starts at that heal.
 //!
 //! A node has recovered when it acknowledges a write and answers a read. Reads do not suffice, because a node that is
-//! permanently cut off from its cluster may still answer them from its own state.
+//! permanently cut off from its cluster may still answer them from its own state. `availability.rs` defines *update* and
+//! *write*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +41,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     let limit = expected.recovery_limit_ms.saturating_mul(1_000_000);
     // If the run was interrupted before the limit, a node that has not served yet might still have done so. Only the phase `End`
-    // shows a complete run: one that was stopped because of a violation also has final reads.
+    // shows a complete run. `FinalReads` does not, because a run that a violation has stopped early records that phase too.
     let cut_short = history.phase_start(Phase::End).is_none()
         && counted_between(history, healed_at, history.last_time()) < limit;
     let deadline = Deadline { history, healed_at, limit, cut_short };
@@ -129,8 +130,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         served.keys().copied().filter(|&node| stayed_dead(history, node, healed_at)).collect();
     served.retain(|node, _| !dead.contains(node));
 
-    // 3. Lateness is a violation only if the limit was fair. It was not if a slow boot alone took over a third of it, or if
-    //    the machine was so slow that the timeouts of nodes and clients expired by themselves.
+    // 3. Lateness is a violation only if the limit was fair. It was not if the boot took over `SLOW_BOOT` and over a third of
+    //    the limit, or if the machine was so slow that the timeouts of nodes and clients expired by themselves.
     let boot = history.phase_start(Phase::Drive).unwrap_or(0);
     let is_overloaded = was_severe(history, healed_at, history.last_time(), expected.speed.unwrap_or(1));
     let finding = if !late.is_empty() && boot > SLOW_BOOT && boot > limit / BOOTS_PER_RECOVERY {
@@ -200,6 +201,7 @@ fn only_writer(evidence: &Evidence, healed_at: Time) -> Option<NodeId> {
     let early = operations.take_while(|operation| operation.invoked_at < first_fault);
     let updates =
         early.filter(|update| is_update(update) && update.completed_at.is_some_and(|at| at < first_fault));
+    // A reply that has changed nothing, such as the mismatch of a compare-and-set, is neither an accepted write nor a refusal.
     let asked: BTreeSet<NodeId> = updates
         .clone()
         .filter(|update| is_write(update) || update.reply().is_none())

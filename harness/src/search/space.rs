@@ -2,7 +2,8 @@
 //!
 //! The [parent module](super) defines the terms. A *phase* is a situation of the cluster, such as installing a snapshot. A
 //! *combination* is one phase with one fault, and a *visit* is one script that tries it. The *victim* is the target of the
-//! fault. *Rounds* and *turns* are the time and the weights of the [queue](super::queue).
+//! fault. The combinations form a *grid*, with a column per fault and a *row* per phase, workload or hand-written scenario. The
+//! [queue](super::queue) works in *rounds*, and *turns* are the visits that a family of faults gets in one row per round.
 //!
 //! Hand-written scenarios for every phase and fault would number about a thousand. Instead, `space.toml` has one script
 //! template per phase, and [`Combination::scenario`] fills in the fault and its victim. The result is an ordinary scenario,
@@ -30,8 +31,8 @@ use crate::workload::{WORKLOADS, WRITES, Workload};
 const RATE_MAX: u32 = 60;
 const CONCURRENCY_MAX: u32 = 15;
 
-/// The weight of the row of a plain workload, relative to 1 for other rows. It is low because the runs of the phases use these
-/// workloads too, and so cover most of their cells as a side effect.
+/// The weight of the row of a workload that only reads and updates keys, relative to 1 for other rows. It is low because the runs
+/// of the phases use these workloads too, and so cover most of their cells as a side effect.
 const PLAIN_WORKLOAD_TURNS: f64 = 0.1;
 
 /// A named scenario gets one visit per round of the queue for each of its repetitions, but at most this many.
@@ -228,8 +229,8 @@ fn row(phase: &'static Phase, workload: Option<&'static str>, position: f64) -> 
         }
         for (member, name) in family.faults.iter().enumerate() {
             let fault = faults::find(name).expect("a test generates every script");
-            // A fault that is alone in its family (`disk-crash`, `delay`) has an ordered list of settings, and must begin with
-            // the first.
+            // A fault that is alone in its family (`disk-crash`, `delay`) rotates through a fixed list, of crash points or of
+            // `lines` in `space.toml`, and must begin with the first element.
             let offset = if family.faults.len() == 1 { 0 } else { (nth + member) as u64 };
             if victims(phase, fault).next().is_some() {
                 combinations.push(Combination {
@@ -299,7 +300,8 @@ impl Combination {
         }
     }
 
-    /// Whether its script must be the first of its run.
+    /// Whether its script must be the first of its run, for example because it keeps a node down from the boot on (a *late
+    /// founder*).
     pub(crate) fn is_first(&self) -> bool {
         self.phase().is_some_and(|phase| phase.is_first)
             || self.named().is_some_and(|own| own.has_late_founder())
@@ -369,7 +371,7 @@ impl Combination {
     }
 
     /// The repetition of its scenario that a visit uses. It selects the victim, the alternative of each line and the crash
-    /// point.
+    /// point: the disk operation before which `disk-crash` kills the node.
     pub(crate) fn repetition(&self, visit: u64) -> u64 {
         if let Source::Generated { offset, .. } = self.source { visit + offset } else { visit }
     }

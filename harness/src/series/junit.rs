@@ -7,8 +7,12 @@ use super::summary::{CaseOutcome, SeriesSummary, SeriesVerdict};
 use checkers::plain::{self, one_line};
 use maud::html;
 
-/// Returns the XML, with one `testcase` per case. The names are the same every night, so that CI servers can show a trend. It
-/// has a failure or an error if and only if the exit status is not 0. A case with only accepted failures is marked as skipped.
+/// Returns the XML, with one `testcase` per case. The names are the same every night, so that CI servers can show a trend. The
+/// XML has a failure or an error if and only if the exit status of the harness is not 0. A case with only failures that the user
+/// has accepted is marked as skipped. The error of a case also states what the suite expected of it, such as a violation.
+///
+/// An `Undecided` case is omitted: it is left to other shards, or its expected violation is optional and did not occur. Each of
+/// the `problems`, the errors of the series as a whole, gets a `testcase` of its own.
 pub(super) fn junit(summary: &SeriesSummary) -> String {
     let suite = &summary.header.suite;
     let cases =

@@ -79,7 +79,7 @@ impl CaseResult {
             CaseOutcome::Missed => "MISSED",
             CaseOutcome::Untested if runs == 0 => "NOT RUN",
             CaseOutcome::Untested => "TOO FEW RESULTS",
-            // `Open` is no error: the expected violation is optional, or this is one shard and the others may show it.
+            // This is no error: the expected violation is optional, or this is one shard and the others may show it.
             CaseOutcome::Undecided if runs == 0 => "in other shards",
             CaseOutcome::Undecided => "not found",
         };

@@ -21,7 +21,7 @@ const ELECTION_TIMEOUTS: u32 = 2;
 /// After this number of expired waits, the nemesis stops waiting for failovers. More would only make the run longer.
 const EXPIRED_MAX: u32 = 3;
 
-/// The time limits for a failover, as durations of the [`TimeSource`](super::TimeSource).
+/// The time limits for a failover, as durations of the [`TimeSource`](super::TimeSource), the clock on which the nemesis waits.
 #[derive(Clone, Copy, Debug)]
 pub struct Failover {
     /// The election timeout.
@@ -39,7 +39,8 @@ pub(super) struct FailoverWatch {
     loss: Option<(Duration, Time)>,
     /// The number of waits that have expired.
     expired: u32,
-    /// The total time spent waiting for writes and for CPU-bound nodes.
+    /// The total time spent waiting for writes, and in `await_end_of_spin` for a node that may be in a busy loop. It does not
+    /// count towards the deadline of the run.
     pub waited: Duration,
 }
 
@@ -76,7 +77,8 @@ impl<I: Injector> Nemesis<'_, I> {
         if !is_requested && self.time_source.now() < lost_at + ELECTION_TIMEOUTS * failover.election {
             return Ok(());
         }
-        // No line of the script requires this write, so a timeout is `Waived`. The checker `availability` reports the outage.
+        // No line of the script requires this write, so a timeout is recorded as `Waived`, which unlike `Expired` does not make
+        // the run unknown. The checker `availability` reports the outage.
         self.await_write_after(last_request, Source::Waived)
     }
 
@@ -87,7 +89,7 @@ impl<I: Injector> Nemesis<'_, I> {
         let began = self.time_source.now();
         let mut source = Source::Until;
         while self.failover_watch.expired < EXPIRED_MAX && self.connectivity(failover).spares_majority() {
-            // A write through a leader that has kept its majority is no failover.
+            // The write is recorded as a failover only if the leader was lost, and only once for each loss.
             if self.failover_watch.loss.take().is_some() {
                 source = Source::Failover;
             }
@@ -103,6 +105,7 @@ impl<I: Injector> Nemesis<'_, I> {
             }
             // The limit counts from the last injection or heal, which began the current period of unchanged faults.
             if now >= records.changed_at + failover.limit {
+                // The record of an expired wait names the condition that was not met.
                 records.waits.push(if_expired.saw("the remaining majority acknowledges a write"));
                 self.failover_watch.expired += 1;
                 if self.faults.effects().all(|effect| effect.is_empty()) {

@@ -23,17 +23,22 @@ pub(super) enum StepperRequest {
     Join {
         machine: usize,
     },
+    /// Stops all clocks until the stepper receives SIGINT, SIGTERM or SIGHUP.
     FreezeTime,
+    /// Changes the number of FUSE replies that frozen disks withhold.
     AddWithheldReplies(i64),
+    /// Lets time pass for this machine only: the processes of one node, which share their clocks.
     Advance {
         machine: usize,
         ticks: i64,
     },
     LimitToRealTime(bool),
+    /// Lets time pass for the whole run at once, unless a timeout is due by then.
     Skip {
         ticks: i64,
     },
-    /// `address` points to a [`ThreadMessage`](super::ThreadMessage) in the memory of the caller.
+    /// A command of the fault `pause-thread`. `address` points to a [`ThreadMessage`](super::ThreadMessage) in the memory of the
+    /// caller, which the stepper overwrites with its report.
     CommandThread {
         machine: usize,
         address: u64,
