@@ -1,9 +1,9 @@
 //! Linearizability: each operation appears to take effect at one moment between its invocation and its completion.
 //!
 //! Linearizability is local: a history is linearizable if the history of each key is linearizable. So the keys are
-//! checked independently and in parallel. [`zones`] checks the registers to which clients write each value only once, and
-//! [`lists`] checks the lists whose elements are unique. [`set`], [`counter`] and [`queue`] check
-//! these objects by rules. The engines of [`search`] check all other keys. During a run, [`live`] repeats the check.
+//! checked independently and in parallel. `zones` checks the registers to which clients write each value only once, and
+//! `lists` checks the lists whose elements are unique. `set`, `counter` and `queue` check
+//! these objects by rules. The engines of `search` check all other keys. During a run, `live` repeats the check.
 //!
 //! The checker verifies its own results. For a valid verdict, the checker replays the order that it found against the
 //! model. For an invalid verdict, the checker reports a *core*: a small set of operations that proves the violation. A

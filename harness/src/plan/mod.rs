@@ -72,7 +72,7 @@ const LARGE_BYTES_PER_S: u64 = 1_000_000;
 /// The plan of a run. Saved as `plan.json` in the run directory.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
-    /// The version of the format, [`FORMAT`].
+    /// The version of the format, `FORMAT`.
     pub format: u32,
     /// The version of harness that drew the plan.
     pub harness: String,
@@ -172,7 +172,7 @@ impl Plan {
     ///
     /// # Panics
     ///
-    /// The plan was neither drawn nor [checked](Self::check).
+    /// The plan was neither drawn nor checked.
     pub fn system(&self) -> &'static System {
         systems::of(&self.system, self.described.as_ref()).expect("the plan has been checked")
     }
@@ -291,7 +291,7 @@ impl Plan {
             + INJECTION_TIME * self.schedule.injections().count() as u32
     }
 
-    /// The inputs of the nemesis. The plan must be [in real time](Self::in_real_time), and `boot` is how long the cluster took
+    /// The inputs of the nemesis. The plan must be in real time, and `boot` is how long the cluster took
     /// to boot.
     pub fn execution(&self, boot: Duration) -> Execution<'_> {
         Execution {

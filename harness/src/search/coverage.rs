@@ -51,7 +51,7 @@ pub struct CoverageGoal {
     pub(crate) is_provable: bool,
 }
 
-/// What some runs of a search have covered. [`add`](Self::add) is commutative, so runs and shards can be merged in any order.
+/// What some runs of a search have covered. `add` is commutative, so runs and shards can be merged in any order.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Coverage {

@@ -5,7 +5,7 @@
 //! there. `space.toml` lists the ingredients, and every script is generated from them:
 //!
 //! - A *phase* is a situation of the cluster, such as installing a snapshot, with a script template that provokes it.
-//! - A [`Combination`] is one phase (or one workload) with one fault, such as `installing+power-loss`. The combinations form a
+//! - A `Combination` is one phase (or one workload) with one fault, such as `installing+power-loss`. The combinations form a
 //!   *grid*, with phases as rows and faults as columns. Each hand-written scenario is a further row with a single cell.
 //! - A [`Visit`] is one script for a combination. Successive visits rotate through the *victims* (the targets of the fault),
 //!   the settings of the fault, and the instants at which it hits.

@@ -2,9 +2,9 @@
 //! appear in program order. A process may observe the effects of other processes late.
 //!
 //! Unlike linearizability, sequential consistency is not local: a valid order may exist for each key, but not for all
-//! keys together. The checker first checks keys with unique values one by one ([`blocks`]). This check takes linear
+//! keys together. The checker first checks keys with unique values one by one (`blocks`). This check takes linear
 //! time, is exact for a single register, and finds most violations with a short proof. If this check does not decide
-//! the history, the checker searches for an order of the operations on all keys ([`search`]), within a budget.
+//! the history, the checker searches for an order of the operations on all keys (`search`), within a budget.
 
 mod blocks;
 mod search;

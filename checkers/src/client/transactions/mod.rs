@@ -5,12 +5,12 @@
 //!
 //! [`Level`] defines the levels. The check has these stages:
 //!
-//! 1. [`transaction`] reads the transactions of a history.
-//! 2. [`observed`] determines which version each read returned, and what the reads show about the order of the versions.
-//! 3. [`serial`] tries to find an order that satisfies all levels, which most correct systems have.
-//! 4. [`dependencies`] builds the graph in which a cycle violates the level, by the [`rules`] of the level.
-//! 5. [`decision`] looks for such a cycle, and orders the appends that no read returned.
-//! 6. [`explain`] describes the anomalies.
+//! 1. `transaction` reads the transactions of a history.
+//! 2. `observed` determines which version each read returned, and what the reads show about the order of the versions.
+//! 3. `serial` tries to find an order that satisfies all levels, which most correct systems have.
+//! 4. `dependencies` builds the graph in which a cycle violates the level, by the `rules` of the level.
+//! 5. `decision` looks for such a cycle, and orders the appends that no read returned.
+//! 6. `explain` describes the anomalies.
 
 mod boundary;
 mod cycles;

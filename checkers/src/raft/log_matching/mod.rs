@@ -6,7 +6,7 @@
 //! logs contain the same entry, the previous entries then have the same index and the same term, so they are equal too.
 //! By induction, all earlier entries are equal.
 //!
-//! The terms in a log never decrease. [`removals`] checks which entries a node removes.
+//! The terms in a log never decrease. `removals` checks which entries a node removes.
 
 mod removals;
 

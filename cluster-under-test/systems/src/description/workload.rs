@@ -36,7 +36,7 @@ impl WorkloadTable {
 }
 
 impl DescriptionFile {
-    /// Creates one of the [commands](WorkloadTable::commands) of the workload. It has the environment of the harness, and runs in the
+    /// Creates one of the commands of the workload. It has the environment of the harness, and runs in the
     /// directory of the description. `program` is that of the nodes.
     ///
     /// # Errors

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Image, root_of};
 
-/// The name of the subcommand. It is followed by an [`Entry`] in JSON, and by the arguments of the command.
+/// The name of the subcommand. It is followed by an `Entry` in JSON, and by the arguments of the command.
 pub const ARGUMENT: &str = "enter-image";
 
 /// Where the files of the machine are, while the container is put together.

@@ -68,7 +68,7 @@ pub(crate) fn file_of(path: PathBuf) -> PathBuf {
     if path.is_dir() { path.join(INDEX) } else { path }
 }
 
-/// Like [`Program::renew`], but also updates the ID if the program is an image.
+/// Like `Program::renew`, but also updates the ID if the program is an image.
 ///
 /// # Errors
 ///

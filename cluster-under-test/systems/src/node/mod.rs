@@ -27,7 +27,7 @@ pub struct NodeSpec {
     pub id: NodeId,
     /// The IP address of the node in the sandbox.
     pub address: Ipv4Addr,
-    /// The address at which a system with [`Facts::proxied_ports`](crate::Facts::proxied_ports) listens, and from which it connects.
+    /// The address at which a system with `node.ports` in its description listens, and from which it connects.
     pub listen_address: Ipv4Addr,
     /// All nodes with their addresses, including this node. If this node joins an existing cluster, `members` omits the
     /// nodes that are not members of the cluster at that time.

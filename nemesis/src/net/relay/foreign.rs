@@ -30,7 +30,7 @@ pub(crate) fn has_client_bypassed() -> bool {
 }
 
 /// Verifies that a connection to this address cannot reach a foreign server. An address outside the subnets of runs always
-/// passes. A hidden address is also recorded for [`has_client_bypassed`].
+/// passes. A hidden address is also recorded for `has_client_bypassed`.
 ///
 /// # Errors
 ///
