@@ -13,7 +13,9 @@ if "crash-if-long" in bugs and is_long: journal.truncate(0); crash_at = time.mon
 if "loss-at-stop" in bugs: signal.signal(signal.SIGTERM, lambda *_: (journal.truncate(0), os._exit(0)))
 if "loss-at-restart" in bugs or "rare-loss" in bugs and is_unlucky: journal.truncate(0)
 journal.seek(0)
-values = dict(line.split() for line in journal if line.endswith("\n"))
+lines = [line for line in journal if line.endswith("\n")]
+if journal.tell() > (length := sum(map(len, lines))): journal.truncate(length)  # the next write must not continue a torn line
+values = dict(line.split() for line in lines)
 
 listener, awake_at = socket.create_server((address, 8080), backlog=128), time.monotonic()
 listener.settimeout(0.3)

@@ -1,14 +1,15 @@
 """A dispenser of tickets, with its own workload and checker. The promise: no ticket is given out twice.
 With `bug`, a node stores only every hundredth of its tickets, and so repeats some after a restart."""
-import json, os, socket, sys
+import contextlib, json, os, socket, sys
 
 def say(**fields): print(json.dumps(fields), flush=True)
 
 def serve(address, node, variant):
     count = int(os.readlink("count")) if os.path.islink("count") else 0
+    if os.path.islink("new"): os.remove("new")  # a kill between symlink and rename has left it
     server = socket.create_server((address, 8080))
     while True:
-        with server.accept()[0] as connection:
+        with server.accept()[0] as connection, contextlib.suppress(ConnectionError):
             if connection.recv(9) == b"take":
                 count += 1
                 if variant != "bug" or count % 100 == 0: os.symlink(str(count), "new"); os.rename("new", "count")

@@ -39,6 +39,16 @@ fn an_own_checker_finds_a_bug_that_is_replayed_in_another_checkout() {
     );
 }
 
+/// The other tests rely on `tickets.py` being correct wherever a kill hits it, but hit this place only by chance.
+#[apply(case)]
+fn the_correct_dispenser_survives_a_kill_in_the_middle_of_a_write() {
+    let checkout = with_tickets("workload-torn");
+    let before_start = "def serve(address, node, variant):";
+    let half_written = "\n    if not os.path.islink('new'): os.symlink('0', 'new')";
+    checkout.edit("tickets.py", before_start, &format!("{before_start}{half_written}"));
+    checkout.run(0, TICKETS);
+}
+
 #[apply(case)]
 fn a_checker_that_crashes_hangs_or_checks_nothing_gives_unknown() {
     let checkout = with_tickets("workload-broken-checker");
