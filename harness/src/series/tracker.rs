@@ -388,8 +388,8 @@ impl Tracker {
 enum MatchReason {
     /// It is the occurrence that defines the failure, or comes from a replay of it.
     OwnPlan,
-    /// The failure is accepted, and the occurrence is shown to need the accepted faults, or its run had exactly those, or the
-    /// acceptance names none.
+    /// The failure is accepted, and the occurrence is shown to need the accepted faults, or the acceptance names none. If
+    /// the accepted faults were never shown to be needed, it suffices that its run had exactly those.
     Covered,
     /// The symptoms are related, and the `faults` of the occurrence include those of the failure.
     SameFaults,
@@ -470,12 +470,14 @@ impl TrackedFailure {
         }
         // Stage 2: an acceptance matches the symptoms. It covers the occurrence only if the accepted faults are the cause.
         if let Some(Decision { faults, .. }) = self.acceptance_for(occurrence) {
-            // Attribution is not needed if the acceptance names no fault, or if the run had exactly the accepted faults, all
-            // before the failure. No other fault can then be the cause, although we do not test whether a subset would suffice.
-            let is_tested = (other.preceding == *faults && occurrence.injected == *faults)
-                || faults.is_empty()
-                || occurrence.needs.as_ref() == Some(faults);
-            return is_tested.then_some(MatchReason::Covered);
+            // If the run had exactly the accepted faults, all before the failure, no other fault can be the cause. But a second
+            // bug may need only some of them, or none, so even this run needs attribution. It is skipped only if shrinking has
+            // not shown that the accepted failure needs all these faults, because that failure could then fail the test too.
+            let has_only_accepted = other.preceding == *faults && occurrence.injected == *faults;
+            let is_covered = faults.is_empty()
+                || occurrence.needs.as_ref() == Some(faults)
+                || (has_only_accepted && !faults.is_subset(&own.needed()));
+            return is_covered.then_some(MatchReason::Covered);
         }
         // Stage 3: resemblance, which only an unresolved failure may use. If its replays have begun to pass, the occurrence
         // needs its own record, or it would vanish when this one is declared fixed. The same holds for an occurrence with other

@@ -16,11 +16,13 @@ journal.seek(0)
 lines = [line for line in journal if line.endswith("\n")]
 if journal.tell() > (length := sum(map(len, lines))): journal.truncate(length)  # the next write must not continue a torn line
 values = dict(line.split() for line in lines)
+if "loss-at-pause-after-restart" in bugs and values: bugs.append("loss-at-pause")
 
 listener, awake_at = socket.create_server((address, 8080), backlog=128), time.monotonic()
 listener.settimeout(0.3)
 while True:
     if "loss-at-pause" in bugs and time.monotonic() - awake_at > 1: values.clear(); journal.truncate(0)
+    if "loss-when-full" in bugs and journal.tell() > 150: values.clear(); journal.truncate(0); journal.seek(0)
     awake_at = time.monotonic()
     if awake_at > crash_at: raise KeyError("a new bug")
     try:

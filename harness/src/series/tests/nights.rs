@@ -33,7 +33,7 @@ const RUNS: u64 = 4;
 /// A bug is the index of a symptom and the index of a fault, so two bugs can share either.
 type Bug = (usize, usize);
 
-/// A shrunk occurrence in the case `a`.
+/// A shrunk occurrence in the case `a`, which attribution has shown to need its fault.
 pub(super) fn occurrence(name: String, problem: &Problem, fault: &str) -> Occurrence {
     let failure = Failure {
         name,
@@ -62,7 +62,7 @@ pub(super) fn occurrence(name: String, problem: &Problem, fault: &str) -> Occurr
         run: "none".into(),
         source: Source::Ordinary,
         injected: [fault.to_owned()].into(),
-        needs: None,
+        needs: Some([fault.to_owned()].into()),
     }
 }
 
@@ -118,7 +118,8 @@ impl World {
         if occurrence.source != Source::Ordinary {
             failure.shrunk = None;
         } else if self.rng.random_bool(0.2) {
-            // There was no time to shrink it, and its run had both faults.
+            // There was no time to shrink or attribute it, and its run had both faults.
+            occurrence.needs = None;
             failure.shrunk = None;
             failure.preceding = FAULTS.map(str::to_owned).into();
         } else {
@@ -412,7 +413,7 @@ fn an_acceptance_ends_when_the_rate_jumps_in_ordinary_runs_or_in_replays() {
 
 #[test]
 fn an_acceptance_covers_no_other_symptom_case_system_or_crash_and_no_untested_fault() {
-    let changes: [&dyn Fn(&mut Occurrence); 5] = [
+    let changes: [&dyn Fn(&mut Occurrence); 6] = [
         &|new| new.failure.signature.problem.kind = ProblemKind::Violation(AnomalyKind::AbortedRead),
         &|new| new.case = "b".to_owned(),
         &|new| new.failure.signature.system = "another".to_owned(),
@@ -420,7 +421,11 @@ fn an_acceptance_covers_no_other_symptom_case_system_or_crash_and_no_untested_fa
             new.failure.followed =
                 [Problem { identity: "panic".to_owned(), ..new.failure.first_symptom().clone() }].into();
         },
-        &|new| new.injected.extend(["pause".to_owned()]),
+        &|new| new.needs = None,
+        &|new| {
+            new.needs = None;
+            new.injected.insert("pause".to_owned());
+        },
     ];
     for change in changes {
         assert_eq!(states_after_acceptance(1, 1, change), [State::New, State::Accepted]);

@@ -119,6 +119,27 @@ fn an_acceptance_does_not_cover_its_symptom_under_another_fault_of_the_same_run(
 
 #[apply(case)]
 #[ignore = "second tier"]
+fn an_acceptance_does_not_cover_a_second_bug_that_needs_only_some_of_its_faults() {
+    for (steps, accepted, second, needed) in [
+        (
+            "kill n1; heal; wait 1; pause n1; wait 1.5",
+            "loss-at-pause-after-restart",
+            "loss-at-pause",
+            json!(["pause"]),
+        ),
+        ("kill n1; heal; wait 3", "loss-at-restart", "loss-when-full", json!([])),
+    ] {
+        let checkout = with_faults(second, steps);
+        checkout.failures(1, accepted, 1, &["new"]);
+        checkout.decide(1, "--accept");
+        checkout.failures(2, &format!("{accepted} another-build"), 1, &["accepted"]);
+        let both = checkout.failures(3, &format!("{accepted} {second}"), 1, &["new", "accepted"]);
+        assert_eq!(both[0]["faults"], needed);
+    }
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
 fn an_accepted_kill_covers_a_power_loss_only_if_a_kill_suffices() {
     require(Needs::Disks);
     let checkout = with_faults("variant", "kill n1");
