@@ -5,6 +5,7 @@
 //! | operation | response | completion |
 //! |---|---|---|
 //! | any | matches `not_leader` at every node | `fail` |
+//! | read | a success that matches `absent`, but has a `value` above 0 | `fail`: it is ambiguous, so the run is unknown |
 //! | read | matches `absent` | `ok`: the key does not exist |
 //! | read | matches `value` | `ok`: the first group is the value |
 //! | read | anything else, or none | `fail`: a read has no effect |
@@ -145,11 +146,16 @@ impl HttpKvOptions {
 
     fn value(&self, Response { text, is_success, .. }: &Response) -> OpResult<Option<Value>> {
         let response = &Subject::new(text);
-        if self.absent.is_match(response) {
-            return Ok(None);
-        }
         let decoded = |text: &str| String::from_utf8(STANDARD.decode(text).ok()?).ok()?.parse().ok();
+        let is_absent = self.absent.is_match(response);
         match self.value.extract(response).and_then(|text| text.parse().ok().or_else(|| decoded(&text))) {
+            // A loose pattern, such as `404` for `200 1404`, would make a correct read look like a lost write. The value 0 is no
+            // contradiction, because many encodings send it for a field that is not set.
+            Some(1..) if is_absent && *is_success => {
+                let help = "narrow the pattern `absent` or `value`, because both match";
+                fail(FailureReason::invalid_response(&format!("{help} `{}`", shortened(response.text))))
+            }
+            _ if is_absent => Ok(None),
             Some(value) => Ok(Some(value)),
             None if self.refused.is_match(response) => fail(shortened(response.text)),
             // Some servers report errors with the status 200.

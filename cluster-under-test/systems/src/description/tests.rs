@@ -388,7 +388,7 @@ fn cas(from: u64) -> Op {
 #[tokio::test]
 async fn patterns_decide_the_completion() {
     let own = "written = '^200 done'\nabsent = 'no rows'\nrefused = 'not leader'";
-    let cases: [(&str, Answers, &str); 11] = [
+    let cases: [(&str, Answers, &str); 14] = [
         ("", |_| (202, "", ""), "info, invalid"),
         ("", |_| (200, "", r#"{"status": "TIMEOUT"}"#), "info, invalid"),
         ("", |_| (200, "", r#"{"ok": true, "error": ""}"#), "Write, invalid"),
@@ -398,6 +398,9 @@ async fn patterns_decide_the_completion() {
         ("", |_| (503, "", "no leader"), "info, fail"),
         (own, |_| (200, "", "Error: no rows"), "info, None"),
         (own, |_| (200, "", "not leader"), "fail, fail"),
+        ("absent = '404'", |_| (200, "", "1404"), "info, invalid"),
+        ("absent = 'false'\nvalue = '/v'", |_| (200, "", r#"{"found": false, "v": 0}"#), "info, None"),
+        (r"value = '(\d+)$'", |_| (404, "", "no key r3"), "fail, None"),
         ("value = '/v'", |_| (200, "", r#"{"v": 12}"#), "info, Some(12)"),
         ("value = '/0/v'", |_| (200, "", r#"[{"v": "MTI="}]"#), "info, Some(12)"),
     ];
