@@ -55,7 +55,7 @@ impl<'a> Opportunities<'a> {
 #[strum(serialize_all = "kebab-case")]
 pub enum UnknownReason {
     /// A node ended by itself, and nothing shows a crash.
-    Death,
+    UnexpectedExit,
     /// The run was ended while a node seemed to spin, but before that was proven.
     PossibleSpin,
     /// A client could not read a response, which may contain corrupt data.

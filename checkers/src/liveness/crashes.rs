@@ -121,7 +121,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     for exit in listed(exits, |exit| exit.identity.clone()) {
         if finding.doubts.iter().all(|doubt| doubt.identity != exit.identity) {
             finding = finding.doubting([Doubt {
-                reason: UnknownReason::Death,
+                reason: UnknownReason::UnexpectedExit,
                 identity: exit.identity.clone(),
                 text: exit.headline(),
             }]);

@@ -51,7 +51,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let down = Vec::from_iter(expected.nodes.iter().copied().filter(|&node| stayed_dead(history, node, 0)));
     let identify = |anomalies: &mut [Anomaly], is_explained: bool| {
         if is_explained {
-            anomalies.iter_mut().for_each(|anomaly| "after a death".clone_into(&mut anomaly.identity));
+            anomalies.iter_mut().for_each(|anomaly| "after a node exited".clone_into(&mut anomaly.identity));
         }
     };
     let lacks_majority = 2 * down.len() >= expected.nodes.len();

@@ -29,6 +29,8 @@ pub struct Error {
     pub origin: ErrorOrigin,
     /// What went wrong, as a fragment that begins with a lowercase letter.
     pub message: String,
+    /// The message without the places that [`within`](Self::within) has put before it; `None` if it has none.
+    pub bare_message: Option<String>,
     /// What the user can do.
     pub help: Option<String>,
 }
@@ -39,12 +41,12 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 impl Error {
     /// Creates an error for an invalid command line or an invalid file.
     pub fn usage(message: impl fmt::Display) -> Self {
-        Self { origin: ErrorOrigin::Usage, message: message.to_string(), help: None }
+        Self { origin: ErrorOrigin::Usage, message: message.to_string(), bare_message: None, help: None }
     }
 
     /// Creates an error for a failure of the harness or the machine.
     pub fn harness(message: impl fmt::Display) -> Self {
-        Self { origin: ErrorOrigin::Machine, message: message.to_string(), help: None }
+        Self { origin: ErrorOrigin::Machine, message: message.to_string(), bare_message: None, help: None }
     }
 
     /// Adds advice for the user to the error.
@@ -57,7 +59,8 @@ impl Error {
     /// Puts the place of the error, such as a file, before its message.
     #[must_use]
     pub fn within(self, place: impl fmt::Display) -> Self {
-        Self { message: format!("{place}: {}", self.message), ..self }
+        let message = format!("{place}: {}", self.message);
+        Self { message, bare_message: self.bare_message.or(Some(self.message)), ..self }
     }
 
     /// Creates an error for a failed operation on a file or directory.

@@ -3,7 +3,7 @@
 //! A run has one [`Problem`] for each kind of violation, each different crash, and each reason for an unknown verdict. All of
 //! them count, because a frequent failure would otherwise hide a rare one.
 //!
-//! A *crash* is a violation. A *death* is an unexpected exit of a node without a crash, which only makes the verdict unknown. A
+//! A *crash* is a violation. An *unexpected exit* of a node, without a crash, only makes the verdict unknown. A
 //! *doubt* is a checker's reason for an unknown verdict.
 
 use std::fmt;
@@ -28,7 +28,7 @@ pub(crate) enum ProblemKind {
 pub(crate) struct Problem {
     pub checker: String,
     pub kind: ProblemKind,
-    /// What distinguishes problems of the same kind: the message and place of a crash or death, or the counter that a
+    /// What distinguishes problems of the same kind: the message and place of a crash or unexpected exit, or the counter that a
     /// scenario's `assert` limits. Empty for other kinds.
     pub identity: String,
 }
@@ -63,7 +63,7 @@ pub(crate) fn problems(findings: &[Finding]) -> Vec<(Problem, String)> {
             );
         }
     }
-    // Drop each reason for an unknown verdict that is only a consequence of a violation or death in the same run.
+    // Drop each reason for an unknown verdict that is only a consequence of a violation or unexpected exit in the same run.
     let ended_early =
         all.iter().any(|(problem, _)| problem.kind == ProblemKind::Unknown(UnknownReason::Incomplete));
     let failures =
@@ -72,7 +72,7 @@ pub(crate) fn problems(findings: &[Finding]) -> Vec<(Problem, String)> {
     all
 }
 
-/// A violation or a death, as a part of a failure.
+/// A violation or an unexpected exit, as a part of a failure.
 #[derive(Clone, Debug)]
 pub(crate) struct Symptom {
     pub problem: Problem,
@@ -84,7 +84,7 @@ pub(crate) struct Symptom {
     pub period: Option<(Time, Time)>,
 }
 
-/// Returns the violations and deaths of a run, [grouped](checkers::finding::failures) into failures, the earliest failure
+/// Returns the violations and unexpected exits of a run, [grouped](checkers::finding::failures) into failures, the earliest failure
 /// first. Each failure is named after the first symptom in its list.
 pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<Symptom>> {
     let owned = |symptom: checkers::finding::Symptom<'_>| Symptom {
@@ -98,7 +98,7 @@ pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<Symptom>> {
             .into_iter()
             .map(|failure| Vec::from_iter(failure.into_iter().map(owned))),
     );
-    // A finding may state a death only as a doubt.
+    // A finding may state an unexpected exit only as a doubt.
     for (problem, text) in problems(findings) {
         if problem.is_of_system() && all.iter().flatten().all(|known| known.problem != problem) {
             all.push(vec![Symptom { problem, text, nodes: Vec::new(), period: None }]);
@@ -115,12 +115,12 @@ pub(crate) fn story(evidence: &Evidence, findings: &[Finding], problem: &Problem
 }
 
 impl Problem {
-    /// Returns the problem of one violation or death in a finding.
+    /// Returns the problem of one violation or unexpected exit in a finding.
     pub(crate) fn of(finding: &Finding, violation: &Anomaly) -> Self {
         Self {
             checker: finding.checker.clone(),
             kind: match violation.kind {
-                AnomalyKind::NodeExitedWithoutACrash => ProblemKind::Unknown(UnknownReason::Death),
+                AnomalyKind::NodeExitedWithoutACrash => ProblemKind::Unknown(UnknownReason::UnexpectedExit),
                 kind => ProblemKind::Violation(kind),
             },
             identity: violation.identity.clone(),
@@ -143,25 +143,28 @@ impl Problem {
         self.kind == ProblemKind::Unknown(UnknownReason::Overload)
     }
 
-    /// Whether it is a violation or a death, as opposed to something that kept the run from being judged.
+    /// Whether it is a violation or an unexpected exit, as opposed to something that kept the run from being judged.
     pub(crate) fn is_of_system(&self) -> bool {
-        matches!(self.kind, ProblemKind::Violation(_) | ProblemKind::Unknown(UnknownReason::Death))
+        matches!(self.kind, ProblemKind::Violation(_) | ProblemKind::Unknown(UnknownReason::UnexpectedExit))
     }
 
     /// Whether it is a reason for an unknown verdict that counts against a case even if the run also has an allowed violation:
-    /// a death, a possible busy loop, an unreadable response, or a checker that has failed.
+    /// an unexpected exit, a possible busy loop, an unreadable response, or a checker that has failed.
     pub(crate) fn always_counts(&self) -> bool {
-        use UnknownReason::{CheckerFailed, Death, PossibleSpin, UnreadableResponse};
-        matches!(self.kind, ProblemKind::Unknown(Death | PossibleSpin | UnreadableResponse | CheckerFailed))
+        use UnknownReason::{CheckerFailed, PossibleSpin, UnexpectedExit, UnreadableResponse};
+        matches!(
+            self.kind,
+            ProblemKind::Unknown(UnexpectedExit | PossibleSpin | UnreadableResponse | CheckerFailed)
+        )
     }
 
-    /// Whether this violation or death is the likely reason why the same run is also unknown. A run that `ended_early` has
+    /// Whether this violation or unexpected exit is the likely reason why the same run is also unknown. A run that `ended_early` has
     /// been stopped at its violation.
     fn explains(&self, other: &Self, ended_early: bool) -> bool {
         let ProblemKind::Unknown(reason) = other.kind else { return false };
         let leaves_node_down = matches!(
             self.kind,
-            ProblemKind::Unknown(UnknownReason::Death)
+            ProblemKind::Unknown(UnknownReason::UnexpectedExit)
                 | ProblemKind::Violation(
                     AnomalyKind::NodeCrashed
                         | AnomalyKind::NodeSpins
@@ -171,7 +174,7 @@ impl Problem {
                 )
         );
         match reason {
-            UnknownReason::Death
+            UnknownReason::UnexpectedExit
             | UnknownReason::UnreadableResponse
             | UnknownReason::CheckerFailed
             | UnknownReason::PossibleSpin
@@ -236,9 +239,9 @@ impl Problem {
         self.kind == ProblemKind::Violation(AnomalyKind::NodeCrashed)
     }
 
-    /// Whether it is a crash, or a death without one.
+    /// Whether it is a crash, or an unexpected exit without one.
     pub(crate) fn ends_node(&self) -> bool {
-        self.is_crash() || self.kind == ProblemKind::Unknown(UnknownReason::Death)
+        self.is_crash() || self.kind == ProblemKind::Unknown(UnknownReason::UnexpectedExit)
     }
 
     /// Whether the replicas differ after the same entries. They can then give any wrong answer.

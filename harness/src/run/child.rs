@@ -200,7 +200,7 @@ impl Runner {
                 .map_or_else(|| format!("the run ended without a verdict: {}", output.status), str::to_owned);
             let printed: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
             let origin = serde_json::from_value(printed["error"].clone()).unwrap_or(ErrorOrigin::Machine);
-            return Err(Error { origin, message, help: Some(last) });
+            return Err(Error { origin, ..Error::harness(message) }.help(last));
         }
         let printed: serde_json::Value = serde_json::from_slice(&output.stdout).map_err(|error| {
             Error::harness(format!("the run of seed {} printed no verdict: {error}", plan.seed))

@@ -51,7 +51,9 @@ impl LeftOut {
     /// Records that something was left out because of this error, with its advice.
     pub(crate) fn refuse(&mut self, kind: Omitted, name: &str, error: &Error) {
         let help = error.help.iter().map(|help| format!("; {help}"));
-        self.add(kind, name, error.message.clone() + &String::from_iter(help));
+        // The line begins with the name of the fault, so the reason need not repeat it.
+        let bare = error.bare_message.as_ref().filter(|_| kind == Omitted::Fault);
+        self.add(kind, name, bare.unwrap_or(&error.message).clone() + &String::from_iter(help));
     }
 
     /// Adds everything that `other` contains.
@@ -121,6 +123,18 @@ mod tests {
         let mut left_out = LeftOut::default();
         items.iter().for_each(|(name, reason)| left_out.add(Omitted::Fault, name, *reason));
         left_out
+    }
+
+    #[test]
+    fn a_line_names_the_impossible_fault_once() {
+        let error = Error::usage("no disks").help("mount one").within("disk-full cannot be injected");
+        let mut left_out = LeftOut::default();
+        left_out.refuse(Omitted::Fault, "disk-full", &error);
+        left_out.refuse(Omitted::Scenario, "filling", &error);
+        assert_eq!(
+            left_out.lines(),
+            ["disk-full: no disks; mount one", "filling: disk-full cannot be injected: no disks; mount one"]
+        );
     }
 
     #[test]

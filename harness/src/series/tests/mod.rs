@@ -247,7 +247,7 @@ fn no_series_stays_green_after_one_more_violation_or_death() {
     let results = scratch.path().join("results");
     let rng = &mut Pcg64Mcg::seed_from_u64(1);
     let reasons = UnknownReason::ALL.iter().copied().filter(|reason| *reason != UnknownReason::NotExercised);
-    let reasons = reasons.chain([UnknownReason::Death; 10]);
+    let reasons = reasons.chain([UnknownReason::UnexpectedExit; 10]);
     // A series treats all kinds of violations alike, so the gate takes a sample.
     let stride = if std::env::var_os("THOROUGH").is_some() { 1 } else { 8 };
     for kind in violations().step_by(stride).chain(reasons.map(ProblemKind::Unknown)) {

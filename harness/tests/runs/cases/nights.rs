@@ -74,7 +74,7 @@ fn lost_writes_beside_an_open_crash_are_new() {
 #[ignore = "second tier"]
 fn a_death_for_another_reason_is_new() {
     let checkout = Checkout::new("deaths");
-    has(&checkout.night(1, "port-sometimes", 1, 2), &["death (cannot bind the port for metrics)"]);
+    has(&checkout.night(1, "port-sometimes", 1, 2), &["unexpected exit (cannot bind the port for metrics)"]);
     has(&checkout.night(2, "fatal-mostly", 2, 1), &["1 new", "a committed entry is missing"]);
 }
 
