@@ -338,7 +338,7 @@ impl Tracker {
         let Some((build, replays)) = self.replays.get(tracked.name()) else { return tracked };
         tracked.replays = replays.clone();
         tracked.has_changed = *build != tracked.record.failure.build;
-        let FailureRecord { failure, nights, similar, .. } = &mut tracked.record;
+        let FailureRecord { failure, nights, similar, decision, .. } = &mut tracked.record;
         let replays = &mut tracked.replays;
         // Stage 3: discount a recorded replay that has hit another bug, which is possible because the recorded plan has more
         // faults than the shrunk one. `own` are the occurrences in the replays of this failure. If none of them came after all
@@ -356,7 +356,7 @@ impl Tracker {
                 replay.outcome = ReplayOutcome::Inconclusive("it has failed with another cause".to_owned());
             }
         }
-        // Stage 4: decide whether the bug is still there, has returned, or is fixed.
+        // Stage 4: decide whether the bug is still there, has returned, has become worse, or is fixed.
         nights.replays += replays.0.len() as u32;
         if replays.has_recurred() || !tracked.has_changed {
             // This build has the bug: a replay has failed, or the build is the one that showed it. So the replays measure its
@@ -366,6 +366,12 @@ impl Tracker {
             nights.passes = 0;
             if state == State::Fixed || (state == State::Closed && replays.has_recurred()) {
                 tracked.begin_episode(State::Returned, None);
+            } else if state == State::Accepted
+                && decision.as_ref().is_some_and(|accepted| replays.rate().has_jumped(accepted.replays))
+            {
+                // End the acceptance before the occurrences are assigned. `triage` attributes nothing to a failure that has
+                // become worse, so they must be able to join it by resemblance.
+                tracked.begin_episode(State::Worse, None);
             }
             return tracked;
         }
@@ -586,24 +592,27 @@ impl TrackedFailure {
             && !self.replays.has_recurred()
     }
 
-    /// Updates the rate in ordinary runs, and ends an acceptance if tonight's rate has jumped, in those or in the replays.
+    /// Updates the rate in ordinary runs, and ends an acceptance if that rate has jumped tonight.
     fn compare_rates(&mut self, runs: &BTreeMap<String, u64>) {
-        let FailureRecord { failure, nights, decision, .. } = &mut self.record;
+        let FailureRecord { nights, decision, .. } = &self.record;
         self.search.runs = nights.cases.iter().filter_map(|case| runs.get(case)).sum::<u64>() as u32;
         self.search.hits = self.search.hits.min(self.search.runs);
         let has_jumped = |accepted: &Decision| {
             // A failure that was accepted from the directory of a run, and not from the record of a series, has no accepted
             // rate in ordinary runs. Use the rate that the earlier nights have measured.
             let search = if accepted.search.runs > 0 { accepted.search } else { nights.search };
-            self.replays.rate().has_jumped(accepted.replays) || self.search.has_jumped(search)
+            self.search.has_jumped(search)
         };
         if self.state == State::Accepted && decision.as_ref().is_some_and(has_jumped) {
+            self.begin_episode(State::Worse, None);
+        }
+        let FailureRecord { failure, nights, .. } = &mut self.record;
+        if self.state == State::Worse {
             // If a person accepts it again, they accept the new rates.
             nights.search = self.search;
             if self.replays.rate().hits > 0 {
                 failure.rate = self.replays.rate();
             }
-            self.begin_episode(State::Worse, None);
         } else if self.state <= State::Accepted {
             nights.search.add(self.search);
         }

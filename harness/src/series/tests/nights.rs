@@ -409,6 +409,8 @@ fn an_acceptance_ends_when_the_rate_jumps_in_ordinary_runs_or_in_replays() {
     assert_eq!(states_after_acceptance(4, 1, &|_| ()), [State::Accepted]);
     assert_eq!(states_after_acceptance(15, 1, &|_| ()), [State::Worse]);
     assert_eq!(states_after_acceptance(4, 8, &|_| ()), [State::Worse]);
+    // After such replays, no occurrence is attributed.
+    assert_eq!(states_after_acceptance(4, 8, &|new| new.needs = None), [State::Worse]);
 }
 
 #[test]
