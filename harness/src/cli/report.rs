@@ -67,6 +67,11 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
             if let Some(decision) = record.decision.filter(|_| status == Status::Accepted) {
                 let lines = decision.symptoms.into_iter().chain([record.failure.cause()]);
                 text += &labelled("covers", 9, &Vec::from_iter(lines.map(|line| one_line(&line).into())));
+                if record.failure.untested_fault_count() > 0 {
+                    let warning = "its cause is not fully tested, so this may hide a second bug with the same violation, \
+                                   and a run with other faults may report the same bug as new";
+                    text += &labelled("warning", 9, &[warning.to_owned()]);
+                }
             }
             super::print(&text)?;
         }

@@ -341,10 +341,11 @@ fn failure_item(
     let mut lines = tracked.lines(summary);
     if tracked.state.fails_series() {
         // If shrinking has tested for each fault whether the failure needs it, the next thing to do is to fix and replay it.
-        // Otherwise, it should be shrunk first.
-        let is_tested = tracked.record.failure.untested_fault_count() == 0;
+        // Otherwise, it should be shrunk first, unless it violates an assertion, from whose scenario no fault can be removed.
+        let failure = &tracked.record.failure;
+        let is_minimal = failure.untested_fault_count() == 0 || failure.first_symptom().is_assertion();
         let (purpose, command) =
-            if is_tested { ("a fix", "replay") } else { ("which faults it needs", "shrink") };
+            if is_minimal { ("a fix", "replay") } else { ("which faults it needs", "shrink") };
         lines.push(format!("$ harness {command} {example}  # tests {purpose}"));
     }
     // The directory of saved failures holds the decisions of people: to accept a failure, or to close it.

@@ -415,8 +415,14 @@ impl<'a> Triage<'a> {
         let mut plan = Plan::clone(&original);
         change(&mut plan.schedule);
         // The expectations were written for the original schedule, and may count on the removed faults.
-        plan.expectations.bounds.clear();
+        // But the failure must remain possible, or it would vanish whatever its cause: keep the assertions that it violates, and
+        // the time for which the clients continue after the last script.
+        plan.expectations.bounds.retain(|bound| {
+            bound.is_asserted
+                && failure.symptoms().any(|own| own.is_assertion() && own.identity == bound.counter)
+        });
         plan.expect_drawn_scripts();
+        plan.time_limit_ms = plan.time_limit_ms.max(original.time_limit_ms);
         for nth in 0..ATTRIBUTION_RUNS {
             let ran = self.tester(case, &plan, &failure.name).run(&original.admit(varied(&plan, nth))?)?;
             let mut all = self.worker.occurrences(case, &ran.run, &ran.found, &Source::Other)?;

@@ -23,6 +23,7 @@ listener.settimeout(0.3)
 while True:
     if "loss-at-pause" in bugs and time.monotonic() - awake_at > 1: values.clear(); journal.truncate(0)
     if "loss-when-full" in bugs and journal.tell() > 150: values.clear(); journal.truncate(0); journal.seek(0)
+    if "stall" in bugs and journal.tell() > 200: bugs.remove("stall"); time.sleep(3)
     awake_at = time.monotonic()
     if awake_at > crash_at: raise KeyError("a new bug")
     try:
@@ -30,7 +31,9 @@ while True:
             method, key, _ = stream.readline().decode().split()
             headers = dict(line.lower().split(b":", 1) for line in iter(lambda: stream.readline().strip(), b""))
             if method == "PUT":
-                values[key] = stream.read(int(headers[b"content-length"])).decode()
+                size = int(headers.get(b"content-length", 1))
+                if len(body := stream.read(size)) < size: continue  # the client gave up
+                values[key] = body.decode()
                 journal.write(f"{key} {values[key]}\n"); journal.flush()
                 if sync == "on" and "no-sync" not in bugs: os.fsync(journal); os.fsync(directory)
             status, text = 200 if key in values else 404, values.get(key, "") if method == "GET" else ""

@@ -140,6 +140,29 @@ fn an_acceptance_does_not_cover_a_second_bug_that_needs_only_some_of_its_faults(
 
 #[apply(case)]
 #[ignore = "second tier"]
+fn attribution_keeps_the_violated_assertion() {
+    let checkout = with_faults("assertion", "pause n1; wait 2; heal; wait 6; assert write_gap_ms <= 1500");
+    checkout.failures(1, "", 1, &["new"]);
+    checkout.decide(1, "--accept");
+    checkout.edit("faults.toml", "wait 2\n", "wait 0.2\nheal\nwait 0.3\nkill n1\n");
+    checkout.failures(2, "", 1, &["accepted"]);
+    checkout.failures(3, "stall", 1, &["new", "accepted"]);
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn attribution_keeps_the_time_after_the_last_fault() {
+    let checkout = with_faults("tail", "kill n1");
+    checkout.failures(1, "loss-at-restart", 1, &["new"]);
+    checkout.decide(1, "--accept");
+    checkout.edit("nightly.toml", " }", ", time-limit = '20s' }");
+    checkout.edit("journal.py", "tell() > 150", "tell() > 600");
+    let report = checkout.unshrunk_night(2, "loss-at-restart loss-when-full");
+    assert!(report.starts_with("# INVALID: 1 new, 1 accepted"), "{report}");
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
 fn an_accepted_kill_covers_a_power_loss_only_if_a_kill_suffices() {
     require(Needs::Disks);
     let checkout = with_faults("variant", "kill n1");
