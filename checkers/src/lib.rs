@@ -82,7 +82,7 @@ pub use evidence::{
 };
 pub use explain::chart::{self, Chart};
 pub use explain::counterexample::Counterexample;
-pub use explain::diagnosis::{Diagnosis, completed_at, diagnose};
+pub use explain::diagnosis::{Diagnosis, completed_at, diagnose, headline};
 pub use explain::picture;
 pub use finding::{Budget, Checker, Finding, NotChecked, UnknownReason, Verdict, verdict};
 pub use history::History;

@@ -8,8 +8,9 @@ use evidence::text::{names, seconds};
 use serde::Serialize;
 
 use crate::explain::AnomalyCase;
+use crate::explain::narrative::capitalized;
 use crate::explain::story::NodeStory;
-use crate::finding::{Anomaly, AnomalyKind, Finding, Symptom, Verdict, ViolationForm, failures};
+use crate::finding::{Anomaly, AnomalyKind, Finding, Harm, Symptom, ViolationForm, failures};
 
 /// What the evidence shows about one symptom.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -33,14 +34,25 @@ pub struct Diagnosis {
     pub finding: Finding,
 }
 
-/// Describes the symptoms of each [failure](failures). Failures that consist only of a death come last, because they do not make a
-/// run invalid.
+/// Describes the symptoms of each [failure](failures).
 pub fn diagnose(evidence: &Evidence, findings: &[Finding]) -> Vec<Vec<Diagnosis>> {
     let describe =
         |failure: Vec<_>| Vec::from_iter(failure.into_iter().map(|symptom| Diagnosis::of(evidence, symptom)));
-    let mut all = Vec::from_iter(failures(findings).into_iter().map(describe));
-    all.sort_by_key(|failure| failure.iter().all(|symptom| symptom.finding.verdict() != Verdict::Invalid));
-    all
+    failures(findings).into_iter().map(describe).collect()
+}
+
+/// Returns the symptoms of a failure that its headline names: the worst one, and beside two leaders also the loss of data.
+pub fn headline(failure: &[Diagnosis]) -> Vec<&Diagnosis> {
+    let with_harm = |harm| failure.iter().find(|symptom| symptom.anomaly().kind.harm() == harm);
+    let Some(worst) = failure.iter().min_by_key(|symptom| symptom.anomaly().kind.harm()) else {
+        return Vec::new();
+    };
+    let second = match worst.anomaly().kind.harm() {
+        Harm::LostWrites => with_harm(Harm::TwoLeaders),
+        Harm::TwoLeaders => with_harm(Harm::LostCommits),
+        _ => None,
+    };
+    std::iter::once(worst).chain(second).collect()
 }
 
 impl Diagnosis {
@@ -151,12 +163,5 @@ pub fn completed_at(evidence: &Evidence, anomaly: &Anomaly) -> Option<Time> {
 /// Converts a headline to a sentence. A headline begins with a lowercase letter, because it follows a title and a
 /// colon.
 fn sentence(headline: &str) -> String {
-    let headline = headline.trim_end_matches('.');
-    let first = headline.split(' ').next().unwrap_or_default();
-    // The names of nodes and processes, such as `n1` and `p6's`, keep their lowercase letter.
-    let is_word = !first.is_empty() && first.chars().all(|letter| letter.is_ascii_lowercase());
-    match headline.chars().next().filter(|_| is_word) {
-        Some(letter) => format!("{}{}.", letter.to_ascii_uppercase(), &headline[1..]),
-        None => format!("{headline}."),
-    }
+    format!("{}.", capitalized(headline.trim_end_matches('.')))
 }

@@ -1,10 +1,11 @@
-//! Explains an invalid run in plain text. The text describes one symptom, the story of its node, the faults in force,
-//! the leader of each term, and the violated rule. A timeline shows what the nodes did and what clients observed.
+//! Explains a run in plain text. Every run gets its [narrative]. For an invalid one, the text also describes one symptom, the
+//! story of its node, the faults in force, the leader of each term, and the violated rule. A timeline shows what the nodes did
+//! and what clients observed around the violation.
 //!
 //! The explanation contains only what the evidence shows, and no guesses. If evidence is missing, for example the
 //! traces, the explanation is shorter.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use evidence::disturbance::{Disturbance, until_healed};
 use evidence::history::trace::{Trace, TraceEvent};
@@ -23,6 +24,7 @@ pub mod chart;
 pub(crate) mod counterexample;
 pub(crate) mod diagnosis;
 mod json;
+pub mod narrative;
 pub mod picture;
 mod read;
 mod story;
@@ -39,7 +41,7 @@ const LONG_NS: Time = 50_000_000;
 /// text reports their number.
 const LINES_MAX: usize = 60;
 
-/// Explains the symptom at the position `shown` among those of all failures, or reports that there is none.
+/// Describes a run, and explains the symptom at the position `shown` among those of all failures, if there is one.
 /// `checkers` contains the checkers of the findings, which describe the violated rule.
 pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding], shown: usize) -> String {
     let header = evidence.history.header();
@@ -47,16 +49,23 @@ pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding],
     let verdict = crate::finding::verdict(findings);
     let mut text = format!("{system} · {workload} · seed {}: {verdict}\n", header.seed);
     let failures = diagnose(evidence, findings);
-    let Some(diagnosis) = failures.iter().flatten().nth(shown) else {
-        text += "\nNo violation was found, so there is nothing to explain.\n";
-        for finding in findings.iter().filter(|finding| finding.verdict() == Verdict::Unknown) {
-            text += &format!("\nNot decided by {}: {}\n", finding.checker, finding.summary);
-        }
-        return text;
-    };
     let mut section = |title: &str, lines: Vec<String>| {
+        if lines.is_empty() {
+            return;
+        }
         text += &format!("\n{title}\n");
-        text.extend(lines.iter().map(|line| format!("  {}\n", one_line(line))));
+        for line in lines {
+            text += format!("  {}", one_line(&line)).trim_end();
+            text.push('\n');
+        }
+    };
+    let Some(diagnosis) = failures.iter().flatten().nth(shown) else {
+        let undecided = findings.iter().filter(|finding| finding.verdict() == Verdict::Unknown);
+        let undecided =
+            undecided.map(|finding| format!("Not decided by {}: {}", finding.checker, finding.summary));
+        section("Result", std::iter::once("No violation was found.".to_owned()).chain(undecided).collect());
+        section("What happened", narrative::long(evidence));
+        return text;
     };
     section(&format!("Symptom: {}", diagnosis.heading()), diagnosis.sentences().cloned().collect());
     let mut list = Vec::new();
@@ -67,12 +76,13 @@ pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding],
     if list.len() > 1 {
         section("Failures, and what followed from each (select one with --symptom NUMBER)", list);
     }
+    section("What happened", narrative::long(evidence));
     let (anomaly, name) = (diagnosis.anomaly(), &diagnosis.checker);
     let case = AnomalyCase::new(evidence, anomaly);
     section(&format!("Evidence ({name}: {})", anomaly.title), anomaly.text.clone());
     let (from, until) = (seconds(case.from), seconds(case.until));
     section(&format!("State of the cluster when the violation was complete, at {until}"), case.state());
-    section(&format!("What happened, {from} to {until}"), case.timeline());
+    section(&format!("Events around the violation, {from} to {until}"), case.timeline());
     section("Leaders", case.leaders());
     let rule = checkers.iter().filter(|checker| checker.name == name);
     let rule = rule.map(|checker| format!("{name}: {}", checker.about));
@@ -114,6 +124,28 @@ enum Rank {
 
 /// A line of the timeline.
 type TimelineLine = (Rank, Time, String);
+
+/// Replaces the repetitions of an unimportant line, such as a refusal in each round of PreVotes, by their number. Takes the
+/// lines in the order of time, and returns them in the order of their importance.
+fn folded(lines: Vec<TimelineLine>) -> Vec<TimelineLine> {
+    let mut repetitions = BTreeMap::<String, Vec<Time>>::new();
+    let mut kept = Vec::new();
+    for (rank, at, text) in lines {
+        if rank == Rank::Other {
+            repetitions.entry(text).or_default().push(at);
+        } else {
+            kept.push((rank, at, text));
+        }
+    }
+    for (mut text, times) in repetitions {
+        if let [_, .., last] = times[..] {
+            text += &format!(" ({} times, until {})", times.len(), seconds(last));
+        }
+        kept.push((Rank::Other, times[0], text));
+    }
+    kept.sort_by_key(|&(rank, at, _)| (rank, at));
+    kept
+}
 
 impl<'a> AnomalyCase<'a> {
     pub(crate) fn new(evidence: &'a Evidence, anomaly: &Anomaly) -> Self {
@@ -322,7 +354,8 @@ impl<'a> AnomalyCase<'a> {
     fn timeline(&self) -> Vec<String> {
         let mut lines = [self.fault_lines(), self.elections(), self.node_lines(), self.clients()].concat();
         lines.retain(|(_, at, _)| (self.from..=self.until).contains(at));
-        lines.sort_by_key(|&(rank, at, _)| (rank, at));
+        lines.sort_by_key(|&(_, at, _)| at);
+        let mut lines = folded(lines);
         let left_out = lines.split_off(lines.len().min(LINES_MAX)).len();
         lines.sort_by_key(|&(_, at, _)| at);
         let lines = self.initial_state().into_iter().chain(lines.into_iter().map(|(_, at, text)| (at, text)));

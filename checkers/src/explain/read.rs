@@ -14,7 +14,7 @@ use super::AnomalyCase;
 use crate::explain::counterexample::CoreOperation;
 
 /// The maximum delay between an election and the time when the harness reads the log line that shows the election.
-const LOG_DELAY_NS: Time = 50_000_000;
+pub(super) const LOG_DELAY_NS: Time = 50_000_000;
 
 impl AnomalyCase<'_> {
     /// Explains in two sentences why a replaced leader gave a stale answer to a read. Returns `None` if the evidence
@@ -100,8 +100,8 @@ impl AnomalyCase<'_> {
                 seconds(invoked - new.from)
             )];
             if self.breaks_rules_for_reads() {
-                lines.push("A leader may have been replaced without noticing. Before it answers a read, it must confirm with a".to_owned());
-                lines.push("majority that it still leads (Raft paper §8; thesis §6.4, read index), or hold a lease that excludes a new leader.".to_owned());
+                lines.push("A leader may have been replaced without noticing. Before it answers a read, it must confirm with a \
+                    majority that it still leads (Raft paper §8; thesis §6.4, read index), or hold a lease that excludes a new leader.".to_owned());
             }
             return Some(lines);
         }
@@ -130,8 +130,8 @@ impl AnomalyCase<'_> {
         let mut lines =
             vec![format!("When {node} answered, it was {role}{term}{}.", leader.unwrap_or_default())];
         if self.breaks_rules_for_reads() {
-            lines.push("The state of a follower may be old. To answer a read, it must request the commit index of the leader, the leader".to_owned());
-            lines.push("must confirm with a majority that it still leads, and the follower must have applied the log up to that index (thesis §6.4).".to_owned());
+            lines.push("The state of a follower may be old. To answer a read, it must request the commit index of the leader, the leader \
+                must confirm with a majority that it still leads, and the follower must have applied the log up to that index (thesis §6.4).".to_owned());
         }
         Some(lines)
     }

@@ -14,6 +14,7 @@ use evidence::text::{count, names, seconds};
 
 use super::AnomalyCase;
 use super::counterexample::describe;
+use super::narrative::settings;
 use crate::finding::{Anomaly, DamageKind, Extent};
 
 /// The maximum number of faults, files or nodes that are named. The others are counted.
@@ -47,6 +48,7 @@ impl NodeStory<'_> {
         if let Some((is_telling, damage)) = self.damage(node, error.map_or("", |(_, text)| text)) {
             sentences.insert(if is_telling { 0 } else { sentences.len() }, damage);
         }
+        sentences.extend(self.drift());
         sentences.extend(self.client_error());
         sentences.extend(
             self.extent.nodes.iter().take(NAMED_MAX).skip(1).filter_map(|&other| self.milestones(other)),
@@ -68,20 +70,24 @@ impl NodeStory<'_> {
         });
         let (during, before): (Vec<_>, _) =
             faults.into_iter().partition(|fault| fault.touches(onset_ns, proven_ns));
-        let drifts =
-            during.iter().any(|fault| !fault.effect.skewed.is_empty() && fault.effect.impaired.is_empty());
         let mut sentences = Vec::new();
         for (label, faults) in [("In force", during), ("Earlier", before)] {
             let phrases = faults.into_iter().map(|fault| self.fault(fault));
             sentences.extend(list(phrases.collect()).map(|list| format!("{label}: {list}.")));
         }
-        if drifts && self.case.evidence.expectations.relies_on_clocks {
-            sentences.push(
-                "The system relies on a limited drift of its clocks, which these faults have not kept."
-                    .to_owned(),
-            );
-        }
         sentences
+    }
+
+    /// Says that a clock fault has broken an assumption of the system, such as that of its leases.
+    fn drift(&self) -> Option<String> {
+        let is_drift = |fault: &Disturbance| {
+            fault.touches(self.extent.onset_ns, self.extent.proven_ns)
+                && !fault.effect.skewed.is_empty()
+                && fault.effect.impaired.is_empty()
+        };
+        (self.case.evidence.expectations.relies_on_clocks && self.case.faults.iter().any(is_drift)).then(
+            || "The system relies on a limited drift of its clocks, and a fault has exceeded it.".to_owned(),
+        )
     }
 
     /// The onset, or the time of the proof if the onset is unknown.
@@ -102,7 +108,7 @@ impl NodeStory<'_> {
             .map(|ended| format!(" to {}", seconds(ended)));
         format!(
             "{} of {role}{} from {}{}",
-            fault.fault,
+            settings(self.case.evidence, fault),
             names(&fault.nodes),
             seconds(fault.began),
             end.unwrap_or_default()

@@ -35,7 +35,8 @@ pub struct Symptom<'a> {
     until: Time,
 }
 
-/// Returns the failures of a run, the earliest first. The first symptom of each one leads.
+/// Returns the failures of a run, the most harmful first, and otherwise the earliest. The first symptom of each one leads: it
+/// is the likely origin of the others.
 pub fn failures(findings: &[Finding]) -> Vec<Vec<Symptom<'_>>> {
     let mut rest = symptoms(findings);
     let mut failures = Vec::new();
@@ -60,7 +61,10 @@ pub fn failures(findings: &[Finding]) -> Vec<Vec<Symptom<'_>>> {
         }
         failures.push(failure);
     }
-    failures.sort_by_key(|failure| failure[0].anomaly.proven());
+    failures.sort_by_key(|failure| {
+        let worst = failure.iter().map(|symptom| symptom.anomaly.kind.harm()).min();
+        (worst, failure[0].anomaly.proven())
+    });
     failures
 }
 

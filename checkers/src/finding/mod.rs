@@ -10,6 +10,7 @@
 mod builder;
 mod checker;
 mod failure;
+mod harm;
 mod kind;
 mod verdict;
 
@@ -26,6 +27,7 @@ pub(crate) use checker::Clusters;
 pub use checker::{Checker, ViolationForm};
 pub(crate) use failure::DamageKind;
 pub use failure::{Extent, Symptom, failures};
+pub use harm::Harm;
 pub use kind::AnomalyKind;
 pub use verdict::{Doubt, Opportunities, UnknownReason, Verdict, verdict};
 

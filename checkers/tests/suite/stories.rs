@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
+use history_checker::explain::narrative;
 use history_checker::{CHECKERS, Finding, Verdict};
 
 use crate::story::Story;
@@ -31,6 +32,7 @@ fn every_story_has_its_expected_result() {
         let story = Story::read(&path.to_string_lossy(), &text);
         let actual = match CHECKERS.iter().find(|checker| checker.name == story.subject) {
             Some(checker) => render(&checker.check(&story.evidence, story.budget)),
+            None if story.subject == "narrative" => narratives(&story),
             None if story.subject.contains(' ') => failures(&story),
             None => count(&story),
         };
@@ -76,6 +78,12 @@ fn failures(story: &Story) -> String {
         text.extend(failure[1..].iter().map(|symptom| format!("  then {}\n", symptom.heading())));
     }
     text
+}
+
+/// The short and the long version.
+fn narratives(story: &Story) -> String {
+    let versions = [narrative::short(&story.evidence, None), narrative::long(&story.evidence)];
+    versions.map(|lines| lines.join("\n") + "\n").join("\n")
 }
 
 fn count(story: &Story) -> String {

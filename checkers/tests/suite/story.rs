@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! # What the story shows and why it matters.
-//! check linearizable            (for a counter: count two_leaders; for the failures that several checkers find: check crashes recovery)
+//! check linearizable            (for a counter: count two_leaders; for the failures that several checkers find: check crashes recovery;
+//!                               for the sentences about a run: check narrative)
 //! expect nodes n1 n2            (also: kinds read write | ok 10 | fault kill 1 | recovery 5000 | speed 5 | unavailable 2000 | majority-serves 5000 | complete | successor)
 //! expect exception faulty-disk the reason
 //! expect bound votes at-most 2  (or: at-least 2, or: at-least 2 required)

@@ -1,4 +1,4 @@
-//! `harness explain`: explains an invalid run in a page of plain text. Starts no nodes.
+//! `harness explain`: explains a run in a page of plain text. Starts no nodes.
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use checkers::explain::explain;
 
 use crate::error::{Error, Result};
+use crate::os::wrap;
 use crate::report::files::judge_run;
 use crate::results::evidence::read_evidence;
 use crate::results::run_dir::RunDir;
@@ -16,7 +17,7 @@ pub(super) struct ExplainArgs {
     /// Run directory, such as results/latest
     #[arg(value_name = "RUN")]
     run: PathBuf,
-    /// Explain this symptom, by its number in the list of failures [default: the first, or the one for which a series kept this run]
+    /// Explain this symptom, by its number in the list of failures [default: the most harmful, or the one for which a series kept this run]
     #[arg(long, value_name = "NUMBER")]
     symptom: Option<NonZeroUsize>,
 }
@@ -37,12 +38,12 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
     let faults = injected.filter_map(|fault| nemesis::faults::find(&fault.name).ok());
     let faults = faults.map(|fault| format!("  {}: {}\n", fault.name, fault.about)).collect::<String>();
     if !faults.is_empty() {
-        text.push_str(&format!("\nFaults (`harness shrink` tests which of them a failure needs)\n{faults}"));
+        text.push_str(&format!("\nFaults\n{faults}"));
     }
     // Report a planted bug, so that the reader does not look for another cause.
     let bug = run.read_plan()?.settings.bug;
     if let Some(bug) = bug.as_deref().and_then(raft_kv::bugs::find) {
         text.push_str(&format!("\nPlanted bug\n  {}: {}\n", bug.name, bug.about));
     }
-    super::conclude(judgement.verdict, super::print(&text))
+    super::conclude(judgement.verdict, super::print(&wrap::prose_for_stream(&text, std::io::stdout())))
 }

@@ -62,7 +62,7 @@ enum Command {
     Replay(replay::ReplayArgs),
     /// Find the smallest scenario that still fails, and the faults that it needs
     Shrink(shrink::ShrinkArgs),
-    /// Explain an invalid run: its cause, the evidence, and what happened before
+    /// Describe what happened in a run, and the evidence of its violations
     Explain(explain::ExplainArgs),
     /// Check recorded runs or history files again; starts no nodes
     Check(check::Args),

@@ -199,12 +199,18 @@ fn describe(plan: &Plan) -> String {
         Reads::Lease => " · lease reads",
         Reads::Serializable => " · serializable reads",
     };
+    let pre_vote = match plan.settings.pre_vote {
+        Some(true) => " · PreVote on",
+        Some(false) => " · PreVote off",
+        None => "",
+    };
+    let check_quorum = if plan.settings.check_quorum == Some(false) { " · CheckQuorum off" } else { "" };
     let consistency = match plan.expectations.consistency {
         Consistency::Linearizable => String::new(),
         other => format!(" · consistency {other}"),
     };
     format!(
-        "{} of {} · workload {}{reads}{consistency} · {} clients · {} s{speed} · {} · seed {}{bug}",
+        "{} of {}{pre_vote}{check_quorum} · workload {}{reads}{consistency} · {} clients · {} s{speed} · {} · seed {}{bug}",
         count(plan.node_ids().len(), "node"),
         plan.system_label(),
         plan.workload,

@@ -16,20 +16,27 @@ pub(crate) fn width(stream: impl AsFd) -> Option<usize> {
 /// Wraps the text at the [`width`] of this stream.
 pub(crate) fn for_stream(text: &str, stream: impl AsFd) -> String {
     match width(stream) {
-        Some(width) => Vec::from_iter(text.split('\n').map(|line| wrap(line, width))).join("\n"),
+        Some(width) => Vec::from_iter(text.split('\n').map(|line| wrap(line, width, TEXT_COLUMN))).join("\n"),
         None => text.to_owned(),
     }
 }
 
+/// Like [`for_stream`], for text without labels: a line continues two columns further right than it began.
+pub(crate) fn prose_for_stream(text: &str, stream: impl AsFd) -> String {
+    let Some(width) = width(stream) else { return text.to_owned() };
+    let wrapped = text.split('\n').map(|line| wrap(line, width, line.len() - line.trim_start().len() + 2));
+    Vec::from_iter(wrapped).join("\n")
+}
+
 /// Continuations are indented, so quoted text cannot look like a verdict. A long word, such as a path, stays whole.
-fn wrap(line: &str, width: usize) -> String {
+fn wrap(line: &str, width: usize, indent: usize) -> String {
     // A command must stay one line, so that it can be copied.
     if line.trim_start().starts_with("$ harness ") {
         return line.to_owned();
     }
     // The row of a table continues in its last column, if that leaves enough space.
     let last_column = line.trim_end().rfind("  ").map_or(0, |gap| line[..gap].chars().count() + 2);
-    let indent = if (TEXT_COLUMN..=width * 3 / 5).contains(&last_column) { last_column } else { TEXT_COLUMN };
+    let indent = if (TEXT_COLUMN..=width * 3 / 5).contains(&last_column) { last_column } else { indent };
     let (mut wrapped, mut column) = (String::new(), 0);
     for word in line.split_inclusive(' ') {
         let length = word.trim_end().chars().count();
@@ -50,7 +57,10 @@ mod tests {
 
     #[test]
     fn lines_break_between_words_and_continue_below_the_text() {
-        assert_eq!(wrap("  ran      one · two three", 20), "  ran      one · two\n           three");
-        assert_eq!(wrap("  report   a/very/long/path", 20), "  report   a/very/long/path");
+        assert_eq!(
+            wrap("  ran      one · two three", 20, TEXT_COLUMN),
+            "  ran      one · two\n           three"
+        );
+        assert_eq!(wrap("  report   a/very/long/path", 20, TEXT_COLUMN), "  report   a/very/long/path");
     }
 }

@@ -35,6 +35,7 @@ pub(crate) fn object(judgement: &Judgement, run: Option<&JudgedRun<'_>>) -> Json
         "reported": judgement.reported,
         "title": judgement.diagnosis().map(|diagnosis| &diagnosis.title),
         "failures": judgement.failures,
+        "story": judgement.narrative,
         "run": run.map(|run| run.path),
         "seed": run.map(|run| run.plan.seed),
         "system": run.map(|run| &run.plan.system),

@@ -24,6 +24,8 @@ const MAIN_PROMISES: [(&str, &str, &str); 5] = [
 ];
 /// If more promises than this were not checked, the verdict only counts them.
 const NOT_CHECKED_SHOWN: usize = 2;
+/// Beside its headline and its origin, a failure names this many symptoms.
+const SYMPTOMS_SHOWN: usize = 3;
 
 /// The data for the commands and files that the outcome suggests to the user after the verdict.
 #[derive(Debug, Default)]
@@ -55,10 +57,8 @@ pub(crate) fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) ->
         line(&mut text, "model", &format!("{judged_as}{see}"));
     }
     line(&mut text, "ran", &run_summary(judgement));
-    for (label, items) in [("injected", injected(judgement)), ("observed", observed(judgement, verbose))] {
-        if !items.is_empty() {
-            line(&mut text, label, &items.join(" · "));
-        }
+    if let injected @ [_, ..] = &injected(judgement)[..] {
+        line(&mut text, "injected", &injected.join(" · "));
     }
     text.push_str(&next.left_out.to_text());
     if let Some(excused) = excused(&judgement.findings) {
@@ -78,6 +78,9 @@ pub(crate) fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) ->
     }
     text.push('\n');
     verdict(&mut text, judgement, next);
+    for (position, paragraph) in judgement.narrative.iter().enumerate() {
+        line(&mut text, if position == 0 { "story" } else { "" }, paragraph);
+    }
     let mut text = wrap::for_stream(&text, std::io::stdout());
     commands(&mut text, judgement, next);
     text
@@ -133,7 +136,7 @@ fn commands(text: &mut String, judgement: &Judgement, next: &NextSteps) {
     let commands: &[&str] = match judgement.verdict {
         Verdict::Unknown if judgement.failures.is_empty() => &["check"],
         Verdict::Invalid | Verdict::Unknown => &["explain", "replay", "shrink"],
-        Verdict::Valid => &[],
+        Verdict::Valid => &["explain"],
     };
     for command in commands {
         if let Some(run) = &next.run {
@@ -186,26 +189,48 @@ fn held(text: &mut String, findings: &[Finding]) {
     }
 }
 
-/// Appends one failure: its lead in full, and a line for each symptom that followed.
+/// Appends one failure: its worst harm in full, then the first broken rule, and the names of its other symptoms.
 fn failure(text: &mut String, symptoms: &[Diagnosis], next: &NextSteps) {
-    let lead = &symptoms[0];
-    let is_invalid = symptoms.iter().any(|symptom| symptom.finding.verdict() == Verdict::Invalid);
-    line(text, if is_invalid { "INVALID" } else { "UNKNOWN" }, &lead.heading());
-    line(text, "", &lead.observed);
-    // `harness explain` needs a run directory, so show the proof for a history here. Its first line is the observation.
-    let proof = lead.anomaly().text.iter().skip(1).filter(|_| next.run.is_none());
-    proof.chain(&lead.story).for_each(|sentence| line(text, "", sentence));
-    if !lead.faults.is_empty() {
-        let hint = if next.run.is_some() { " `shrink` tests which of them the failure needs." } else { "" };
-        line(text, "faults", &(lead.faults.join(" ") + hint));
+    let headline = checkers::headline(symptoms);
+    let worst = headline[0];
+    let label = if worst.anomaly().kind.is_violation() { "INVALID" } else { "UNKNOWN" };
+    line(text, label, &Vec::from_iter(headline.iter().map(|symptom| symptom.heading())).join(", and "));
+    for symptom in &headline {
+        line(text, "", &symptom.observed);
     }
-    for symptom in &symptoms[1..] {
-        line(text, "then", &format!("{} ({})", symptom.anomaly().headline(), symptom.checker));
+    // `harness explain` needs a run directory, so show the proof for a history here. Its first line is the observation.
+    for sentence in worst.anomaly().text.iter().skip(1).filter(|_| next.run.is_none()) {
+        line(text, "", sentence);
+    }
+    let origin = &symptoms[0];
+    if !headline.contains(&origin) {
+        line(text, "origin", &format!("probably {}", origin.heading()));
+        line(text, "", &origin.observed);
+    }
+    for sentence in &origin.story {
+        line(text, "", sentence);
+    }
+    let mut others = Vec::from_iter(symptoms[1..].iter().filter(|symptom| !headline.contains(symptom)));
+    others.sort_by_key(|symptom| symptom.anomaly().kind.harm());
+    let more = others.split_off(others.len().min(SYMPTOMS_SHOWN)).len();
+    let mut names =
+        Vec::from_iter(others.iter().map(|symptom| format!("{} ({})", symptom.title, symptom.checker)));
+    names.extend((more > 0).then(|| format!("{more} more, which `explain` lists")));
+    if !names.is_empty() {
+        line(text, "also", &names.join(" · "));
     }
 }
 
-/// Appends the names of all checkers and what they did not check.
+/// Appends all counters, the names of all checkers, and what they did not check.
 fn details(text: &mut String, judgement: &Judgement) {
+    let mut counters = Vec::new();
+    for counter in COUNTERS {
+        counters
+            .extend(judgement.counters.get(counter.name).map(|value| format!("{} {value}", counter.name)));
+    }
+    if !counters.is_empty() {
+        line(text, "counters", &counters.join(" · "));
+    }
     line(text, "checked", &Vec::from_iter(judgement.findings.iter().map(mark)).join(" · "));
     for NotChecked { checker, promise, missing } in checkers::finding::not_checked(&judgement.findings) {
         line(text, "", &format!("not checked by {checker}: {promise} ({missing})"));
@@ -262,21 +287,6 @@ fn injected(judgement: &Judgement) -> Vec<String> {
             text += &format!(" ({others})");
         }
         items.push(text);
-    }
-    items
-}
-
-/// Lists the notable events that occurred in a run with faults. With `verbose`, lists all counters by their identifiers.
-fn observed(judgement: &Judgement, verbose: bool) -> Vec<String> {
-    let has_faults = !judgement.summary.faults.is_empty();
-    let mut items = Vec::new();
-    for counter in COUNTERS {
-        let Some(&times) = judgement.counters.get(counter.name) else { continue };
-        if verbose {
-            items.push(format!("{} {times}", counter.name));
-        } else if has_faults && times > 0 {
-            items.extend(counter.phrase.map(|phrase| format!("{phrase} ×{times}")));
-        }
     }
     items
 }

@@ -1,5 +1,6 @@
 //! The result of the checkers for a run or a history, with what the reports show beside it.
 
+use checkers::explain::narrative;
 use checkers::history::Phase;
 use checkers::transactions::{self, Boundary};
 use checkers::{
@@ -23,8 +24,11 @@ pub struct Judgement {
     pub(crate) summary: Summary,
     /// The symptoms of each failure, beginning with its lead.
     pub(crate) failures: Vec<Vec<Diagnosis>>,
-    /// The position of the symptom, among those of all failures, at which `explain` and the page open.
+    /// The position of the symptom, among those of all failures, at which `explain` and the page open. By default, it is the
+    /// most harmful one.
     pub(crate) shown: usize,
+    /// What happened, in a few paragraphs.
+    pub(crate) narrative: Vec<String>,
     /// The counters by name. Empty for a history without a run directory.
     pub(crate) counters: BTreeMap<String, u64>,
     /// Defects in the files of the run that did not prevent the checkers from judging the run.
@@ -56,7 +60,7 @@ impl Judgement {
         let mut symptoms = self.failures.iter().flatten();
         self.shown = symptoms
             .position(|symptom| Problem::of(&symptom.finding, symptom.anomaly()) == problem)
-            .unwrap_or(0);
+            .unwrap_or(self.shown);
         self.picture = self.diagnosis().and_then(|shown| picture::draw(evidence, &shown.finding));
     }
 }
@@ -78,14 +82,19 @@ pub(super) fn judgement(
 ) -> Judgement {
     findings.extend(truncated_history(evidence, &findings, &warnings));
     let (verdict, failures) = (checkers::verdict(&findings), checkers::diagnose(evidence, &findings));
-    let picture = failures.first().and_then(|failure| picture::draw(evidence, &failure[0].finding));
+    let first = failures.first().map(Vec::as_slice);
+    let worst = first.and_then(|failure| checkers::headline(failure).first().copied());
+    let shown = failures.iter().flatten().position(|symptom| Some(symptom) == worst).unwrap_or(0);
+    let picture = worst.and_then(|worst| picture::draw(evidence, &worst.finding));
+    let narrative = narrative::short(evidence, first);
     let (summary, levels) = (Summary::of(evidence), transactions::boundary(evidence, &findings, budget));
     Judgement {
         verdict,
         findings,
         summary,
         failures,
-        shown: 0,
+        shown,
+        narrative,
         counters: BTreeMap::new(),
         warnings,
         picture,

@@ -84,7 +84,7 @@ pub(crate) struct Symptom {
     pub period: Option<(Time, Time)>,
 }
 
-/// Returns the violations and unexpected exits of a run, [grouped](checkers::finding::failures) into failures, the earliest failure
+/// Returns the violations and unexpected exits of a run, [grouped](checkers::finding::failures) into failures, the most harmful
 /// first. Each failure is named after the first symptom in its list.
 pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<Symptom>> {
     let owned = |symptom: checkers::finding::Symptom<'_>| Symptom {

@@ -188,6 +188,14 @@ pub fn step_ms(changes: impl IntoIterator<Item = (Clock, ClockChange)>) -> Optio
     size_ms
 }
 
+/// Returns the rate that these changes give to a clock, in percent; `None` if they change no rate.
+pub fn rate_percent(changes: impl IntoIterator<Item = ClockChange>) -> Option<i64> {
+    changes.into_iter().find_map(|change| match change {
+        ClockChange::Rate { percent } => Some(percent),
+        ClockChange::Step { .. } | ClockChange::Strobe { .. } => None,
+    })
+}
+
 /// The CPU limit of a stepped run. A node may use this much CPU time without becoming idle, while almost no stepped time passes.
 /// The start of a JVM takes a few seconds. Beyond the limit, computing takes as long as on a real machine.
 pub const FREE_COMPUTING: std::time::Duration = std::time::Duration::from_secs(10);

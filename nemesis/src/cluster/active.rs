@@ -11,7 +11,7 @@ use std::time::Duration;
 use evidence::history::{Backup, FaultEffect, NodeId};
 
 use crate::clock::probe::ClockReading;
-use crate::clock::{Clock, ClockChange, step_ms};
+use crate::clock::{Clock, ClockChange, rate_percent, step_ms};
 use crate::cluster::{Answer, VersionChange};
 use crate::disk::{FileId, Pattern, ProbeResults, RuleId};
 use crate::net::{Endpoint, Link, LinkCounters, Rule, Tcp};
@@ -181,6 +181,7 @@ impl ActiveFault {
             unreachable: self.clients.clone(),
             skewed: self.skewed.keys().map(|&(node, _)| node).collect(),
             clock_step_ms: step_ms(self.skewed.iter().map(|(&(_, clock), skewed)| (clock, skewed.change))),
+            clock_rate_percent: rate_percent(self.skewed.values().map(|skewed| skewed.change)),
             faulty_disk: self.disk_rules.keys().map(|&(node, _)| node).collect(),
             sync_delay_ms: self.sync_delay_ms.filter(|_| !self.disk_rules.is_empty()),
             lost_unsynced: self.lost_unsynced.clone(),

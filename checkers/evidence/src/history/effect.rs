@@ -34,6 +34,9 @@ pub struct FaultEffect {
     /// nodes. It is 0 if only the monotonic clock was stepped, which makes timers expire at once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock_step_ms: Option<i64>,
+    /// If these clocks run at another rate: that rate, in percent of the correct one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clock_rate_percent: Option<i64>,
     /// Nodes whose disks fail, are full, are slow or return wrong data.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub faulty_disk: BTreeSet<NodeId>,

@@ -119,6 +119,8 @@ impl World {
             FaultModel::Clocks(changes) => {
                 changes.iter().for_each(|&(clock, change)| machine.set_clock(clock, Some(change), shared));
                 effect.clock_step_ms = nemesis::clock::step_ms(changes.iter().copied());
+                effect.clock_rate_percent =
+                    nemesis::clock::rate_percent(changes.iter().map(|&(_, change)| change));
                 &mut effect.skewed
             }
             FaultModel::Remove | FaultModel::Demote | FaultModel::Wipe => &mut effect.removed,

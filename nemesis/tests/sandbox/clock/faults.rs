@@ -223,6 +223,8 @@ fn every_clock_fault_takes_effect_and_heals() {
         assert_outcome(&receipt, Outcome::Installed, "maps the control page");
         let mut effect = active.effect();
         assert_eq!(effect.clock_step_ms.take().is_some(), text.starts_with("clock-step"), "{text}");
+        let changes_rate = text.starts_with("clock-rate") || text.starts_with("clock-freeze");
+        assert_eq!(effect.clock_rate_percent.take().is_some(), changes_rate, "{text}");
         assert_eq!(effect, FaultEffect { skewed: [N1].into(), ..FaultEffect::default() }, "{text}");
         let receipt = healed(&mut cluster, &mut active);
         assert_outcome(&receipt, Outcome::Installed, "after the heal");
