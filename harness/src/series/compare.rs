@@ -87,6 +87,12 @@ fn samples(tallies: &[Tally], end: u64) -> Vec<(&Sample, &Sample)> {
     a.samples.range(..end).filter_map(|(seed, a)| Some((a, b.samples.get(seed)?))).collect()
 }
 
+/// Returns the seed and the two runs of the first pair that has a result.
+pub(super) fn first_pair<'a>(a: &'a Tally, b: &'a Tally) -> Option<(u64, [&'a Sample; 2])> {
+    let mut pairs = a.samples.iter().filter_map(|(&seed, a)| Some((seed, [a, b.samples.get(&seed)?])));
+    pairs.find(|(_, [a, b])| is_judged(&(a, b)))
+}
+
 /// Whether both runs of a pair have a verdict other than unknown, and have exercised their scenario.
 fn is_judged((a, b): &(&Sample, &Sample)) -> bool {
     a.is_usable && b.is_usable
@@ -189,6 +195,7 @@ mod tests {
                 verdict: checkers::Verdict::Valid,
                 run: None,
                 is_usable: true,
+                story: Vec::new(),
                 schedule: String::new(),
                 values: [("leader_changes".to_owned(), value)].into(),
             };

@@ -93,7 +93,10 @@ pub(crate) fn write(
         blocks.insert(position, ReportBlock::Picture(file.clone(), about));
     }
     let shown = directory.display().to_string();
-    let mut text = document::text(&blocks, &shown) + &document::text(&tested(&summary, false), &shown) + "\n";
+    let stories = stories(&summary);
+    let mut text = document::text(&blocks, &shown) + &document::text(&tested(&summary, false), &shown);
+    text += &(document::text(&stories, &shown) + "\n");
+    blocks.extend(stories);
     // Repeat the verdict at the end if it may have scrolled out of view.
     if text.lines().count() > 30 {
         text += &document::text(&blocks[..1], &shown);
@@ -325,6 +328,18 @@ fn blocks(summary: &SeriesSummary, directory: &Path, results: &Path) -> Vec<Repo
     if summary.header.entries.iter().any(super::suite::SuiteEntry::is_measured) {
         let note = "Counters are medians, with their 95 % confidence interval, or their range in fewer than 6 runs; see `harness list counters`.";
         blocks.push(ReportBlock::Text(note.to_owned()));
+    }
+    blocks
+}
+
+/// What happened on each side of the first pair, if the series is one comparison.
+fn stories(summary: &SeriesSummary) -> Vec<ReportBlock> {
+    let ([_], [a, b]) = (&summary.header.entries[..], &summary.cases[..]) else { return Vec::new() };
+    let pair = compare::first_pair(&a.tally, &b.tally).filter(|(_, [first, _])| !first.story.is_empty());
+    let Some((seed, samples)) = pair else { return Vec::new() };
+    let mut blocks = vec![ReportBlock::Heading(format!("What happened with seed {seed}"))];
+    for (case, sample) in [a, b].into_iter().zip(samples) {
+        blocks.push(ReportBlock::Item(case.label().to_owned(), sample.story.clone(), None));
     }
     blocks
 }

@@ -86,6 +86,9 @@ pub(super) struct Sample {
     pub schedule: String,
     /// Whether the run may be used in a comparison: its verdict is not unknown, and it has exercised its scenario.
     pub is_usable: bool,
+    /// What happened in the run. Only a comparison has it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub story: Vec<String>,
 }
 
 /// The problems of several runs that have the same signature. Unlike a failure of the tracker, a group has exactly one problem,

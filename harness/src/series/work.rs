@@ -14,6 +14,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use checkers::explain::narrative;
 use checkers::history::Phase;
 use checkers::{Evidence, Expectations, Summary, TraceCoverage, UnknownReason, Verdict};
 use journal::SeriesJournal;
@@ -401,6 +402,7 @@ impl<'a> Worker<'a> {
                 run: None,
                 values,
                 schedule: super::encode::digest(&plan.schedule),
+                story: if entry.compare.is_empty() { Vec::new() } else { narrative::short(evidence, None) },
             };
             tally.samples.insert(plan.seed, sample);
         }

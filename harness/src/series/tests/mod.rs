@@ -153,6 +153,7 @@ impl GreenSeries {
                 Sample {
                     verdict: found.verdict,
                     is_usable: seed > 0,
+                    story: Vec::new(),
                     run: None,
                     values: [].into(),
                     schedule: String::new(),
