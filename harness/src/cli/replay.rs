@@ -240,7 +240,7 @@ fn freeze_time(
     let options = RunOptions {
         keep_pcap: true,
         keep_going: true,
-        until_crash: None,
+        until: None,
         always_reports: true,
         until_step: Some(until),
     };

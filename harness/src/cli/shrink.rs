@@ -1,14 +1,21 @@
 //! `harness shrink`: finds the smallest scenario that still fails.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
+
+use parking_lot::Mutex;
 
 use super::locations::Locations;
 use crate::error::Result;
 use crate::report::{labelled, print_progress};
+use crate::reproduce::failure::Failure;
 use crate::reproduce::local::{Replacements, build_of, localize};
+use crate::reproduce::rate::Rate;
 use crate::reproduce::record::{self, FailureRecord};
 use crate::reproduce::shrink::{self, ShrinkOptions};
+use crate::results::signature::ProblemKind::Violation;
+use crate::run::child::{cancel_on_signals, is_interrupted};
 use crate::spec::Span;
 
 #[derive(clap::Args)]
@@ -16,7 +23,7 @@ pub(super) struct ShrinkArgs {
     /// Directory of the failed run, such as results/latest, or the file of a failure
     #[arg(value_name = "RUN")]
     run: PathBuf,
-    /// Number of runs at the same time [default: number of cores]
+    /// Number of runs at the same time [default: as many as fit on the CPUs]
     #[arg(long, value_name = "N", value_parser = super::jobs())]
     jobs: Option<u32>,
     /// Time for shrinking; the same command continues it
@@ -41,6 +48,8 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     // What an earlier search has learned holds only for its build.
     let directory = args.locations.results.join(format!("shrink/{}-{:.6}", failure.name, build_of(&plan)));
     print_progress(&format!("shrinking {}", failure.signature));
+    cancel_on_signals()?;
+    let others = Mutex::new(Vec::new());
     let shrinking = ShrinkOptions {
         failure,
         plan: &plan,
@@ -49,13 +58,25 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
         budget: args.budget.into(),
         known: &[],
         on_other: &|ran| {
-            super::print(&format!("  another failure is in {}\n", super::short_path(ran.run.path())))
+            let failures = Failure::all(&ran.run, &ran.found.findings, &|_| true)?;
+            others.lock().extend(failures.into_iter().map(|other| (other, ran.run.path().to_owned())));
+            Ok(())
         },
     };
-    let Some(smallest) = shrinking.run()? else {
-        super::print(
-            "  UNKNOWN  the failure did not recur within the budget; `harness replay` tests whether it is fixed\n",
-        )?;
+    let smallest = shrinking.run()?;
+    let others =
+        other_violations(smallest.as_ref().map_or(failure, |smallest| &smallest.failure), &others.lock());
+    let Some(smallest) = smallest else {
+        let reason = if is_interrupted() {
+            "interrupted before the failure had recurred"
+        } else {
+            "the failure has not recurred"
+        };
+        let lines = [
+            format!("{reason}, so the recorded run is still the smallest that has failed"),
+            "The same command continues, and `harness replay` repeats that run.".to_owned(),
+        ];
+        super::print(&checkers::plain::lines(&(others + &labelled("UNKNOWN", 9, &lines))))?;
         return Ok(ExitCode::from(2));
     };
     record.failure = smallest.failure;
@@ -64,15 +85,40 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     record.write(&directory.join(record::FILE))?;
     let command = |name, path| format!("{} {name} {}", super::program(), super::path_argument(path));
     let file = directory.join(shrink::FILE);
+    let rate = match record.failure.rate {
+        Rate { hits: 0, .. } => "once so far; its rate is not measured".to_owned(),
+        rate => format!("in {rate} runs with new randomness"),
+    };
     let sections = [
         ("failure", vec![record.failure.signature.to_string(), record.failure.cause()]),
         ("smallest", scenario.lines().skip(1).map(str::to_owned).collect()),
-        ("fails", vec![format!("in {} runs with new randomness", record.failure.rate)]),
+        ("fails", vec![rate]),
         ("search", vec![smallest.end]),
         ("run", vec![format!("{} {}", command("test --scenario", &file), smallest.options)]),
         ("explain", vec![command("explain", &smallest.run)]),
         ("fixed?", vec![command("replay", &directory)]),
     ];
     let text: String = sections.iter().map(|(label, lines)| labelled(label, 9, lines)).collect();
-    super::print(&checkers::plain::lines(&text)).map(|()| ExitCode::SUCCESS)
+    super::print(&checkers::plain::lines(&(text + &others))).map(|()| ExitCode::SUCCESS)
+}
+
+/// Describes the violations that the runs of the shrinker have had instead of the sought one, each with a run.
+fn other_violations(shrunk: &Failure, found: &[(Failure, PathBuf)]) -> String {
+    let mut known = BTreeSet::from_iter(shrunk.symptoms());
+    for (same, _) in found.iter().filter(|(other, _)| shrunk.occurs_in(other)) {
+        known.extend(same.symptoms());
+    }
+    let mut text = String::new();
+    for (other, run) in found {
+        let symptom = other.first_symptom();
+        if !known.insert(symptom) {
+            continue;
+        }
+        let (label, doubt) = match (symptom.kind, shrunk.first_symptom().kind) {
+            (Violation(rule), Violation(harm)) if rule.breaks_rule_against(harm) => ("origin", "perhaps "),
+            _ => ("also", ""),
+        };
+        text += &labelled(label, 9, &[format!("{doubt}{symptom}, as in {}", super::short_path(run))]);
+    }
+    text
 }

@@ -15,6 +15,7 @@ use crate::report::{self, JudgedRun, ProgressView};
 use crate::reproduce::local::{Replacements, localize};
 use crate::results::judgement::Judgement;
 use crate::results::run_dir::{Purpose, RunDir};
+use crate::results::signature::Problem;
 use crate::run::calibrate::Calibrator;
 use crate::run::{self, RunOptions};
 use crate::series::suite::{Suite, SuiteEntry};
@@ -40,9 +41,9 @@ pub(super) struct TestArgs {
     /// It also notices a change of these programs, whose hashes can cost a tenth of a run
     #[arg(long, hide = true, requires = "localized")]
     watched: bool,
-    /// End the run when a node crashes with this identity
-    #[arg(long, hide = true, requires = "localized")]
-    until_crash: Option<String>,
+    /// End the run when it has this violation, given as JSON
+    #[arg(long, hide = true, requires = "localized", value_parser = |text: &str| serde_json::from_str::<Problem>(text))]
+    until: Option<Problem>,
     /// Continue until the time limit when a violation has been found
     #[arg(long)]
     keep_going: bool,
@@ -175,7 +176,7 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
     let options = RunOptions {
         keep_pcap: series.keep_files,
         keep_going: args.keep_going,
-        until_crash: args.until_crash.as_deref(),
+        until: args.until.as_ref(),
         always_reports: !series.json,
         until_step: None,
     };

@@ -6,8 +6,8 @@
 //!
 //! Whether two failures come from one bug can only be estimated. Callers choose among these tests by what a mistake would cost:
 //!
-//! - [`Failure::is_repeated_by`]: each has the first symptom of the other. The shrinker uses it, so as not to drift to another
-//!   bug.
+//! - [`Failure::is_repeated_by`]: each has the first symptom of the other.
+//! - [`Failure::occurs_in`]: the other has its first symptom, perhaps after another one. The shrinker uses it.
 //! - [`Failure::resembles`]: their symptoms overlap.
 //! - [`Failure::may_explain`]: they resemble each other, and the other run had the faults that this failure needs.
 //! - [`Failure::may_share_damage`]: the symptoms differ, but the same corrupted state can cause both.
@@ -182,6 +182,13 @@ impl Failure {
     /// which the symptom is only the consequence of something else.
     pub(crate) fn is_repeated_by(&self, other: &Self) -> bool {
         self.has(other.first_symptom()) && other.has(self.first_symptom())
+    }
+
+    /// Whether another failure has the first symptom of this one, at any place. Which symptom of a bug shows first depends on
+    /// the run, and on its mode: some checkers apply only to stepped runs.
+    pub(crate) fn occurs_in(&self, other: &Self) -> bool {
+        let forms = self.first_symptom().forms();
+        other.has(self.first_symptom()) || other.symptoms().any(|symptom| forms.contains(symptom))
     }
 
     /// Whether the symptoms of two failures can come from one bug. Which of them shows first differs between runs. But two

@@ -32,6 +32,7 @@ use crate::plan::consent::Admitted;
 use crate::report::print_if_silent;
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
+use crate::results::signature::Problem;
 
 /// The time that a cancelled run gets to check what it has recorded, before a second signal ends it.
 const GRACE: Duration = Duration::from_secs(8);
@@ -67,8 +68,8 @@ pub(crate) struct Runner {
 
     /// Whether a run continues until its time limit even after a violation, so that all runs have the same length.
     pub keep_going: bool,
-    /// The identity of a crash that ends a run.
-    pub until_crash: Option<String>,
+    /// A violation that ends a run.
+    pub until: Option<Problem>,
     /// Whether a valid run keeps its packets and its long logs.
     pub keep_files: bool,
     /// Whether the caller notices a change of the programs, so that no run needs to hash them.
@@ -83,7 +84,7 @@ impl Runner {
         Self {
             results,
             keep_going: false,
-            until_crash: None,
+            until: None,
             keep_files: false,
             watches_programs: false,
             jobs: jobs.unwrap_or(pool::cores() as u32),
@@ -167,7 +168,7 @@ impl Runner {
         command.arg("--results").arg(&self.results);
         command
             .args(self.keep_going.then_some("--keep-going"))
-            .args(self.until_crash.as_ref().map(|identity| format!("--until-crash={identity}")))
+            .args(self.until.as_ref().map(|sought| format!("--until={}", serde_json::json!(sought))))
             .args(self.keep_files.then_some("--keep-files"))
             .args(self.watches_programs.then_some("--watched"));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());

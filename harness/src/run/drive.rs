@@ -220,7 +220,7 @@ impl Driver {
                 joined
             }
             () = self.stop.wait() => {
-                if self.recorder.has_stopped_at_crash() { end.abandon() } else { end.request() }
+                if self.recorder.is_abandoned() { end.abandon() } else { end.request() }
                 thread.await
             }
         };

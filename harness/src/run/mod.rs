@@ -17,6 +17,7 @@ mod overload;
 pub(crate) mod own_checker;
 mod recorder;
 pub(crate) mod reread;
+mod watch;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -39,6 +40,7 @@ use crate::report::files::report;
 use crate::results::evidence::{read_plan_and_history, with_traces};
 use crate::results::judgement::Judgement;
 use crate::results::run_dir::RunDir;
+use crate::results::signature::Problem;
 use crate::results::steps::{self, ReplayMatch, StepRecord};
 use crate::run::boot::boot;
 use crate::run::cluster::{Intrusion, RunningCluster, SpinWatch};
@@ -55,9 +57,8 @@ pub(crate) struct RunOptions<'a> {
     /// Whether the run continues until its time limit even if a violation has been found. Otherwise, the violation ends
     /// the run.
     pub keep_going: bool,
-    /// Ends the run at a crash with this identity (its message and place, without numbers). The shrinker only needs to see that
-    /// crash, and waiting through the outage that follows would take far longer.
-    pub until_crash: Option<&'a str>,
+    /// A violation that ends the run as soon as a [watch] sees it.
+    pub until: Option<&'a Problem>,
     /// Whether a valid run gets a report page too.
     pub always_reports: bool,
     /// For `replay --until`: the recorded steps after which time is frozen.
@@ -150,9 +151,9 @@ impl RunContext<'_> {
         if can_judge && !self.options.keep_going {
             self.recorder.judge_live();
         }
-        if let Some(identity) = self.options.until_crash {
-            self.recorder.stop_at_crash(identity);
-        }
+        let watch =
+            |sought: &Problem| watch::start(self.run.clone(), sought.clone(), Arc::clone(&self.recorder));
+        let watch = self.options.until.map(watch).transpose()?;
         // A node can also crash while it answers the last requests.
         let supervisor = cluster.supervise(Arc::clone(&self.recorder))?;
         let spins = SpinWatch::start(cluster, &self.recorder)?;
@@ -166,6 +167,7 @@ impl RunContext<'_> {
             last_acknowledged: Default::default(),
         };
         let drive::DriveOutcome { packets, is_stuck } = Arc::new(driver).drive(self.progress).await?;
+        drop(watch);
         self.warn(self.run.write_traffic(packets, cluster.processor_time()));
         cluster.record_states(!is_stuck && !self.stop.requested())?;
         cluster.record_real_time()?;

@@ -9,14 +9,13 @@
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use checkers::history::{
     Completion, Event, FaultPhase, Header, NodeId, Op, Outcome, Phase, ProcessId, Time, write_line,
 };
 use checkers::linearizable::LiveCheck;
-use checkers::text::identity;
 use nemesis::actor::FaultRecord;
 use nemesis::clock::stepped;
 use nemesis::faults::heal::FINAL_HEAL;
@@ -37,6 +36,7 @@ pub(crate) struct Recorder {
     next_process: AtomicU32,
     ok_operations: AtomicU64,
     overloaded: AtomicU64,
+    is_abandoned: AtomicBool,
     /// The ledger in which the clients note their operations. The recorder never writes to it.
     pub(super) ledger: Ledger,
     /// The injections that are not yet healed.
@@ -54,8 +54,6 @@ struct HistoryWriter {
     live_check: Option<LiveCheck>,
     /// The key of the first violation that `live_check` found.
     violation: Option<String>,
-    /// The identity of the crash that ends the run, and whether it has occurred.
-    last_crash: Option<(String, bool)>,
 }
 
 impl Recorder {
@@ -68,15 +66,11 @@ impl Recorder {
         Ok(Self {
             origin_ns: header.origin_ns,
             path: path.to_owned(),
-            writer: Mutex::new(HistoryWriter {
-                file: Ok(file),
-                live_check: None,
-                violation: None,
-                last_crash: None,
-            }),
+            writer: Mutex::new(HistoryWriter { file: Ok(file), live_check: None, violation: None }),
             next_process: AtomicU32::new(0),
             ok_operations: AtomicU64::new(0),
             overloaded: AtomicU64::new(0),
+            is_abandoned: AtomicBool::new(false),
             ledger: Ledger::default(),
             in_force: Mutex::default(),
             stop,
@@ -175,13 +169,14 @@ impl Recorder {
         self.writer.lock().file.as_ref().map_err(failed)?.sync_all().map_err(|error| failed(&error))
     }
 
-    /// Ends the run when a node crashes with this [`identity`].
-    pub(super) fn stop_at_crash(&self, identity: &str) {
-        self.writer.lock().last_crash = Some((identity.to_owned(), false));
+    /// Ends the run without waiting for its heals, because it has shown the violation that its caller seeks.
+    pub(super) fn abandon(&self) {
+        self.is_abandoned.store(true, Ordering::Relaxed);
+        self.stop.request();
     }
 
-    pub(super) fn has_stopped_at_crash(&self) -> bool {
-        matches!(self.writer.lock().last_crash, Some((_, true)))
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.is_abandoned.load(Ordering::Relaxed)
     }
 
     /// Records an event after which the run cannot go on, and ends the run.
@@ -201,13 +196,6 @@ impl Recorder {
         let event = event(if mutant::is("recorder-misdates-events") { now - now % 10_000_000 } else { now });
         if let Err(error) = file.write_all((write_line(&event) + "\n").as_bytes()) {
             writer.file = Err(error);
-            self.stop.request();
-        }
-        if let (Event::Death { crash: true, cause, status, .. }, Some((sought, has_occurred))) =
-            (&event, &mut writer.last_crash)
-            && (identity(cause) == *sought || status == sought)
-        {
-            *has_occurred = true;
             self.stop.request();
         }
         if let Some(violation) = writer.live_check.as_mut().and_then(|live_check| live_check.on_event(&event))

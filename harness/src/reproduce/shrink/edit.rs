@@ -6,13 +6,14 @@
 use checkers::Bound;
 use checkers::text::joined;
 use nemesis::faults::FAULTS;
-use nemesis::script::{Injection, Instruction, Schedule, Script, StepCommand};
+use nemesis::script::{Condition, Injection, Instruction, Schedule, Script, StepCommand};
 use nemesis::target::Target;
 use serde::{Deserialize, Serialize};
 
 use crate::reproduce::failure::{FaultNames, simpler_fault};
 
-/// The minimum for a halved wait, and for the length of a whole scenario. A shorter run would test too little after the fix.
+/// The minimum for a halved wait, and for the length of a scenario that waits for no event. A shorter run would test too little
+/// after the fix.
 const WAIT_MIN_MS: u64 = 1000;
 
 /// Everything that a scenario file says about a run.
@@ -53,7 +54,10 @@ impl Candidate {
         let mut add = |about: String, removes: Option<&String>, change: &dyn Fn(&mut Self)| {
             let mut candidate = self.clone();
             change(&mut candidate);
-            let is_too_short = candidate.schedule.length_ms(0) < self.schedule.length_ms(0).min(WAIT_MIN_MS);
+            let is_too_short = !candidate.schedule.0.iter().any(waits_for_event)
+                && candidate.schedule.length_ms(0) < WAIT_MIN_MS
+                && (candidate.schedule.length_ms(0) < self.schedule.length_ms(0)
+                    || self.schedule.0.iter().any(waits_for_event));
             if candidate != *self && !candidate.schedule.0.is_empty() && !is_too_short {
                 edits.push(Edit { about, removes: removes.cloned(), candidate });
             }
@@ -211,6 +215,26 @@ pub(crate) fn remove_faults(schedule: &mut Schedule, is_meant: &dyn Fn(&str) -> 
             script.steps.retain(|step| !matches!(step.unmarked(), Instruction::StepCommand(_)));
         }
     }
+}
+
+/// Returns the end of a script, from its last fault on. If that waits for an event, its fixed waits are dropped too.
+pub(super) fn only_last_fault(script: &Script) -> Option<Script> {
+    let last = script.steps.iter().rposition(|step| matches!(step, Instruction::Inject(_)))?;
+    let mut end = without(script, 0..last);
+    if waits_for_event(&end) {
+        end.steps.retain(|step| !matches!(step, Instruction::Wait(_)));
+    } else if end.length_ms(0) < WAIT_MIN_MS {
+        end.steps.push(Instruction::Wait(WAIT_MIN_MS));
+    }
+    Some(end)
+}
+
+/// Whether a script waits for something that the system does, such as an election.
+fn waits_for_event(script: &Script) -> bool {
+    script
+        .steps
+        .iter()
+        .any(|step| matches!(step.unmarked(), Instruction::Until(Condition::Counted { .. }, _)))
 }
 
 /// Removes the lines at these positions, and the heals of their faults.

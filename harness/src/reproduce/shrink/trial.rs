@@ -1,0 +1,229 @@
+//! Runs candidates, several at a time, and ends each run as soon as its result no longer matters.
+//!
+//! A *trial* is a candidate with the results of its runs so far. A *hit* is a run that has the violation. A run in real time
+//! mostly waits for timeouts, so the time for shrinking depends on the number of rounds, and hardly on the runs in each.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::ShrinkOptions;
+use super::edit::Edit;
+use crate::error::Result;
+use crate::os::pool;
+use crate::plan::Plan;
+use crate::report::print_progress;
+use crate::reproduce::failure::{Failure, FaultNames};
+use crate::reproduce::rate::Rate;
+use crate::reproduce::replay::varied;
+use crate::run::child::{RunResult, Runner, is_interrupted};
+
+/// A candidate, with the results of its runs.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Trial {
+    pub edit: Edit,
+    pub goal: Goal,
+    /// The hits among its conclusive runs.
+    pub rate: Rate,
+    /// The number of its runs that have ended, conclusive or not.
+    pub attempts: u32,
+    /// The latest time at which one of its runs has shown the failure, on the clocks of the nodes.
+    pub shown_ms: Option<u64>,
+    pub last_hit: Option<Hit>,
+}
+
+/// A trial is accepted with `hits` hits, and refused when `tries` runs can no longer have that many.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Goal {
+    pub hits: u32,
+    pub tries: u32,
+    /// The number of the [variation](varied) of its first run; further runs have the next ones. 0 is the recorded randomness.
+    pub variation: u32,
+}
+
+/// A run that has shown the failure.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Hit {
+    pub run: PathBuf,
+    pub seed: u64,
+    /// The faults before the failure.
+    pub faults: FaultNames,
+    pub time: Duration,
+    pub cpu_s: f64,
+}
+
+/// What a round of runs is for.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Question {
+    /// Which is the first trial in the list that is accepted? Later ones run only to use idle CPUs.
+    First,
+    /// Which trial has the quickest hit?
+    Quickest,
+    /// How often does the only trial fail? Runs in progress finish, because stopping them would bias the rate.
+    Rate,
+}
+
+/// The limits of one round.
+pub(super) struct Round<'a> {
+    pub task: &'a ShrinkOptions<'a>,
+    pub question: Question,
+    pub jobs: u32,
+    pub deadline: Instant,
+    /// A trial is refused if one of its runs takes longer.
+    pub run_time_max: Duration,
+}
+
+impl Trial {
+    pub(super) fn new(edit: Edit, goal: Goal) -> Self {
+        Self { edit, goal, rate: Rate::default(), attempts: 0, shown_ms: None, last_hit: None }
+    }
+
+    pub(super) fn is_accepted(&self) -> bool {
+        self.rate.hits >= self.goal.hits
+    }
+
+    pub(super) fn is_refused(&self) -> bool {
+        self.rate.hits + self.goal.tries.saturating_sub(self.attempts) < self.goal.hits
+    }
+
+    fn is_decided(&self) -> bool {
+        self.is_accepted() || self.is_refused()
+    }
+
+    pub(super) fn hit_time(&self) -> Option<Duration> {
+        self.last_hit.as_ref().map(|hit| hit.time)
+    }
+}
+
+impl Round<'_> {
+    /// Runs the trials until the question is answered, the deadline has passed, or a signal has arrived. `failure` gets the
+    /// further symptoms that its repetitions show.
+    pub(super) fn run(&self, trials: Vec<Trial>, failure: &mut Failure) -> Result<Vec<Trial>> {
+        let mut plans = Vec::new();
+        let mut queue = Vec::new();
+        for (position, trial) in trials.iter().enumerate() {
+            // Keep the original `spec`. If these runs show another failure, it must name its programs as the user did, so that
+            // the next night finds a case for it.
+            plans.push(Plan {
+                spec: self.task.plan.spec.clone(),
+                ..self.task.plan_of(&trial.edit.candidate)?
+            });
+            queue.extend((trial.attempts..trial.goal.tries).map(|nth| (position, nth)));
+        }
+        if self.question == Question::Quickest {
+            queue.sort_by_key(|&(_, nth)| nth);
+        }
+        let trials = Mutex::new(trials);
+        let outcome = Mutex::new((failure, Ok(())));
+        let queue = queue.into_iter().filter(|&(position, _)| self.may_start(&trials.lock(), position));
+        pool::work_on(queue, self.jobs as usize, |(position, nth)| {
+            let variation = trials.lock()[position].goal.variation + nth;
+            let began = Instant::now();
+            let is_over = || self.is_over() || !self.may_continue(&trials.lock(), position, began.elapsed());
+            let plan = self.task.plan.admit(varied(&plans[position], variation));
+            let ran = plan.and_then(|plan| self.runner().run_until(&plan, &is_over));
+            let time = began.elapsed();
+
+            let (failure, result) = &mut *outcome.lock();
+            let mut trial = trials.lock()[position].clone();
+            let added = self.add(&mut trial, ran, time, failure);
+            trials.lock()[position] = trial;
+            if result.is_ok() {
+                *result = added;
+            }
+        });
+        outcome.into_inner().1.map(|()| trials.into_inner())
+    }
+
+    fn is_over(&self) -> bool {
+        Instant::now() >= self.deadline || is_interrupted()
+    }
+
+    fn may_start(&self, trials: &[Trial], position: usize) -> bool {
+        !self.is_over()
+            && !trials[position].is_decided()
+            && self.may_continue(trials, position, Duration::ZERO)
+    }
+
+    /// Whether the result of a run that has lasted for `time` can still change the answer.
+    fn may_continue(&self, trials: &[Trial], position: usize, time: Duration) -> bool {
+        match self.question {
+            Question::First => {
+                time <= self.run_time_max
+                    && !trials[position].is_decided()
+                    && !trials[..position].iter().any(Trial::is_accepted)
+            }
+            Question::Quickest => {
+                !trials[position].is_decided()
+                    && trials.iter().filter_map(Trial::hit_time).all(|quickest| time < quickest)
+                    // A second attempt with new randomness would only delay the answer.
+                    && (trials[position].attempts == 0 || trials.iter().all(|trial| trial.last_hit.is_none()))
+            }
+            Question::Rate => true,
+        }
+    }
+
+    fn runner(&self) -> Runner {
+        let failure = self.task.failure;
+        let sought = failure.first_symptom();
+        // An `assert` is about the whole run, and may seem violated before its end.
+        let is_watched = !failure.ends_early && !sought.is_assertion();
+        Runner {
+            keep_going: !failure.ends_early,
+            until: is_watched.then(|| sought.clone()),
+            ..Runner::new(self.task.directory.join("runs"), None)
+        }
+    }
+
+    /// Adds the result of one run to its trial.
+    fn add(
+        &self,
+        trial: &mut Trial,
+        ran: Result<Option<RunResult>>,
+        time: Duration,
+        failure: &mut Failure,
+    ) -> Result<()> {
+        let sought = self.task.failure;
+        let ran = match ran {
+            Ok(Some(ran)) if !ran.is_cut_short || ran.found.has_failure() => ran,
+            Ok(cut_short) => {
+                if time > self.run_time_max {
+                    trial.attempts = trial.goal.tries;
+                }
+                return cut_short.map_or(Ok(()), RunResult::prune);
+            }
+            Err(_) if is_interrupted() => return Ok(()),
+            // The candidate cannot run, for example because the cluster does not boot with its size.
+            Err(error) => {
+                print_progress(&format!("  {}: {}", trial.edit.about, error.message));
+                trial.attempts = trial.goal.tries;
+                return Ok(());
+            }
+        };
+        trial.attempts += 1;
+        let failures = Failure::all(&ran.run, &ran.found.findings, &|_| true)?;
+        if failures.iter().any(|other| !sought.is_repeated_by(other)) {
+            (self.task.on_other)(&ran)?;
+        }
+        if let Some(same) = failures.iter().find(|other| sought.occurs_in(other)) {
+            // If the violation follows another one here, the symptoms of that one may belong to another bug.
+            if sought.is_repeated_by(same) {
+                failure.add_symptoms(same);
+            }
+            trial.rate.count(true);
+            trial.shown_ms = trial.shown_ms.max(same.shown_ms);
+            let (run, faults) = (ran.run.path().to_owned(), same.preceding.clone());
+            trial.last_hit = Some(Hit { run, seed: same.seed, faults, time, cpu_s: ran.cpu_s });
+            return Ok(());
+        }
+        // If the edit tests a cause, a run counts as a pass only if it could have shown the failure and has nothing that
+        // resembles it.
+        let is_clear = ran.found.is_judged() && !failures.iter().any(|other| sought.resembles(other));
+        if !ran.is_cut_short && (is_clear || trial.edit.removes.is_none()) {
+            trial.rate.count(false);
+        }
+        ran.prune()
+    }
+}

@@ -1,0 +1,43 @@
+//! Ends a run as soon as it shows one particular violation.
+//!
+//! The shrinker only asks whether a violation occurs. After it has, the rest of the run can take far longer than its beginning,
+//! because a damaged cluster lets each wait last until its time limit.
+//!
+//! The watch gives the files of the unfinished run to the checker of that violation. It decides nothing: the run is judged
+//! afterwards like any other, so a violation that only a half-written trace suggests costs one inconclusive run.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use checkers::{Budget, CHECKERS};
+
+use super::recorder::Recorder;
+use crate::error::Result;
+use crate::os::periodic::Periodic;
+use crate::results::evidence::read_evidence;
+use crate::results::run_dir::RunDir;
+use crate::results::signature::{Problem, problems};
+
+/// The minimum time between two checks.
+const PERIOD: Duration = Duration::from_millis(500);
+
+/// Watches a run until the returned value is dropped.
+pub(super) fn start(run: RunDir, sought: Problem, recorder: Arc<Recorder>) -> Result<Periodic> {
+    let mut checkers = CHECKERS.to_vec();
+    checkers.retain(|checker| checker.name == sought.checker);
+    let mut due = 0;
+    let check = move |is_last: bool| {
+        let now = recorder.now();
+        if is_last || now < due || recorder.is_abandoned() {
+            return;
+        }
+        // Each check reads the whole run. With intervals that grow by a quarter, all of them together cost five final checks.
+        due = now + now / 4;
+        let Ok((evidence, _)) = read_evidence(&run) else { return };
+        let findings = checkers::check(&checkers, &evidence, Budget::default());
+        if problems(&findings).iter().any(|(problem, _)| *problem == sought) {
+            recorder.abandon();
+        }
+    };
+    Periodic::start("watch", PERIOD, Box::new(check))
+}
