@@ -19,6 +19,7 @@ mod fallback;
 mod like_linux;
 mod liveness;
 mod logs;
+mod mission;
 mod nights;
 mod own_systems;
 mod own_workloads;
