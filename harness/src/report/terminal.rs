@@ -136,7 +136,7 @@ fn commands(text: &mut String, judgement: &Judgement, next: &NextSteps) {
     let commands: &[&str] = match judgement.verdict {
         Verdict::Unknown if judgement.failures.is_empty() => &["check"],
         Verdict::Invalid | Verdict::Unknown => &["explain", "replay", "shrink"],
-        Verdict::Valid => &["explain"],
+        Verdict::Valid => &[],
     };
     for command in commands {
         if let Some(run) = &next.run {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! At 2.3 s, the leader n2 was cut off from the other nodes for 1.9 s. n4 won term 2, while n2 still led term 1.
-//! n2 returned in term 1, followed n4 in term 2, and dropped its log entries from index 412. This happened 2 times.
+//! n2 returned in term 1, followed n4 in term 2, and dropped its log entries from index 412.
 //! ```
 //!
 //! The run is cut into *periods*. A period begins with a fault while no other is in force, and lasts until the next period, so
@@ -126,7 +126,7 @@ pub fn long(evidence: &Evidence) -> Vec<String> {
         let later = Vec::from_iter(all[position + 1..].iter().filter(is_similar));
         if let Some(last) = later.last().filter(|_| nth == SIMILAR_MAX) {
             let times = count(later.len(), "more time");
-            lines.push(format!("{:8}  This happened {times}, last at {}.", "", tenths(last.from)));
+            lines.push(format!("{:8}  Much the same happened {times}, last at {}.", "", tenths(last.from)));
         }
     }
     lines
@@ -139,7 +139,7 @@ fn overview(mut rest: Vec<Period>) -> Vec<String> {
         let similar = rest.extract_if(.., |other| other.pattern == first.pattern).count();
         let mut paragraph = first.paragraph();
         if similar > 0 {
-            paragraph += &format!(" This happened {} times.", similar + 1);
+            paragraph += &format!(" Much the same happened {}.", count(similar, "more time"));
         }
         paragraphs.push(paragraph);
     }
