@@ -40,7 +40,7 @@ pub enum Target {
     Majority,
     /// All nodes.
     All,
-    /// All nodes without a role, or without a fault if this target defines no role.
+    /// All nodes without a role, or without a fault as long as no role is assigned.
     Rest,
     /// The leader and the given number of other nodes, chosen at random.
     LeaderAnd(usize),
@@ -79,6 +79,10 @@ pub enum TargetError {
     NoLeader,
     #[error("no node is left for `rest`")]
     NoRest,
+    #[error(
+        "`rest` would be all nodes, because none has a role or a fault yet; use a role first, or write `all`"
+    )]
+    RestIsAll,
     #[error("both ends of the link are the same node")]
     SameEnds,
 }
@@ -113,7 +117,10 @@ pub const ABOUT: &[(&str, &str)] = &[
     ),
     ("majority", "the smallest random majority"),
     ("all", "all nodes"),
-    ("rest", "all nodes without another fault; in the definition of a role, all nodes without a role"),
+    (
+        "rest",
+        "all nodes without a role; as long as no role has nodes, those without another fault; never all nodes",
+    ),
     ("leader+1", "the leader and this number of other nodes, preferably nodes without another fault"),
     ("followers-2", "this number of nodes except the leader, preferably nodes without another fault"),
     ("n1+n2", "these nodes"),
@@ -176,9 +183,7 @@ impl Target {
                 Ok(nodes)
             }
             Self::All => Ok(all.to_vec()),
-            Self::Rest => Some(Vec::from_iter(all.iter().copied().filter(|node| !affected.contains(node))))
-                .filter(|rest| !rest.is_empty())
-                .ok_or(TargetError::NoRest),
+            Self::Rest => rest(all, affected),
             Self::Role(_) | Self::Links(_) | Self::Healthiest => unreachable!("`Resolver` resolves these"),
             Self::Nodes(nodes) => Ok(nodes.iter().copied().collect()),
         }
@@ -231,6 +236,18 @@ impl Target {
             Self::Links(_) => self.ends().into_iter().any(Self::needs_leader),
             _ => false,
         }
+    }
+}
+
+/// Returns the nodes that are not `named`. If none is named, a fault for a part of the cluster would hit all of it.
+fn rest(all: &[NodeId], named: &BTreeSet<NodeId>) -> Result<Vec<NodeId>, TargetError> {
+    let rest = Vec::from_iter(all.iter().copied().filter(|node| !named.contains(node)));
+    if rest.is_empty() {
+        Err(TargetError::NoRest)
+    } else if rest.len() == all.len() {
+        Err(TargetError::RestIsAll)
+    } else {
+        Ok(rest)
     }
 }
 
@@ -347,6 +364,35 @@ mod tests {
             };
             let resolved = resolver.resolve(&Target::Role("victim".to_owned()), &mut Rng::new(seed, 0));
             assert_eq!(resolved.expect("a leader is known").0, [NodeId(4)]);
+        }
+    }
+
+    #[test]
+    fn the_rest_is_the_same_wherever_a_line_names_it() {
+        let roles = [("a", "n1"), ("b", "n2"), ("others", "rest")];
+        let roles = Roles::from(roles.map(|(name, target)| (name.to_owned(), target.parse().expect(target))));
+        let links = |text: &str| {
+            let resolver = Resolver {
+                hurt: &[],
+                all: five(),
+                leader: Some(NodeId(1)),
+                affected: BTreeSet::new(),
+                down: BTreeSet::new(),
+                roles: &roles,
+                assigned: &mut Assigned::new(),
+            };
+            resolver.resolve(&text.parse().expect(text), &mut Rng::new(0, 0)).map(|(_, links)| links)
+        };
+        for (text, meant) in [
+            ("@a->rest, @b->rest", "n1+n2->n3+n4+n5"),
+            ("rest->@a, rest->@b", "n3+n4+n5->n1+n2"),
+            ("@others->@a, @others->@b", "n3+n4+n5->n1+n2"),
+            ("rest->leader", "followers->leader"),
+        ] {
+            assert_eq!(links(text), Ok(links(meant).expect(meant)), "{text}");
+        }
+        for text in ["rest", "@others"] {
+            assert_eq!(links(text), Err(TargetError::RestIsAll), "{text}");
         }
     }
 

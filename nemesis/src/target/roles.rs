@@ -3,6 +3,8 @@
 //! A role is a name for nodes, such as `old = "leader"`. It is assigned when the first instruction that targets it begins, and
 //! keeps its nodes for the rest of the script. A random choice prefers nodes without a role, so that two roles that are both
 //! defined as `follower` get different nodes.
+//!
+//! `rest` is what the script has not singled out: the nodes without a role, or without a fault as long as no role is assigned.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,9 +46,27 @@ impl Resolver<'_> {
         rng: &mut Rng,
     ) -> Result<(Vec<NodeId>, Option<BTreeSet<Link>>), TargetError> {
         let Target::Links(named) = target else { return Ok((self.nodes(target, rng)?, None)) };
+        // `rest` depends on the roles, so the order in which the links name them must not matter.
+        if target.ends().into_iter().any(|end| self.is_rest(end)) {
+            for end in target.ends() {
+                if matches!(end, Target::Role(_)) && !self.is_rest(end) {
+                    self.nodes(end, rng)?;
+                }
+            }
+        }
         let (mut ends, mut links) = (BTreeSet::new(), BTreeSet::new());
         for link in named {
-            let (sources, destinations) = (self.nodes(&link.from, rng)?, self.nodes(&link.to, rng)?);
+            let (sources, destinations) = match (&link.from, &link.to) {
+                (from, Target::Rest) => {
+                    let sources = self.nodes(from, rng)?;
+                    (sources.clone(), self.rest(&sources)?)
+                }
+                (Target::Rest, to) => {
+                    let destinations = self.nodes(to, rng)?;
+                    (self.rest(&destinations)?, destinations)
+                }
+                (from, to) => (self.nodes(from, rng)?, self.nodes(to, rng)?),
+            };
             for &from in &sources {
                 for &to in destinations.iter().filter(|&&to| to != from) {
                     ends.extend([from, to]);
@@ -59,6 +79,23 @@ impl Resolver<'_> {
             return Err(TargetError::SameEnds);
         }
         Ok((ends.into_iter().collect(), Some(links)))
+    }
+
+    fn is_rest(&self, target: &Target) -> bool {
+        match target {
+            Target::Role(name) => self.roles[name] == Target::Rest,
+            other => *other == Target::Rest,
+        }
+    }
+
+    /// Resolves `rest`, without the `other` end of its link.
+    fn rest(&self, other: &[NodeId]) -> Result<Vec<NodeId>, TargetError> {
+        let mut named = BTreeSet::from_iter(self.assigned.values().flatten().copied());
+        if named.is_empty() {
+            named.clone_from(&self.affected);
+        }
+        named.extend(other);
+        super::rest(&self.all, &named)
     }
 
     fn healthiest(&self) -> Vec<NodeId> {
@@ -95,6 +132,7 @@ impl Resolver<'_> {
                 }
                 self.assigned[name].clone()
             }
+            Target::Rest => return self.rest(&[]),
             other => resolve(other, &self.affected)?,
         };
         // The ends of `one->one` must differ.

@@ -46,3 +46,13 @@ fn a_sweep_crashes_at_successive_operations_and_then_needs_the_crashed_node() {
     }
     assert_eq!(history.matches("a write succeeded").count(), 4);
 }
+
+#[apply(case)]
+fn the_rest_are_the_nodes_without_a_role_even_after_a_heal() {
+    let checkout = Checkout::without_python("rest");
+    checkout.simulate(0, "--scenario rest.toml --rate 20");
+    let injected = checkout.events("fault").into_iter().filter(|event| event["phase"] == "inject");
+    let mut nodes = Vec::from_iter(injected.map(|event| event["nodes"].to_string()));
+    nodes.sort();
+    assert_eq!(nodes, [r#"["n1"]"#, r#"["n2"]"#, r#"["n3"]"#]);
+}
