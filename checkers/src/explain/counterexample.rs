@@ -120,7 +120,7 @@ pub(crate) fn describe(evidence: &Evidence, event: &TraceEvent) -> String {
         }
         TraceEvent::Term { term } => format!("enters term {term}"),
         TraceEvent::Role { role, term } => describe_role(*role, *term),
-        TraceEvent::Vote { term, candidate } => format!("votes for {candidate} in term {term}"),
+        TraceEvent::Vote { term, candidate } => format!("votes for {candidate}{}", known(" in term ", *term)),
         TraceEvent::Append { first_index, entries, .. } => match entries.as_slice() {
             [] => format!("appends nothing at {first_index}"),
             [(term, _)] => format!("appends {first_index}@{term}"),
@@ -133,14 +133,16 @@ pub(crate) fn describe(evidence: &Evidence, event: &TraceEvent) -> String {
         TraceEvent::Commit { index, entry_term, .. } => format!("commits {index}@{entry_term}"),
         TraceEvent::Apply { index, entry_term, .. } => format!("applies {index}@{entry_term}"),
         TraceEvent::Snapshot { index, entry_term, origin, .. } => match origin {
-            SnapshotOrigin::Taken => format!("took a snapshot up to {index}@{entry_term}"),
-            SnapshotOrigin::Installed => format!("installed a snapshot up to {index}@{entry_term}"),
+            SnapshotOrigin::Taken => format!("took a snapshot up to {index}{}", known("@", *entry_term)),
+            SnapshotOrigin::Installed => {
+                format!("installed a snapshot up to {index}{}", known("@", *entry_term))
+            }
         },
         TraceEvent::Restore { index, .. } => format!("restores a snapshot up to {index}"),
         TraceEvent::Members { index, voters, .. } => {
             format!("uses the voters {} of entry {index}", evidence::text::names(voters))
         }
-        TraceEvent::PreVote { term } => format!("requests PreVotes for term {term}"),
+        TraceEvent::PreVote { term } => format!("requests PreVotes{}", known(" for term ", *term)),
         TraceEvent::PreVoteAnswer { term, candidate, answer } => {
             let answer = match answer {
                 PreVoteAnswer::Granted => "granted",
@@ -148,7 +150,7 @@ pub(crate) fn describe(evidence: &Evidence, event: &TraceEvent) -> String {
                 PreVoteAnswer::LogBehind => "rejected, the candidate's log is behind",
                 PreVoteAnswer::TermPassed => "rejected, the term is old",
             };
-            format!("answers the PreVote of {candidate} for term {term}: {answer}")
+            format!("answers the PreVote of {candidate}{}: {answer}", known(" for term ", *term))
         }
         TraceEvent::CampaignLost { term, votes, voters } => {
             format!("ends its campaign in term {term} with {votes} of {voters} votes")
@@ -195,11 +197,13 @@ pub(crate) fn describe(evidence: &Evidence, event: &TraceEvent) -> String {
         TraceEvent::StillLeads => "still leads".to_owned(),
         TraceEvent::SharedTerms => "allows several leaders in a term".to_owned(),
         TraceEvent::VoteReceived { term, voter, .. } => {
-            format!("receives the vote of {voter} in term {term}")
+            format!("receives the vote of {voter}{}", known(" in term ", *term))
         }
         TraceEvent::VoteRefused { candidate } => format!("refuses its vote to {candidate}"),
-        TraceEvent::VoteShown { term, vote: Some(vote) } => format!("shows a vote for {vote} in term {term}"),
-        TraceEvent::VoteShown { term, vote: None } => format!("shows no vote in term {term}"),
+        TraceEvent::VoteShown { term, vote: Some(vote) } => {
+            format!("shows a vote for {vote}{}", known(" in term ", *term))
+        }
+        TraceEvent::VoteShown { term, vote: None } => format!("shows no vote{}", known(" in term ", *term)),
         TraceEvent::PreVoteReceived { from } => format!("receives the PreVote of {from}"),
         TraceEvent::LogsCompared { own, candidate } => {
             format!("compares {}@{} with its own {}@{}", candidate.1, candidate.0, own.1, own.0)
@@ -210,6 +214,11 @@ pub(crate) fn describe(evidence: &Evidence, event: &TraceEvent) -> String {
         }
         TraceEvent::Exit => "has exited".to_owned(),
     }
+}
+
+/// Returns the term after these words, or nothing for 0, which stands for a term that the log does not show.
+fn known(words: &str, term: Term) -> String {
+    if term == 0 { String::new() } else { format!("{words}{term}") }
 }
 
 fn describe_role(role: Role, term: Term) -> String {

@@ -132,7 +132,10 @@ impl<'a> NodeEvents<'a> {
                 }
                 TraceEvent::Vote { term, candidate } => ElectionEvent::Vote { term, candidate },
                 TraceEvent::PreVote { .. } => ElectionEvent::PreVote,
-                TraceEvent::PreVoteAnswer { term, candidate, answer } => {
+                TraceEvent::PreVoteAnswer { term: asked, candidate, answer } => {
+                    // A log rarely shows the term. Only the count of occasions then uses it, and no text: that assumes a
+                    // candidate in the term of this node.
+                    let term = if asked == 0 { term.saturating_add(1) } else { asked };
                     ElectionEvent::Answer { term, candidate, answer }
                 }
                 TraceEvent::CampaignLost { .. } => ElectionEvent::CampaignLost,

@@ -273,7 +273,8 @@ impl LogReader {
         let mut term =
             groups.and_then(|groups| term_in(&groups, false)).or_else(|| term_in(&find(&table.term)?, true));
         self.has_terms_beside_roles |= role.is_some() && term.is_some();
-        state.next = find(&table.next_term).and_then(|groups| term_in(&groups, true)).or(state.next);
+        let announced = find(&table.next_term).and_then(|groups| term_in(&groups, true));
+        state.next = announced.or(state.next);
         if table.terms == Some(Terms::None) && role == Some(Role::Leader) {
             // A leader that restarts as leader keeps its number, because a successor may have replaced it.
             let leaders = &mut self.node.run.lock().leaders;
@@ -286,7 +287,8 @@ impl LogReader {
             events.push(TraceEvent::StillLeads);
         }
         if role == Some(Role::PreCandidate) {
-            events.push(TraceEvent::PreVote { term: term.saturating_add(1) });
+            // Libraries differ in whether a PreVote names the current term or the next one, so only `next_term` shows it.
+            events.push(TraceEvent::PreVote { term: announced.unwrap_or(0) });
         }
         if matches!(events.last(), Some(TraceEvent::Role { role: Role::Candidate, .. })) {
             events.push(TraceEvent::Vote { term, candidate: self.node.id });
@@ -325,10 +327,10 @@ impl LogReader {
         let ends = |groups: &Groups| {
             end(groups, ["own_term", "own_index"]).zip(end(groups, ["log_term", "log_index"]))
         };
-        // The log rarely has the term of a PreVote. Assume that the candidate is in the same term as this node.
+        // The term of this node says nothing about that of the candidate, so it is unknown unless the line has it.
         let answer = |groups: &Groups, answer| {
             Some(TraceEvent::PreVoteAnswer {
-                term: term.saturating_add(1),
+                term: term_in(groups, false).unwrap_or(0),
                 candidate: requester(groups)?,
                 answer,
             })
