@@ -443,6 +443,7 @@ impl<'a> AnomalyCase<'a> {
                 }
                 TraceEvent::Snapshot { .. }
                 | TraceEvent::SnapshotSent { .. }
+                | TraceEvent::OlderTerm { .. }
                 | TraceEvent::VoteRefused { .. }
                 | TraceEvent::PreVoteAnswer { .. } => {
                     format!("{node} {}", counterexample::describe(self.evidence, event))

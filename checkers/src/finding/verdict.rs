@@ -60,6 +60,8 @@ pub enum UnknownReason {
     PossibleSpin,
     /// A client could not read a response, which may contain corrupt data.
     UnreadableResponse,
+    /// A log line or a response contradicts a rule, but a wrong description could explain it too.
+    ContraryEvidence,
     /// A checker panicked, or cannot judge operations of this kind.
     CheckerFailed,
     /// A search used up its budget, or the history allows both verdicts.

@@ -8,19 +8,25 @@
 //! With complete traces, the checker `durable-votes` checks whether terms are durable. A log does not show when a node
 //! stores its term, and a node may log a term that it loses in a crash right afterwards. So a logged term must survive a
 //! restart only if the node has acknowledged a write in it: Raft stores a term before it answers in it (Figure 2).
+//!
+//! Two kinds of lower terms contradict the rule without proving a violation, and make the verdict unknown: one in a line
+//! without a role, which may quote an old message, and the loss of a term that the node held for long, but without a write.
 
 use evidence::disturbance::disturbances;
 use evidence::history::trace::{LogIndex, Place, Progress, Term, Trace, TraceEvent};
 use evidence::history::{Time, is_write};
+use evidence::overload::counted_between;
 use evidence::restorations::restorations;
 use evidence::text::count;
 use evidence::{Evidence, TraceCoverage};
 
-use super::{Anomalies, is_wiped, when};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
+use super::{Anomalies, is_wiped, time, when};
+use crate::finding::{AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, UnknownReason};
 
 /// The time that a node gets to store a logged term, because it may forward a write without the help of its disk.
 const STORE_NS: Time = 200_000_000;
+/// After this time without a fault, a node has answered its leader in a term, or voted in it, so it should have stored it.
+const HELD_NS: Time = 1_000_000_000;
 
 /// The checker for decreasing terms and commit indexes, and for lost durable data.
 pub const CHECKER: Checker = Checker {
@@ -43,6 +49,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut steps = 0;
     let mut changes = 0;
     let mut recovered = 0;
+    let mut doubts = Vec::new();
     for trace in &evidence.traces {
         let mut node = NodeRecord::default();
         node.judge(trace, &mut anomalies);
@@ -50,6 +57,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         steps += node.steps;
         changes += node.changes;
         recovered += node.recovered;
+        doubts.extend(node.doubt);
     }
     let is_logged = !evidence.expectations.trace_coverage.is_everything();
     let what = if is_logged { "terms" } else { "terms and commit indexes" };
@@ -58,11 +66,12 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         Opportunities::new(steps + restarts + changes + recovered, "no log shows a second term"),
         valid,
     );
-    let mut finding = finding.with_checked("restarts", restarts).with_checked("steps", steps);
+    let mut finding =
+        finding.with_checked("restarts", restarts).with_checked("steps", steps).doubting(doubts);
     if !is_logged {
         return finding;
     }
-    if recovered == 0 {
+    if recovered == 0 && finding.doubts.is_empty() {
         finding = finding
             .without("terms survive restarts", "no log shows a stored term and the term after a restart");
     }
@@ -70,14 +79,6 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         finding = finding
             .without("terms of further groups never decrease", "only the first Raft group is followed");
     }
-    let older = evidence.events().find_map(|(place, event)| match event {
-        TraceEvent::OlderTerm { term } => Some(format!(
-            "{} logged the older term {term} without a role; `leader.term` must match only a node's own, current term",
-            when(evidence, place)
-        )),
-        _ => None,
-    });
-    let finding = finding.skipped_if(older.is_some(), older.as_deref().unwrap_or_default());
     finding.skipped_if(changes + recovered == 0, "no log shows a second term")
 }
 
@@ -95,6 +96,10 @@ struct NodeRecord<'a> {
     terms: Vec<(Term, Place<'a>)>,
     /// A logged term that the node had stored before its last boot. `None` once it was compared with a later term.
     stored: Option<(Term, Place<'a>)>,
+    /// Like `stored`, for a term that the node had held for [`HELD_NS`].
+    held: Option<(Term, Place<'a>)>,
+    /// The first lower term that is no proof of a violation.
+    doubt: Option<Doubt>,
     /// The last commit index that the node has recorded since its last boot, and the event that recorded it.
     commit: Option<(LogIndex, Place<'a>)>,
     /// The index of the last log entry that must still exist after a restart, and the event that recorded the entry.
@@ -113,6 +118,10 @@ impl<'a> NodeRecord<'a> {
                 TraceEvent::Term { term } => {
                     self.steps += 1;
                     self.enter(place, anomalies, term, true);
+                }
+                TraceEvent::OlderTerm { term } => {
+                    let before = self.terms.last().copied().or(self.stored).or(self.held);
+                    self.doubt_if_lower(anomalies.evidence, place, term, before);
                 }
                 TraceEvent::Role { term, .. } | TraceEvent::Append { term, .. } => {
                     self.enter(place, anomalies, term, false);
@@ -145,6 +154,7 @@ impl<'a> NodeRecord<'a> {
                 TraceEvent::Reset => {
                     self.terms = Vec::new();
                     self.stored = None;
+                    self.held = None;
                     self.commit = None;
                 }
                 _ => {}
@@ -163,7 +173,9 @@ impl<'a> NodeRecord<'a> {
     ) {
         self.boots += 1;
         self.stored = self.stored_term(anomalies.evidence, place).or(self.stored);
+        self.held = self.held_term(anomalies.evidence, place).or(self.held);
         if is_wiped(anomalies.evidence, place) {
+            self.held = None;
             self.durable = None;
             self.snapshot = None;
             self.stored = None;
@@ -200,6 +212,10 @@ impl<'a> NodeRecord<'a> {
         if last.is_none_or(|(last, _)| last != term) {
             self.terms.push((term, place));
         }
+        let held = self.held.take();
+        if self.stored.is_none_or(|(stored, _)| stored <= term) {
+            self.doubt_if_lower(anomalies.evidence, place, term, held);
+        }
         let Some((from, entered)) = last.or(self.stored.take()) else { return };
         self.changes += usize::from(term != from);
         self.recovered += usize::from(last.is_none());
@@ -211,6 +227,52 @@ impl<'a> NodeRecord<'a> {
             let proof = [(entered, format!("had entered term {from}, and acknowledged writes in it"))];
             anomalies.add(AnomalyKind::TermLostAtARestart, place, &what, &proof);
         }
+    }
+
+    /// Quotes the line of a term that is lower than the one `before`.
+    fn doubt_if_lower(
+        &mut self,
+        evidence: &Evidence,
+        place: Place<'a>,
+        term: Term,
+        before: Option<(Term, Place<'a>)>,
+    ) {
+        let Some((from, entered)) = before.filter(|(from, _)| term < *from && self.doubt.is_none()) else {
+            return;
+        };
+        let has_restarted = place
+            .preceding()
+            .take_while(|event| !matches!(event, TraceEvent::Term { term } if *term == from))
+            .any(|event| matches!(event, TraceEvent::Boot { .. }));
+        let mut text = format!(
+            "{} logged term {term}{}, but had been in term {from} since {}",
+            when(evidence, place),
+            if has_restarted { " after a restart" } else { "" },
+            time(evidence, entered)
+        );
+        if let Some(source) = place.source() {
+            text += &format!(": `{}`", source.line);
+        }
+        text += "; the node has lost its term, unless `leader.term` matches more than its own, current term";
+        self.doubt = Some(Doubt::new(UnknownReason::ContraryEvidence, text));
+    }
+
+    /// Returns the last logged term that the node had held for [`HELD_NS`] before this boot. A fault on the node, including the
+    /// one that ended it, may have kept it from storing a term.
+    fn held_term(&self, evidence: &Evidence, boot: Place<'a>) -> Option<(Term, Place<'a>)> {
+        let history = &evidence.history;
+        if evidence.expectations.trace_coverage != TraceCoverage::Leadership {
+            return None;
+        }
+        let booted = evidence.time(boot);
+        let faults = disturbances(evidence);
+        let is_held = |entered: Time| {
+            let own = faults.iter().filter(|fault| fault.nodes.contains(&boot.node()));
+            let disturbed = own.filter(|fault| fault.touches(entered, booted)).map(|fault| fault.began).min();
+            counted_between(history, entered, disturbed.unwrap_or(booted)) > HELD_NS
+                && !restorations(history).iter().any(|restored| (entered..booted).contains(&restored.began))
+        };
+        self.terms.iter().copied().rfind(|&(_, entered)| is_held(evidence.time(entered)))
     }
 
     /// Returns the last logged term that the node must have stored before this boot.

@@ -11,7 +11,7 @@ use evidence::history::NodeId;
 use evidence::history::trace::{Digest, LogIndex, Place, TraceEvent};
 use evidence::text::{count, joined, names};
 
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, ViolationForm};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, ViolationForm};
 use crate::finding::{Opportunities, UnknownReason};
 
 pub(crate) const CHECKER: Checker = Checker {
@@ -20,7 +20,15 @@ pub(crate) const CHECKER: Checker = Checker {
     promise: Some("nodes end in the same state"),
     // With complete traces, `state-machine-safety` compares the states after each entry.
     applies: |evidence| {
-        !evidence.expectations.trace_coverage.is_everything() || reported_states(evidence).next().is_some()
+        !evidence.is_traced()
+            || evidence.events().any(|(_, event)| {
+                matches!(
+                    event,
+                    TraceEvent::State { .. }
+                        | TraceEvent::UnsettledState { .. }
+                        | TraceEvent::IncomparableStates { .. }
+                )
+            })
     },
     violation_form: ViolationForm::DifferenceAtTheEnd,
     observables: &[Observable::Digest],
@@ -32,7 +40,16 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         TraceEvent::UnsettledState { index, .. } => Some(index),
         _ => None,
     });
-    let finding = compare(evidence);
+    let mut finding = compare(evidence);
+    for (_, event) in evidence.events() {
+        if let TraceEvent::IncomparableStates { positions } = event {
+            let text = format!(
+                "the digests were still not comparable after the cluster had settled ({positions}); \
+                 a node is behind or has other data, unless `actions.digest` saves a value that differs between correct nodes"
+            );
+            finding = finding.doubting([Doubt::new(UnknownReason::ContraryEvidence, text)]);
+        }
+    }
     match unsettled {
         Some(index) if finding.violations().next().is_none() => Finding::unknown(
             UnknownReason::Undecided,

@@ -149,12 +149,16 @@ impl Problem {
     }
 
     /// Whether it is a reason for an unknown verdict that counts against a case even if the run also has an allowed violation:
-    /// an unexpected exit, a possible busy loop, an unreadable response, or a checker that has failed.
+    /// an unexpected exit, a possible busy loop, an unreadable response, contrary evidence, or a checker that has failed.
     pub(crate) fn always_counts(&self) -> bool {
-        use UnknownReason::{CheckerFailed, PossibleSpin, UnexpectedExit, UnreadableResponse};
+        use UnknownReason::{
+            CheckerFailed, ContraryEvidence, PossibleSpin, UnexpectedExit, UnreadableResponse,
+        };
         matches!(
             self.kind,
-            ProblemKind::Unknown(UnexpectedExit | PossibleSpin | UnreadableResponse | CheckerFailed)
+            ProblemKind::Unknown(
+                UnexpectedExit | PossibleSpin | UnreadableResponse | ContraryEvidence | CheckerFailed
+            )
         )
     }
 
@@ -179,6 +183,8 @@ impl Problem {
             | UnknownReason::CheckerFailed
             | UnknownReason::PossibleSpin
             | UnknownReason::NotSteppable => false,
+            // A node that is stuck stays behind the others. But nothing excuses a term that it has lost.
+            UnknownReason::ContraryEvidence => leaves_node_down && other.checker == "same-states",
             UnknownReason::Undecided => ended_early,
             // A node that is down answers no request, and cannot be healed.
             UnknownReason::UnprovenHeal | UnknownReason::Overload | UnknownReason::MissingEvidence => {

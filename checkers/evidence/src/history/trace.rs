@@ -407,6 +407,12 @@ pub enum TraceEvent {
     },
     /// The log of the node, or its response to a status request, shows how far it has come.
     Progress(Progress),
+    /// After the cluster had settled, the nodes still reported their digests at different positions. Only the first node has
+    /// this event.
+    IncomparableStates {
+        /// The index and the further values that each node reported.
+        positions: String,
+    },
     /// The harness has noticed that a program or a timer of the node did not follow the speed of the run.
     RealTime {
         /// The program, and what it does.
@@ -772,6 +778,7 @@ fn read_event(line: &Line<'_>) -> Result<TraceEvent, Malformed> {
             commit: line.optional("commit")?,
             applied: line.optional("applied")?,
         }),
+        "incomparable_states" => TraceEvent::IncomparableStates { positions: line.field("positions")? },
         "real_time" => TraceEvent::RealTime { what: line.field("what")? },
         "exit" => TraceEvent::Exit,
         event => return Err(line.malformed("event", format!("`{event}` is not an event of format {FORMAT}"))),

@@ -3,7 +3,7 @@
 //! Different digests at one index are no proof yet: a node may report an index before it has applied that entry, or a cached
 //! digest. Such a digest soon changes. So a difference is proven only if all nodes then keep their digests.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use evidence::trace::{Digest, LogIndex};
@@ -30,18 +30,31 @@ pub enum StateComparison {
     Different(Vec<StateDigest>),
     /// The digests differed. Then they kept changing without becoming equal, or a node no longer reported one.
     Unsettled(Vec<StateDigest>),
+    /// The nodes never had the same index and the same further values. The text lists their last ones.
+    Incomparable(String),
 }
 
 /// One answer of each node.
 struct Sample {
     states: Vec<StateDigest>,
     /// The indexes with the further saved values. The digests are comparable if there is only one.
-    positions: BTreeSet<(LogIndex, BTreeMap<String, String>)>,
+    positions: Vec<(LogIndex, BTreeMap<String, String>)>,
 }
 
 impl Sample {
     fn is_comparable(&self) -> bool {
-        self.positions.len() == 1
+        self.positions.iter().all(|position| *position == self.positions[0])
+    }
+
+    /// Lists the index and the further values of each node: `n1: index 7, compacted 5; n2: …`.
+    fn describe_positions(&self) -> String {
+        let mut all = Vec::new();
+        for (state, (index, further)) in self.states.iter().zip(&self.positions) {
+            let mut values = vec![format!("index {index}")];
+            values.extend(further.iter().map(|(name, value)| format!("{name} {value}")));
+            all.push(format!("{}: {}", state.node, values.join(", ")));
+        }
+        all.join("; ")
     }
 
     fn is_equal(&self) -> bool {
@@ -62,7 +75,7 @@ impl DescriptionFile {
     ///
     /// # Errors
     ///
-    /// The nodes have reported no comparable digests for the time `within`.
+    /// A node has still reported no digest after the time `within`.
     pub fn compare_states(
         &self,
         nodes: &[&NodeSpec],
@@ -70,11 +83,17 @@ impl DescriptionFile {
     ) -> Result<StateComparison, ActionError> {
         let deadline = Instant::now() + within;
         loop {
-            match self.comparable_sample(nodes) {
-                Ok(sample) if sample.is_equal() => return Ok(StateComparison::Equal(sample.states)),
-                Ok(sample) => return Ok(self.settle(nodes, sample)),
-                Err(error) if Instant::now() >= deadline => return Err(error),
-                Err(_) => std::thread::sleep(PERIOD_MIN),
+            let is_over = Instant::now() >= deadline;
+            match self.common_sample(nodes) {
+                Ok(sample) if sample.is_comparable() && sample.is_equal() => {
+                    return Ok(StateComparison::Equal(sample.states));
+                }
+                Ok(sample) if sample.is_comparable() => return Ok(self.settle(nodes, sample)),
+                Ok(sample) if is_over => {
+                    return Ok(StateComparison::Incomparable(sample.describe_positions()));
+                }
+                Err(error) if is_over => return Err(error),
+                Ok(_) | Err(_) => std::thread::sleep(PERIOD_MIN),
             }
         }
     }
@@ -104,24 +123,19 @@ impl DescriptionFile {
         StateComparison::Unsettled(different.states)
     }
 
-    fn comparable_sample(&self, nodes: &[&NodeSpec]) -> Result<Sample, ActionError> {
-        let mut sample = self.sample(nodes, 0)?;
-        if self.takes(Action::Digest, "index") {
-            sample = self.sample(nodes, sample.states.iter().map(|state| state.index).min().unwrap_or(0))?;
+    /// Asks for the digests at the lowest index of all nodes, if the action takes an index.
+    fn common_sample(&self, nodes: &[&NodeSpec]) -> Result<Sample, ActionError> {
+        let sample = self.sample(nodes, 0)?;
+        if !self.takes(Action::Digest, "index") {
+            return Ok(sample);
         }
-        if !sample.is_comparable() {
-            return Err(ActionError::Output(format!(
-                "the states are not comparable: {:?}",
-                sample.positions
-            )));
-        }
-        Ok(sample)
+        self.sample(nodes, sample.states.iter().map(|state| state.index).min().unwrap_or(0))
     }
 
     /// Asks each node for its digest at an index; with 0, at its own one.
     fn sample(&self, nodes: &[&NodeSpec], index: LogIndex) -> Result<Sample, ActionError> {
         let mut states = Vec::new();
-        let mut positions = BTreeSet::new();
+        let mut positions = Vec::new();
         for node in nodes {
             let output = self.perform(Action::Digest, node, vec![("index".to_owned(), index.to_string())]);
             let output = output.map_err(|reason| ActionError::Failed(format!("{}: {reason}", node.id)))?;
@@ -134,7 +148,7 @@ impl DescriptionFile {
             let hash = u64::from_str_radix(&sha256_of(text.as_bytes())[..16], 16)
                 .expect("a hash has hexadecimal digits");
             states.push(StateDigest { node: node.id, index, digest: Digest(hash) });
-            positions.insert((index, further));
+            positions.push((index, further));
         }
         Ok(Sample { states, positions })
     }

@@ -207,9 +207,11 @@ impl GroupState {
     /// Follows a line with a term, a role, or both.
     ///
     /// A term that decreases is a violation, but a pattern may also match an old term in a message. So a lower term counts
-    /// only if its line shows a role, or if the node campaigns or leads before it logs another term.
+    /// only if its line shows a role, or if the node campaigns or leads before it logs another term. A node that has lost its
+    /// state never gets beyond its PreVotes, so these count too if the term is its first one after a restart.
     fn follow(&mut self, logged: Option<Term>, role: Option<Role>) -> Vec<TraceEvent> {
-        let is_acting = matches!(role, Some(Role::Candidate | Role::Leader));
+        let is_acting = matches!(role, Some(Role::Candidate | Role::Leader))
+            || (role == Some(Role::PreCandidate) && self.term.is_none());
         let has_won = role == Some(Role::Leader) && matches!(self.role, Some((Role::Candidate, _)));
         let announced = self.next.take_if(|_| role.is_some_and(|role| role != Role::PreCandidate));
         let entered = match logged {

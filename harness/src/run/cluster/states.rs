@@ -29,6 +29,8 @@ impl RunningCluster {
             return Ok(());
         }
         match file.compare_states(&Vec::from_iter(self.specs()), FINAL_DIGESTS_WITHIN) {
+            // Nodes that are stuck, or were stopped early, may still be on their way to the same index.
+            Ok(StateComparison::Incomparable(_)) if !have_caught_up => {}
             Ok(comparison) => self.append_states(&comparison)?,
             Err(reason) => tracing::warn!(%reason, "failed to read the states of the nodes"),
         }
@@ -47,7 +49,7 @@ impl RunningCluster {
         let comparison = self.system().file.compare_states(&Vec::from_iter(self.specs()), within);
         self.states().are_being_compared = false;
         match comparison {
-            Ok(StateComparison::Equal(_)) => {}
+            Ok(StateComparison::Equal(_) | StateComparison::Incomparable(_)) => {}
             Ok(comparison) => match self.append_states(&comparison) {
                 Ok(()) => self.states().have_diverged = matches!(comparison, StateComparison::Different(_)),
                 Err(error) => tracing::warn!(error.message, "failed to record different states"),
@@ -81,12 +83,19 @@ impl RunningCluster {
     }
 
     fn append_states(&self, comparison: &StateComparison) -> Result<()> {
-        use StateComparison::{Different, Equal, Unsettled};
-        let (Equal(states) | Different(states) | Unsettled(states)) = comparison;
+        let (states, is_settled) = match comparison {
+            StateComparison::Equal(states) | StateComparison::Different(states) => (states, true),
+            StateComparison::Unsettled(states) => (states, false),
+            StateComparison::Incomparable(positions) => {
+                let event = TraceEvent::IncomparableStates { positions: positions.clone() };
+                return self.append_to_trace(self.node_ids()[0], [event]);
+            }
+        };
         for &StateDigest { node, index, digest: state } in states {
-            let event = match comparison {
-                Equal(_) | Different(_) => TraceEvent::State { index, state },
-                Unsettled(_) => TraceEvent::UnsettledState { index, state },
+            let event = if is_settled {
+                TraceEvent::State { index, state }
+            } else {
+                TraceEvent::UnsettledState { index, state }
             };
             self.append_to_trace(node, [event])?;
         }

@@ -62,3 +62,12 @@ expect = "/term"
     checkout.write("mine.toml", &(checkout.read("node.toml") + tables));
     checkout.run(0, &format!("test --system mine.toml {ONE_NODE}"));
 }
+
+#[apply(case)]
+fn a_node_that_restarts_with_term_0_is_not_valid() {
+    let checkout = Checkout::without_python("amnesia");
+    let text =
+        checkout.run(2, "test --system ./amnesia.toml --scenario ./n3-restarts.toml --rate 30 --seed 1");
+    assert!(text.contains("n3 logged term 0 after a restart") && text.contains("`loaded term 0`"), "{text}");
+    assert_eq!(checkout.finding("monotone")["doubts"][0]["reason"], "contrary-evidence");
+}

@@ -101,6 +101,11 @@ fn corrected_patterns_apply_to_a_copy_of_the_run() {
     let checkout = Checkout::new("reread");
     checkout.run(1, &format!("test --system old-term-line.toml {ONE_NODE}"));
     checkout.write("right.toml", &checkout.edited("old-term-line.toml", "|replication ends", ""));
+    // Without its role, the line proves nothing. But the pattern of the term still calls it the node's own.
+    assert!(
+        checkout.run(2, "check results/latest --system right.toml").contains("`replication ends term=9`")
+    );
+    checkout.edit("right.toml", "term = 'term=", "term = '(?:leader|down) term=");
     assert!(
         checkout.run(0, "check results/latest --system right.toml").contains("one leader per term (2 terms)")
     );
