@@ -102,7 +102,7 @@ fn violation(history: &History, kind: &str, text: &str, ids: &[usize]) -> Anomal
     for operation in operations.iter().take(LISTED_MAX) {
         let node = operation.node.map(|node| format!(" at {node}")).unwrap_or_default();
         let result = history.values().result(&operation.op, operation.completion.as_ref());
-        lines.push(format!("operation {}{node}: {result}", operation.index));
+        lines.push(format!("operation {}{node}: {result}{}", operation.index, operation.quoted_error()));
     }
     let events = operations.iter().map(|operation| history.locate(operation.invoke_event)).collect();
     let kind = printable(kind, NAME_CHARS);

@@ -106,7 +106,10 @@ impl Explanation<'_> {
                 ),
             ),
         };
-        Some(CoreReasons { kind, headline: format!("{on}, {why}"), reasons: Vec::new() })
+        // A failed write is no part of the core. But its error shows whether the client was right to call it a failure.
+        let failed = writers.iter().filter(|writer| kind == AnomalyKind::AbortedRead && writer.failed());
+        let reasons = failed.take(LISTED_MAX).map(|writer| self.history.row(writer)).collect();
+        Some(CoreReasons { kind, headline: format!("{on}, {why}"), reasons })
     }
 
     /// Explains that an operation observed an overwritten value. All writes of the observed value had returned before a

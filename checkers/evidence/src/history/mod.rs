@@ -499,6 +499,9 @@ pub struct FailureReason {
 }
 
 impl FailureReason {
+    /// The text if another tool has recorded no error.
+    pub const NOT_GIVEN: &str = "no reason given";
+
     /// Returns the reason for a response without a valid result.
     pub fn invalid_response(details: &str) -> Self {
         Self { text: format!("invalid response: {details}"), invalid_response: true, undeclared: false }

@@ -1,12 +1,27 @@
 //! Describes the operations of a history for the texts of anomalies.
 
-use super::{EventIndex, EventRef, History, Op, Operation, Reply, Time};
+use super::{EventIndex, EventRef, FailureReason, History, Op, Operation, Reply, Time};
+use crate::text::log_lines::printable;
 use crate::text::seconds;
+
+/// The number of characters of an error that a row quotes.
+const ERROR_CHARS: usize = 200;
 
 impl Operation {
     /// Names the client and the kind of operation: `p3's read`.
     pub fn label(&self) -> String {
         format!("p{}'s {}", self.process.0, self.op.name())
+    }
+
+    /// Quotes the recorded error for the end of a row: `  error: timeout`. Empty if there is none. A client that takes an
+    /// uncertain outcome for a failure causes a violation, and only the error shows that.
+    pub fn quoted_error(&self) -> String {
+        match self.reason() {
+            Some(reason) if !reason.text.is_empty() && reason.text != FailureReason::NOT_GIVEN => {
+                format!("  error: {}", printable(&reason.text, ERROR_CHARS))
+            }
+            _ => String::new(),
+        }
     }
 }
 
@@ -46,7 +61,7 @@ impl History {
         }
     }
 
-    /// Formats an operation as a table row: process, node, request and result, period, and lines in the history.
+    /// Formats an operation as a table row: process, node, request and result, period, lines in the history, and error.
     pub fn row(&self, operation: &Operation) -> String {
         let node = operation.node.map_or_else(|| "-".to_owned(), |node| node.to_string());
         let what = match operation.completion.as_ref().filter(|_| !operation.is_uncertain()) {
@@ -54,10 +69,11 @@ impl History {
             completion => self.values().result(&operation.op, completion),
         };
         format!(
-            "  p{:<3} {node:<3} {what:<24} {}({})",
+            "  p{:<3} {node:<3} {what:<24} {}({}){}",
             operation.process.0,
             self.period(operation),
-            self.lines(operation)
+            self.lines(operation),
+            operation.quoted_error()
         )
     }
 

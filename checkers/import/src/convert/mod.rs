@@ -11,8 +11,8 @@ use std::mem::{Discriminant, discriminant};
 
 use checkers::History;
 use checkers::history::{
-    Completion, Edn, Event, Header, HistoryBuilder, MicroOp, ONLY_KEY, Object, Op, OtherOp, ProcessId, Reply,
-    Value, Values,
+    Completion, Edn, Event, FailureReason, Header, HistoryBuilder, MicroOp, ONLY_KEY, Object, Op, OtherOp,
+    ProcessId, Reply, Value, Values,
 };
 use rustc_hash::FxHashMap;
 
@@ -125,7 +125,8 @@ fn other(operation: &RecordedOperation<'_>, key: String) -> (Op, Completion) {
 }
 
 fn without_reply(outcome: &RecordedOutcome) -> Completion {
-    let reason = |error: &Option<Edn>| error.as_ref().map_or_else(|| "no reason given".to_owned(), Edn::name);
+    let reason =
+        |error: &Option<Edn>| error.as_ref().map_or_else(|| FailureReason::NOT_GIVEN.to_owned(), Edn::name);
     match outcome {
         RecordedOutcome::Unknown(error) => Completion::Info { reason: reason(error).into() },
         RecordedOutcome::Fail(error) => Completion::Fail { reason: reason(error).into() },

@@ -183,10 +183,11 @@ impl Explainer<'_> {
         let failed = if operation.failed() { ", failed" } else { "" };
         let (period, lines) = (self.history.period(operation), self.history.lines(operation));
         format!(
-            "  T{} = p{}{node}: {}{failed}  {period}({lines})",
+            "  T{} = p{}{node}: {}{failed}  {period}({lines}){}",
             number + 1,
             operation.process.0,
-            clip(micro_ops)
+            clip(micro_ops),
+            operation.quoted_error()
         )
     }
 
