@@ -79,8 +79,15 @@ const EITHER_FIRST: [[&Checker; 2]; 4] = [
 pub fn check(checkers: &[&Checker], evidence: &Evidence, budget: Budget) -> Vec<Finding> {
     let restorations = restorations(&evidence.history);
     let all = checkers.iter().filter_map(|&checker| {
-        let check =
-            || (checker.applies)(evidence).then(|| check_clusters(checker, evidence, &restorations, budget));
+        let check = || {
+            let finding = (checker.applies)(evidence)
+                .then(|| check_clusters(checker, evidence, &restorations, budget))?;
+            Some(if checker.needs_reads {
+                client::unless_unobserved(&evidence.history, finding)
+            } else {
+                finding
+            })
+        };
         survive(checker.name, &check).unwrap_or_else(|finding| Some(*finding))
     });
     let (skipped, mut findings) = all.partition::<Vec<_>, _>(Finding::is_skipped);

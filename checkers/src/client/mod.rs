@@ -8,6 +8,7 @@ mod graph;
 pub(crate) mod leases;
 pub(crate) mod logged_once;
 pub(crate) mod lost_writes;
+mod observation;
 pub(crate) mod one_response;
 pub(crate) mod restoration;
 pub mod sequential;
@@ -18,3 +19,4 @@ pub(crate) mod workload;
 
 pub use delivery::{CHECKER as DELIVERY, unordered_queue};
 pub use eventual_set::eventual_set;
+pub use observation::unless_unobserved;

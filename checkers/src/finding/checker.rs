@@ -23,6 +23,8 @@ pub struct Checker {
     pub(crate) observables: &'static [Observable],
     /// Whether the check of a log relies on the times of its lines, or on the absence of a line.
     pub(crate) needs_times: bool,
+    /// Whether it can fail only if a read [could have seen a write](crate::client::unless_unobserved).
+    pub(crate) needs_reads: bool,
     /// The field of `[settings]` that a system without a trace must state.
     pub(crate) setting: Option<StatedSetting>,
     pub(crate) clusters: Clusters,
@@ -79,6 +81,7 @@ impl Checker {
             needs: TraceCoverage::Nothing,
             observables: &[],
             needs_times: false,
+            needs_reads: false,
             setting: None,
             clusters: Clusters::Together,
             violation_form: ViolationForm::WrongResult,

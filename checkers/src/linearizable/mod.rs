@@ -64,6 +64,7 @@ pub const CHECKER: Checker = Checker {
     },
     clusters: Clusters::Each,
     needs_plan: false,
+    needs_reads: true,
     ..Checker::new(check)
 };
 

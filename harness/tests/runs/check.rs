@@ -15,6 +15,11 @@ const STALE: &str = "{:process 0, :type :invoke, :f :write, :value 1}\n{:process
                      {:process 0, :type :invoke, :f :write, :value 2}\n{:process 0, :type :ok, :f :write, :value 2}\n\
                      {:process 1, :type :invoke, :f :read, :value nil}\n{:process 1, :type :ok, :f :read, :value 1}\n";
 
+/// The same history with a correct read.
+fn valid() -> String {
+    STALE.replace(":read, :value 1", ":read, :value 2")
+}
+
 fn check(arguments: &[&str], input: &[u8]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_harness"));
     command.arg("check").args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -51,15 +56,17 @@ fn a_store_directory_is_judged_beside_its_own_results() {
     }
     // If the best file is damaged, the history is read from the next one.
     write(&run.join("history.edn"), "{:process 0, :type :invoke}\n}\n{:process 0, :type :ok}\n");
-    write(&run.join("history.txt"), "0\t:invoke\t:write\t1\n0\t:ok\t:write\t1\n");
+    write(
+        &run.join("history.txt"),
+        "0\t:invoke\t:write\t1\n0\t:ok\t:write\t1\n0\t:invoke\t:read\tnil\n0\t:ok\t:read\t1\n",
+    );
     expect(&check(&[&run.display().to_string()], b""), 0, &["history.txt was judged instead", "VALID"]);
 }
 
 #[apply(case)]
 fn an_incomplete_compressed_history_is_not_valid() {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::none());
-    let valid = STALE.split("{:process 1").next().expect("the history begins with writes");
-    encoder.write_all(valid.as_bytes()).expect("writing to memory cannot fail");
+    encoder.write_all(valid().as_bytes()).expect("writing to memory cannot fail");
     let compressed = encoder.finish().expect("writing to memory cannot fail");
     expect(&check(&["-"], &compressed), 0, &["VALID"]);
     expect(&check(&["-"], &compressed[..compressed.len() - 4]), 2, &["the end of the history is missing"]);
@@ -82,7 +89,7 @@ fn the_worst_of_several_results_is_the_exit_status_in_any_order() {
     let scratch = Scratch::new("several");
     let path = |name: &str| scratch.path().join(format!("{name}.edn"));
     let (writes, read) = STALE.split_at(STALE.find("{:process 1").expect("the history has a read"));
-    write(&path("valid"), writes);
+    write(&path("valid"), &valid());
     // The first read may show an initial value.
     write(&path("unknown"), &[read, writes, writes].concat());
     write(&path("empty"), "");
@@ -119,8 +126,8 @@ fn a_limit_is_named_if_it_ends_a_check() {
 fn a_growing_history_is_watched_until_it_is_invalid() {
     let scratch = Scratch::new("watch");
     let path = scratch.path().join("history.edn");
-    let (first, rest) = STALE.split_at(STALE.find("{:process 1").expect("the history has a read"));
-    write(&path, first);
+    let stale_read = &STALE[STALE.find("{:process 1").expect("the history has a read")..];
+    write(&path, &valid());
     let mut command = Command::new(env!("CARGO_BIN_EXE_harness"));
     command.args(["check", "--watch"]).arg(&path).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("the harness starts");
@@ -128,9 +135,9 @@ fn a_growing_history_is_watched_until_it_is_invalid() {
     let mut progress = BufReader::new(child.stderr.take().expect("standard error is a pipe"));
     let mut first_result = String::new();
     progress.read_line(&mut first_result).expect("the harness reports the first result");
-    assert!(first_result.contains("2 operations: valid so far"), "{first_result}");
+    assert!(first_result.contains("3 operations: valid so far"), "{first_result}");
     let mut file = fs::OpenOptions::new().append(true).open(&path).expect("the file exists");
-    file.write_all(rest.as_bytes()).expect("the file can be written");
+    file.write_all(stale_read.as_bytes()).expect("the file can be written");
     expect(&child.wait_with_output().expect("the harness ends"), 1, &["stale read"]);
 }
 

@@ -153,13 +153,10 @@ pub fn judge(mut recording: Recording, options: &CheckOptions) -> Result<CheckOu
     Ok(CheckOutcome { model, judged_as, open_options, findings, evidence, warnings, reported })
 }
 
-/// Returns the model that fits the operations of a recording, the options, and the results of Jepsen's checkers if they are
-/// known.
+/// Returns the model that fits the operations of a recording, and the options.
 fn suggested(recording: &Recording, stats: &OperationStats<'_>, options: &CheckOptions) -> ModelName {
-    let allows_stale = || recording.results.as_ref().is_some_and(reported::allows_stale_elements);
     let has_options = options.level.is_some() || options.initial.is_some();
     match ModelName::of(stats, recording.workload.as_deref()) {
-        ModelName::Set if allows_stale() => ModelName::SetFull,
         // Reads alone also fit registers, which have any initial value.
         ModelName::Counter if has_options && stats.has_only_reads() => ModelName::Register,
         model => model,

@@ -45,14 +45,6 @@ fn reason(result: &Edn) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join(", "))
 }
 
-/// Returns whether the results come from a checker that allows sets to show elements late.
-pub(super) fn allows_stale_elements(results: &Edn) -> bool {
-    let Edn::Map(entries) = results else { return false };
-    let is_stale = results.get("stale-count").is_some_and(|count| *count != Edn::Integer(0));
-    is_stale && verdict(results) == Some("valid")
-        || entries.iter().any(|(_, part)| allows_stale_elements(part))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -70,12 +62,5 @@ mod tests {
         assert_eq!(summary(text).as_deref(), Some("invalid: ex (a), workload (G-single, G2)"));
         assert_eq!(summary("{:a 1}"), None);
         assert_eq!(summary("7"), None);
-    }
-
-    #[test]
-    fn a_valid_set_with_stale_elements_allows_them() {
-        assert!(allows_stale_elements(&results("{:set {:valid? true, :stale-count 3}}")));
-        assert!(!allows_stale_elements(&results("{:set {:valid? true, :stale-count 0}}")));
-        assert!(!allows_stale_elements(&results("{:set {:valid? false, :stale-count 3}}")));
     }
 }

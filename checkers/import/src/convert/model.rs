@@ -85,6 +85,8 @@ impl ModelName {
         if !stats.micro_ops.is_empty() {
             return ModelName::ListAppend;
         }
+        // Likewise, only the sets of the harness are known to show their elements at once.
+        let set = if workload.is_some() { ModelName::Set } else { ModelName::SetFull };
         let has = |names: &[&str]| stats.has(names);
         let (reads_collections, only_reads) =
             (stats.replies.contains(&Shape::Collection), stats.has_only_reads());
@@ -99,17 +101,11 @@ impl ModelName {
         } else if has(&["append"]) {
             ModelName::ListAppend
         } else if has(&["add", "broadcast"]) {
-            // Maelstrom marks the final reads if only these must be complete.
-            let is_eventual = has(&["broadcast"]) || stats.has_final;
-            match (reads_collections, is_eventual) {
-                (true, true) => ModelName::SetFull,
-                (true, false) => ModelName::Set,
-                (false, _) => ModelName::Counter,
-            }
+            if reads_collections { set } else { ModelName::Counter }
         } else if has(&["inc", "increment", "dec", "decrement", "subtract"]) {
             ModelName::Counter
         } else if !has(&["cas", "delete", "get", "put"]) && reads_collections && !stats.writes_collection {
-            ModelName::Set
+            set
         } else if only_reads && stats.replies.iter().eq(&[Shape::Zero]) {
             ModelName::Counter
         } else {

@@ -2,6 +2,7 @@
 
 mod edn;
 mod pairing;
+mod porcupine;
 mod recording;
 mod rows;
 
@@ -25,6 +26,8 @@ pub enum Format {
     Edn,
     /// The same operations in JSON: one object per event. The objects follow each other or are the elements of an array.
     Json,
+    /// Porcupine's operations in JSON: one object per operation, with the times of its call and its return.
+    Porcupine,
     /// Jepsen's `history.txt` and `jepsen.log`: one line per event, between lines without events.
     Log,
 }
@@ -34,13 +37,21 @@ impl Format {
     /// with the file.
     pub fn of(text: &str) -> Format {
         let start = text.trim_start_matches('\u{feff}').trim_start();
-        let first_line = start.lines().next().unwrap_or_default();
+        // The plan at the end of a header may contain any word.
+        let first_line =
+            start.lines().next().and_then(|line| line.split("\"plan\"").next()).unwrap_or_default();
         // The first key of an object is a string in JSON, and nearly always a keyword in EDN.
         let object = start.strip_prefix('[').unwrap_or(start).trim_start().strip_prefix('{');
         if object.is_some_and(|object| object.trim_start().starts_with('"')) {
             let has_header =
                 start.starts_with('{') && first_line.contains("\"kind\"") && !first_line.contains("\"type\"");
-            if has_header { Format::JsonLines } else { Format::Json }
+            if has_header {
+                Format::JsonLines
+            } else if porcupine::begins_with_operation(start) {
+                Format::Porcupine
+            } else {
+                Format::Json
+            }
         } else if begins_with_map(start) {
             Format::Edn
         } else if !start.starts_with(['{', '[', '(', '#', ';']) && text.lines().any(rows::is_log_line)
@@ -113,6 +124,13 @@ impl Recording {
             }
             // The first event of a log can come after a long setup.
             if begun.is_none() && !is_last && Format::of(text) == Format::Edn && !begins_with_map(text) {
+                continue;
+            }
+            // Porcupine's operations are in no order, so they are read at once.
+            if begun.is_none() && Format::of(text) == Format::Porcupine {
+                if is_last {
+                    return Ok(pairing::pair(porcupine::read(text, name)?));
+                }
                 continue;
             }
             let (format, mut rows) = begun.take().unwrap_or_else(|| {

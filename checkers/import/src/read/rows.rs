@@ -255,7 +255,7 @@ impl RowList {
         Ok(())
     }
 
-    fn add(&mut self, process: Edn, row: Row) {
+    pub(super) fn add(&mut self, process: Edn, row: Row) {
         self.events += 1;
         // The name of the nemesis is a keyword in EDN, and a string in JSON.
         if process.word() == Some("nemesis") {

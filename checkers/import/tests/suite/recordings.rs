@@ -84,7 +84,7 @@ fn a_failed_operation_only_did_not_happen() {
                 "{{:process 0, :type :invoke, :f :{function}, :value {value}}}\n{{:process 0, :type :fail, :f :{function}}}\n"
             )
     };
-    assert_eq!(verdict(&failed("cas", "[5 6]")).1, Verdict::Valid);
+    assert_eq!(verdict(&(failed("cas", "[5 6]") + &sequence(&[("read", "nil", "5")]))).1, Verdict::Valid);
     assert_eq!(verdict(&(failed("cas", "[5 6]") + &sequence(&[("read", "nil", "6")]))).1, Verdict::Invalid);
     assert_eq!(verdict(&(failed("write", "7") + &sequence(&[("read", "nil", "5")]))).1, Verdict::Valid);
 }
@@ -105,8 +105,8 @@ fn the_operations_determine_the_model() {
     let cases: [Case<'_>; 12] = [
         ("counter", &[("add", "2", "2"), ("read", "nil", "2")], Verdict::Valid),
         ("counter", &[("add", "2", "2"), ("read", "nil", "3")], Verdict::Invalid),
-        ("set", &[("add", "2", "2"), ("read", "nil", "#{2}")], Verdict::Valid),
-        ("set", &[("add", "2", "2"), ("read", "nil", "[]")], Verdict::Invalid),
+        ("set-full", &[("add", "2", "2"), ("read", "nil", "#{2}")], Verdict::Valid),
+        ("set-full", &[("add", "2", "2"), ("read", "nil", "[]")], Verdict::Invalid),
         (
             "unordered-queue",
             &[("enqueue", "1", "1"), ("enqueue", "2", "2"), ("dequeue", "nil", "2")],
@@ -138,9 +138,10 @@ fn the_operations_determine_the_model() {
 }
 
 #[test]
-fn elements_may_appear_late_if_only_final_reads_are_complete() {
+fn elements_may_appear_late_unless_the_user_says_otherwise() {
     let late = sequence(&[("add", "2", "2"), ("read", "nil", "[]"), ("read", "nil", "[2]")]);
-    assert_eq!(verdict(&late), ("set", Verdict::Invalid));
+    assert_eq!(verdict(&late), ("set-full", Verdict::Valid));
+    says(ModelName::Set, &late, Verdict::Invalid, "");
     let last = late.rfind('}').expect("an event");
     let marked = format!("{}, :final? true}}\n", &late[..last]);
     assert_eq!(verdict(&marked), ("set-full", Verdict::Valid));
@@ -180,9 +181,9 @@ fn every_result_is_judged_or_named_as_not_checked() {
             Valid,
             "loss of 1 addition",
         ),
-        (Lock, &[("acquire", "nil", "5")], Valid, "not checked: the tokens"),
+        (Lock, &[("acquire", "nil", "5"), ("release", "nil", "nil")], Valid, "not checked: the tokens"),
         (Register, &[("write", "[:a 1]", "[:a 1]"), ("read", "[\"a\" nil]", "[\"a\" 1]")], Unknown, "line 3"),
-        (Register, &[("write", "1", "1")], Valid, "not checked: the written values"),
+        (Register, &[("write", "1", "1")], Unknown, "no read could have seen a write"),
         (Register, &[("write", "[nil 1]", "[5 1]"), ("read", "[nil nil]", "[3 1]")], Valid, "the versions"),
     ];
     for &(model, operations, verdict, summary) in cases {
@@ -204,8 +205,12 @@ fn doubtful_events_are_not_silently_valid() {
         ("0 invoke write 1|0 info write 1|0 fail write 1|1 invoke read nil|1 ok read 1", Unknown, "line 3"),
         ("0 invoke write 1|0 ok write 1|0 ok write 1|1 invoke read nil|1 ok read 1", Unknown, "line 3"),
         ("0 ok write 1|0 ok write 2|1 ok read 1", Valid, "not checked: the real-time order"),
-        ("0 invoke write 1|0 ok write 1|0 invoke read nil|0 fail read nil", Unknown, "line 3"),
-        ("0 invoke write 1|0 ok write 1|:nemesis ok read 9", Valid, "the process :nemesis"),
+        ("0 invoke write 1|0 ok write 1|0 invoke read nil|0 fail read nil", Unknown, "no read could"),
+        (
+            "0 invoke write 1|0 ok write 1|1 invoke read nil|1 ok read 1|:nemesis ok read 9",
+            Valid,
+            "the process :nemesis",
+        ),
         ("0 invoke write 1 0|0 ok write 1 1|1 invoke read nil 0|1 ok read nil 1", Unknown, "same index"),
         ("0 invoke write 1 0 0|0 ok write 1 2 5|1 invoke read nil 1 7|1 ok read nil 3 9", Unknown, "line 2"),
         ("0 invoke write 1 0 0|1 invoke read nil 1 7|0 ok write 1 2 5|1 ok read nil 3 9", Valid, ""),

@@ -89,7 +89,11 @@ fn each_anomaly_refutes_its_level() {
         "writes-follow-reads",
         "pram",
     );
-    is_between(&[&[(0, "failed [:append a 1]"), (1, "[:r a [1]]")]], "read-committed", "read-uncommitted");
+    is_between(
+        &[&[(0, "failed [:append a 1]"), (1, "[:r a [1]]"), (2, "[:append a 2]")]],
+        "read-committed",
+        "read-uncommitted",
+    );
     is_between(&[&[(0, "[:append a 1]")], &[(1, "[:r a []]")]], "strong-read-atomic", "serializable");
 }
 

@@ -30,6 +30,7 @@ pub const CHECKER: Checker = Checker {
         evidence.expectations.consistency == Consistency::Sequential
             && (operations.is_empty() || operations.iter().any(|operation| operation.op.key().is_some()))
     },
+    needs_reads: true,
     ..Checker::new(check)
 };
 

@@ -39,6 +39,7 @@ pub const CHECKER: Checker = Checker {
         matches!(evidence.expectations.consistency, Consistency::StaleWithinMs(_))
             && (operations.is_empty() || operations.iter().any(|operation| operation.op.key().is_some()))
     },
+    needs_reads: true,
     ..Checker::new(check)
 };
 

@@ -51,6 +51,7 @@ pub const CHECKER: Checker = Checker {
     },
     clusters: Clusters::Each,
     needs_plan: false,
+    needs_reads: true,
     ..Checker::new(check)
 };
 

@@ -1,0 +1,167 @@
+//! Reads a `[]porcupine.Operation` as Go's `encoding/json` writes it: one object per operation, with both of its times.
+//!
+//! ```json
+//! [{"ClientId":0,"Input":{"Op":"put","Key":"x","Value":"1"},"Call":10,"Output":{},"Return":20},
+//!  {"ClientId":1,"Input":{"Op":"get","Key":"x"},"Call":30,"Output":{"Value":"1"},"Return":40}]
+//! ```
+//!
+//! Porcupine leaves the input and the output to the model of each test. This module knows those of its example, a key-value
+//! store. Any other field could change what an operation means, so it is an error.
+
+use checkers::Malformed;
+use checkers::history::Edn;
+use rustc_hash::FxHashMap;
+
+use super::edn::{EdnReader, Notation, Unreadable};
+use super::rows::{Row, RowKind, RowList, Stamp};
+
+const EXPECTED: &str = r#"expected operations such as {"ClientId":0,"Input":{"Op":"get","Key":"x"},"Call":10,"Output":{"Value":"1"},"Return":20}; convert those of other models to events, as in checkers/HISTORY.md"#;
+
+/// An operation of the file.
+struct Operation {
+    line: usize,
+    client: i128,
+    function: String,
+    key: Edn,
+    request: Edn,
+    call: i64,
+    /// The time of the response, if there was one.
+    returned: Option<i64>,
+    reply: Edn,
+    error: Option<Edn>,
+}
+
+/// Returns whether a JSON text begins with an operation of Porcupine, and not with an event of Jepsen.
+pub(super) fn begins_with_operation(text: &str) -> bool {
+    let first = text.split_once('}').map_or(text, |(first, _)| first);
+    let lower = first.to_ascii_lowercase();
+    !first.contains("\"type\"")
+        && ["\"input\"", "\"output\"", "\"call\""].iter().any(|name| lower.contains(name))
+}
+
+/// Reads a whole file, whose operations may be in any order.
+pub(super) fn read(text: &str, file: &str) -> Result<RowList, Malformed> {
+    let malformed = |line, problem| Malformed { file: file.to_owned(), line, field: None, problem };
+    let forms = forms(text).map_err(|error| malformed(error.line, format!("not JSON: {}", error.problem)))?;
+    let mut operations = Vec::new();
+    for (line, form) in forms {
+        operations.push(
+            operation(line, &form).map_err(|problem| malformed(line, format!("{problem}; {EXPECTED}")))?,
+        );
+    }
+    operations.sort_by_key(|operation| operation.call);
+    let origin = operations.first().map_or(0, |first| first.call);
+
+    let mut rows = RowList::new(file, Notation::Edn);
+    let mut events = Vec::new();
+    let mut busy_until = FxHashMap::default();
+    for (number, operation) in operations.iter().enumerate() {
+        // Porcupine uses `ClientId` only for its picture, so the operations of one client may overlap. A process must not.
+        let ended = operation.returned.filter(|_| operation.error.is_none());
+        let mut process = Edn::Text(format!("operation {number}"));
+        if busy_until.get(&operation.client).is_none_or(|until| *until < operation.call) {
+            busy_until.insert(operation.client, ended.unwrap_or(i64::MAX));
+            process = Edn::Integer(operation.client);
+        }
+        let mut add = |time: i64, kind, value: &Edn, error: Option<&Edn>| {
+            let [value, error, key] =
+                [Some(value), error, Some(&operation.key)].map(|form| form.map(Edn::to_string));
+            let row = Row {
+                line: operation.line,
+                index: None,
+                client: None,
+                kind,
+                function: Some(rows.store.function(&operation.function)),
+                values: rows.store.add([value.as_deref(), error.as_deref(), key.as_deref()]),
+                time: Some(Stamp::Number(time.saturating_sub(origin), 0)),
+                is_final: false,
+            };
+            events.push((process.clone(), row));
+        };
+        add(operation.call, RowKind::Invoke, &operation.request, None);
+        if let Some(returned) = operation.returned {
+            // Only the model of the test knows whether an error means that the operation had no effect.
+            let kind = if operation.error.is_some() { RowKind::Info } else { RowKind::Ok };
+            add(returned, kind, &operation.reply, operation.error.as_ref());
+        }
+    }
+    // The period of an operation includes both ends, so at equal times the invocations come first.
+    events.sort_by_key(|(_, row)| (row.time.clone(), row.kind != RowKind::Invoke));
+    for (process, row) in events {
+        rows.add(process, row);
+    }
+    Ok(rows)
+}
+
+/// Returns the elements of an array, or the objects that follow each other, each with its line.
+fn forms(text: &str) -> Result<Vec<(usize, Edn)>, Unreadable> {
+    let mut reader = EdnReader::new(text, Notation::Json);
+    let mut closing = reader.open()?;
+    let mut forms = Vec::new();
+    while closing.is_some() || !reader.at_end()? {
+        if let Some(bracket) = closing
+            && reader.accept(bracket)?
+        {
+            closing = None;
+        } else {
+            forms.push((reader.line(), reader.inner_form()?.0));
+        }
+    }
+    Ok(forms)
+}
+
+fn operation(line: usize, form: &Edn) -> Result<Operation, String> {
+    let names = ["ClientId", "Input", "Call", "Output", "Return", "Metadata"];
+    let [client, input, call, output, returned, _] = fields(form, "an operation", names)?;
+    let [function, key, request] = fields(&input, "`Input`", ["Op", "Key", "Value"])?;
+    let [reply, err, error] = match output {
+        Edn::Map(_) => fields(&output, "`Output`", ["Value", "Err", "Error"])?,
+        value => [value, Edn::Nil, Edn::Nil],
+    };
+    let Edn::Text(function) = function else {
+        return Err(format!(
+            "`Op` is {}, but only a name such as \"get\" says what the operation does",
+            function.shown()
+        ));
+    };
+    let function = function.to_ascii_lowercase();
+    let time = |form: &Edn, name: &str| {
+        form.integer()
+            .and_then(|time| i64::try_from(time).ok())
+            .ok_or(format!("`{name}` is not a whole number"))
+    };
+    let call = time(&call, "Call")?;
+    let returned = (returned != Edn::Nil).then(|| time(&returned, "Return")).transpose()?;
+    if returned.is_some_and(|returned| returned < call) {
+        return Err("`Return` is before `Call`; omit it if the operation never returned".to_owned());
+    }
+    // Go writes an unset string as "", which is also the content of a key that was never written.
+    let set = |form: Edn| Some(form).filter(|form| *form != Edn::Nil && form.word() != Some(""));
+    let is_read = matches!(function.as_str(), "get" | "read");
+    let request = set(request).filter(|_| !is_read).unwrap_or(Edn::Nil);
+    Ok(Operation {
+        line,
+        client: client.integer().unwrap_or(0),
+        function,
+        key,
+        request,
+        call,
+        returned,
+        reply: set(reply).unwrap_or(Edn::Nil),
+        error: set(err).or(set(error)).filter(|error| error.word() != Some("OK")),
+    })
+}
+
+/// Returns these fields of an object; nil for a missing one. Like Go, it ignores the case of their names.
+fn fields<const N: usize>(form: &Edn, what: &str, names: [&str; N]) -> Result<[Edn; N], String> {
+    let Edn::Map(entries) = form else { return Err(format!("{what} is {}, not an object", form.shown())) };
+    let mut values = [const { Edn::Nil }; N];
+    for (name, value) in entries {
+        let plain = name.name().replace('_', "");
+        let Some(position) = names.iter().position(|known| known.eq_ignore_ascii_case(&plain)) else {
+            return Err(format!("{what} has the unknown field {}", name.shown()));
+        };
+        values[position] = value.clone();
+    }
+    Ok(values)
+}
