@@ -12,7 +12,7 @@ use evidence::summary::{FaultCounts, OperationCounts, Summary};
 use evidence::text::log_lines::printable;
 use evidence::text::{count, joined, names, seconds};
 use evidence::timeline::{Health, Timeline, Window, leadership_intervals};
-use evidence::{Evidence, Exception, TraceCoverage, gaps, receipts};
+use evidence::{Evidence, Exception, NO_LOGS, TraceCoverage, gaps, receipts};
 
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, UnknownReason};
 
@@ -111,7 +111,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let is_unseen =
             expected.successor && !expected.faults.is_empty() && leadership_intervals(evidence).is_empty();
         return if is_unseen {
-            finding.without("a successor takes over", "no log patterns show leaders and terms")
+            let missing =
+                if expected.lacks_logs { NO_LOGS } else { "no log patterns show leaders and terms" };
+            finding.without("a successor takes over", missing)
         } else {
             finding
         };

@@ -78,7 +78,8 @@ pub use evidence::summary::Summary;
 pub use evidence::timeline::{self, COUNTERS, Counter, Timeline};
 pub use evidence::{
     Bound, CheckerOutput, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService,
-    Observable, Quirk, RaftSettings, ServiceTimes, TimeLimit, TraceCoverage, history, overload, text,
+    NO_LOGS, Observable, Quirk, RaftSettings, ServiceTimes, TimeLimit, TraceCoverage, history, overload,
+    text,
 };
 pub use explain::chart::{self, Chart};
 pub use explain::counterexample::Counterexample;

@@ -27,7 +27,7 @@ pub mod timeline;
 pub use history::trace;
 pub use run::{
     Bound, CheckerOutput, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService,
-    Observable, Quirk, RaftSettings, ServiceTimes, TimeLimit, TraceCoverage, disturbance, gaps, level,
-    overload, receipts, restorations, summary,
+    NO_LOGS, Observable, Quirk, RaftSettings, ServiceTimes, TimeLimit, TraceCoverage, disturbance, gaps,
+    level, overload, receipts, restorations, summary,
 };
 pub use timeline::connectivity;

@@ -2,9 +2,9 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use evidence::Evidence;
 use evidence::receipts::failed_heal;
 use evidence::restorations::{Restored, restorations, view};
+use evidence::{Evidence, NO_LOGS};
 
 use crate::explain::{cause, diagnosis};
 use crate::finding::{
@@ -120,6 +120,7 @@ pub fn survive<T>(checker: &str, check: &dyn Fn() -> T) -> Result<T, Box<Finding
 /// Sorts findings, adds their likely causes, and makes their texts safe to show.
 pub fn completed(evidence: &Evidence, mut findings: Vec<Finding>) -> Vec<Finding> {
     discount_outages(evidence, &mut findings);
+    discount_without_logs(evidence, &mut findings);
     for [one, other] in EITHER_FIRST {
         diagnosis::order(evidence, &mut findings, [one.name, other.name]);
     }
@@ -177,6 +178,24 @@ fn discount_outages(evidence: &Evidence, findings: &mut [Finding]) {
         finding.total = finding.anomalies.len();
         finding.doubts.push(Doubt::new(UnknownReason::UnprovenHeal, format!("not judged, because {failed}")));
         finding.summarize();
+    }
+}
+
+/// Replaces a violation by a doubt if the missing logs could have excused it. Only they show whether the nodes that reached a
+/// majority had outdated entries, and whether all timers followed the fast clocks of a run.
+fn discount_without_logs(evidence: &Evidence, findings: &mut [Finding]) {
+    let expected = &evidence.expectations;
+    for finding in findings {
+        let form = finding.violation_form;
+        let is_excusable =
+            form == ViolationForm::Outage || (form.depends_on_heals() && expected.speed.is_some());
+        if expected.lacks_logs && is_excusable && finding.verdict() == Verdict::Invalid {
+            let text = format!("{}; a log could excuse that, but {NO_LOGS}", finding.summary);
+            finding.anomalies.clear();
+            finding.total = 0;
+            finding.doubts.push(Doubt::new(UnknownReason::MissingEvidence, text));
+            finding.summarize();
+        }
     }
 }
 

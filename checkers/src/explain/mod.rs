@@ -47,7 +47,10 @@ pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding],
     let header = evidence.history.header();
     let (system, workload) = (one_line(&header.system), one_line(&header.workload));
     let verdict = crate::finding::verdict(findings);
-    let mut text = format!("{system} · {workload} · seed {}: {verdict}\n", header.seed);
+    let mut text = match evidence.history.is_imported() {
+        true => format!("{} · {workload}: {verdict}\n", one_line(evidence.history.name())),
+        false => format!("{system} · {workload} · seed {}: {verdict}\n", header.seed),
+    };
     let failures = diagnose(evidence, findings);
     let mut section = |title: &str, lines: Vec<String>| {
         if lines.is_empty() {
@@ -81,9 +84,12 @@ pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding],
     let case = AnomalyCase::new(evidence, anomaly);
     section(&format!("Evidence ({name}: {})", anomaly.title), anomaly.text.clone());
     let (from, until) = (seconds(case.from), seconds(case.until));
-    section(&format!("State of the cluster when the violation was complete, at {until}"), case.state());
-    section(&format!("Events around the violation, {from} to {until}"), case.timeline());
-    section("Leaders", case.leaders());
+    // Of another tool's history, only the operations are read, so nothing is known about its faults and leaders.
+    if !evidence.history.is_imported() {
+        section(&format!("State of the cluster when the violation was complete, at {until}"), case.state());
+        section(&format!("Events around the violation, {from} to {until}"), case.timeline());
+        section("Leaders", case.leaders());
+    }
     let rule = checkers.iter().filter(|checker| checker.name == name);
     let rule = rule.map(|checker| format!("{name}: {}", checker.about));
     section("Violated rule", rule.chain(case.role_of_reader().unwrap_or_default()).collect());

@@ -1,6 +1,6 @@
 //! What a checker is: a function from evidence to a finding, and what the reports need to know about it.
 
-use evidence::{Evidence, Expectations, Observable, RaftSettings, TraceCoverage, gaps};
+use evidence::{Evidence, Expectations, NO_LOGS, Observable, RaftSettings, TraceCoverage, gaps};
 
 use super::{Budget, Finding, UnknownReason};
 
@@ -109,6 +109,7 @@ impl Checker {
     pub fn check(&self, evidence: &Evidence, budget: Budget) -> Finding {
         let Self { needs, judge, .. } = *self;
         let mut finding = match self.lacks(&evidence.expectations) {
+            Some(_) if evidence.expectations.lacks_logs => Finding::skipped(NO_LOGS),
             Some(_) if needs.is_everything() => Finding::skipped(NO_TRACE),
             Some(_) if !evidence.expectations.trace_coverage.covers(needs) => {
                 Finding::skipped("no log patterns show leaders and terms")

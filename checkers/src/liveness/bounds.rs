@@ -11,7 +11,7 @@
 
 use evidence::history::{Event, FaultPhase, Outcome, Phase};
 use evidence::timeline::{Counter, Timeline};
-use evidence::{Evidence, overload};
+use evidence::{Evidence, NO_LOGS, overload};
 use std::collections::BTreeMap;
 
 use crate::client::lost_writes;
@@ -54,9 +54,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let name = &bound.counter;
         let Some(&value) = counted.get(name) else {
             let lacking = Counter::find(name).and_then(|counter| counter.lacks(&evidence.expectations));
-            let reason = lacking
-                .map(|fields| format!(": it needs {fields}"))
-                .unwrap_or("; see `harness list counters`".to_owned());
+            let reason = match lacking {
+                Some(_) if evidence.expectations.lacks_logs => format!(": {NO_LOGS}"),
+                Some(fields) => format!(": it needs {fields}"),
+                None => "; see `harness list counters`".to_owned(),
+            };
             missed.push(Doubt::new(
                 UnknownReason::MissingEvidence,
                 format!("{name} could not be counted{reason}"),

@@ -5,22 +5,21 @@ use std::path::{Path, PathBuf};
 use std::process::{self, ExitCode};
 use std::time::{Duration, Instant};
 
+use checkers::finding::Doubt;
 use checkers::history::Phase;
 use checkers::transactions::Level;
-use checkers::{Budget, Finding, History, UnknownReason, Verdict, plain};
+use checkers::{Budget, Finding, UnknownReason, Verdict, plain};
 use history_import::{CheckOptions, InitialValue, ModelName};
 
 use crate::cli::limits::{self, CheckLimits};
 use crate::error::{Error, Result};
 use crate::os::output::write_named;
 use crate::os::stop::StopRequest;
-use crate::plan::Plan;
-use crate::report::files::judge_run_within;
+use crate::report::files::judge_record;
 use crate::report::{self, JudgedRun};
 use crate::reproduce::local::admit_checker;
-use crate::results::evidence::{read_evidence, read_plan_and_history};
-use crate::results::history_file::{judge_history, unfinished};
-use crate::results::judgement::Judgement;
+use crate::results::judgement::{Judgement, unfinished};
+use crate::results::record::{LATEST, Record, locate};
 use crate::results::recorded::{HistorySource, STDIN};
 use crate::results::run_dir::RunDir;
 use crate::run::own_checker;
@@ -30,9 +29,9 @@ use crate::workload::CUSTOM;
 
 #[derive(clap::Args)]
 pub(super) struct Args {
-    /// Run directories such as results/latest, store directories of Jepsen such as store/etcd/latest, or history files in
+    /// Run directories, store directories of Jepsen such as store/etcd/latest, or history files in
     /// any known format, also as gzip or Zstandard; - is standard input
-    #[arg(required = true, value_name = "RUN|STORE|FILE")]
+    #[arg(default_value = LATEST, value_name = "RUN|STORE|FILE")]
     runs: Vec<PathBuf>,
     /// Read the logs of a run again with the patterns of this description, and check a copy of the run with the new events
     #[arg(long, value_name = "FILE|NAME", conflicts_with = "watch")]
@@ -118,7 +117,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     if let Some(name) = &args.system {
         let (system, _) = systems::find_version(name)?;
         for path in &mut runs {
-            *path = reread(&RunDir::open(path)?, system)?.path().to_owned();
+            *path = reread(&RunDir::open(locate(path))?, system)?.path().to_owned();
         }
     }
     let mut worst = Verdict::Valid;
@@ -179,30 +178,20 @@ fn judge_in_child(path: &Path, args: &Args) -> Result<Verdict> {
 /// The result for a run or file.
 struct Judged {
     judgement: Judgement,
-    origin: Origin,
-}
-
-/// The origin of a judged history.
-enum Origin {
-    /// A run directory with its plan.
-    Run(RunDir, Box<Plan>),
-    /// A history without a run directory.
-    History(Box<History>),
+    record: Record,
 }
 
 /// Prints the verdict, and writes the additional files that the options request.
 fn show(judged: &Judged, path: &Path, args: &Args) -> Result<()> {
-    let Judged { judgement, origin } = judged;
-    let run = match origin {
-        Origin::Run(run, plan) => Some((run, plan)),
-        Origin::History(_) => None,
-    };
-    let short_path = super::short_path(run.map_or(path, |(run, _)| run.path()));
+    let Judged { judgement, record } = judged;
+    let short_path = super::short_path(record.run.as_ref().map_or(path, RunDir::path));
     let printed = if args.json {
-        let run = run.map(|(_, plan)| JudgedRun { path: &short_path, plan });
+        let run = record.plan.as_ref().map(|plan| JudgedRun { path: &short_path, plan });
         super::print(&format!("{}\n", report::object(judgement, run.as_ref())))
     } else {
-        let next = run.map(|(run, plan)| super::next_steps(judgement, run, plan)).unwrap_or_default();
+        // No further command can read standard input again.
+        let plan = record.plan.as_ref().filter(|_| path != Path::new(STDIN));
+        let next = plan.map(|plan| super::next_steps(judgement, &record.path, plan)).unwrap_or_default();
         let outcome = report::outcome(judgement, &next, args.verbose);
         super::print(&format!("{}\n{outcome}", plain::one_line(&short_path)))
     };
@@ -217,10 +206,7 @@ fn show(judged: &Judged, path: &Path, args: &Args) -> Result<()> {
         (_, None) => {}
     }
     if let Some(out) = &args.export_edn {
-        let edn = match origin {
-            Origin::Run(run, _) => history_import::to_edn(&read_evidence(run)?.0.history),
-            Origin::History(history) => history_import::to_edn(history),
-        };
+        let edn = history_import::to_edn(&record.evidence.history);
         write_named("--export-edn", out, &edn, |_| false)?;
     }
     printed
@@ -259,35 +245,27 @@ fn judge(path: &Path, args: &Args) -> Result<Judged> {
 }
 
 fn judge_within(path: &Path, args: &Args, budget: Budget) -> Result<Judged> {
-    let is_run = path.join("plan.json").exists() || path.join("history.jsonl").exists();
-    let is_history = path.exists() || path == Path::new(STDIN);
-    if is_history
-        && !is_run
-        && let Some(source) = HistorySource::find(path)
-    {
-        let options = CheckOptions {
-            model: args.model,
-            level: args.consistency,
-            initial: args.initial.clone(),
-            budget,
-        };
-        let (judgement, history) = judge_history(&source, &options)?;
-        if !history.is_imported() {
-            args.refuse_history_options(path)?;
-        }
-        return Ok(Judged { judgement, origin: Origin::History(Box::new(history)) });
+    let options =
+        CheckOptions { model: args.model, level: args.consistency, initial: args.initial.clone(), budget };
+    let mut record = match HistorySource::find(path) {
+        Some(growing) if args.watch && !is_finished(path) => Record::of_history(&growing, &options)?,
+        _ => Record::open(path, &options)?,
+    };
+    if !record.is_imported() {
+        args.refuse_history_options(path)?;
     }
-    let run = RunDir::open(path)?;
-    args.refuse_history_options(path)?;
-    let plan = Box::new(run.read_plan()?);
-    if plan.workload == CUSTOM.name {
-        let (_, history, _) = read_plan_and_history(&run)?;
-        own_checker::check(&admit_checker(&plan, path, args.allow_programs)?, &run, &history)?;
+    let evidence = &mut record.evidence;
+    if let Some(plan) = record.plan.as_ref().filter(|plan| plan.workload == CUSTOM.name) {
+        let plan = admit_checker(plan, path, args.allow_programs)?;
+        evidence.checker_output = own_checker::check(&plan, record.run.as_ref(), &evidence.history)?;
     }
-    Ok(Judged {
-        judgement: judge_run_within(&run, args.consistency, budget)?,
-        origin: Origin::Run(run, plan),
-    })
+    if let Some(level) = args.consistency {
+        evidence.expectations.consistency = level.into();
+    }
+    // The files of a run must show the verdict for its plan, so a check by another level or with a limit writes none.
+    let is_as_planned = args.consistency.is_none() && budget.stop.is_none();
+    let judgement = if is_as_planned { judge_record(&record, false) } else { record.judge(budget) };
+    Ok(Judged { judgement, record })
 }
 
 /// The minimum time between two checks of a growing history.
@@ -298,12 +276,9 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 fn watch(path: &Path, args: &Args) -> Result<Judged> {
     let runtime = crate::os::runtime()?;
     let stop = StopRequest::on_signals(&runtime)?;
-    if path.join("findings.json").is_file() {
+    if is_finished(path) {
         return judge(path, args);
     }
-    // A run in progress has no end yet, so only its history can be judged.
-    let history = path.join("history.jsonl");
-    let path = if history.is_file() { &history } else { path };
     let mut size = None;
     let mut latest: Option<Judged> = None;
     loop {
@@ -315,13 +290,16 @@ fn watch(path: &Path, args: &Args) -> Result<Judged> {
             match judge(path, args) {
                 Ok(judged) => {
                     // The end of a growing history is always missing.
-                    let findings =
-                        judged.judgement.findings.iter().filter(|finding| finding.checker != "coverage");
+                    let findings = judged.judgement.findings.iter().filter(|finding| {
+                        let is_early = |doubt: &Doubt| doubt.reason == UnknownReason::Incomplete;
+                        finding.verdict() == Verdict::Invalid || !finding.doubts.iter().any(is_early)
+                    });
                     let verdict = findings.map(checkers::Finding::verdict).max().unwrap_or(Verdict::Valid);
                     let operations = judged.judgement.summary.operations;
                     let count = operations.ok + operations.fail + operations.info;
                     eprintln!("  {count} operations: {verdict} so far");
-                    let is_complete = judged.is_complete();
+                    // Only the harness records the end.
+                    let is_complete = judged.record.evidence.history.phase_start(Phase::End).is_some();
                     latest = Some(judged);
                     if verdict == Verdict::Invalid || is_complete {
                         break;
@@ -341,12 +319,7 @@ fn watch(path: &Path, args: &Args) -> Result<Judged> {
     latest.ok_or_else(|| Error::usage(format!("{} contains no history yet", path.display())))
 }
 
-impl Judged {
-    /// Returns whether the history contains the end of the run. Only the harness records the end.
-    fn is_complete(&self) -> bool {
-        match &self.origin {
-            Origin::History(history) => history.phase_start(Phase::End).is_some(),
-            Origin::Run(..) => true,
-        }
-    }
+/// Whether the path names a run that has been judged.
+fn is_finished(path: &Path) -> bool {
+    locate(path).join("findings.json").is_file()
 }

@@ -5,17 +5,18 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use checkers::explain::explain;
+use history_import::CheckOptions;
 
 use crate::error::{Error, Result};
 use crate::os::wrap;
-use crate::report::files::judge_run;
-use crate::results::evidence::read_evidence;
-use crate::results::run_dir::RunDir;
+use crate::report::WITHOUT_LOGS;
+use crate::report::files::judge_record;
+use crate::results::record::{LATEST, Record};
 
 #[derive(clap::Args)]
 pub(super) struct ExplainArgs {
-    /// Run directory, such as results/latest
-    #[arg(value_name = "RUN")]
+    /// Run directory, or a history in any format that `check` reads
+    #[arg(default_value = LATEST, value_name = "RUN")]
     run: PathBuf,
     /// Explain this symptom, by its number in the list of failures [default: the most harmful, or the one for which a series kept this run]
     #[arg(long, value_name = "NUMBER")]
@@ -23,9 +24,9 @@ pub(super) struct ExplainArgs {
 }
 
 pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
-    let run = RunDir::open(&args.run)?;
-    let judgement = judge_run(&run)?;
-    let (evidence, _) = read_evidence(&run)?;
+    let record = Record::open(&args.run, &CheckOptions::default())?;
+    let judgement = judge_record(&record, false);
+    let Record { evidence, plan, .. } = record;
     let symptoms = judgement.failures.iter().flatten().count();
     if let Some(number) = args.symptom.filter(|number| number.get() > symptoms) {
         return Err(Error::usage(format!("there is no symptom {number}; the run has {symptoms}"))
@@ -41,9 +42,12 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
         text.push_str(&format!("\nFaults\n{faults}"));
     }
     // Report a planted bug, so that the reader does not look for another cause.
-    let bug = run.read_plan()?.settings.bug;
+    let bug = plan.and_then(|plan| plan.settings.bug);
     if let Some(bug) = bug.as_deref().and_then(raft_kv::bugs::find) {
         text.push_str(&format!("\nPlanted bug\n  {}: {}\n", bug.name, bug.about));
+    }
+    if judgement.lacks_logs {
+        text.push_str(&format!("\nLogs\n  {WITHOUT_LOGS}\n"));
     }
     super::conclude(judgement.verdict, super::print(&wrap::prose_for_stream(&text, std::io::stdout())))
 }

@@ -22,6 +22,11 @@ pub(super) struct Locations {
 }
 
 impl Locations {
+    /// Returns the record that the user has named, or else the latest run.
+    pub(super) fn or_latest(&self, named: Option<&PathBuf>) -> PathBuf {
+        named.cloned().unwrap_or_else(|| self.results.join("latest"))
+    }
+
     /// Enters the sandbox and creates the run directory, which also gets the log of the harness.
     pub(super) fn enter(
         &self,

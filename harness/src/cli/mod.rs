@@ -16,7 +16,6 @@ use crate::os::wrap;
 use crate::plan::Plan;
 use crate::report::NextSteps;
 use crate::results::judgement::Judgement;
-use crate::results::run_dir::RunDir;
 use crate::spec::left_out::LeftOut;
 use crate::spec::refuse_unused;
 
@@ -174,11 +173,11 @@ fn print_report(is_json: bool, mut object: serde_json::Value, text: &str, left_o
 }
 
 /// What the user can do after the verdict.
-fn next_steps(judgement: &Judgement, run: &RunDir, plan: &Plan) -> NextSteps {
+fn next_steps(judgement: &Judgement, record: &Path, plan: &Plan) -> NextSteps {
     NextSteps {
         program: program(),
-        run: Some(path_argument(run.path())),
-        report: judgement.has_report.then(|| short_path(&run.report())),
+        run: Some(path_argument(record)),
+        report: judgement.has_report.then(|| short_path(&record.join("report.html"))),
         bug: plan.settings.bug.clone(),
         left_out: plan.left_out.clone(),
     }

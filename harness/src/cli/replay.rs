@@ -17,9 +17,8 @@ use crate::reproduce::failure::Failure;
 use crate::reproduce::local::{Replacements, localize, with_programs};
 use crate::reproduce::record::FailureRecord;
 use crate::reproduce::replay::{REPLAYS, Replay, ReplayOutcome, Replays, in_normal_time, varied};
-use crate::results::evidence::read_evidence;
-use crate::results::run_dir::{Purpose, RunDir};
-use crate::results::steps::{self, ReplayMatch};
+use crate::results::run_dir::Purpose;
+use crate::results::steps::{self, ReplayMatch, StepRecord};
 use crate::run::RunOptions;
 use crate::run::child::Runner;
 use crate::spec::Mode;
@@ -29,9 +28,9 @@ const INCONCLUSIVE: u8 = 125;
 
 #[derive(clap::Args)]
 pub(super) struct ReplayArgs {
-    /// Run directory, such as results/latest, or the file of a failure
+    /// Run directory, history.jsonl of a run, or the file of a failure [default: the latest run]
     #[arg(value_name = "RUN")]
-    run: PathBuf,
+    run: Option<PathBuf>,
     /// Number of runs, of which all but the first have new randomness [default: until the failure recurs, or enough have passed]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     runs: Option<u32>,
@@ -77,50 +76,61 @@ impl ReplayArgs {
 }
 
 pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
+    let path = args.locations.or_latest(args.run.as_ref());
+    let (record, failures) = FailureRecord::named(&path)?;
     // A run is fixed when none of its failures recurs.
-    let failure =
-        FailureRecord::named(&args.run)?.into_iter().map(|record| record.failure).reduce(|mut all, other| {
-            all.add_symptoms(&other);
-            all
-        });
+    let failure = failures.into_iter().map(|record| record.failure).reduce(|mut all, other| {
+        all.add_symptoms(&other);
+        all
+    });
     let failure = failure.as_ref();
-    let run = RunDir::open(&args.run);
-    let recorded = match (&run, failure) {
-        (Err(_), Some(failure)) => failure.recorded.as_ref().unwrap_or(&failure.plan).read()?,
-        _ => RunDir::open(&args.run)?.read_plan()?,
+    let recorded = match (&record, failure) {
+        (Some(record), _) => record.plan_to_run()?.clone(),
+        (None, Some(failure)) => failure.recorded.as_ref().unwrap_or(&failure.plan).read()?,
+        (None, None) => unreachable!("a path without a run or a history is the file of a failure"),
     };
-    // This refuses a directory whose files are from different runs.
-    run.iter().try_for_each(|run| read_evidence(run).map(drop))?;
+    // A history that shows no failure may have had one in its logs, and a single run may miss that.
+    let may_hide_failure =
+        failure.is_none() && record.as_ref().is_some_and(|record| record.evidence.expectations.lacks_logs);
+    let recorded_steps =
+        record.and_then(|record| record.run).map_or(Ok(Vec::new()), |run| steps::read(&run))?;
     let targeted = failure.map_or(Ok(recorded.clone()), |failure| failure.plan.read())?;
     super::refuse_unused(
         "unless the run was stepped",
         &[("--until", args.until.is_some() && !recorded.stepped)],
     )?;
     let (recorded, local) =
-        localize(&args.adapted(recorded)?, &args.run, &args.replacements, args.allow_programs)?;
+        localize(&args.adapted(recorded)?, &path, &args.replacements, args.allow_programs)?;
     recorded.check_machine()?;
     recorded.commands().iter().for_each(|command| print_progress(command));
     if let Some(step) = args.until {
-        return freeze_time(&run?, &recorded, step, &args.locations);
+        return freeze_time(&recorded_steps, &recorded, step, &args.locations);
     }
     let targeted = with_programs(&args.adapted(targeted)?, &recorded)?;
-    let recorded_steps = run.map_or(Ok(Vec::new()), |run| steps::read(&run))?;
     let mut runner = Runner::new(args.locations.results.join("replay"), args.jobs);
     runner.keep_going = args.keep_going || !failure.is_some_and(|failure| failure.ends_early);
 
     let needed = failure.map_or(0, |failure| failure.rate.passes_for_fix().unwrap_or(REPLAYS));
-    let runs = args.runs.unwrap_or(if failure.is_some() { u32::MAX } else { 1 });
+    let runs = args.runs.unwrap_or(match failure {
+        Some(_) => u32::MAX,
+        None if may_hide_failure => 1 + REPLAYS,
+        None => 1,
+    });
     let plans = (0..runs).map(|nth| (nth > 0, varied(if nth > 0 { &targeted } else { &recorded }, nth)));
     let mut replays = Replays::default();
     let mut verdict = Verdict::Valid;
-    let mut has_failed = false;
+    let mut failed = None;
     let mut agreement = None;
     print_progress(&recorded.summary());
     runner.run_each(&recorded, plans, &|| false, &mut |is_varied, ran| {
         let replay = Replay::of(failure, is_varied, &ran);
         print_progress(&format!("run {} · {}", replays.0.len() + 1, replay.to_text()));
         replays.0.push(replay);
-        has_failed |= ran.as_ref().is_ok_and(|ran| ran.found.has_failure());
+        if let Ok(ran) = &ran
+            && ran.found.has_failure()
+        {
+            failed.get_or_insert_with(|| ran.run.clone());
+        }
         verdict = verdict.max(ran.as_ref().map_or(Verdict::Unknown, |ran| ran.found.verdict));
         if let Ok(ran) = ran
             && !is_varied
@@ -129,9 +139,11 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
         {
             agreement = Some(ReplayMatch::of(&recorded_steps, &steps::read(&ran.run)?));
         }
-        let is_answered =
-            replays.has_recurred() || replays.rate().runs >= needed || replays.are_mostly_inconclusive();
-        Ok(args.runs.is_some() || !is_answered)
+        let is_answered = match failure {
+            Some(_) => replays.has_recurred() || replays.rate().runs >= needed,
+            None => failed.is_some(),
+        };
+        Ok(args.runs.is_some() || !(is_answered || replays.are_mostly_inconclusive()))
     })?;
     let mut normal = None;
     if let Some(plan) =
@@ -141,15 +153,25 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
         normal = Some(Replay::of(failure, false, &runner.run(&targeted.admit(plan)?)));
     }
 
-    let is_exact = agreement.as_ref().is_some_and(|steps| steps.difference.is_none());
-    let exactness = match &agreement {
-        Some(steps) => steps.to_string(),
-        None if recorded.stepped => "there are no recorded steps to compare".to_owned(),
-        None => "real time does not repeat the order of events".to_owned(),
-    };
+    // Real time never repeats the order of events, so only a stepped run can be exact.
+    let exactness = agreement.as_ref().map(|steps| match steps.difference {
+        None => format!("the replay with the recorded randomness: {steps}"),
+        Some(_) => format!("no: {steps}"),
+    });
+    // Without a recorded failure, the run of a new one is what the user can examine.
+    let new = failed.as_ref().filter(|_| failure.is_none()).map(|run| super::path_argument(run.path()));
+    let command = |name| Vec::from_iter(new.iter().map(|run| format!("{} {name} {run}", super::program())));
     let (status, word, answer) = match (failure, verdict) {
-        (Some(failure), _) => answer(failure, &replays, has_failed, args.runs.is_none().then_some(needed)),
+        (Some(failure), _) => {
+            answer(failure, &replays, failed.is_some(), args.runs.is_none().then_some(needed))
+        }
         (None, Verdict::Valid) => (0, "VALID", "no replay has failed".to_owned()),
+        (None, Verdict::Invalid) if may_hide_failure => (
+            1,
+            "INVALID",
+            "a replay has failed; the history alone does not show whether its run failed in the same way"
+                .to_owned(),
+        ),
         (None, Verdict::Invalid) => {
             (1, "INVALID", "a replay has failed, although the recorded run had not".to_owned())
         }
@@ -158,18 +180,14 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     let sections = [
         ("failure", Vec::from_iter(failure.map(|failure| failure.signature.to_string()))),
         ("replays", replays.lines()),
-        (
-            "exact",
-            vec![format!(
-                "{}: {exactness}",
-                if is_exact { "the replay with the recorded randomness" } else { "no replay" }
-            )],
-        ),
+        ("exact", Vec::from_iter(exactness)),
         (
             "speed 1",
             Vec::from_iter(normal.iter().map(|replay| format!("in real time, {}", replay.to_text()))),
         ),
         (word, vec![answer]),
+        ("explain", command("explain")),
+        ("shrink", command("shrink")),
     ];
     let text: String = sections.iter().map(|(label, lines)| labelled(label, 9, lines)).collect();
     let reproduced = replays.0.iter().filter(|replay| replay.outcome == ReplayOutcome::Recurred).count();
@@ -223,12 +241,15 @@ fn answer(
 
 /// Repeats a stepped run in this process, up to a step.
 fn freeze_time(
-    recorded: &RunDir,
+    steps: &[StepRecord],
     plan: &Admitted<Plan>,
     step: usize,
     locations: &Locations,
 ) -> Result<ExitCode> {
-    let steps = steps::read(recorded)?;
+    if steps.is_empty() {
+        return Err(Error::usage("--until needs the recorded steps, which only a run directory has")
+            .help("replay without --until, and then use the directory of that run"));
+    }
     let Some(until) = steps.get(..step).filter(|_| step > 0) else {
         return Err(Error::usage(format!("--until {step}: the run has the steps 1 to {}", steps.len())));
     };

@@ -4,20 +4,23 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use checkers::plain::one_line;
+use history_import::CheckOptions;
 
 use crate::error::{Error, Result};
-use crate::report::files::judge_and_report;
+use crate::report::files::write_page;
 use crate::report::{index, labelled};
 use crate::reproduce::record::Status;
 use crate::reproduce::saved;
+use crate::results::record::{Record, locate};
+use crate::results::recorded::HistorySource;
 use crate::results::run_dir::RunDir;
 use crate::series::{self, HistoryOptions, JOURNAL};
 
 #[derive(clap::Args)]
 pub(super) struct ReportArgs {
-    /// Runs, such as results/latest; or the shards of one series, such as results/nightly/2026-12-22-*of8; or a results
-    /// directory, for an index of its runs
-    #[arg(default_value = "results", value_name = "DIR")]
+    /// Runs or histories, such as results/latest; or the shards of one series, such as results/nightly/2026-12-22-*of8; or a results
+    /// directory, for an index of its runs [default: results; with --save, the latest run]
+    #[arg(value_name = "DIR")]
     directories: Vec<PathBuf>,
     /// Save the failed run under this name in RESULTS/saved; with --accept or --close, as one small file to commit
     #[arg(long, value_name = "NAME")]
@@ -40,14 +43,18 @@ pub(super) struct ReportArgs {
 
 pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
     let results = &args.results.clone().unwrap_or_else(|| "results".into());
-    let is_series = args.directories.iter().any(|path| path.join(JOURNAL).exists());
+    let mut directories = args.directories.clone();
+    if directories.is_empty() {
+        directories.push(if args.save.is_some() { results.join("latest") } else { results.clone() });
+    }
+    let is_series = directories.iter().any(|path| path.join(JOURNAL).exists());
     if is_series && args.save.is_none() {
-        let merged = series::write_report(&args.directories, None, results, &args.history_options)?;
+        let merged = series::write_report(&directories, None, results, &args.history_options)?;
         return super::series::print(&merged, args.json);
     }
     // A pattern that matches nothing stays as it is. That is no mistake in the command, but a night that has not taken place.
     if let Some(pattern) =
-        args.directories.iter().find(|path| !path.exists() && path.to_string_lossy().contains('*'))
+        directories.iter().find(|path| !path.exists() && path.to_string_lossy().contains('*'))
     {
         return Err(Error::harness(format!("no shard was found: nothing matches {}", pattern.display()))
             .help("all shards have failed before their first run, or have not uploaded their results; read their logs"));
@@ -60,7 +67,7 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
     super::refuse_unused("here, because no directory is a shard with a journal", &unused)?;
     let decision =
         Some(Status::Accepted).zip(args.accept.as_ref()).or(Some(Status::Closed).zip(args.close.as_ref()));
-    match (&args.directories[..], &args.save, decision) {
+    match (&directories[..], &args.save, decision) {
         ([failure], Some(name), Some((status, reason))) => {
             let (file, record) = saved::decide(failure, results, name, status, reason)?;
             let mut text = format!("  saved    {}; commit this file\n", super::path_argument(&file));
@@ -76,7 +83,7 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
             super::print(&text)?;
         }
         ([run], Some(name), None) => {
-            let saved = super::path_argument(&saved::save(&RunDir::open(run)?, results, name)?);
+            let saved = super::path_argument(&saved::save(&RunDir::open(locate(run))?, results, name)?);
             super::print(&format!("  saved    {saved}\n  check    {} check {saved}\n", super::program()))?;
         }
         (paths, None, _) => paths
@@ -87,9 +94,9 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Writes the report of a run, or the index of a results directory, and returns its path.
+/// Writes the page of a run or a history, or the index of a results directory, and returns its path.
 fn write(path: &std::path::Path) -> Result<PathBuf> {
-    if path.is_dir() && RunDir::open(path).is_err() {
+    if path.is_dir() && RunDir::open(path).is_err() && HistorySource::find(path).is_none() {
         if series::is_named_as_shard(path) {
             return Err(Error::harness(format!(
                 "{} contains no journal: this shard has not started",
@@ -98,7 +105,5 @@ fn write(path: &std::path::Path) -> Result<PathBuf> {
         }
         return index::write(path);
     }
-    let run = RunDir::open(path)?;
-    // A report that cannot be written is an error here, because it was requested.
-    judge_and_report(&run, true)?.unwritten.into_iter().next().map_or(Ok(run.report()), Err)
+    write_page(&Record::open(path, &CheckOptions::default())?)
 }

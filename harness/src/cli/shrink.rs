@@ -1,28 +1,30 @@
 //! `harness shrink`: finds the smallest scenario that still fails.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
 use super::locations::Locations;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::report::{labelled, print_progress};
 use crate::reproduce::failure::Failure;
 use crate::reproduce::local::{Replacements, build_of, localize};
 use crate::reproduce::rate::Rate;
 use crate::reproduce::record::{self, FailureRecord};
+use crate::reproduce::replay::{REPLAYS, varied};
 use crate::reproduce::shrink::{self, ShrinkOptions};
 use crate::results::signature::ProblemKind::Violation;
-use crate::run::child::{cancel_on_signals, is_interrupted};
+use crate::run::child::{Runner, cancel_on_signals, is_interrupted};
 use crate::spec::Span;
 
 #[derive(clap::Args)]
 pub(super) struct ShrinkArgs {
-    /// Directory of the failed run, such as results/latest, or the file of a failure
+    /// Directory or history.jsonl of the failed run, or the file of a failure [default: the latest run]
     #[arg(value_name = "RUN")]
-    run: PathBuf,
+    run: Option<PathBuf>,
     /// Number of runs at the same time [default: as many as fit on the CPUs]
     #[arg(long, value_name = "N", value_parser = super::jobs())]
     jobs: Option<u32>,
@@ -39,9 +41,10 @@ pub(super) struct ShrinkArgs {
 }
 
 pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
-    let mut record = FailureRecord::first_of(&args.run)?;
+    let path = args.locations.or_latest(args.run.as_ref());
+    let mut record = failure_in(&path, args)?;
     let failure = &record.failure;
-    let (plan, local) = localize(&failure.plan.read()?, &args.run, &args.replacements, args.allow_programs)?;
+    let (plan, local) = localize(&failure.plan.read()?, &path, &args.replacements, args.allow_programs)?;
     super::print_wrapped(&local.to_text())?;
     plan.check_machine()?;
     plan.commands().iter().for_each(|command| print_progress(command));
@@ -121,4 +124,42 @@ fn other_violations(shrunk: &Failure, found: &[(Failure, PathBuf)]) -> String {
         text += &labelled(label, 9, &[format!("{doubt}{symptom}, as in {}", super::short_path(run))]);
     }
     text
+}
+
+/// Returns the failure to shrink. A history that shows none may have had one in its logs. Its plan then runs until it fails, and
+/// that run takes the place of the history.
+fn failure_in(path: &Path, args: &ShrinkArgs) -> Result<FailureRecord> {
+    let (history, failures) = FailureRecord::named(path)?;
+    if let Some(first) = failures.into_iter().next() {
+        return Ok(first);
+    }
+    let Some(history) = history.filter(|history| history.evidence.expectations.lacks_logs) else {
+        return Err(record::no_failure(path));
+    };
+    let (plan, _) = localize(history.plan_to_run()?, path, &args.replacements, args.allow_programs)?;
+    plan.check_machine()?;
+    print_progress("the history shows no failure without its logs, so its plan runs again");
+    let deadline = Instant::now() + Duration::from(args.budget);
+    let plans = (0..=REPLAYS).map(|nth| ((), varied(&plan, nth)));
+    let (mut failed, mut runs) = (None, 0);
+    let runner = Runner::new(args.locations.results.join("replay"), args.jobs);
+    runner.run_each(&plan, plans, &|| Instant::now() > deadline, &mut |(), ran| {
+        runs += 1;
+        let ran = ran?;
+        if ran.found.has_failure() {
+            failed.get_or_insert(ran.run);
+        }
+        Ok(failed.is_none())
+    })?;
+    let Some(run) = failed else {
+        let runs = checkers::text::count(runs, "run");
+        return Err(Error::usage(format!(
+            "{} shows no failure, and neither did {runs} of its plan",
+            path.display()
+        ))
+        .help("ask for the whole directory of the run, which has its logs"));
+    };
+    let run = run.path();
+    print_progress(&format!("it failed; to continue later, shrink {}", super::path_argument(run)));
+    FailureRecord::first_of(run)
 }

@@ -66,7 +66,7 @@ impl TestArgs {
             let path = super::short_path(run.path());
             format!("{}\n", report::object(judgement, Some(&JudgedRun { path: &path, plan })))
         } else {
-            report::outcome(judgement, &super::next_steps(judgement, run, plan), self.verbose)
+            report::outcome(judgement, &super::next_steps(judgement, run.path(), plan), self.verbose)
         };
         super::conclude(judgement.verdict, super::print(&text))
     }

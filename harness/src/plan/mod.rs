@@ -195,7 +195,7 @@ impl Plan {
                 "{}: unknown format {format}; this version of harness reads format {FORMAT}",
                 path.display()
             ))
-            .help("`harness check` can still judge the file history.jsonl of its run"));
+            .help("`harness check` can still judge a copy of its history.jsonl in another directory"));
         }
         let mut plan: Self = serde_json::from_str(text).map_err(not_a_plan)?;
         // A plan without a description uses the bundled one of this build.

@@ -1,19 +1,20 @@
-//! Judges a run directory, and writes the result into it.
+//! Judges a record, and writes the result into its run directory.
 //!
 //! The same code judges new and old runs, and reads all evidence from the run directory. So `harness check` reports the
 //! same findings for an old run, byte for byte.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use checkers::transactions::Level;
-use checkers::{Budget, CHECKERS, Evidence, Verdict, Warning};
+use checkers::{Budget, CHECKERS, Verdict};
 
 use super::page::RunPage;
 use crate::error::{Error, Result};
+use crate::os::output::write_named;
 use crate::results::earlier::EarlierJudgement;
-use crate::results::evidence::read_evidence;
 use crate::results::judgement::{Judgement, judge};
+use crate::results::record::Record;
+use crate::results::recorded::STDIN;
 use crate::results::run_dir::RunDir;
 
 /// Judges a run directory and writes `findings.json`. Also writes `counterexample.svg` if there is a counterexample,
@@ -25,77 +26,64 @@ use crate::results::run_dir::RunDir;
 /// Fails if the plan, the history or a trace is damaged. The error reports the file, line and field, and no file is
 /// overwritten.
 pub fn judge_run(run: &RunDir) -> Result<Judgement> {
-    judge_and_report(run, false)
+    Ok(judge_record(&Record::of_run(run)?, false))
 }
 
-/// Judges a run directory with the given budget, and by another level than that of its plan. With a level, or with a
-/// signal that ends the check early, this function writes no files, because they must show the verdict for the plan.
+/// Writes the page of a record, and returns its path. The page of a history is beside that file, and has its name with `.html`.
 ///
 /// # Errors
 ///
-/// Fails for the same reasons as [`judge_run`].
-pub(crate) fn judge_run_within(run: &RunDir, level: Option<Level>, budget: Budget) -> Result<Judgement> {
-    if budget.stop.is_none() && level.is_none() {
-        return judge_run(run);
+/// Fails if a file cannot be written.
+pub(crate) fn write_page(record: &Record) -> Result<PathBuf> {
+    let judgement = judge_record(record, true);
+    if let Some(run) = &record.run {
+        return judgement.unwritten.into_iter().next().map_or(Ok(run.report()), Err);
     }
-    let (mut evidence, warnings) = read_evidence(run)?;
-    if let Some(judgement) = EarlierJudgement::read(run).of_incomplete(&evidence, budget, &warnings) {
-        return Ok(judgement);
+    if record.path == Path::new(STDIN) {
+        return Err(
+            Error::usage("a page needs a file, not standard input").help("save the history to a file")
+        );
     }
-    evidence.expectations.consistency = level.map_or(evidence.expectations.consistency, Into::into);
-    Ok(judge(CHECKERS, &evidence, budget, warnings))
+    let path = record.path.with_added_extension("html");
+    let page = RunPage::new(record, &judgement).to_html();
+    write_named("the page", &path, &page, |old| old.starts_with(b"<!doctype html>")).map(|()| path)
 }
 
-/// Judges a run directory like [`judge_run`]. If `always` is `true`, this function also writes `report.html` for a
-/// valid run.
-///
-/// # Errors
-///
-/// Fails for the same reasons as [`judge_run`].
-pub(crate) fn judge_and_report(run: &RunDir, always: bool) -> Result<Judgement> {
-    report(run, read_evidence(run)?, always)
-}
-
-/// Judges the evidence of a run and writes the files.
-pub(crate) fn report(
-    run: &RunDir,
-    (evidence, warnings): (Evidence, Vec<Warning>),
-    always: bool,
-) -> Result<Judgement> {
-    let plan = run.read_plan()?;
+/// Judges a record. If it has a run directory, writes the files like [`judge_run`], and with `always` also the page of a valid run.
+pub(crate) fn judge_record(record: &Record, always: bool) -> Judgement {
+    let Record { run: Some(run), plan: Some(plan), evidence, warnings, .. } = record else {
+        return record.judge(Budget::default());
+    };
     let earlier = EarlierJudgement::read(run);
-    if let Some(mut judgement) = earlier.of_incomplete(&evidence, Budget::default(), &warnings) {
-        judgement.show_example(run, &evidence);
+    if let Some(mut judgement) = earlier.of_incomplete(evidence, Budget::default(), warnings) {
+        judgement.show_example(run, evidence);
         judgement.has_report = run.report().is_file();
         if always && !judgement.has_report {
             judgement
                 .unwritten
                 .push(Error::usage(format!("{} is an incomplete copy of a run", run.path().display())));
         }
-        return Ok(judgement);
+        return judgement;
     }
     let mut judgement = Judgement {
-        counters: checkers::counters(&evidence),
-        ..judge(CHECKERS, &evidence, Budget::default(), warnings)
+        counters: checkers::counters(evidence),
+        ..judge(CHECKERS, evidence, Budget::default(), warnings.clone())
     };
-    judgement.show_example(run, &evidence);
-    let findings = checkers::explain::to_json(&judgement.findings, &evidence);
+    judgement.show_example(run, evidence);
+    let findings = checkers::explain::to_json(&judgement.findings, evidence);
     if earlier.has_more_than(&judgement.findings)
         && let Err(error) = crate::os::write(&run.path().join("findings.earlier.json"), &earlier.text)
     {
-        return Ok(Judgement { unwritten: vec![error], ..judgement });
+        return Judgement { unwritten: vec![error], ..judgement };
     }
     // The report quotes the logs, which a copy may lack.
     let lacks_logs = plan.node_ids().into_iter().any(|node| run.logs(node).iter().all(|log| !log.exists()));
     if !always && lacks_logs && findings == earlier.text && run.report().is_file() {
-        return Ok(Judgement { has_report: true, ..judgement });
+        return Judgement { has_report: true, ..judgement };
     }
     // If the run already has a report, replace it, because the old report could contradict the current judgement.
-    let report = (always || judgement.verdict != Verdict::Valid || run.report().exists()).then(|| {
-        let Judgement { findings, failures, picture, .. } = &judgement;
-        let (diagnosis, picture) = (judgement.diagnosis(), picture.as_deref());
-        RunPage { run, plan: &plan, evidence: &evidence, findings, failures, diagnosis, picture }.to_html()
-    });
+    let report = (always || judgement.verdict != Verdict::Valid || run.report().exists())
+        .then(|| RunPage::new(record, &judgement).to_html());
     let written = [
         replace(&run.findings(), Some(&findings)),
         replace(&run.picture(), judgement.picture.as_deref()),
@@ -103,7 +91,7 @@ pub(crate) fn report(
     ];
     let has_report = report.is_some() && written[2].is_ok();
     let unwritten = written.into_iter().filter_map(Result::err).collect();
-    Ok(Judgement { has_report, unwritten, ..judgement })
+    Judgement { has_report, unwritten, ..judgement }
 }
 
 /// Writes `text` to the file. Without a text, deletes the file, because a file from an earlier judgement could

@@ -23,8 +23,8 @@ use crate::results::run_dir::{RunDir, date_of};
 const DEPTH_MAX: u32 = 7;
 /// The characters that are encoded in a link.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'@');
-/// Maximum length of the first line of a history, in bytes.
-const HEADER_BYTES_MAX: u64 = 64 << 10;
+/// Maximum length of the first line of a history, which contains the plan, in bytes.
+const HEADER_BYTES_MAX: u64 = 16 << 20;
 
 /// A run of a results directory.
 #[derive(Clone, Debug, PartialEq, Eq)]

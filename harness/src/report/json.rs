@@ -10,15 +10,15 @@ use crate::results::signature::problems;
 /// The version of the format of the JSON object.
 const FORMAT: u32 = 1;
 
-/// The run directory of a judgement, for the JSON object.
+/// The run of a judgement, for the JSON object.
 pub(crate) struct JudgedRun<'a> {
-    /// The path of the run directory, as the user would type it.
+    /// The path of the run directory or the history, as the user would type it.
     pub path: &'a str,
     /// The plan of the run.
     pub plan: &'a Plan,
 }
 
-/// The object that `--json` prints. The fields of the run are null for a history without a run directory.
+/// The object that `--json` prints. The fields of the run are null for a history without a plan.
 pub(crate) fn object(judgement: &Judgement, run: Option<&JudgedRun<'_>>) -> Json {
     let finding = |finding: &Finding| {
         let anomaly = finding.anomalies.first().filter(|_| finding.verdict() == Verdict::Invalid);
@@ -42,7 +42,7 @@ pub(crate) fn object(judgement: &Judgement, run: Option<&JudgedRun<'_>>) -> Json
         "version": run.and_then(|run| run.plan.program.as_ref()).map(|program| &program.version),
         "harness": run.map(|run| &run.plan.harness),
         "report": file("report.html", judgement.has_report),
-        "picture": file("counterexample.svg", judgement.picture.is_some()),
+        "picture": file("counterexample.svg", judgement.picture.is_some() && !judgement.lacks_logs),
         "operations": judgement.summary.operations,
         "leader_changes": judgement.summary.leader_changes,
         "terms": judgement.summary.terms,

@@ -14,6 +14,10 @@ pub use progress::{ProgressView, print_progress};
 pub(crate) use progress::{leads, print_if_silent};
 pub(crate) use terminal::{NextSteps, outcome};
 
+/// What every report says about a history that came without the logs of its run.
+pub(crate) const WITHOUT_LOGS: &str = "none came with this history, so leaders, terms and the rules of Raft are not checked; \
+                                       `replay` runs its plan again, with logs";
+
 /// Indented lines, of which the first begins with a label. The label is padded to `width` columns.
 pub(crate) fn labelled(label: &str, width: usize, lines: &[String]) -> String {
     let labels = std::iter::once(label).chain(std::iter::repeat(""));

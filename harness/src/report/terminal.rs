@@ -32,7 +32,7 @@ const SYMPTOMS_SHOWN: usize = 3;
 pub(crate) struct NextSteps {
     /// The program as the user started it, such as `harness` or `target/release/harness`.
     pub program: String,
-    /// The run directory as an argument for this program. `None` for a history without a run directory.
+    /// The run directory or the history as an argument for this program. `None` for a history without a plan.
     pub run: Option<String>,
     /// The path of the HTML report.
     pub report: Option<String>,
@@ -59,6 +59,9 @@ pub(crate) fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) ->
     line(&mut text, "ran", &run_summary(judgement));
     if let injected @ [_, ..] = &injected(judgement)[..] {
         line(&mut text, "injected", &injected.join(" · "));
+    }
+    if judgement.lacks_logs {
+        line(&mut text, "logs", super::WITHOUT_LOGS);
     }
     text.push_str(&next.left_out.to_text());
     if let Some(excused) = excused(&judgement.findings) {
@@ -198,7 +201,7 @@ fn failure(text: &mut String, symptoms: &[Diagnosis], next: &NextSteps) {
     for symptom in &headline {
         line(text, "", &symptom.observed);
     }
-    // `harness explain` needs a run directory, so show the proof for a history here. Its first line is the observation.
+    // No further command is suggested for a history without a plan, so show its proof here. Its first line is the observation.
     for sentence in worst.anomaly().text.iter().skip(1).filter(|_| next.run.is_none()) {
         line(text, "", sentence);
     }

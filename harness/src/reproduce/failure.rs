@@ -28,7 +28,7 @@ use super::local::{build_of, selector_of};
 use super::rate::Rate;
 use crate::error::Result;
 use crate::plan::Plan;
-use crate::results::evidence::read_evidence;
+use crate::results::record::Record;
 use crate::results::run_dir::RunDir;
 use crate::results::signature::{Problem, ProblemKind, Signature, failures, story};
 
@@ -110,13 +110,20 @@ impl Failure {
         findings: &[Finding],
         counts: &dyn Fn(&Problem) -> bool,
     ) -> Result<Vec<Self>> {
-        let groups = failures(findings);
-        if !groups.iter().flatten().any(|symptom| counts(&symptom.problem)) {
+        if !failures(findings).iter().flatten().any(|symptom| counts(&symptom.problem)) {
             return Ok(Vec::new());
         }
-        let plan = run.read_plan()?;
-        let (evidence, _) = read_evidence(run)?;
-        let injected = injected(&evidence);
+        Self::in_record(&Record::of_run(run)?, findings, counts)
+    }
+
+    /// Like [`all`](Self::all), for any record that has a plan.
+    pub(crate) fn in_record(
+        record: &Record,
+        findings: &[Finding],
+        counts: &dyn Fn(&Problem) -> bool,
+    ) -> Result<Vec<Self>> {
+        let (plan, evidence, groups) = (record.plan_to_run()?, &record.evidence, failures(findings));
+        let injected = injected(evidence);
         let mut doubts = findings.iter().flat_map(|finding| &finding.doubts);
         let is_incomplete = doubts.any(|doubt| doubt.reason == UnknownReason::Incomplete);
         let mut all = Vec::new();
@@ -132,26 +139,26 @@ impl Failure {
             let last_before = |time| before(time).map(|fault| fault.number).max();
             let first_script = last_before(onset).and_then(|number| plan.schedule.script_of(number));
             let recent = before(proof).filter(|fault| plan.schedule.script_of(fault.number) >= first_script);
-            let signature = Signature::of(&plan, first.problem);
+            let signature = Signature::of(plan, first.problem);
             all.push(Self {
-                name: signature.name_in(&run.path().to_string_lossy()),
+                name: signature.name_in(&record.path.to_string_lossy()),
                 summary: first.text,
-                damaged_files: damaged_files(&evidence, &first.nodes, proof),
+                damaged_files: damaged_files(evidence, &first.nodes, proof),
                 nodes: first.nodes,
-                story: story(&evidence, findings, &signature.problem),
+                story: story(evidence, findings, &signature.problem),
                 followed: symptoms.into_iter().map(|symptom| symptom.problem).collect(),
                 faults: recent.map(|fault| fault.name.clone()).collect(),
                 preceding: before(proof).map(|fault| fault.name.clone()).collect(),
                 shrunk: None,
                 rate: Rate::default(),
-                build: build_of(&plan),
-                selector: selector_of(&plan),
+                build: build_of(plan),
+                selector: selector_of(plan),
                 seed: plan.seed,
                 injection: last_before(proof),
                 shown_ms: first.period.map(|_| proof.div_ceil(1_000_000) * u64::from(plan.speed())),
                 ends_early: is_incomplete && signature.problem.checker == LINEARIZABLE.name,
-                plan: StoredPlan::of(&targeted(&plan, &evidence, last_before(proof))),
-                recorded: Some(StoredPlan::of(&plan)),
+                plan: StoredPlan::of(&targeted(plan, evidence, last_before(proof))),
+                recorded: Some(StoredPlan::of(plan)),
                 signature,
             });
         }

@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::SystemTime;
 
-use checkers::{LINEARIZABLE, Verdict};
+use checkers::{Budget, LINEARIZABLE, Verdict};
+use history_import::CheckOptions;
 use serde::{Deserialize, Serialize};
 use systems::names::is_plain_name;
 
@@ -17,6 +18,7 @@ use super::rate::Rate;
 use crate::error::{Error, Result};
 use crate::os::record::read_text;
 use crate::results::findings::{EXAMPLE_OF, read_findings};
+use crate::results::record::{Record, locate};
 use crate::results::run_dir::{RunDir, date};
 use crate::results::signature::{Problem, Signature};
 
@@ -116,31 +118,37 @@ impl FailureRecord {
         Self { format: FORMAT, decision: None, nights, failure, similar: Vec::new() }
     }
 
-    /// Returns the failures at a path from the command line: the one of a record or an example, or all of a run, violations
-    /// first.
-    pub(crate) fn named(path: &Path) -> Result<Vec<Self>> {
+    /// Opens a path from the command line. Returns its run or history, unless it is only the file of a failure, and its failures:
+    /// the one of that file or of an example, or else all of the run, violations first.
+    pub(crate) fn named(path: &Path) -> Result<(Option<Record>, Vec<Self>)> {
+        let path = locate(path);
+        let open = || Record::open(path, &CheckOptions::default());
         if is_toml(path) || path.join(FILE).exists() {
-            return Ok(vec![Self::read(&if path.is_dir() { path.join(FILE) } else { path.to_owned() })?]);
+            let failure = Self::read(&if path.is_dir() { path.join(FILE) } else { path.to_owned() })?;
+            return Ok((RunDir::open(path).is_ok().then(open).transpose()?, vec![failure]));
         }
-        let run = RunDir::open(path)?;
+        let record = open()?;
+        // A run has the findings of the checkers that judged it, which saw all its files.
+        let findings = match &record.run {
+            Some(run) => read_findings(run.path())?.findings,
+            None => record.judge(Budget::default()).findings,
+        };
         // The example of an expected violation has no such file, and its run may have further failures.
         let meant = read_text(path, &path.join(EXAMPLE_OF)).ok();
         let meant = meant.and_then(|text| serde_json::from_str::<Signature>(&text).ok());
         let counts = |problem: &Problem| meant.as_ref().is_none_or(|meant| meant.problem == *problem);
-        let mut failures = Failure::all(&run, &read_findings(path)?.findings, &counts)?;
+        let mut failures = Failure::in_record(&record, &findings, &counts)?;
         // Among violations, a failed `assert` of a scenario comes last, because it cannot be shrunk.
         failures.sort_by_key(|failure| {
             (failure.first_symptom().verdict() != Verdict::Invalid, failure.first_symptom().is_assertion())
         });
-        Ok(failures.into_iter().map(|failure| Self::new(failure, &date(SystemTime::now()))).collect())
+        let today = date(SystemTime::now());
+        Ok((Some(record), failures.into_iter().map(|failure| Self::new(failure, &today)).collect()))
     }
 
     /// The first of [`named`](Self::named).
     pub(crate) fn first_of(path: &Path) -> Result<Self> {
-        Self::named(path)?.into_iter().next().ok_or_else(|| {
-            Error::usage(format!("{} has no failure", path.display()))
-                .help("`harness check` shows its verdict")
-        })
+        Self::named(path)?.1.into_iter().next().ok_or_else(|| no_failure(path))
     }
 
     /// Reads all files in a directory, which need not exist.
@@ -202,6 +210,11 @@ impl FailureRecord {
         // The state directory keeps the similar runs until they have been repeated.
         self.similar.clear();
     }
+}
+
+/// The error for a record in which a command needs a failure.
+pub(crate) fn no_failure(path: &Path) -> Error {
+    Error::usage(format!("{} has no failure", path.display())).help("`harness check` shows its verdict")
 }
 
 /// Whether a path names the file of a failure, and not a run.

@@ -28,7 +28,7 @@ pub fn read_evidence(run: &RunDir) -> Result<(Evidence, Vec<Warning>)> {
             return Err(unreadable(&path, &error));
         }
     }
-    with_traces(run, plan, history, warnings)
+    with_traces(run, &plan, history, warnings)
 }
 
 pub(crate) fn read_plan_and_history(run: &RunDir) -> Result<(Plan, History, Vec<Warning>)> {
@@ -36,13 +36,17 @@ pub(crate) fn read_plan_and_history(run: &RunDir) -> Result<(Plan, History, Vec<
     let path = run.history();
     let file = record::open(run.path(), &path).map_err(|error| unreadable(&path, &error))?;
     let (history, warnings) = read_history(&mut BufReader::new(file), &path, "history.jsonl")?;
-    check_belongs(run, &plan, &history)?;
+    check_belongs(&plan, &history).map_err(|difference| {
+        let (run, difference) = (run.path().display(), difference.message);
+        Error::usage(format!("{run}: plan.json and history.jsonl belong to different runs: {difference}"))
+            .help("restore the plan that belongs to the history, or copy the history to another directory")
+    })?;
     Ok((plan, history, warnings))
 }
 
 pub(crate) fn with_traces(
     run: &RunDir,
-    plan: Plan,
+    plan: &Plan,
     history: History,
     mut warnings: Vec<Warning>,
 ) -> Result<(Evidence, Vec<Warning>)> {
@@ -53,7 +57,7 @@ pub(crate) fn with_traces(
             warnings.extend(trace_warnings);
         }
     }
-    let expectations = plan.expectations.in_real_time();
+    let expectations = plan.expectations.clone().in_real_time();
     Ok((Evidence { history, traces, expectations, checker_output: read_checker_output(run)? }, warnings))
 }
 
@@ -63,13 +67,14 @@ fn read_checker_output(run: &RunDir) -> Result<Option<CheckerOutput>> {
         return Ok(None);
     }
     serde_json::from_str(&record::read_text(run.path(), &path)?).map_err(|error| {
-        Error::usage(format!("{}: {error}", path.display())).help("`harness check` writes it anew")
+        Error::usage(format!("{}: {error}", path.display()))
+            .help("remove the file; `harness check` then writes it anew")
     })
 }
 
 /// Checks that plan and history belong to the same run. The plan contains the expectations for the history, so the plan
 /// of another run could hide a violation or cause a false alarm.
-fn check_belongs(run: &RunDir, plan: &Plan, history: &History) -> Result<()> {
+pub(super) fn check_belongs(plan: &Plan, history: &History) -> Result<()> {
     let header = history.header();
     let of_plan = (plan.system_label(), &plan.workload, plan.seed);
     let of_history = (header.system.clone(), &header.workload, header.seed);
@@ -96,9 +101,7 @@ fn check_belongs(run: &RunDir, plan: &Plan, history: &History) -> Result<()> {
         Some(node) => format!("the plan has {} nodes, but the history contains {node}", plan.nodes),
         None => return Ok(()),
     };
-    let run = run.path().display();
-    Err(Error::usage(format!("{run}: plan.json and history.jsonl belong to different runs: {difference}"))
-        .help("restore the plan that belongs to the history, or judge only the history by passing its file"))
+    Err(Error::usage(difference))
 }
 
 /// The number of bytes of a history that are read at a time, plus the rest of their last line.

@@ -1,50 +1,40 @@
-//! Judges a history without a run directory: one of the harness, or one that another tool recorded.
+//! Reads a history without a run directory: one of the harness, or one that another tool recorded.
 
-use std::io::{self, BufReader};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
-use checkers::history::{Header, Phase};
-use checkers::{Budget, CHECKERS, Evidence, Finding, History, NotChecked, Verdict, Warning};
+use checkers::{Evidence, History, Warning};
 use history_import::{CheckOptions, CheckOutcome, Format, Recording};
 
-use super::evidence::{damaged, read_history};
-use super::judgement::{Judgement, judgement};
+use super::evidence::{check_belongs, damaged, read_history};
+use super::record::{Imported, Record};
 use super::recorded::{HistoryInput, HistorySource, STDIN};
 use crate::error::{Error, Result};
+use crate::os::record::unreadable;
+use crate::plan::Plan;
 
 /// The content of a file.
 enum HistoryContent {
-    /// A history in the format of the harness.
-    Own(Box<History>),
+    /// A history in the format of the harness, with the plan in its header.
+    Own(Box<History>, Option<Box<Plan>>),
     /// A history that another tool recorded.
     Other(Box<Recording>),
 }
 
-/// Judges a history without a run directory, and returns it with the judgement. Without a plan, the checkers have no
-/// expectations for the run. Without traces, the checkers can judge only the responses to clients.
+/// Reads the history of a source.
 ///
 /// # Errors
 ///
 /// Fails if no file of the source contains a history. The error reports the file, line and field.
-pub(crate) fn judge_history(source: &HistorySource, options: &CheckOptions) -> Result<(Judgement, History)> {
+pub(super) fn read(source: &HistorySource, options: &CheckOptions) -> Result<Record> {
+    let path = source.files[0].clone();
     match read_first(&source.files)? {
-        (HistoryContent::Own(history), warnings) => {
+        (HistoryContent::Own(history, plan), warnings) => {
             let mut evidence = Evidence::from(*history);
-            evidence.expectations.consistency = options.level.map(Into::into).unwrap_or_default();
-            let checkers: Vec<_> = CHECKERS.iter().copied().filter(|checker| !checker.needs_plan).collect();
-            let mut findings = checkers::check(&checkers, &evidence, options.budget);
-            // The history of another program need not record crashes.
-            findings.retain(|finding| finding.checker != "crashes" || finding.verdict() != Verdict::Valid);
-            if let Some(last) =
-                findings.last_mut().filter(|_| evidence.history.phase_start(Phase::Drive).is_some())
-            {
-                last.not_checked.push(NotChecked {
-                    checker: "coverage".to_owned(),
-                    promise: "the rules of Raft, recovery and availability".to_owned(),
-                    missing: "they need the directory of the finished run, not only its history".to_owned(),
-                });
+            if let Some(plan) = &plan {
+                evidence.expectations = plan.expectations.clone().in_real_time().without_logs();
             }
-            Ok((judgement(&evidence, findings, options.budget, warnings), evidence.history))
+            Ok(Record { path, run: None, plan: plan.map(|plan| *plan), evidence, warnings, imported: None })
         }
         (HistoryContent::Other(mut recording), earlier) => {
             let results = source
@@ -54,20 +44,17 @@ pub(crate) fn judge_history(source: &HistorySource, options: &CheckOptions) -> R
             results.inspect(|text| recording.add_results(text));
             let CheckOutcome { evidence, findings, judged_as, open_options, reported, warnings, .. } =
                 history_import::judge(*recording, options).map_err(Error::usage)?;
-            let judgement = judgement(&evidence, findings, options.budget, [earlier, warnings].concat());
-            Ok((
-                Judgement { judged_as: Some((judged_as, open_options)), reported, ..judgement },
-                evidence.history,
-            ))
+            let imported = Some(Imported { findings, judged_as: (judged_as, open_options), reported });
+            Ok(Record {
+                path,
+                run: None,
+                plan: None,
+                evidence,
+                warnings: [earlier, warnings].concat(),
+                imported,
+            })
         }
     }
-}
-
-/// Returns the judgement of a check that a limit ended before it had a result.
-pub(crate) fn unfinished(limit: Finding) -> Judgement {
-    let header = Header { origin_ns: 0, system: String::new(), workload: String::new(), seed: 0 };
-    let history = History::new(header, Vec::new()).expect("a history without events is well-formed");
-    judgement(&history.into(), vec![limit], Budget::default(), Vec::new())
 }
 
 /// Reads the first file that can be read. If there is none, the error about the first file is the most useful.
@@ -94,8 +81,7 @@ fn read_file(path: &Path) -> Result<(HistoryContent, Vec<Warning>)> {
     let (content, mut warnings) = if Format::of(&String::from_utf8_lossy(&input.get_ref().start))
         == Format::JsonLines
     {
-        let (history, warnings) = read_history(&mut input, path, &name)?;
-        (HistoryContent::Own(Box::new(history)), warnings)
+        read_own(&mut input, path, &name)?
     } else {
         let recording = Recording::read(&mut input, &name).map_err(|malformed| damaged(path, &malformed))?;
         (HistoryContent::Other(Box::new(recording)), Vec::new())
@@ -105,4 +91,25 @@ fn read_file(path: &Path) -> Result<(HistoryContent, Vec<Warning>)> {
         warnings.push(Warning { file: name, line: 1, text, lacks_end: true });
     }
     Ok((content, warnings))
+}
+
+/// Reads a history of the harness. A plan that cannot be used, such as that of a later version, only causes a warning, because
+/// the operations can still be judged.
+fn read_own(input: &mut dyn BufRead, path: &Path, name: &str) -> Result<(HistoryContent, Vec<Warning>)> {
+    let mut header = Vec::new();
+    input.read_until(b'\n', &mut header).map_err(|error| unreadable(path, &error))?;
+    let (history, mut warnings) = read_history(&mut header.as_slice().chain(input), path, name)?;
+    let fields: serde_json::Value = serde_json::from_slice(&header).unwrap_or_default();
+    let mut plan = None;
+    if let Some(text) = fields.get("plan").map(ToString::to_string) {
+        let parsed = Plan::parse(&text, Path::new("its plan"));
+        match parsed.and_then(|parsed| check_belongs(&parsed, &history).map(|()| parsed)) {
+            Ok(parsed) => plan = Some(Box::new(parsed)),
+            Err(error) => {
+                let text = format!("{}; the history is judged without a plan", error.message);
+                warnings.push(Warning { file: name.to_owned(), line: 1, text, lacks_end: false });
+            }
+        }
+    }
+    Ok((HistoryContent::Own(Box::new(history), plan), warnings))
 }

@@ -1,7 +1,7 @@
 //! The result of the checkers for a run or a history, with what the reports show beside it.
 
 use checkers::explain::narrative;
-use checkers::history::Phase;
+use checkers::history::{Header, History, Phase};
 use checkers::transactions::{self, Boundary};
 use checkers::{
     Budget, Checker, Diagnosis, Evidence, Finding, Summary, UnknownReason, Verdict, Warning, picture,
@@ -41,6 +41,8 @@ pub struct Judgement {
     pub(crate) unwritten: Vec<Error>,
     /// What the history of another tool was judged by, and the options that can change it.
     pub(crate) judged_as: Option<(String, &'static [&'static str])>,
+    /// Whether the history came without the logs of its run.
+    pub(crate) lacks_logs: bool,
     /// The consistency levels that transactions satisfy and refute, if they violate their level.
     pub(crate) levels: Option<Boundary>,
     /// The results of Jepsen's own checkers, if they were stored beside the history.
@@ -74,6 +76,13 @@ pub(crate) fn judge(
     judgement(evidence, checkers::check(checkers, evidence, budget), budget, warnings)
 }
 
+/// Returns the judgement of a check that a limit ended before it had a result.
+pub(crate) fn unfinished(limit: Finding) -> Judgement {
+    let header = Header { origin_ns: 0, system: String::new(), workload: String::new(), seed: 0 };
+    let history = History::new(header, Vec::new()).expect("a history without events is well-formed");
+    judgement(&history.into(), vec![limit], Budget::default(), Vec::new())
+}
+
 pub(super) fn judgement(
     evidence: &Evidence,
     mut findings: Vec<Finding>,
@@ -101,6 +110,7 @@ pub(super) fn judgement(
         has_report: false,
         unwritten: Vec::new(),
         judged_as: None,
+        lacks_logs: evidence.expectations.lacks_logs,
         levels,
         reported: None,
     }

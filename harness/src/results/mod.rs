@@ -3,8 +3,9 @@
 pub(crate) mod earlier;
 pub mod evidence;
 pub mod findings;
-pub(crate) mod history_file;
+mod history_file;
 pub(crate) mod judgement;
+pub(crate) mod record;
 pub(crate) mod recorded;
 pub mod run_dir;
 pub(crate) mod signature;

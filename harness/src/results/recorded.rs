@@ -3,16 +3,18 @@
 
 use std::fs::File;
 use std::io::{self, Cursor, Read};
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
+use super::run_dir::is_run;
 use crate::error::{Error, Result};
 
 /// The path that stands for standard input.
 pub(crate) const STDIN: &str = "-";
 
-/// The files in which Jepsen stores a history, the most complete first. Jepsen writes `history.txt` and `jepsen.log` also
+/// The files of a directory that contain a history, the most complete first. Jepsen writes `history.txt` and `jepsen.log` also
 /// if a test is interrupted.
-const OF_JEPSEN: [&str; 3] = ["history.edn", "history.txt", "jepsen.log"];
+const NAMES: [&str; 4] = ["history.jsonl", "history.edn", "history.txt", "jepsen.log"];
 
 /// A history to judge.
 pub(crate) struct HistorySource {
@@ -23,7 +25,7 @@ pub(crate) struct HistorySource {
 }
 
 impl HistorySource {
-    /// Finds the history in a file or directory. Returns `None` if the directory contains no history of another tool.
+    /// Finds the history in a file or directory. Returns `None` if the directory contains no history.
     pub(crate) fn find(path: &Path) -> Option<HistorySource> {
         if !path.is_dir() {
             return Some(HistorySource { files: vec![path.to_owned()], results: None });
@@ -34,13 +36,13 @@ impl HistorySource {
                 .map(|ending| path.join(format!("{name}{ending}")))
                 .find(|file| file.is_file())
         };
-        let files: Vec<PathBuf> = OF_JEPSEN.into_iter().filter_map(stored).collect();
+        let files: Vec<PathBuf> = NAMES.into_iter().filter_map(stored).collect();
         if !files.is_empty() {
             return Some(HistorySource { files, results: stored("results.edn") });
         }
         // The directory of a test contains one directory per run, and a link to the latest.
         let latest = path.join("latest");
-        if latest.is_dir() { HistorySource::find(&latest) } else { None }
+        if latest.is_dir() && !is_run(&latest) { HistorySource::find(&latest) } else { None }
     }
 
     /// Returns the size of the first file, in bytes.
@@ -64,6 +66,9 @@ impl HistoryInput {
         let fail = |error: io::Error| Error::usage(format!("cannot read {}: {error}", path.display()));
         let file: Box<dyn Read> = if path == Path::new(STDIN) {
             Box::new(io::stdin())
+        } else if path.metadata().is_ok_and(|found| found.file_type().is_char_device()) {
+            return Err(fail(io::Error::other("it is a device, which may never end"))
+                .help("name a file, or - for standard input"));
         } else {
             Box::new(File::open(path).map_err(fail)?)
         };

@@ -50,6 +50,12 @@ pub(crate) fn stored(path: PathBuf) -> PathBuf {
     if !path.exists() && compressed.exists() { compressed } else { path }
 }
 
+/// Whether a directory belongs to a run. One that has lost its plan is damaged, and must not pass for a lone history, whose
+/// verdict would ignore the traces beside it.
+pub(super) fn is_run(directory: &Path) -> bool {
+    directory.join("plan.json").exists() || directory.join("nodes/n1").exists()
+}
+
 impl RunDir {
     /// Creates a new directory for a run of this plan and saves the plan in it.
     pub fn create(results: &Path, plan: &Plan, purpose: Purpose) -> Result<Self> {
@@ -98,7 +104,7 @@ impl RunDir {
         // Resolve links: messages must show the run itself, because `results/latest` may refer to another run later.
         let path = path.canonicalize().map_err(|error| {
             Error::usage(format!("cannot open the run {}: {error}", path.display()))
-                .help("name a run directory, such as results/latest")
+                .help("name a run directory or a history; `harness test` records a run as results/latest")
         })?;
         let run = Self { path };
         if !run.history().is_file() {

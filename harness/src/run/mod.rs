@@ -36,9 +36,10 @@ use crate::os::stop::StopRequest;
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, RandomStream};
 use crate::report::ProgressView;
-use crate::report::files::report;
+use crate::report::files::judge_record;
 use crate::results::evidence::{read_plan_and_history, with_traces};
 use crate::results::judgement::Judgement;
+use crate::results::record::Record;
 use crate::results::run_dir::RunDir;
 use crate::results::signature::Problem;
 use crate::results::steps::{self, ReplayMatch, StepRecord};
@@ -82,7 +83,7 @@ pub(crate) async fn run(
         workload: plan.workload.clone(),
         seed: plan.seed,
     };
-    let recorder = Arc::new(Recorder::create(&run.history(), &header, stop.clone())?);
+    let recorder = Arc::new(Recorder::create(&run.history(), &header, plan, stop.clone())?);
     let context = RunContext { plan, run, sandbox, options, progress, stop, recorder };
     let cluster = RunningCluster::new(&real, run, network(&real, sandbox, Some(run.pcap()))?)?;
     let driven = match context.boot(&real, &cluster).await {
@@ -264,8 +265,12 @@ impl RunContext<'_> {
         let (plan, history, warnings) = read_plan_and_history(self.run).map_err(wrong)?;
         ledger.map_or(Ok(()), |ledger| ledger.compare(&history)).map_err(wrong)?;
         // If the user's checker program fails to run, its missing output makes the verdict unknown.
-        self.warn(own_checker::check(self.plan, self.run, &history));
-        report(self.run, with_traces(self.run, plan, history, warnings)?, self.options.always_reports)
+        self.warn(own_checker::check(self.plan, Some(self.run), &history));
+        let (evidence, warnings) = with_traces(self.run, &plan, history, warnings)?;
+        Ok(judge_record(
+            &Record::with_evidence(self.run, plan, evidence, warnings),
+            self.options.always_reports,
+        ))
     }
 
     /// Turns an error into a warning. A full disk must not hide the verdict.

@@ -25,23 +25,35 @@ const POLL_PERIOD: Duration = Duration::from_millis(10);
 /// The number of bytes of each stream that are recorded.
 const OUTPUT_BYTES_MAX: u64 = 4 << 20;
 
-/// Checks the history of a run, if it has a workload of the user. An earlier, different output is kept beside the new one.
+/// Checks a history, if it has a workload of the user. The output is also saved in the run directory, if there is one.
 ///
 /// # Errors
 ///
 /// Fails if the program does not exist, or if its output cannot be saved. Any failure of the program is part of that output.
-pub(crate) fn check(plan: &Admitted<Plan>, run: &RunDir, history: &History) -> Result<()> {
+pub(crate) fn check(
+    plan: &Admitted<Plan>,
+    run: Option<&RunDir>,
+    history: &History,
+) -> Result<Option<CheckerOutput>> {
     let system = plan.system();
     let Some(table) = system.workload.as_ref().filter(|_| history.object() == Object::Custom) else {
-        return Ok(());
+        return Ok(None);
     };
     let [_, check] = table.commands();
     let mut command = system.file.workload_command(check, plan.program.as_ref())?;
-    command.env("HARNESS_RUN", std::path::absolute(run.path()).unwrap_or_default());
+    if let Some(run) = run {
+        command.env("HARNESS_RUN", std::path::absolute(run.path()).unwrap_or_default());
+    }
     let output = execute(command, history, Duration::from_secs(table.check_limit_s))
         .map_err(|error| Error::harness(format!("cannot run workload.check: {error}")))?;
+    run.map_or(Ok(()), |run| save(run, &output))?;
+    Ok(Some(output))
+}
+
+/// An earlier, different output is kept beside the new one.
+fn save(run: &RunDir, output: &CheckerOutput) -> Result<()> {
     let path = run.checker_output();
-    let text = serde_json::to_string_pretty(&output).map_err(Error::harness)? + "\n";
+    let text = serde_json::to_string_pretty(output).map_err(Error::harness)? + "\n";
     let earlier = path.with_extension("earlier.json");
     match record::read_text(run.path(), &path) {
         Ok(old) if old == text => return Ok(()),

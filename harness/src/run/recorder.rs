@@ -25,6 +25,7 @@ use parking_lot::Mutex;
 use crate::error::{Error, Result};
 use crate::os::clock::monotonic_ns;
 use crate::os::stop::StopRequest;
+use crate::plan::Plan;
 use crate::run::ledger::Ledger;
 
 /// The history of one run, shared by all threads and tasks that record events.
@@ -57,12 +58,12 @@ struct HistoryWriter {
 }
 
 impl Recorder {
-    /// Creates the history file with its header. Returns an error if the file exists, so that no history is
+    /// Creates the history file with its header, which carries the plan. Returns an error if the file exists, so that no history is
     /// overwritten.
-    pub(crate) fn create(path: &Path, header: &Header, stop: StopRequest) -> Result<Self> {
+    pub(crate) fn create(path: &Path, header: &Header, plan: &Plan, stop: StopRequest) -> Result<Self> {
         let failed = |error| Error::io("create the history", path, &error);
         let mut file = File::options().append(true).create_new(true).open(path).map_err(failed)?;
-        file.write_all((header.to_line() + "\n").as_bytes()).map_err(failed)?;
+        file.write_all((header.to_line_with(plan) + "\n").as_bytes()).map_err(failed)?;
         Ok(Self {
             origin_ns: header.origin_ns,
             path: path.to_owned(),

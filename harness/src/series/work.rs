@@ -357,7 +357,7 @@ impl<'a> Worker<'a> {
         if read_findings(path).is_err() {
             // The run was killed before its verdict, and so perhaps before the user's checker has seen its history.
             if let Some(admitted) = self.cases[case].config().and_then(|own| own.admit(plan.clone()).ok()) {
-                warn(own_checker::check(&admitted, &run, &history));
+                warn(own_checker::check(&admitted, Some(&run), &history).map(drop));
             }
             judge_run(&run).ok()?;
         }

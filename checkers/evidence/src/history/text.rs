@@ -31,6 +31,12 @@ impl Header {
         format!(r#"{{"format":{FORMAT},"kind":"history",{}}}"#, fields(self))
     }
 
+    /// Like [`Header::to_line`], with the plan of the run as the last field. The checkers do not interpret it.
+    pub fn to_line_with(&self, plan: &impl Serialize) -> String {
+        let line = self.to_line();
+        format!(r#"{},"plan":{}}}"#, &line[..line.len() - 1], to_json(plan))
+    }
+
     fn from_line(line: &Line<'_>) -> Result<Header, Malformed> {
         let kind = line.text("kind")?;
         if kind != "history" {

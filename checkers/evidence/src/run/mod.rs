@@ -179,7 +179,13 @@ pub struct Expectations {
     /// those of the nodes: see [`in_real_time`](Self::in_real_time).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub speed: Option<u32>,
+    /// Whether the history was separated from the logs and traces of its run: see [`without_logs`](Self::without_logs).
+    #[serde(skip)]
+    pub lacks_logs: bool,
 }
+
+/// Why a promise is not checked if the run [lacks its logs](Expectations::lacks_logs).
+pub const NO_LOGS: &str = "the history came without the logs of its run";
 
 /// A faster clock does not make a program start sooner. So it shortens no limit on service below these times.
 const RECOVERY_MIN_MS: u64 = 10_000;
@@ -189,6 +195,18 @@ impl Expectations {
     /// Whether the system declares this quirk.
     pub fn declares(&self, quirk: Quirk) -> bool {
         self.exceptions.contains_key(&quirk)
+    }
+
+    /// Returns the expectations for a history that was separated from its run. No checker may then conclude anything from
+    /// the absence of an event in a trace.
+    #[must_use]
+    pub fn without_logs(self) -> Self {
+        Self {
+            trace_coverage: TraceCoverage::Nothing,
+            observables: BTreeSet::new(),
+            lacks_logs: true,
+            ..self
+        }
     }
 
     /// Returns the expectations with their times in real time, in which histories and traces are recorded.

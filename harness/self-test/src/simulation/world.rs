@@ -312,7 +312,7 @@ impl World {
         };
         let (mut files, mut traces) = (Vec::new(), Vec::new());
         if with_files {
-            let lines = std::iter::once(header.to_line()).chain(history.iter().map(write_line));
+            let lines = std::iter::once(header.to_line_with(plan)).chain(history.iter().map(write_line));
             files.push(("history.jsonl".to_owned(), lines.map(|line| line + "\n").collect()));
         }
         for SimTracer { node, lines, .. } in self.machines.into_iter().map(|machine| machine.devices.tracer) {

@@ -21,7 +21,9 @@ use systems::shell::quoted;
 use self::frame::{STYLE, content_security_policy, table_head};
 use self::nodes::NodeSections;
 use crate::plan::Plan;
-use crate::results::run_dir::RunDir;
+use crate::results::judgement::Judgement;
+use crate::results::record::Record;
+use crate::results::run_dir::date_of;
 
 const PAGE: &str = include_str!("page.html");
 const SCRIPT: &str = include_str!("page.js");
@@ -31,28 +33,41 @@ const BYTES_MAX: usize = 1_000_000;
 /// The number of listed operations. The first one for which the report is small enough is used.
 const OPERATIONS_MAX: [usize; 4] = [10_000, 5_000, 2_000, 500];
 
-/// A judged run.
+/// A judged record. The page has no sections for the parts that the record lacks, such as its plan or its logs.
 pub(crate) struct RunPage<'a> {
-    pub(crate) run: &'a RunDir,
-    pub(crate) plan: &'a Plan,
-    pub(crate) evidence: &'a Evidence,
-    pub(crate) findings: &'a [Finding],
-    pub(crate) failures: &'a [Vec<Diagnosis>],
+    record: &'a Record,
+    evidence: &'a Evidence,
+    findings: &'a [Finding],
+    failures: &'a [Vec<Diagnosis>],
     /// The symptom at which the page opens.
-    pub(crate) diagnosis: Option<&'a Diagnosis>,
-    pub(crate) picture: Option<&'a str>,
+    diagnosis: Option<&'a Diagnosis>,
+    picture: Option<&'a str>,
+    /// The model of another tool's history.
+    judged_as: Option<&'a str>,
 }
 
-impl RunPage<'_> {
+impl<'a> RunPage<'a> {
+    pub(crate) fn new(record: &'a Record, judgement: &'a Judgement) -> Self {
+        Self {
+            record,
+            evidence: &record.evidence,
+            findings: &judgement.findings,
+            failures: &judgement.failures,
+            diagnosis: judgement.diagnosis(),
+            picture: judgement.picture.as_deref(),
+            judged_as: judgement.judged_as.as_ref().map(|(model, _)| model.as_str()),
+        }
+    }
+
     /// The report as HTML.
     pub(crate) fn to_html(&self) -> String {
         let mut page = String::new();
         let chart =
             Chart::new(self.evidence, self.findings, self.failures, self.diagnosis, OPERATIONS_MAX[3]);
-        let nodes = NodeSections::new(self, &chart);
+        let nodes = self.record.run.as_ref().map(|run| NodeSections::new(self, run, &chart));
         let steps = self.steps(&chart).into_string();
         for limit in OPERATIONS_MAX {
-            page = self.with_operations(limit, &steps, &nodes);
+            page = self.with_operations(limit, &steps, nodes.as_ref());
             if page.len() <= BYTES_MAX {
                 break;
             }
@@ -62,26 +77,27 @@ impl RunPage<'_> {
 
     /// The steps up to the end of the violation, if the run was stepped.
     fn steps(&self, chart: &Chart) -> Markup {
-        let mut steps = match crate::results::steps::read(self.run) {
+        let Record { run: Some(run), plan: Some(plan), .. } = self.record else { return html!() };
+        let mut steps = match crate::results::steps::read(run) {
             Ok(steps) if steps.is_empty() => return html!(),
             Ok(steps) => steps,
             Err(error) => return html!(p.note { (error.message) }),
         };
         let origin_ns = self.evidence.history.header().origin_ns;
-        if !self.plan.system().has_terms() {
+        if !plan.system().has_terms() {
             steps.iter_mut().for_each(|step| step.term = 0);
         }
         let (_, until_ms) = chart.focus;
         let until_ns =
             self.diagnosis.map_or(u64::MAX, |_| origin_ns.saturating_add(((until_ms + 1.0) * 1e6) as u64));
-        sequence::draw(&steps, self.plan.nodes.into(), origin_ns, until_ns)
+        sequence::draw(&steps, plan.nodes.into(), origin_ns, until_ns)
     }
 
-    fn with_operations(&self, limit: usize, steps: &str, nodes: &NodeSections<'_>) -> String {
+    fn with_operations(&self, limit: usize, steps: &str, nodes: Option<&NodeSections<'_>>) -> String {
         let timeline = Chart::new(self.evidence, self.findings, self.failures, self.diagnosis, limit);
 
         let mut data = serde_json::to_value(&timeline).expect("a timeline has string keys only");
-        data["logs"] = nodes.timeline_lines();
+        data["logs"] = nodes.map_or_else(|| serde_json::json!({}), NodeSections::timeline_lines);
         // The data must not be able to end the script element that contains it.
         let escape = |text: String, character: char| {
             text.replace(character, &format!("\\u{:04x}", u32::from(character)))
@@ -96,10 +112,13 @@ impl RunPage<'_> {
             ("title", &html!((one_line(&title))).into_string()),
             ("csp", &content_security_policy(SCRIPT, &styles)),
             ("css", STYLE),
-            ("summary", &self.summary(&timeline, &nodes.hints()).into_string()),
+            (
+                "summary",
+                &self.summary(&timeline, &nodes.map(NodeSections::hints).unwrap_or_default()).into_string(),
+            ),
             ("counterexample", picture),
             ("steps", steps),
-            ("nodes", &nodes.to_html().into_string()),
+            ("nodes", &nodes.map(NodeSections::to_html).unwrap_or_default().into_string()),
             ("data", &data),
             ("js", SCRIPT),
         ])
@@ -118,13 +137,14 @@ impl RunPage<'_> {
 
     fn summary(&self, timeline: &Chart, hints: &Markup) -> Markup {
         let verdict = checkers::verdict(self.findings);
-        let plan = self.plan;
-        let about = [
-            plan.system_label(),
-            plan.workload.clone(),
-            format!("seed {}", plan.seed),
-            crate::results::run_dir::date_of(self.run.path()),
-        ];
+        let plan = self.record.plan.as_ref();
+        let header = self.evidence.history.header();
+        let mut about = match self.judged_as {
+            Some(model) => vec![self.evidence.history.name().to_owned(), model.to_owned()],
+            None => vec![header.system.clone(), header.workload.clone(), format!("seed {}", header.seed)],
+        };
+        about.push(date_of(&self.record.path));
+        about.extend(plan.map(|plan| format!("harness {}", plan.harness)));
         let about = about.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" · ");
         let causes = self.diagnosis.map(Diagnosis::sentences);
         let not_checked = checkers::finding::not_checked(self.findings);
@@ -132,7 +152,7 @@ impl RunPage<'_> {
             timeline.findings.iter().enumerate().partition(|(_, finding)| finding.verdict == Verdict::Valid);
         html! {
             header id="summary" class=(verdict.to_string()) {
-                p.run { (one_line(&about)) " · harness " (plan.harness) }
+                p.run { (one_line(&about)) }
                 h1 { span.verdict { (verdict) } " " (one_line(&self.title())) }
                 @for cause in causes.into_iter().flatten() {
                     p.cause { (one_line(cause)) }
@@ -146,7 +166,8 @@ impl RunPage<'_> {
                         }
                     }
                 }
-                @for line in plan.left_out.lines() { p.note { "Left out: " (line) } }
+                @if self.evidence.expectations.lacks_logs { p.note { "Logs: " (super::WITHOUT_LOGS) } }
+                @for line in plan.iter().flat_map(|plan| plan.left_out.lines()) { p.note { "Left out: " (line) } }
                 @if let Some(excused) = super::terminal::excused(self.findings) { p.note { "Ignored: " (excused) } }
                 @if verdict == Verdict::Valid && !not_checked.is_empty() {
                     p.cause { "Not checked: " (not_checked.iter().map(|item| item.promise.as_str()).collect::<Vec<_>>().join(", ")) "." }
@@ -186,16 +207,19 @@ impl RunPage<'_> {
                     @if unlisted > 0 { p.note { (unlisted) " more faults are in the timeline; history.jsonl contains their evidence." } }
                 }
             }
-            section #plan {
-                h2 { "Plan" }
-                div.tables { @for (caption, rows) in self.tables() { (table(caption, &rows)) } }
+            @if let Some(plan) = plan {
+                section #plan {
+                    h2 { "Plan" }
+                    div.tables { @for (caption, rows) in Self::tables(plan) { (table(caption, &rows)) } }
+                }
             }
         }
     }
 
     fn commands(&self, verdict: Verdict) -> Vec<(&'static str, String)> {
-        let run = quoted(self.run.path().display().to_string());
+        let run = quoted(self.record.path.display().to_string());
         let commands: &[_] = match verdict {
+            Verdict::Invalid if self.record.plan.is_none() => &[("Explain this history", "explain")],
             Verdict::Invalid => &[
                 ("Explain this run", "explain"),
                 ("Run it again", "replay"),
@@ -206,8 +230,7 @@ impl RunPage<'_> {
         commands.iter().map(|(label, command)| (*label, format!("harness {command} {run}"))).collect()
     }
 
-    fn tables(&self) -> [(&'static str, Vec<(String, String)>); 3] {
-        let plan = self.plan;
+    fn tables(plan: &Plan) -> [(&'static str, Vec<(String, String)>); 3] {
         // A target that refers to a role means nothing without its script.
         let fault = |step: &Injection| match step.target {
             Target::Role(_) | Target::Links(_) => step.fault.name.to_owned(),

@@ -18,6 +18,8 @@ use super::RunPage;
 use super::stacks::{self, Code, StackGroup};
 use crate::os::logs;
 use crate::os::record;
+use crate::plan::Plan;
+use crate::results::run_dir::RunDir;
 
 /// The number of lines of a node around the beginning of the failure: in the timeline, and in its section.
 const TIMELINE_LINES: usize = 200;
@@ -34,6 +36,7 @@ type TimedLine = (Time, String);
 /// The logs and stacks of all nodes, beginning with those that take part in the violation.
 pub(super) struct NodeSections<'a> {
     page: &'a RunPage<'a>,
+    run: &'a RunDir,
     nodes: Vec<NodeSection>,
     stall: Option<Stall>,
     /// When the failure began.
@@ -50,15 +53,15 @@ struct NodeSection {
 }
 
 impl<'a> NodeSections<'a> {
-    pub(super) fn new(page: &'a RunPage<'a>, chart: &Chart) -> Self {
-        let RunPage { run, evidence, findings, .. } = page;
+    pub(super) fn new(page: &'a RunPage<'a>, run: &'a RunDir, chart: &Chart) -> Self {
+        let RunPage { record, evidence, findings, .. } = page;
         let shown = page.diagnosis.map(Diagnosis::anomaly).into_iter();
         let stall =
             shown.chain(findings.iter().flat_map(Finding::violations)).find_map(|anomaly| anomaly.stall);
         let is_valid = checkers::verdict(findings) == Verdict::Valid;
         let time = |ms: f64| (ms * 1e6) as Time;
         let mut nodes = Vec::new();
-        for id in page.plan.node_ids() {
+        for id in record.plan.iter().flat_map(Plan::node_ids) {
             let stacks = stacks::group(&record::read_text(run.path(), &run.stacks(id)).unwrap_or_default());
             let mut lines =
                 Vec::from_iter(run.logs(id)[..2].iter().flat_map(|log| logs::timed_lines(run.path(), log)));
@@ -75,7 +78,7 @@ impl<'a> NodeSections<'a> {
             nodes.push(NodeSection { id, is_involved, lines, repeated, stacks });
         }
         nodes.sort_by_key(|node| !node.is_involved);
-        Self { page, nodes, stall, onset: time(chart.onset()) }
+        Self { page, run, nodes, stall, onset: time(chart.onset()) }
     }
 
     /// The lines that the script links with the timeline, by node.
@@ -105,7 +108,7 @@ impl<'a> NodeSections<'a> {
     }
 
     pub(super) fn to_html(&self) -> Markup {
-        let run = self.page.run;
+        let run = self.run;
         html! {
             section #nodes {
                 h2 { "Nodes" }
@@ -118,7 +121,7 @@ impl<'a> NodeSections<'a> {
     }
 
     fn section(&self, node: &NodeSection) -> Markup {
-        let run = self.page.run;
+        let run = self.run;
         let further = [run.stacks(node.id), run.trace(node.id), run.disk_journal(node.id)];
         let last = node.around(Time::MAX, LAST_LINES);
         let at_onset = node.around(self.onset, ONSET_LINES);
@@ -154,7 +157,7 @@ impl<'a> NodeSections<'a> {
         html! {
             p.note {
                 @for file in files.into_iter().filter(|file| file.metadata().is_ok_and(|file| file.len() > 0)) {
-                    @let path = file.strip_prefix(self.page.run.path()).expect("these files are in the run directory");
+                    @let path = file.strip_prefix(self.run.path()).expect("these files are in the run directory");
                     a href=(path.display()) { (path.file_name().unwrap_or_default().display()) } " "
                 }
             }

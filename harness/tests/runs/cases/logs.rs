@@ -9,8 +9,7 @@ const ONE_NODE: &str = "--nodes 1 --faults none --time-limit 1 --rate 50";
 fn a_log_that_falls_silent_passes_no_scenario() {
     let checkout = Checkout::new("silent-log");
     // The logs end with the first fault, however long the boot takes.
-    let filter =
-        "while read -r line && ! grep -q partition {data}/../../../history.jsonl; do echo $line; done";
+    let filter = "while read -r line && ! grep -q receipt {data}/../../../history.jsonl; do echo $line; done";
     checkout.write("silent.toml", &checkout.edited("log-falls-silent.toml", "timeout 3 cat", filter));
     let text = checkout.run(2, "test --system silent.toml --scenario highest-node-flaps --pre-vote on --election-timeout 600ms --speed 2 --seed 1 --rate 50");
     assert!(text.contains("a log is late or silent"), "{text}");

@@ -16,6 +16,7 @@ mod early_ends;
 mod excuses;
 mod failures;
 mod fallback;
+mod histories;
 mod like_linux;
 mod liveness;
 mod logs;

@@ -1,0 +1,153 @@
+//! Opens what a user passes to `check`, `explain`, `report`, `replay` and `shrink`.
+//!
+//! | argument | plan | logs and traces |
+//! |---|---|---|
+//! | a run directory, or the history in it | `plan.json` | yes |
+//! | a history of the harness anywhere else | from its header, if that has one | no |
+//! | a history of another tool | no | no |
+//!
+//! Each becomes a [`Record`]. A command asks the record for the part that it needs, and never looks at the kind of the argument.
+
+use std::path::{Path, PathBuf};
+
+use checkers::history::Phase;
+use checkers::{Budget, CHECKERS, Evidence, Finding, NO_LOGS, NotChecked, Verdict, Warning};
+use history_import::CheckOptions;
+
+use super::earlier::EarlierJudgement;
+use super::evidence::read_evidence;
+use super::history_file;
+use super::judgement::{Judgement, judge, judgement};
+use super::recorded::{HistorySource, STDIN};
+use super::run_dir::{RunDir, is_run};
+use crate::error::{Error, Result};
+use crate::plan::Plan;
+
+/// The record that commands open by default.
+pub(crate) const LATEST: &str = "results/latest";
+
+/// The evidence of one run, with whatever came along with it.
+pub(crate) struct Record {
+    /// The run directory, or else the file of the history.
+    pub path: PathBuf,
+    /// The directory with the logs, into which results are written.
+    pub run: Option<RunDir>,
+    pub plan: Option<Plan>,
+    pub evidence: Evidence,
+    /// Defects in the files that do not prevent a judgement.
+    pub warnings: Vec<Warning>,
+    pub(super) imported: Option<Imported>,
+}
+
+/// The result for the history of another tool. It is judged while it is read, because its model determines what its
+/// operations mean.
+pub(super) struct Imported {
+    pub findings: Vec<Finding>,
+    /// The model, and the options that can change it.
+    pub judged_as: (String, &'static [&'static str]),
+    /// The results of Jepsen's own checkers.
+    pub reported: Option<String>,
+}
+
+/// Returns the directory of a run if the path names the history in it, and otherwise the path.
+pub(crate) fn locate(path: &Path) -> &Path {
+    let is_history = path.ends_with("history.jsonl") || path.ends_with("history.jsonl.gz");
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    if is_history && path.is_file() && is_run(parent) { parent } else { path }
+}
+
+impl Record {
+    /// Opens a run or a history. `options` say how to judge the history of another tool.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the path has no history, or if a file is damaged. The error reports the file, line and field.
+    pub(crate) fn open(path: &Path, options: &CheckOptions) -> Result<Self> {
+        let path = locate(path);
+        let may_be_history = !is_run(path) && (path.exists() || path == Path::new(STDIN));
+        match may_be_history.then(|| HistorySource::find(path)).flatten() {
+            Some(source) => Self::of_history(&source, options),
+            None => Self::of_run(&RunDir::open(path)?),
+        }
+    }
+
+    /// Reads only the history at a path, even if it belongs to a run. A run in progress has incomplete traces.
+    pub(crate) fn of_history(source: &HistorySource, options: &CheckOptions) -> Result<Self> {
+        history_file::read(source, options)
+    }
+
+    /// Reads the files of a run.
+    pub(crate) fn of_run(run: &RunDir) -> Result<Self> {
+        let (evidence, warnings) = read_evidence(run)?;
+        Ok(Self::with_evidence(run, run.read_plan()?, evidence, warnings))
+    }
+
+    /// The record of a run whose files have been read.
+    pub(crate) fn with_evidence(
+        run: &RunDir,
+        plan: Plan,
+        evidence: Evidence,
+        warnings: Vec<Warning>,
+    ) -> Self {
+        let path = run.path().to_owned();
+        Self { path, run: Some(run.clone()), plan: Some(plan), evidence, warnings, imported: None }
+    }
+
+    /// Whether another tool recorded the history.
+    pub(crate) fn is_imported(&self) -> bool {
+        self.imported.is_some()
+    }
+
+    /// Returns the plan, in order to run it again.
+    ///
+    /// # Errors
+    ///
+    /// Says why the record has none.
+    pub(crate) fn plan_to_run(&self) -> Result<&Plan> {
+        self.plan.as_ref().ok_or_else(|| {
+            let path = self.path.display();
+            if self.is_imported() {
+                Error::usage(format!(
+                    "cannot run {path}: another tool recorded it, so it has no plan with the programs, settings and faults"
+                ))
+                .help("`harness explain` and `harness report` show its violation; to provoke it again, describe the system for `harness test`")
+            } else {
+                Error::usage(format!("cannot run {path}: its first line has no plan that this version can read"))
+                    .help("name the directory of its run, which has plan.json")
+            }
+        })
+    }
+
+    /// Runs the checkers for which the record has enough evidence. Writes no file.
+    pub(crate) fn judge(&self, budget: Budget) -> Judgement {
+        let Self { evidence, .. } = self;
+        let warnings = self.warnings.clone();
+        if let Some(Imported { findings, judged_as, reported }) = &self.imported {
+            let judgement = judgement(evidence, findings.clone(), budget, warnings);
+            return Judgement { judged_as: Some(judged_as.clone()), reported: reported.clone(), ..judgement };
+        }
+        if self.plan.is_none() {
+            return judgement(evidence, check_without_plan(evidence, budget), budget, warnings);
+        }
+        let earlier = self.run.as_ref().map(EarlierJudgement::read).unwrap_or_default();
+        earlier
+            .of_incomplete(evidence, budget, &warnings)
+            .unwrap_or_else(|| judge(CHECKERS, evidence, budget, warnings))
+    }
+}
+
+/// Without a plan, the checkers have no expectations for the run, and can judge only the responses to clients.
+fn check_without_plan(evidence: &Evidence, budget: Budget) -> Vec<Finding> {
+    let checkers = Vec::from_iter(CHECKERS.iter().copied().filter(|checker| !checker.needs_plan));
+    let mut findings = checkers::check(&checkers, evidence, budget);
+    // The history of another program need not record crashes.
+    findings.retain(|finding| finding.checker != "crashes" || finding.verdict() != Verdict::Valid);
+    if let Some(last) = findings.last_mut().filter(|_| evidence.history.phase_start(Phase::Drive).is_some()) {
+        last.not_checked.push(NotChecked {
+            checker: "coverage".to_owned(),
+            promise: "the rules of Raft, recovery and availability".to_owned(),
+            missing: format!("{NO_LOGS}, and without its plan"),
+        });
+    }
+    findings
+}
