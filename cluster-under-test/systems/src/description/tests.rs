@@ -192,6 +192,7 @@ const PATTERNS: &str = r"[leader]
     leader = 'I lead'
     follower = 'I follow'
     candidate = 'vote for me'
+    pre_candidate = 'may I'
     reset = 'state deleted'";
 
 /// The roles in a log, as text.
@@ -218,11 +219,24 @@ fn a_role_belongs_to_the_last_term_that_a_role_confirms() {
         ("n1 I lead T0", "n1 Leader 0"),
         ("n1 I lead T4; n1 I follow T2", "n1 Leader 4, n1 Follower 2"),
         ("n1 I lead T4; n1 start; n1 T1; n1 I lead", "n1 Leader 4, n1 older_term, n1 Leader 1"),
+        ("n1 I lead T4; n1 start; n1 T1; n1 may I", "n1 Leader 4, n1 older_term, n1 PreCandidate 1"),
         ("n1 I lead T4; n1 old message T1; n1 I follow", "n1 Leader 4, n1 older_term, n1 Follower 4"),
         ("n1 I lead T3; n1 state deleted; n1 T1; n1 I lead T2", "n1 Leader 3, n1 Leader 2"),
     ] {
         assert_eq!(roles(PATTERNS, log), expected);
     }
+}
+
+#[test]
+fn a_pre_vote_has_a_term_only_if_its_line_shows_it() {
+    let patterns = format!("{PATTERNS}\npre_vote_granted = 'yes to (?<node>n\\d)(?: for (?<term>\\d+))?'");
+    let mut terms = Vec::new();
+    for (_, event) in events(&patterns, "n1 I follow T4\nn1 may I\nn1 yes to n2\nn1 yes to n2 for 3") {
+        if let TraceEvent::PreVote { term } | TraceEvent::PreVoteAnswer { term, .. } = event {
+            terms.push(term);
+        }
+    }
+    assert_eq!(terms, [0, 0, 3]);
 }
 
 #[test]

@@ -70,3 +70,12 @@ fn a_node_that_restarts_with_term_0_is_not_valid() {
     assert!(text.contains("n3 logged term 0 after a restart") && text.contains("`loaded term 0`"), "{text}");
     assert_eq!(checkout.finding("monotone")["doubts"][0]["reason"], "contrary-evidence");
 }
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn digests_that_never_become_comparable_are_not_valid() {
+    let checkout = Checkout::without_python("incomparable");
+    let text =
+        checkout.run(2, "test --system ./incomparable.toml --nodes 3 --faults none --time-limit 1 --rate 50");
+    assert!(text.contains("n1: index 1; n2: index 2; n3: index 3"), "{text}");
+}
