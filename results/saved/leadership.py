@@ -3,7 +3,8 @@
 
 It shares no code with the checkers: `checkers/tests/suite/leadership.rs` pins the values that `harness` reports, and these must
 be the same. A node leads from its `leader` line to its next change of role or term, or to the end of its process: an `exit`
-line or, in older traces, a death or a `waitid` receipt in the history.
+line or, in older traces, a death or a `waitid` receipt in the history. A node that a fault has stopped is not one of several
+leaders, and the time without a leader counts only while some node is connected with a majority.
 """
 import gzip
 import json
@@ -12,6 +13,18 @@ import pathlib
 
 def lines(path):
     return [json.loads(line) for line in gzip.decompress(path.read_bytes()).splitlines()]
+
+
+def faults(history, end):
+    """Returns the start, the end and the effect of each fault."""
+    events = [event for event in history if event["type"] == "fault"]
+    periods = []
+    for position, event in enumerate(events):
+        if event["phase"] == "inject" and event["receipt"]["outcome"] != "skipped":
+            heals = [later["time"] for later in events[position:]
+                     if later["phase"] == "heal" and later.get("injection") == event.get("injection")]
+            periods.append((event["began"], min(heals + [end]), event["effect"]))
+    return periods
 
 
 def without_and_several(run):
@@ -37,12 +50,21 @@ def without_and_several(run):
             if since is not None:
                 led.append((node, since, min([time for time in ended if time >= since] + [at])))
             since = at if line.get("role") == "leader" else None
-    edges = sorted({min(max(at, start), end) for _, *both in led for at in both} | {start, end})
+    periods = faults(history, end)
+    times = [at for _, *both in led for at in both] + [at for *both, _ in periods for at in both]
+    edges = sorted({min(max(at, start), end) for at in times} | {start, end})
+    nodes = {path.name for path in run.glob("nodes/*")}
     totals = {"none": 0, "several": 0}
     for left, right in zip(edges, edges[1:]):
         leaders = {node for node, since, until in led if since <= left and until >= right}
-        if len(leaders) != 1:
-            totals["several" if leaders else "none"] += right - left
+        effects = [effect for since, until, effect in periods if since <= left and until >= right]
+        running = nodes - {node for effect in effects for node in effect.get("down", []) + effect.get("stopped", [])}
+        cut = [set(link) for effect in effects for link in effect.get("cut", [])]
+        reached = [sum({node, other} not in cut for other in running) for node in running]
+        if not leaders and 2 * max(reached, default=0) > len(nodes):
+            totals["none"] += right - left
+        if len(leaders & running) > 1:
+            totals["several"] += right - left
     return totals["none"] / 1e6, totals["several"] / 1e6
 
 

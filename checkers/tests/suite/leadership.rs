@@ -12,13 +12,13 @@ const EXPECTED: [(&str, f64, f64); 8] = [
     ("ack-before-commit", 1966.029, 0.0),
     // In the run `etcd-failed-fsync`, a disk fault or a power loss stopped every leader, so the cluster never had two
     // leaders at once.
-    ("etcd-failed-fsync", 7541.962, 0.0),
-    ("forget-vote", 2754.973, 2072.857),
+    ("etcd-failed-fsync", 5453.452, 0.0),
+    ("forget-vote", 2754.973, 420.261),
     ("half-a-quorum", 0.0, 0.0),
     ("leader-without-what-was-committed", 0.0, 347.879),
     ("power-loss-without-fsync", 1652.163, 0.0),
     ("stale-read-of-a-cut-off-leader", 1307.680, 432.469),
-    ("zookeeper-lost-write", 9655.022, 699.662),
+    ("zookeeper-lost-write", 9655.022, 316.840),
 ];
 
 #[test]

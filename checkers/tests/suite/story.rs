@@ -640,6 +640,7 @@ impl<'a> StoryLine<'a> {
 fn effect_of(fault: &str, nodes: &[NodeId]) -> FaultEffect {
     let (nodes, none) = (BTreeSet::from_iter(nodes.iter().copied()), FaultEffect::default());
     match fault.split('-').next().unwrap_or(fault) {
+        _ if fault == "partition-clients" => FaultEffect { unreachable: nodes, ..none },
         "kill" => FaultEffect { down: nodes, ..none },
         "power" => FaultEffect { down: nodes.clone(), lost_unsynced: nodes, ..none },
         "wipe" => FaultEffect { down: nodes.clone(), wiped: nodes.clone(), removed: nodes, ..none },

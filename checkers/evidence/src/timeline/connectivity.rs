@@ -209,6 +209,14 @@ impl StablePeriod {
         self.connected_majority().is_some_and(|nodes| nodes.is_disjoint(&self.unreachable))
     }
 
+    /// Returns whether even a perfect system could acknowledge a write: a node could lead, and clients can reach it or a node
+    /// that is connected with it.
+    pub fn allows_service(&self) -> bool {
+        let takes_requests =
+            |leader| self.running.iter().any(|&node| self.serves(node) && self.connected(node, leader));
+        !self.disturbed || self.possible_leaders().any(takes_requests)
+    }
+
     /// Returns whether both nodes run and `node` receives the packets of `from`.
     pub fn receives_from(&self, node: NodeId, from: NodeId) -> bool {
         self.running.contains(&node) && self.running.contains(&from) && !self.cut.contains(&(from, node))

@@ -57,7 +57,7 @@ pub const COUNTERS: &[Counter] = &[
     },
     Counter {
         name: "write_gap_ms",
-        about: "the longest time without an acknowledged write on any node",
+        about: "the longest time without an acknowledged write, not counting the time in which faults left the clients no node with a majority",
         needs: TraceCoverage::Nothing,
         ..counter(Value(|state| Some(state.write_gap / MILLISECOND)))
     },
@@ -121,13 +121,13 @@ pub const COUNTERS: &[Counter] = &[
     },
     Counter {
         name: "two_leaders_ms",
-        about: "time in which several nodes considered themselves leader, until the final heal",
-        ..counter(Duration(|state| !state.is_healed && state.leaders().count() > 1))
+        about: "time in which several running nodes considered themselves leader, until the final heal",
+        ..counter(Duration(has_two_running_leaders))
     },
     Counter {
         name: "leaderless_ms",
-        about: "time without a node that considers itself leader, until the final heal",
-        ..counter(Duration(|state| !state.is_healed && state.newest.is_some() && state.leader().is_none()))
+        about: "time in which no node considered itself leader although one was connected with a majority, until the final heal",
+        ..counter(Duration(lacks_leader))
     },
     Counter {
         name: "stable_after_ms",
@@ -187,6 +187,16 @@ pub const COUNTERS: &[Counter] = &[
         observables: &[Observable::Candidate],
         phrase: Some("campaign against a healthy leader"),
         ..counter(Events(is_challenge))
+    },
+    Counter {
+        name: "quorumless_campaigns",
+        about: "campaigns while the faults left no majority whose nodes are all connected with each other",
+        needs: TraceCoverage::Leadership,
+        observables: &[Observable::Candidate],
+        ..counter(Events(|state, node, event| {
+            matches!(event, TraceEvent::Vote { candidate, .. } if *candidate == node)
+                && state.links.connected_majority().is_none()
+        }))
     },
     Counter {
         name: "refused_pre_votes",
@@ -320,6 +330,20 @@ impl Counter {
 fn is_leader_change(state: &ClusterState, node: NodeId, event: &TraceEvent) -> bool {
     let TraceEvent::Role { role: Role::Leader, term } = *event else { return false };
     state.newest.is_some_and(|newest| newest != (term, node))
+}
+
+/// A paused leader cannot step down, so its time would only measure the length of the pause.
+fn has_two_running_leaders(state: &ClusterState) -> bool {
+    let running = state.leaders().filter(|(node, _)| !state.is_paused(*node));
+    !state.is_healed && running.count() > 1
+}
+
+/// While the faults leave no node a majority, no system can elect a leader.
+fn lacks_leader(state: &ClusterState) -> bool {
+    !state.is_healed
+        && state.newest.is_some()
+        && state.leader().is_none()
+        && (!state.links.disturbed || state.links.possible_leaders().next().is_some())
 }
 
 fn has_lost_leader(state: &ClusterState) -> bool {

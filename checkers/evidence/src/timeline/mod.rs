@@ -111,7 +111,7 @@ impl Timeline {
 
     /// Adds the next event. Time never runs backwards: an event with an earlier time is treated as happening now.
     pub fn follow(&mut self, time: Time, event: TimelineEvent<'_>) {
-        self.state.now = self.state.now.max(time);
+        self.state.advance(time);
         // Counters of events see the state before the event. For example, a step-down is a new role of a node that was leader.
         match event {
             TimelineEvent::Traced(node, event) => {

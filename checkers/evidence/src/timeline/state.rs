@@ -51,13 +51,18 @@ pub struct ClusterState {
     pub(crate) highest_term: Term,
     /// Whether the recovery phase has begun.
     pub(super) is_healed: bool,
-    /// The times of the last won election, the last heal and the last acknowledged write.
+    /// The times of the last won election and the last heal.
     pub(super) last_election: Time,
     pub(super) last_heal: Option<Time>,
-    pub(super) last_write: Time,
     /// The latest invocation time of any acknowledged write.
     pub(super) last_write_request: Time,
-    /// The longest time between two acknowledged writes.
+    /// [`StablePeriod::allows_service`] of `links`, which each event needs and only faults change.
+    allows_service: bool,
+    /// Whether the faults have kept all clients from the nodes, and no request has been sent since.
+    awaits_request: bool,
+    /// The time since the last acknowledged write, as far as it counts; see [`Self::advance`].
+    without_write: Time,
+    /// The longest such time.
     pub(super) write_gap: Time,
     /// The longest such gap that has ended after the first injection; `None` before that injection.
     pub(super) outage: Option<Time>,
@@ -121,6 +126,7 @@ impl ClusterState {
         Self {
             nodes: nodes.iter().map(|&node| (node, NodeState::default())).collect(),
             links: StablePeriod::under(nodes, &[], 0),
+            allows_service: true,
             ..Self::default()
         }
     }
@@ -135,6 +141,10 @@ impl ClusterState {
         self.leaders().max_by_key(|&(_, term)| term)
     }
 
+    pub(super) fn is_paused(&self, node: NodeId) -> bool {
+        self.faults.iter().any(|fault| fault.effect.stopped.contains(&node))
+    }
+
     /// Returns the failover if a fault may have forced it: the fault began before the election, and still acts on the old leader.
     pub(super) fn forced_failover(&self) -> Option<&FailoverProgress> {
         self.failover.as_ref().filter(|failover| self.has_fault(failover.old, failover.elected_at))
@@ -147,11 +157,24 @@ impl ClusterState {
         })
     }
 
+    /// Lets the time pass until the next event. An event with an earlier time is treated as happening now.
+    ///
+    /// The time without a write is meant to measure the system. So it stands still while the faults leave no way to serve, and
+    /// while clients that were cut off still wait for the timeouts of their lost requests.
+    pub(super) fn advance(&mut self, time: Time) {
+        let passed = time.saturating_sub(self.now);
+        self.now += passed;
+        if self.allows_service && !self.awaits_request {
+            self.without_write += passed;
+        }
+    }
+
     /// Updates the state. Returns `false` if no role, fault or stage of a failover has changed, which is true of most events.
     pub(super) fn follow(&mut self, event: TimelineEvent<'_>) -> bool {
         match event {
             TimelineEvent::Traced(node, event) => self.follow_trace(node, event),
             TimelineEvent::Request(node, op) => {
+                self.awaits_request &= self.links.unreachable.contains(&node);
                 let Some(failover) = &mut self.failover else { return false };
                 if failover.old != node || !failover.written.contains(op.key().unwrap_or_default()) {
                     return false;
@@ -176,10 +199,9 @@ impl ClusterState {
 
     /// Ends the current time without an acknowledged write. It is also called at the end of a run, so that a final outage counts.
     pub(super) fn end_write_gap(&mut self) {
-        let gap = self.now - self.last_write;
+        let gap = std::mem::take(&mut self.without_write);
         self.write_gap = self.write_gap.max(gap);
         self.outage = self.outage.map(|longest| longest.max(gap));
-        self.last_write = self.now;
     }
 
     fn follow_trace(&mut self, node: NodeId, event: &TraceEvent) -> bool {
@@ -237,7 +259,7 @@ impl ClusterState {
             // Clients begin here. The elections and the time without writes during the boot are not counted.
             Event::Phase { phase: Phase::Drive, .. } => {
                 self.first_term = self.highest_term;
-                self.last_write = self.now;
+                self.without_write = 0;
             }
             // In every later phase, all faults have been healed.
             Event::Phase { .. } => {
@@ -250,5 +272,8 @@ impl ClusterState {
         let nodes: Vec<_> = self.nodes.keys().copied().collect();
         let effects: Vec<_> = self.faults.iter().map(|fault| fault.effect.clone()).collect();
         self.links = StablePeriod::under(&nodes, &effects, 0);
+        self.allows_service = self.links.allows_service();
+        self.awaits_request |=
+            self.links.disturbed && nodes.iter().all(|node| self.links.unreachable.contains(node));
     }
 }

@@ -141,7 +141,10 @@ fn an_acceptance_does_not_cover_a_second_bug_that_needs_only_some_of_its_faults(
 #[apply(case)]
 #[ignore = "second tier"]
 fn attribution_keeps_the_violated_assertion() {
-    let checkout = with_faults("assertion", "pause n1; wait 2; heal; wait 6; assert write_gap_ms <= 1500");
+    require(Needs::Disks);
+    let checkout =
+        with_faults("assertion", "disk-hang n1; wait 2; heal; wait 6; assert write_gap_ms <= 1500");
+    checkout.edit("nightly.toml", " }", ", param.sync = 'on' }");
     checkout.failures(1, "", 1, &["new"]);
     checkout.decide(1, "--accept");
     checkout.edit("faults.toml", "wait 2\n", "wait 0.2\nheal\nwait 0.3\nkill n1\n");
