@@ -14,7 +14,7 @@ use evidence::text::joined;
 use evidence::timeline::leadership_intervals;
 
 use super::svg::{Svg, width_of};
-use super::time_axis::{AxisSpan, TimeAxis};
+use super::time_axis::{AxisSpan, TimeAxis, speed};
 use super::{BAR, LEFT, RIGHT, ROW, WIDTH, clipped};
 
 /// A run to draw.
@@ -54,7 +54,7 @@ fn drawn_span(evidence: &Evidence) -> AxisSpan {
     let history = &evidence.history;
     let from = history.phase_start(Phase::Drive).unwrap_or(0);
     let until = history.phase_start(Phase::FinalReads).unwrap_or_else(|| history.last_time());
-    AxisSpan { from, until: until.max(from) }
+    AxisSpan { from, until: until.max(from), speed: speed(evidence) }
 }
 
 /// A panel that is being drawn.
@@ -138,7 +138,7 @@ impl PanelRows<'_> {
         for at in self.acknowledged() {
             match stretches.last_mut() {
                 Some(stretch) if at - stretch.until <= GAP_NS => stretch.until = at,
-                _ => stretches.push(AxisSpan { from: at, until: at }),
+                _ => stretches.push(AxisSpan { from: at, until: at, ..self.span }),
             }
         }
         for stretch in stretches {

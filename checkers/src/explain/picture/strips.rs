@@ -8,7 +8,7 @@ use evidence::history::{NodeId, Phase, Time};
 use evidence::timeline::{LeadershipInterval, leadership_intervals};
 
 use super::svg::{Svg, width_of};
-use super::time_axis::{AxisSpan, SECOND_NS, TimeAxis};
+use super::time_axis::{AxisSpan, SECOND_NS, TimeAxis, speed};
 use super::{BAR, ROW, WIDTH, clipped};
 
 /// Runs with the same faults.
@@ -66,10 +66,12 @@ pub fn strips(title: &str, groups: &[Group<'_>]) -> String {
 fn drawn_span(evidence: &Evidence) -> AxisSpan {
     let history = &evidence.history;
     let first = disturbances(evidence).iter().map(|fault| fault.began).min();
-    let from = first
-        .map_or_else(|| history.phase_start(Phase::Drive).unwrap_or(0), |at| at.saturating_sub(BEFORE_NS));
+    let from = first.map_or_else(
+        || history.phase_start(Phase::Drive).unwrap_or(0),
+        |at| at.saturating_sub(BEFORE_NS / speed(evidence)),
+    );
     let until = history.phase_start(Phase::Recovery).unwrap_or_else(|| history.last_time());
-    AxisSpan { from, until: until.max(from) }
+    AxisSpan { from, until: until.max(from), speed: speed(evidence) }
 }
 
 fn draw(svg: &mut Svg, strip: &Strip<'_>, axis: TimeAxis, y: f64) {
@@ -164,7 +166,7 @@ mod tests {
             Stretch { leaders, from, until }
         };
         assert_eq!(
-            stretches(&intervals, AxisSpan { from: 10, until: 100 }),
+            stretches(&intervals, AxisSpan { from: 10, until: 100, speed: 1 }),
             [stretch(&[1], 10, 50), stretch(&[2], 60, 80), stretch(&[2, 3], 80, 90), stretch(&[3], 90, 100)]
         );
     }

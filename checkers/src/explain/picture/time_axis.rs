@@ -1,5 +1,8 @@
 //! A linear time axis that several runs share, so that the runs can be compared.
+//!
+//! It shows the time on the clocks of the nodes, like the counters beside it. With `--speed`, the history has shorter times.
 
+use evidence::Evidence;
 use evidence::history::Time;
 
 use super::svg::Svg;
@@ -11,6 +14,20 @@ pub(super) const SECOND_NS: Time = 1_000_000_000;
 pub(super) struct AxisSpan {
     pub(super) from: Time,
     pub(super) until: Time,
+    /// See [`speed`].
+    pub(super) speed: Time,
+}
+
+impl AxisSpan {
+    /// Returns the time that the nodes have seen from the start of the span until `time`, or until its end.
+    fn elapsed(self, time: Time) -> Time {
+        (time.clamp(self.from, self.until) - self.from).saturating_mul(self.speed)
+    }
+}
+
+/// How many times faster than the clock of the history the clocks of the nodes ran.
+pub(super) fn speed(evidence: &Evidence) -> Time {
+    Time::from(evidence.expectations.speed.unwrap_or(1).max(1))
 }
 
 /// Maps times to positions between a left and a right edge.
@@ -24,13 +41,13 @@ pub(super) struct TimeAxis {
 impl TimeAxis {
     /// Creates an axis that is long enough for each of the spans. All spans start at the left edge of the axis.
     pub(super) fn new((left, right): (f64, f64), spans: impl Iterator<Item = AxisSpan>) -> Self {
-        let longest = spans.map(|span| span.until - span.from).max().unwrap_or(0).max(1);
+        let longest = spans.map(|span| span.elapsed(span.until)).max().unwrap_or(0).max(1);
         Self { left, right, longest }
     }
 
     /// Returns the position of a time. A time outside the span is placed at the edge of the span.
     pub(super) fn place(self, span: AxisSpan, time: Time) -> f64 {
-        self.x(time.clamp(span.from, span.until) - span.from)
+        self.x(span.elapsed(time))
     }
 
     /// Returns the position of a time that is given relative to the start of the span.
@@ -56,4 +73,17 @@ fn step(least: Time) -> Time {
     let powers = (0..9).map(|power| SECOND_NS * 10_u64.pow(power));
     let mut steps = powers.flat_map(|power| [power, 2 * power, 5 * power]);
     steps.find(|step| *step >= least).unwrap_or(least.max(1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_with_fast_clocks_is_drawn_in_the_time_of_its_nodes() {
+        let real = AxisSpan { from: 0, until: 10 * SECOND_NS, speed: 1 };
+        let fast = AxisSpan { from: 0, until: 2 * SECOND_NS, speed: 5 };
+        let axis = TimeAxis::new((0.0, 100.0), [real, fast].into_iter());
+        assert_eq!(axis.place(fast, SECOND_NS), axis.place(real, 5 * SECOND_NS));
+    }
 }
