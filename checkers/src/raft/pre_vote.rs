@@ -126,7 +126,7 @@ struct PreVoteRules<'r, 'a> {
     former: RepeatedViolations<'a, (NodeId, u64)>,
 }
 
-impl<'a> PreVoteRules<'_, 'a> {
+impl<'r, 'a> PreVoteRules<'r, 'a> {
     /// Says for which rules an event is an occasion: a situation in which a node with the bug would have acted differently.
     /// Without one, the absence of a violation says nothing about that rule.
     fn occasions(&self, event: &NodeEvent<'_>, earlier: &[NodeEvent<'_>]) -> Vec<(&'static str, bool)> {
@@ -141,8 +141,15 @@ impl<'a> PreVoteRules<'_, 'a> {
                 vec![
                     ("grants by pre-candidates", event.role == Role::PreCandidate),
                     ("grants to former leaders", event.role == Role::Follower && leader() == Some(candidate)),
+                    (
+                        "grants after a lost leader",
+                        event.role == Role::Follower && leader().is_some_and(|leader| leader != candidate),
+                    ),
                     ("late grants", asker.is_some_and(|asker| asker.term >= term)),
                 ]
+            }
+            ElectionEvent::Answer { answer: PreVoteAnswer::LogBehind, .. } => {
+                vec![("refusals of outdated logs", true)]
             }
             ElectionEvent::PreVote => {
                 let mut last = earlier.iter().rev().take_while(|other| other.at >= recent.from);
@@ -315,7 +322,42 @@ impl<'a> PreVoteRules<'_, 'a> {
             );
             let contact = (contact, format!("followed the leader of term {}", event.term));
             self.anomalies.add(KIND, event.place, &what, &[contact]);
+        } else if let Some((tenure, heard)) = self.recent_leader(event) {
+            let what = format!(
+                "granted a PreVote to {candidate}, although the heartbeats of {} had reached it until at least {}",
+                tenure.leader(),
+                seconds(heard)
+            );
+            let elected = (tenure.elected.place, format!("became leader of term {}", event.term));
+            self.anomalies.add(KIND, event.place, &what, &[elected]);
         }
+    }
+
+    /// Returns the leader that a follower has certainly heard within the last election timeout, and a time until which it has.
+    ///
+    /// No log shows heartbeats. But if timers are punctual, they arrive for as long as no fault acts on the link. The margin
+    /// allows for the interval between two of them, and for a timer that counts whole ticks.
+    fn recent_leader(&self, event: &NodeEvent<'_>) -> Option<(&'r Tenure<'a>, Time)> {
+        let run = self.run;
+        // Some libraries refuse because of a leader only with CheckQuorum.
+        if event.role != Role::Follower || !run.is_punctual() || !run.settings.check_quorum {
+            return None;
+        }
+        let node = event.place.node();
+        let whole_ticks = run.election - run.election % run.heartbeat;
+        let defended = whole_ticks.checked_sub(2 * run.heartbeat + run.election / 10)?;
+        let heard = event.at.checked_sub(defended)?;
+        let connected = Window::ending(heard, run.election);
+        let whole = Window { until: event.at, ..connected };
+        let tenure = run.events().tenures.iter().find(|tenure| tenure.elected.term == event.term)?;
+        // Any other event, such as a timeout or a new role, may have made the node forget its leader.
+        let events = run.events().node(node)?.between(whole.from, whole.until);
+        let is_certain = tenure.elected.at <= whole.from
+            && tenure.until() > whole.until
+            && events.iter().all(|other| matches!(other.kind, ElectionEvent::Answer { .. }))
+            && run.are_connected(tenure.leader(), node, connected)
+            && run.is_steady(node, whole);
+        is_certain.then_some((tenure, heard))
     }
 
     /// A node refuses because of a leader only if it can have one.
