@@ -15,6 +15,7 @@ use std::path::PathBuf;
 
 use systems::program::sha256;
 
+use super::rules::why_inapplicable;
 use super::suite::{SuiteCase, SuiteEntry, cases};
 use super::{SeriesOptions, digest};
 use crate::error::{self, Error, Result};
@@ -37,6 +38,8 @@ pub(super) struct PreparedCase {
     pub case: SuiteCase,
     /// The error says why this machine cannot run the case.
     pub planner: Result<Planner>,
+    /// Why the case does not apply to its system. It then has no planner either.
+    inapplicable: Option<String>,
     files: Vec<ProgramFile>,
 }
 
@@ -65,7 +68,14 @@ impl PreparedCase {
         // error would only mark single cases as unable to run.
         crate::spec::faults::machine()?;
         let mut all = Vec::new();
-        for (case, spec) in cases.into_iter().zip(specs) {
+        let reasons =
+            Vec::from_iter(cases.iter().map(|case| why_inapplicable(case, &cases, entries, is_built_in)));
+        for ((case, spec), inapplicable) in cases.into_iter().zip(specs).zip(reasons) {
+            if let Some(reason) = &inapplicable {
+                let planner = Err(Error::usage(format!("{} does not apply: {reason}", case.name)));
+                all.push(Self { processors_per_node: None, case, planner, inapplicable, files: Vec::new() });
+                continue;
+            }
             let seed = entries[case.entry].seed.unwrap_or_default();
             // `is_guided` asks for a search. `is_search` says that the planner really takes its scripts from a queue.
             let planner = Planner::new(&spec, case.is_guided).and_then(|planner| {
@@ -87,13 +97,18 @@ impl PreparedCase {
                 planner => planner,
             };
             let files = planner.as_ref().map(|planner| files(&planner.base)).unwrap_or_default();
-            all.push(Self { processors_per_node: None, case, planner, files });
+            all.push(Self { processors_per_node: None, case, planner, inapplicable, files });
         }
         if all.iter().all(|prepared| prepared.planner.is_err()) {
             let Self { case, planner, .. } = all.remove(0);
             return Err(named(&case, planner.err().expect("no case can run")));
         }
         Ok(all)
+    }
+
+    /// The name of the case and the reason, if it does not apply to its system.
+    pub(super) fn inapplicable(&self) -> Option<(String, String)> {
+        Some((self.case.name.clone(), self.inapplicable.clone()?))
     }
 
     /// Calibrates the planner. With `measures_cpu`, also measures how many CPUs a run needs. Returns the calibration runs that
@@ -128,12 +143,21 @@ impl PreparedCase {
             failures.extend(measured.failures);
         }
         self.processors_per_node = processors_per_node;
+        // The calibration may have ruled out what the scenario of a rule needs, such as stepping. The rule is then not checked.
+        if !entry.rules.is_empty()
+            && let Err(error) = planner.plan(entry.seed.unwrap_or_default())
+        {
+            self.planner = Err(error);
+        }
         Ok(failures)
     }
 
     /// Gives the two cases of a comparison (its sides) the same mode, clock speed and request rate. The defaults of these
     /// depend on other options, such as the election timeout, so the comparison would otherwise measure their effect too.
     pub(super) fn align(sides: &mut [Self]) -> Result<()> {
+        if sides.iter().all(|side| side.planner.is_err()) {
+            return Ok(());
+        }
         let bases = |sides: &[Self]| Vec::from_iter(sides.iter().filter_map(Self::config).cloned());
         // The options that the user has set for either side. If both set one, the first side wins.
         let given = sides.iter().fold(RunSpec::default(), |all, side| all.over(&side.case.spec));

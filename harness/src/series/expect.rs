@@ -170,11 +170,14 @@ impl fmt::Display for Expect {
 pub(crate) struct Rule {
     /// The rule, as a statement.
     pub about: String,
+    /// Where the rule is stated or tested, such as a section of the Raft thesis.
+    #[serde(default)]
+    pub source: String,
     /// The kinds of violations that break it. The first kind names the checker that can confirm the rule: the rule holds only
     /// if that checker has reached a verdict in some run.
     pub broken_by: Vec<String>,
-    /// The situations that must have occurred. Each is a key of `checked`, in which that checker counts what it has examined
-    /// (such as `campaigns`), or else the name of a counter.
+    /// The situations that must have occurred. Each is the name of a counter, or else a key of `checked`, in which a checker
+    /// counts what it has examined (such as `late grants`).
     #[serde(default)]
     pub needs: Vec<String>,
 }

@@ -73,6 +73,9 @@ pub(super) struct SeriesHeader {
     /// The digests of what each case tests, by name; `None` if this machine cannot run the case.
     pub programs: Vec<Option<BTreeMap<String, String>>>,
     pub entries: Vec<SuiteEntry>,
+    /// The cases that do not apply to their system, by name, each with the reason. They get no runs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub inapplicable: BTreeMap<String, String>,
     /// The directory of the failures that people have accepted or closed, if the suite names one.
     pub saved: Option<PathBuf>,
 }

@@ -11,12 +11,15 @@ use maud::html;
 /// XML has a failure or an error if and only if the exit status of the harness is not 0. A case with only failures that the user
 /// has accepted is marked as skipped. The error of a case also states what the suite expected of it, such as a violation.
 ///
-/// An `Undecided` case is omitted: it is left to other shards, or its expected violation is optional and did not occur. Each of
-/// the `problems`, the errors of the series as a whole, gets a `testcase` of its own.
+/// An `Undecided` case is omitted: it is left to other shards, or its expected violation is optional and did not occur. So is
+/// one that does not apply. Each of the `problems`, the errors of the series as a whole, gets a `testcase` of its own.
 pub(super) fn junit(summary: &SeriesSummary) -> String {
     let suite = &summary.header.suite;
-    let cases =
-        summary.cases.iter().filter(|case| case.outcome != CaseOutcome::Undecided).collect::<Vec<_>>();
+    let cases = summary
+        .cases
+        .iter()
+        .filter(|case| !matches!(case.outcome, CaseOutcome::Undecided | CaseOutcome::DoesNotApply))
+        .collect::<Vec<_>>();
     let with = |verdict| cases.iter().filter(|case| case.outcome.verdict() == verdict).count();
     let tests = cases.len() + summary.problems.len();
     let errors = with(SeriesVerdict::Unknown) + summary.problems.len();

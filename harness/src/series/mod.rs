@@ -150,6 +150,7 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
             harness: harness.clone(),
             programs: cases.iter().map(PreparedCase::digest).collect(),
             entries: entries.clone(),
+            inapplicable: cases.iter().filter_map(PreparedCase::inapplicable).collect(),
             saved: suite.saved.clone(),
         };
         let budget = budget.map(|all| if restarts == 0 { all } else { all.saturating_sub(began.elapsed()) });

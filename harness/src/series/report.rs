@@ -183,6 +183,11 @@ impl SeriesSummary {
             let number = rules.iter().filter(|rule| rule.state == state).count();
             parts.extend((number > 0).then(|| format!("{} {state}", count(number, "rule"))));
         }
+        match rules.iter().filter(|rule| rule.state == RuleState::DoesNotApply).count() {
+            0 => {}
+            1 => parts.push("1 rule does not apply".to_owned()),
+            number => parts.push(format!("{number} rules do not apply")),
+        }
         if self.header.entries.len() == 1 || !rules.is_empty() {
             parts.extend((0..self.header.entries.len()).filter_map(|entry| self.answer(entry)));
         }
@@ -412,13 +417,15 @@ fn rule_table(summary: &SeriesSummary) -> Option<ReportBlock> {
     let mut rows = Vec::new();
     for rule in summary.cases.iter().flat_map(|case| &case.rules) {
         let verdict = match rule.state {
-            RuleState::Held => SeriesVerdict::Valid,
-            RuleState::Broken => SeriesVerdict::Invalid,
-            RuleState::NotChecked => SeriesVerdict::Unknown,
+            RuleState::Held => Some(SeriesVerdict::Valid),
+            RuleState::Broken => Some(SeriesVerdict::Invalid),
+            RuleState::NotChecked => Some(SeriesVerdict::Unknown),
+            RuleState::DoesNotApply => None,
         };
-        rows.push((Some(verdict), vec![rule.about.clone(), rule.state.to_string(), rule.evidence.clone()]));
+        let cells = [&rule.about, &rule.state.to_string(), &rule.evidence, &rule.source];
+        rows.push((verdict, cells.map(String::clone).into()));
     }
-    (!rows.is_empty()).then(|| ReportBlock::table(&["rule", "result", "evidence"], rows))
+    (!rows.is_empty()).then(|| ReportBlock::table(&["rule", "result", "evidence", "source"], rows))
 }
 
 /// One row for each known bug that a case lists.
@@ -448,7 +455,8 @@ fn case_table(summary: &SeriesSummary) -> ReportBlock {
     let is_black_box = summary.cases.iter().any(|case| case.tally.client_hits.is_some());
     let row = |case: &CaseResult| {
         let Tally { runs, invalid, unknown, samples, failures, tolerated, .. } = &case.tally;
-        let verdict = (case.outcome != CaseOutcome::Undecided).then(|| case.outcome.verdict());
+        let has_verdict = !matches!(case.outcome, CaseOutcome::Undecided | CaseOutcome::DoesNotApply);
+        let verdict = has_verdict.then(|| case.outcome.verdict());
         let mut cells = vec![case.name.clone(), case.result()];
         cells.extend([runs, &runs.saturating_sub(invalid + unknown), invalid, unknown].map(u64::to_string));
         for &counter in &counters {

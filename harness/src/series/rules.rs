@@ -1,18 +1,24 @@
-//! The rules of a protocol that an entry tests, and the row that a report has for each: held, broken, or not checked.
+//! The rules of a protocol that an entry tests, and the row that a report has for each: held, broken, not checked, or does not
+//! apply.
 //!
 //! The [parent module](super) defines the terms. An *entry* is one test of a suite, and a *case* is that entry with one
 //! variation. A *rule* is a statement about the protocol that the entry names, and is judged separately for each case. A
 //! *promise*, in contrast, is the property that a checker tests in any run.
 //!
 //! A valid run does not show that a rule holds. The situation of the rule must have occurred, and its checker must have had the
-//! evidence to judge it.
+//! evidence to judge it. And no violation goes without a broken row: one that no rule of the entry names gets a row of its own.
 
-use checkers::Exception;
+use checkers::timeline::Counter;
+use checkers::{CHECKERS, Exception};
+use nemesis::script::Line;
 use serde::Serialize;
 
 use super::covered::Dimension;
 use super::expect::Rule;
-use super::tally::Tally;
+use super::suite::{SuiteCase, SuiteEntry};
+use super::tally::{FailureGroup, Tally};
+use crate::spec::faults::check_support;
+use crate::spec::scenario;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, strum::Display)]
 #[serde(rename_all = "kebab-case")]
@@ -22,40 +28,137 @@ pub(super) enum RuleState {
     Broken,
     #[strum(to_string = "not checked")]
     NotChecked,
+    /// The system lacks a switch or an action that the scenario of the rule needs.
+    #[strum(to_string = "does not apply")]
+    DoesNotApply,
 }
 
 #[derive(Debug, Serialize)]
 pub(super) struct RuleResult {
     pub about: String,
+    pub source: String,
     pub state: RuleState,
     /// The events that were judged, the violation, or what is missing.
     pub evidence: String,
 }
 
+/// Returns why a case does not apply to its system; `None` if it does. `all` are the cases of the suite.
+///
+/// Only rules and the comparisons of a built-in suite are written for any system. Elsewhere, an option that the system lacks is
+/// a mistake of the user.
+pub(super) fn why_inapplicable(
+    case: &SuiteCase,
+    all: &[SuiteCase],
+    entries: &[SuiteEntry],
+    is_built_in: bool,
+) -> Option<String> {
+    let entry = &entries[case.entry];
+    if is_built_in && !entry.compare.is_empty() {
+        // One side is of no use without the other.
+        return all.iter().filter(|side| side.entry == case.entry).find_map(lacking_feature);
+    }
+    if entry.rules.is_empty() { None } else { lacking_feature(case) }
+}
+
+/// Describes a switch that the case sets, or a fault that it injects, but that its system does not have. Any other mistake in the
+/// options is left to the planner.
+fn lacking_feature(case: &SuiteCase) -> Option<String> {
+    let (system, _) = case.spec.cluster.system().ok()?;
+    let wanted = case.spec.cluster.settings(system);
+    let fixed = &system.default_settings;
+    let switches = [
+        ("PreVote", "pre_vote", wanted.pre_vote, fixed.pre_vote),
+        ("CheckQuorum", "check_quorum", wanted.check_quorum, fixed.check_quorum),
+    ];
+    for (name, field, wanted, fixed) in switches {
+        if wanted != fixed && !system.passes(field) {
+            return Some(match fixed {
+                Some(true) => format!("{name} is always on"),
+                Some(false) => format!("{name} is always off"),
+                None => format!("the description has neither {{{field}}} nor settings.{field}"),
+            });
+        }
+    }
+    for scenario in scenario::select(case.spec.scenario.as_ref()?).ok()? {
+        for alternatives in &scenario.lines {
+            if let [Line::Inject(injection, _)] = &alternatives[..]
+                && let Err(error) = check_support(injection.fault, system)
+            {
+                return Some(error.message);
+            }
+        }
+    }
+    None
+}
+
+/// Returns a row for each rule of an entry, by the runs of one case. `inapplicable` is the reason why it has none.
+pub(super) fn judge(entry: &SuiteEntry, tally: &Tally, inapplicable: Option<&String>) -> Vec<RuleResult> {
+    let mut rows = Vec::new();
+    for rule in &entry.rules {
+        rows.push(match inapplicable {
+            Some(reason) => rule.result(RuleState::DoesNotApply, reason.clone()),
+            None => rule.judge(tally),
+        });
+    }
+    rows
+}
+
+/// Returns a broken row for each checker that has found a violation which no rule of the entry names.
+///
+/// A bug rarely shows only where a rule expects it. But to call the rules of the entry broken would be a guess, so the row states
+/// the promise of the checker.
+pub(super) fn broken_promises(entry: &SuiteEntry, tally: &Tally) -> Vec<RuleResult> {
+    let mut rows = Vec::<RuleResult>::new();
+    for group in tally.failures.iter().filter(|group| group.is_violation()) {
+        let problem = &group.signature.problem;
+        let checker = CHECKERS.iter().find(|checker| checker.name == problem.checker);
+        let about = checker.map_or(&*problem.checker, |checker| checker.promise());
+        let is_named = entry.rules.iter().any(|rule| problem.is_of_kind(&rule.broken_by));
+        if !is_named && rows.iter().all(|row| row.about != about) {
+            rows.push(RuleResult {
+                about: about.to_owned(),
+                source: format!("the checker {}", problem.checker),
+                state: RuleState::Broken,
+                evidence: format!("{problem}, in {}", entry.name),
+            });
+        }
+    }
+    rows
+}
+
 impl Rule {
+    fn result(&self, state: RuleState, evidence: String) -> RuleResult {
+        RuleResult { about: self.about.clone(), source: self.source.clone(), state, evidence }
+    }
+
     /// Whether it needs no further runs: it is held or broken, or the case has a failure anyway.
     pub(super) fn is_decided(&self, tally: &Tally) -> bool {
         !tally.failures.is_empty() || self.judge(tally).state != RuleState::NotChecked
     }
 
     /// Judges the rule by the runs of one case, whose sum is `tally`.
-    pub(super) fn judge(&self, tally: &Tally) -> RuleResult {
-        let result = |state, evidence| RuleResult { about: self.about.clone(), state, evidence };
+    fn judge(&self, tally: &Tally) -> RuleResult {
         // A violation breaks the rule even if the case expects or allows it (`tolerated`).
         let mut groups = tally.failures.iter().chain(&tally.tolerated);
         if let Some(group) = groups.find(|group| group.signature.problem.is_of_kind(&self.broken_by)) {
-            return result(RuleState::Broken, group.signature.problem.to_string());
+            return self.result(RuleState::Broken, group.signature.problem.to_string());
         }
         // A kind has the form `CHECKER` or `CHECKER: KIND`. The checker of the first one must supply the evidence that the rule
         // holds; the other kinds can only break it.
         let checker = self.broken_by[0].split(':').next().unwrap_or_default();
-        // How often a needed situation has occurred: as that checker has counted it, or else by the counter with that name.
+        // How often a needed situation has occurred: by the counter with that name, or else as a checker has counted it.
         let times = |what: &String| {
-            let checked = tally.checkers.get(checker).and_then(|judged| judged.checked.get(what));
-            checked.copied().unwrap_or_else(|| tally.covered.times(Dimension::Counters, what))
+            if Counter::find(what).is_some() {
+                return tally.covered.times(Dimension::Counters, what);
+            }
+            tally.checkers.values().filter_map(|judged| judged.checked.get(what)).sum()
         };
         // Nothing has broken the rule. It holds only if none of the following gaps in the evidence applies.
-        let evidence = if tally.runs <= tally.invalid + tally.unknown {
+        let evidence = if tally.failures.iter().any(FailureGroup::is_violation) {
+            "its scenario has broken another rule".to_owned()
+        } else if tally.runs == 0 {
+            "its scenario has not run".to_owned()
+        } else if tally.runs <= tally.invalid + tally.unknown {
             "no run was valid".to_owned()
         } else if tally.checkers.get(checker).is_none_or(|judged| judged.runs == 0) {
             format!("the checker {checker} lacked evidence")
@@ -66,8 +169,54 @@ impl Rule {
             format!("the logs show no {counter}")
         } else {
             let events = self.needs.iter().map(|counter| format!("{counter}: {}", times(counter)));
-            return result(RuleState::Held, Vec::from_iter(events).join(", "));
+            return self.result(RuleState::Held, Vec::from_iter(events).join(", "));
         };
-        result(RuleState::NotChecked, evidence)
+        self.result(RuleState::NotChecked, evidence)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use checkers::Verdict;
+    use checkers::finding::AnomalyKind;
+
+    use super::*;
+    use crate::results::signature::{Problem, ProblemKind, Signature};
+    use crate::series::suite::Suite;
+
+    fn entries() -> Vec<SuiteEntry> {
+        Suite::find("pre-vote").expect("it is built in").entries
+    }
+
+    #[test]
+    fn every_built_in_rule_has_a_source() {
+        for rule in entries().iter().flat_map(|entry| &entry.rules) {
+            assert!(!rule.source.is_empty(), "{}", rule.about);
+        }
+    }
+
+    #[test]
+    fn every_violation_has_a_broken_row() {
+        for checker in CHECKERS {
+            let problem = Problem {
+                checker: checker.name.to_owned(),
+                kind: ProblemKind::Violation(AnomalyKind::TermWithoutACandidate),
+                identity: String::new(),
+            };
+            let group = FailureGroup {
+                signature: Signature { system: "mykv".to_owned(), problem, like: None },
+                verdict: Verdict::Invalid,
+                cases: [].into(),
+                seeds: [].into(),
+                summary: String::new(),
+            };
+            let tally = Tally { runs: 1, invalid: 1, failures: vec![group], ..Tally::default() };
+            for entry in entries() {
+                let mut rows = judge(&entry, &tally, None);
+                rows.extend(broken_promises(&entry, &tally));
+                let has = |state| rows.iter().any(|row| row.state == state);
+                assert!(has(RuleState::Broken) && !has(RuleState::Held), "{}: {rows:?}", checker.name);
+            }
+        }
     }
 }

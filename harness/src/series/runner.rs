@@ -164,8 +164,11 @@ impl<'a> SeriesRunner<'a> {
             while !is_interrupted() && !state.has_changed && state.error.is_none() {
                 // Shrink new failures before starting further runs, but only after the first run has ended. `shrink_new` also
                 // tests whether failures match accepted ones, and those tests ignore the budget. If they came first, they could
-                // use up a short night before it had made any ordinary run.
-                if has_finished_a_run && !std::mem::replace(&mut state.is_triaged, true) {
+                // use up a short night before it had made any ordinary run. For the same reason, all rules are decided first.
+                if has_finished_a_run
+                    && !self.has_open_rules(&state)
+                    && !std::mem::replace(&mut state.is_triaged, true)
+                {
                     let shrunk = MutexGuard::unlocked(&mut state, || triage.shrink_new());
                     state.error = state.error.take().or(shrunk.err());
                     state.has_changed |= self.cases.iter().any(PreparedCase::has_changed);
@@ -199,6 +202,13 @@ impl<'a> SeriesRunner<'a> {
             None if state.has_changed && !is_interrupted() => Ok(None),
             None => Ok(Some(self.end(&state))),
         }
+    }
+
+    /// Whether a case with rules still has a run in progress, or needs another.
+    fn has_open_rules(&self, state: &RunnerState) -> bool {
+        let is_running = |case| state.running.iter().any(|(job, _)| job.case == case);
+        let mut with_rules = (0..self.cases.len()).filter(|&case| !self.worker.entry(case).rules.is_empty());
+        with_rules.any(|case| is_running(case) || self.next_seed(state, case).is_some())
     }
 
     /// Journals and counts a finished run. `planned` has the scripts that it took from the queue of its search.

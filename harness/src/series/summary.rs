@@ -30,7 +30,7 @@ use super::compare::{self, PairCounts};
 use super::discovery::DiscoveryTimes;
 use super::journal::{self, JournalLine, SeriesHeader, Shard};
 use super::nightly_state::{self, Night, NightlyState};
-use super::rules::{RuleResult, RuleState};
+use super::rules::{self, RuleResult, RuleState};
 use super::suite::{SuiteCase, cases};
 use super::tally::Tally;
 use super::tracker::{State, TrackedFailure, Tracker};
@@ -69,12 +69,14 @@ pub(super) enum CaseOutcome {
     Untested,
     /// Not an error: the expected violation is optional, or this is one shard and the others may show it.
     Undecided,
+    /// Not an error: the system lacks a switch or an action that the case needs.
+    DoesNotApply,
 }
 
 impl CaseOutcome {
     pub(super) fn verdict(self) -> SeriesVerdict {
         match self {
-            Self::AsExpected | Self::Undecided => SeriesVerdict::Valid,
+            Self::AsExpected | Self::Undecided | Self::DoesNotApply => SeriesVerdict::Valid,
             Self::Known => SeriesVerdict::Known,
             Self::Unknown | Self::Missed | Self::Untested => SeriesVerdict::Unknown,
             Self::Violated => SeriesVerdict::Invalid,
@@ -289,7 +291,11 @@ impl SeriesSummary {
         let mut pairs = PairCounts::default();
         for (position, (case, tally)) in cases.into_iter().zip(tallies).enumerate() {
             let entry = &self.header.entries[case.entry];
-            if !entry.compare.is_empty() && !self.comparisons.contains_key(&entry.name) {
+            let inapplicable = self.header.inapplicable.get(&case.name);
+            if !entry.compare.is_empty()
+                && inapplicable.is_none()
+                && !self.comparisons.contains_key(&entry.name)
+            {
                 // A comparison has exactly two cases, which are adjacent. This is the first.
                 let sides = &tallies[position..position + 2];
                 self.comparisons.insert(entry.name.clone(), compare::rows(entry, sides));
@@ -308,7 +314,13 @@ impl SeriesSummary {
                 unfinished.is_some(),
                 self.header.shard == Shard::WHOLE,
             );
-            let rules = Vec::from_iter(entry.rules.iter().map(|rule| rule.judge(tally)));
+            if inapplicable.is_some() {
+                outcome = CaseOutcome::DoesNotApply;
+            }
+            let mut rules = rules::judge(entry, tally, inapplicable);
+            if self.header.entries.iter().any(|entry| !entry.rules.is_empty()) {
+                rules.extend(rules::broken_promises(entry, tally));
+            }
             let is_unchecked = rules.iter().any(|rule| rule.state == RuleState::NotChecked);
             // In a single shard, an unchecked rule is no gap yet, because another shard may check it.
             if is_unchecked && outcome == CaseOutcome::AsExpected && self.header.shard == Shard::WHOLE {

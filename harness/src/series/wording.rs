@@ -82,6 +82,7 @@ impl CaseResult {
             // This is no error: the expected violation is optional, or this is one shard and the others may show it.
             CaseOutcome::Undecided if runs == 0 => "in other shards",
             CaseOutcome::Undecided => "not found",
+            CaseOutcome::DoesNotApply => "does not apply",
         };
         words.to_owned()
     }

@@ -184,6 +184,7 @@ impl GreenSeries {
                     shard,
                     harness: build.to_owned(),
                     programs: Vec::new(),
+                    inapplicable: Default::default(),
                     entries: vec![self.entry.clone()],
                     saved: None,
                 };

@@ -138,6 +138,7 @@ impl World {
             shard,
             harness: String::new(),
             programs: Vec::new(),
+            inapplicable: Default::default(),
             entries,
             saved: None,
         };
