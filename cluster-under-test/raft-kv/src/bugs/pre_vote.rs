@@ -118,6 +118,26 @@ pub(super) const BUGS: &[Bug] = &[
         exposed_by: "--scenario votes-arrive-late --nodes 3 --rate 30",
         rules: Rules { asks_for_pre_votes: |role| role != Role::Candidate, ..BASE },
     },
+    // A node ignores the heartbeats of a leader whose term is older than its own. After a campaign that no other node
+    // has noticed, it never rejoins: the others refuse its requests, because they have a leader.
+    Bug {
+        name: "ignore-older-leader",
+        about: "a node with a higher term does not answer an older leader, and so never rejoins (Raft §5.1)",
+        source: "etcd's raft, TestPreVoteMigrationWithFreeStuckPreCandidate",
+        breaks: &["replication", "recovery"],
+        exposed_by: "--scenario isolated-follower-returns --pre-vote off --rate 5",
+        rules: Rules { answers_old_leader: false, ..BASE },
+    },
+    // A pre-candidate that hears its leader again still counts as being in a round of PreVotes, and so begins no further
+    // one. If that has happened to the nodes that could win, the leader has no successor.
+    Bug {
+        name: "no-timeout-after-pre-vote",
+        about: "a pre-candidate that hears its leader again never times out in this term (Raft thesis §9.6)",
+        source: "MicroRaft 0.8",
+        breaks: &["availability"],
+        exposed_by: "--scenario returned-follower-must-win --rate 5",
+        rules: Rules { times_out_after_pre_vote: false, ..BASE },
+    },
     // A leader that receives no replies stays leader. If the leader can send but not receive, its heartbeats prevent
     // its followers from electing another leader. No write is then committed until the network recovers. Real case:
     // nebula#5352.

@@ -27,11 +27,13 @@ pub(super) struct ElectionTimer {
     timeout: u32,
     /// Ticks since the last message from the leader.
     since_leader: u32,
+    /// Whether timeouts are ignored until the next term. Only a planted bug sets this.
+    is_disarmed: bool,
 }
 
 impl ElectionTimer {
     pub(super) fn new(election_ticks: u32, rng: &mut Pcg32) -> Self {
-        Self { elapsed: 0, timeout: random_timeout(election_ticks, rng), since_leader: 0 }
+        Self { elapsed: 0, timeout: random_timeout(election_ticks, rng), since_leader: 0, is_disarmed: false }
     }
 
     pub(super) fn advance(&mut self, ticks: u32) {
@@ -91,7 +93,7 @@ impl Raft {
 
     pub(super) fn tick_election(&mut self) {
         if self.timer.elapsed >= self.timer.timeout {
-            if !self.may_campaign() {
+            if !self.may_campaign() || self.timer.is_disarmed {
                 // A node that may not campaign, for example because it was removed, becomes a follower and waits for a
                 // leader.
                 if !matches!(self.state, RoleState::Follower) {
@@ -286,7 +288,11 @@ impl Raft {
                 self.invariant(false, "a term has at most one leader");
                 return false;
             }
-            RoleState::PreCandidate(_) | RoleState::Candidate(_) => self.become_follower(self.term),
+            RoleState::PreCandidate(_) => {
+                self.become_follower(self.term);
+                self.timer.is_disarmed = !self.rules.times_out_after_pre_vote;
+            }
+            RoleState::Candidate(_) => self.become_follower(self.term),
             RoleState::Follower => {}
         }
         self.invariant(self.leader.is_none_or(|leader| leader == from), "a term has at most one leader");
@@ -313,6 +319,7 @@ impl Raft {
         assert!(term > self.term, "a new term is higher than the current one");
         self.term = term;
         self.vote = None;
+        self.timer.is_disarmed = false;
         self.set_leader(None);
         // Discard a partly received snapshot, because it came from the leader of the old term.
         self.incoming = None;

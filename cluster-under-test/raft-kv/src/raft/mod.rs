@@ -382,6 +382,7 @@ impl Raft {
     /// (§5.1).
     fn on_message_of_old_term(&mut self, from: NodeId, message: Message) {
         match message {
+            Message::Append { .. } | Message::InstallSnapshot { .. } if !self.rules.answers_old_leader => {}
             Message::Append { prev_index, prev_term, entries, commit, round } => {
                 if self.rules.rejects_old_leader || matches!(self.state, RoleState::Leader(_)) {
                     self.reply_conflict(from, prev_index, round);

@@ -104,6 +104,13 @@ pub struct Rules {
     /// Whether a node ignores `Vote` requests while it receives messages from a leader, if CheckQuorum is on (thesis
     /// §4.2.3).
     pub(crate) sticks_to_leader: bool,
+    /// Whether an `Append` of an earlier term is answered with the newer term (§5.1).
+    ///
+    /// Otherwise, a node whose campaign has failed stays ahead of the leader forever: the other nodes ignore its requests
+    /// while they have a leader, so only this reply can tell them of its term.
+    pub(crate) answers_old_leader: bool,
+    /// Whether the election timer keeps running when a pre-candidate hears its leader again (thesis §9.6).
+    pub(crate) times_out_after_pre_vote: bool,
 
     // Replication.
     /// Whether an `Append` from the leader of an earlier term is rejected (Figure 2, AppendEntries step 1).
@@ -319,6 +326,8 @@ pub const PAPER: Rules = Rules {
     discards_old_pre_votes: true,
     ignores_late_pre_votes: true,
     sticks_to_leader: true,
+    answers_old_leader: true,
+    times_out_after_pre_vote: true,
     rejects_old_leader: true,
     prev_log_matches: |own, prev| own == Some(prev),
     truncates_only_at_conflict: true,

@@ -105,6 +105,64 @@ fn a_rule_of_pre_vote_is_held_or_broken() {
 }
 
 #[apply(case)]
+fn rules_that_need_a_missing_switch_or_action_do_not_apply_and_cost_no_run() {
+    require(Needs::Steps);
+    let checkout = Checkout::without_python("pre-vote-always");
+    let description = r#"name = "always-pre-vote"
+about = "a correct raft-kv in which PreVote cannot be switched off"
+library = "etcd-raft"
+settings = { election_ms = 1000, pre_vote = true, check_quorum = true }
+client.etcd-v3.port = 2379
+node.member = "{id}={address}:2380"
+node.command = ["harness", "raft-kv", "--id={id}", "--peers={members}", "--listen-client={address}:2379", "--data-dir={data}", "--seed={seed}"]
+"#;
+    checkout.write("mine.toml", description);
+    let entries = "benefit stickiness transfer isolated-node";
+    let summary =
+        summary(&checkout, &format!("suite pre-vote {entries} --system mine.toml --mode stepped --jobs 1"));
+    assert_eq!(summary["status"], 0, "{summary}");
+    for case in summary["cases"].as_array().expect("a list") {
+        let (runs, state) = if case["name"] == "isolated-node" { (1, "held") } else { (0, "does-not-apply") };
+        assert_eq!(case["runs"], runs, "{case}");
+        assert!(
+            case["rules"].as_array().expect("a list").iter().all(|rule| rule["state"] == state),
+            "{case}"
+        );
+    }
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn a_node_that_never_rejoins_or_never_times_out_again_breaks_a_rule() {
+    require(Needs::Steps);
+    let checkout = Checkout::without_python("pre-vote-liveness");
+    for (entry, bug) in
+        [("higher-term", "ignore-older-leader"), ("returned-node", "no-timeout-after-pre-vote")]
+    {
+        for (option, state) in [(String::new(), "held"), (format!("--bug {bug}"), "broken")] {
+            let summary = summary(
+                &checkout,
+                &format!("suite pre-vote {entry} --system black-box --mode stepped --jobs 1 {option}"),
+            );
+            assert_eq!(summary["cases"][0]["rules"][0]["state"], state, "{summary}");
+        }
+    }
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn all_rules_are_decided_before_a_failure_is_shrunk() {
+    require(Needs::Steps);
+    let checkout = Checkout::without_python("pre-vote-shrinks-last");
+    // The first entry fails.
+    let options = "--bug candidate-skips-pre-vote --mode stepped --jobs 1 --shrink-budget 5s";
+    let output = checkout.command(&format!("suite pre-vote split-vote asked-leader {options}")).output();
+    let progress = String::from_utf8(output.expect("the harness starts").stderr).expect("text");
+    let position = |text| progress.find(text).unwrap_or_else(|| panic!("{text}: {progress}"));
+    assert!(position("asked-leader · seed 1") < position("shrink"), "{progress}");
+}
+
+#[apply(case)]
 #[ignore = "second tier"]
 fn a_rule_whose_events_the_log_lacks_is_not_checked() {
     let checkout = Checkout::without_python("pre-vote-blind");
