@@ -15,6 +15,9 @@ use crate::reproduce::failure::{FaultNames, simpler_fault};
 /// The minimum for a halved wait, and for the length of a scenario that waits for no event. A shorter run would test too little
 /// after the fix.
 const WAIT_MIN_MS: u64 = 1000;
+/// A script ends with a heal. A wait of this length before it lets the last requests be answered under the fault. No edit
+/// removes it, because that would save nothing, and make a failure in those requests rarer.
+const LAST_WAIT_MS: u64 = 200;
 
 /// Everything that a scenario file says about a run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -101,7 +104,8 @@ impl Candidate {
             add(format!("without the scenario {}", script.name), None, &|own| {
                 own.schedule.0.retain(|other| other != script);
             });
-            let length = script.steps.len();
+            let has_last_wait = script.steps.last() == Some(&Instruction::Wait(LAST_WAIT_MS));
+            let length = script.steps.len() - usize::from(has_last_wait);
             let halves = [0..length / 2, length / 2..length].into_iter().filter(|half| half.len() > 3);
             for part in halves.chain((0..length).map(|position| position..position + 1)) {
                 let steps = &script.steps[part.clone()];
@@ -217,12 +221,13 @@ pub(crate) fn remove_faults(schedule: &mut Schedule, is_meant: &dyn Fn(&str) -> 
     }
 }
 
-/// Returns the end of a script, from its last fault on. If that waits for an event, its fixed waits are dropped too.
+/// Returns the end of a script, from its last fault on. If that waits for an event, only a short fixed wait is left.
 pub(super) fn only_last_fault(script: &Script) -> Option<Script> {
     let last = script.steps.iter().rposition(|step| matches!(step, Instruction::Inject(_)))?;
     let mut end = without(script, 0..last);
     if waits_for_event(&end) {
         end.steps.retain(|step| !matches!(step, Instruction::Wait(_)));
+        end.steps.push(Instruction::Wait(LAST_WAIT_MS));
     } else if end.length_ms(0) < WAIT_MIN_MS {
         end.steps.push(Instruction::Wait(WAIT_MIN_MS));
     }

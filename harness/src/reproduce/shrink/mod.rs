@@ -3,7 +3,7 @@
 //! This is delta debugging for a test that is slow and fails only in some runs. A *candidate* is a scenario, and an *edit*
 //! makes one smaller. There are three stages:
 //!
-//! 1. `begin` finds a first candidate that reproduces the failure, in the mode that does so sooner. Its rate determines how many
+//! 1. `begin` finds a first candidate that reproduces the failure, in the mode that does so at less cost. Its rate determines how many
 //!    runs each edit needs.
 //! 2. `search` tries the edits, and keeps those with which the failure recurs. One recurrence shows that a fault is not needed,
 //!    but it takes many passes to show that it is.
@@ -203,7 +203,7 @@ impl Shrinker<'_> {
             let result = match trial.rate {
                 _ if trial.attempts == before => continue,
                 Rate { runs: 0, .. } => "no conclusive run".to_owned(),
-                rate => format!("failed in {rate} runs"),
+                rate => format!("failed in {} of {}", rate.hits, count(rate.runs as usize, "run")),
             };
             print_progress(&format!(
                 "{:>4} s  {}: {result}",
@@ -236,11 +236,11 @@ impl Shrinker<'_> {
             let goal = Goal { hits: 1, tries, variation: 0 };
             let mut trials = Vec::from_iter(modes.into_iter().map(|edit| self.trial(edit, goal)));
             if !trials.iter().any(Trial::is_accepted) {
-                trials = self.run(Question::Quickest, trials)?;
+                trials = self.run(Question::Cheapest, trials)?;
             }
-            let quickest =
-                trials.iter().filter(|trial| trial.is_accepted()).min_by_key(|trial| trial.hit_time());
-            if let Some(mut trial) = quickest.cloned() {
+            let cost = |trial: &&Trial| trial.last_hit.as_ref().map(|hit| hit.time / self.jobs(Some(hit)));
+            let cheapest = trials.iter().filter(|trial| trial.is_accepted()).min_by_key(cost);
+            if let Some(mut trial) = cheapest.cloned() {
                 self.keep_best_start(&trial);
                 self.save()?;
                 // These can be the most expensive runs, so a second hit is enough. More run only if there are idle CPUs.

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::ShrinkOptions;
 use super::edit::Edit;
+use super::{JOBS_PER_CPU_MAX, ShrinkOptions};
 use crate::error::Result;
 use crate::os::pool;
 use crate::plan::Plan;
@@ -59,8 +59,8 @@ pub(super) struct Hit {
 pub(super) enum Question {
     /// Which is the first trial in the list that is accepted? Later ones run only to use idle CPUs.
     First,
-    /// Which trial has the quickest hit?
-    Quickest,
+    /// Which mode gives the most hits per second? The trials are one candidate in each mode.
+    Cheapest,
     /// How often does the only trial fail? Runs in progress finish, because stopping them would bias the rate.
     Rate,
 }
@@ -112,7 +112,7 @@ impl Round<'_> {
             });
             queue.extend((trial.attempts..trial.goal.tries).map(|nth| (position, nth)));
         }
-        if self.question == Question::Quickest {
+        if self.question == Question::Cheapest {
             queue.sort_by_key(|&(_, nth)| nth);
         }
         let trials = Mutex::new(trials);
@@ -121,7 +121,12 @@ impl Round<'_> {
         pool::work_on(queue, self.jobs as usize, |(position, nth)| {
             let variation = trials.lock()[position].goal.variation + nth;
             let began = Instant::now();
-            let is_over = || self.is_over() || !self.may_continue(&trials.lock(), position, began.elapsed());
+            // Runs in real time can share a CPU, so one that takes longer than a stepped run may still be the cheaper.
+            let may_share =
+                self.question == Question::Cheapest && self.task.jobs.is_none() && !plans[position].stepped;
+            let sharing = if may_share { JOBS_PER_CPU_MAX as u32 } else { 1 };
+            let is_over =
+                || self.is_over() || !self.may_continue(&trials.lock(), position, began.elapsed() / sharing);
             let plan = self.task.plan.admit(varied(&plans[position], variation));
             let ran = plan.and_then(|plan| self.runner().run_until(&plan, &is_over));
             let time = began.elapsed();
@@ -155,7 +160,7 @@ impl Round<'_> {
                     && !trials[position].is_decided()
                     && !trials[..position].iter().any(Trial::is_accepted)
             }
-            Question::Quickest => {
+            Question::Cheapest => {
                 !trials[position].is_decided()
                     && trials.iter().filter_map(Trial::hit_time).all(|quickest| time < quickest)
                     // A second attempt with new randomness would only delay the answer.
