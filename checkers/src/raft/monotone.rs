@@ -12,9 +12,9 @@
 //! Two kinds of lower terms contradict the rule without proving a violation, and make the verdict unknown: one in a line
 //! without a role, which may quote an old message, and the loss of a term that the node held for long, but without a write.
 
-use evidence::disturbance::disturbances;
+use evidence::disturbance::{Disturbance, disturbances};
 use evidence::history::trace::{LogIndex, Place, Progress, Term, Trace, TraceEvent};
-use evidence::history::{Time, is_write};
+use evidence::history::{FaultEffect, History, Time, is_write};
 use evidence::overload::counted_between;
 use evidence::restorations::restorations;
 use evidence::text::count;
@@ -257,19 +257,19 @@ impl<'a> NodeRecord<'a> {
         self.doubt = Some(Doubt::new(UnknownReason::ContraryEvidence, text));
     }
 
-    /// Returns the last logged term that the node had held for [`HELD_NS`] before this boot. A fault on the node, including the
-    /// one that ended it, may have kept it from storing a term.
+    /// Returns the last logged term that the node had held for [`HELD_NS`] before this boot, without a fault that may have
+    /// kept it from storing the term.
     fn held_term(&self, evidence: &Evidence, boot: Place<'a>) -> Option<(Term, Place<'a>)> {
         let history = &evidence.history;
         if evidence.expectations.trace_coverage != TraceCoverage::Leadership {
             return None;
         }
         let booted = evidence.time(boot);
-        let faults = disturbances(evidence);
+        let mut faults = disturbances(evidence);
+        faults.retain(|fault| fault.nodes.contains(&boot.node()) && may_delay_storing(&fault.effect));
         let is_held = |entered: Time| {
-            let own = faults.iter().filter(|fault| fault.nodes.contains(&boot.node()));
-            let disturbed = own.filter(|fault| fault.touches(entered, booted)).map(|fault| fault.began).min();
-            counted_between(history, entered, disturbed.unwrap_or(booted)) > HELD_NS
+            let calm = longest_calm(history, &faults, entered, booted);
+            calm > HELD_NS
                 && !restorations(history).iter().any(|restored| (entered..booted).contains(&restored.began))
         };
         self.terms.iter().copied().rfind(|&(_, entered)| is_held(evidence.time(entered)))
@@ -305,4 +305,30 @@ impl<'a> NodeRecord<'a> {
         let proof = [(shown, format!("had set it to {committed}"))];
         anomalies.add(AnomalyKind::CommitIndexDecreased, place, &what, &proof);
     }
+}
+
+/// Whether a fault acts on a node or on its links to the others. One that only concerns its clients or its old revisions does not.
+fn may_delay_storing(effect: &FaultEffect) -> bool {
+    let rest =
+        FaultEffect { unreachable: Default::default(), compacting: Default::default(), ..effect.clone() };
+    !rest.is_empty()
+}
+
+/// Returns the longest time between `from` and `until` without any of these faults, which are ordered by their start. The time
+/// after a crash does not count, nor that after a disk fault, which may have dropped the write for good.
+fn longest_calm(history: &History, faults: &[Disturbance], mut from: Time, until: Time) -> Time {
+    let mut longest = 0;
+    for fault in faults {
+        if !fault.touches(from, until) {
+            continue;
+        }
+        longest = longest.max(counted_between(history, from, fault.began.max(from)));
+        match fault.ended {
+            Some(ended) if fault.effect.down.is_empty() && fault.effect.faulty_disk.is_empty() => {
+                from = from.max(ended).min(until);
+            }
+            _ => return longest,
+        }
+    }
+    longest.max(counted_between(history, from, until))
 }
