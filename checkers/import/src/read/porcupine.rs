@@ -33,10 +33,10 @@ struct Operation {
 
 /// Returns whether a JSON text begins with an operation of Porcupine, and not with an event of Jepsen.
 pub(super) fn begins_with_operation(text: &str) -> bool {
-    let first = text.split_once('}').map_or(text, |(first, _)| first);
-    let lower = first.to_ascii_lowercase();
-    !first.contains("\"type\"")
-        && ["\"input\"", "\"output\"", "\"call\""].iter().any(|name| lower.contains(name))
+    let mut reader = EdnReader::new(text, Notation::Json);
+    let Ok((Edn::Map(entries), _)) = reader.open().and_then(|_| reader.inner_form()) else { return false };
+    let has = |wanted: &str| entries.iter().any(|(name, _)| name.name().eq_ignore_ascii_case(wanted));
+    !has("type") && (has("input") || has("output") || has("call"))
 }
 
 /// Reads a whole file, whose operations may be in any order.
@@ -51,6 +51,11 @@ pub(super) fn read(text: &str, file: &str) -> Result<RowList, Malformed> {
     }
     operations.sort_by_key(|operation| operation.call);
     let origin = operations.first().map_or(0, |first| first.call);
+    let is_too_late =
+        |operation: &&Operation| operation.returned.unwrap_or(operation.call).checked_sub(origin).is_none();
+    if let Some(late) = operations.iter().find(is_too_late) {
+        return Err(malformed(late.line, "the times of the operations are more than 2^63 apart".to_owned()));
+    }
 
     let mut rows = RowList::new(file, Notation::Edn);
     let mut events = Vec::new();
@@ -73,7 +78,7 @@ pub(super) fn read(text: &str, file: &str) -> Result<RowList, Malformed> {
                 kind,
                 function: Some(rows.store.function(&operation.function)),
                 values: rows.store.add([value.as_deref(), error.as_deref(), key.as_deref()]),
-                time: Some(Stamp::Number(time.saturating_sub(origin), 0)),
+                time: Some(Stamp::Number(time - origin, 0)),
                 is_final: false,
             };
             events.push((process.clone(), row));
@@ -139,6 +144,12 @@ fn operation(line: usize, form: &Edn) -> Result<Operation, String> {
     let set = |form: Edn| Some(form).filter(|form| *form != Edn::Nil && form.word() != Some(""));
     let is_read = matches!(function.as_str(), "get" | "read");
     let request = set(request).filter(|_| !is_read).unwrap_or(Edn::Nil);
+    // The zero value of a type means that there was no error. `ErrNoKey` is the result of a read of an absent key.
+    let is_error = |error: &Edn| match error.word() {
+        Some("" | "OK" | "false") => false,
+        Some("ErrNoKey") => !is_read,
+        _ => !matches!(error, Edn::Nil | Edn::Integer(0)),
+    };
     Ok(Operation {
         line,
         client: client.integer().unwrap_or(0),
@@ -148,7 +159,7 @@ fn operation(line: usize, form: &Edn) -> Result<Operation, String> {
         call,
         returned,
         reply: set(reply).unwrap_or(Edn::Nil),
-        error: set(err).or(set(error)).filter(|error| error.word() != Some("OK")),
+        error: [err, error].into_iter().find(is_error),
     })
 }
 
