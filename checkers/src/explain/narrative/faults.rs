@@ -10,12 +10,17 @@ use evidence::history::{Event, EventIndex, NodeId, Source, Time};
 
 use super::{Fact, FactKind, listed, tenths};
 
+/// Among several targets, this role is not worth a word.
+pub(super) const FOLLOWER: &str = "follower";
 /// More cut links than this are only counted.
 const LINKS_MAX: usize = 4;
 
-/// Returns the fact about a fault. `leader` led when it began, and the narrative ends at `end`.
-pub(super) fn fact(evidence: &Evidence, fault: &Disturbance, leader: Option<NodeId>, end: Time) -> Fact {
-    let (subject, mut predicate) = clause(evidence, fault, leader);
+/// Returns the role that a node had when the fault began, such as `leader`, if the evidence shows it.
+type Roles<'a> = &'a dyn Fn(NodeId) -> Option<&'static str>;
+
+/// Returns the fact about a fault. The narrative ends at `end`.
+pub(super) fn fact(evidence: &Evidence, fault: &Disturbance, role: Roles<'_>, end: Time) -> Fact {
+    let (subject, mut predicate) = clause(evidence, fault, role);
     if let Some(ended) = fault.ended.filter(|ended| *ended <= end && !fault.effect.is_empty()) {
         predicate += &format!(" for {}", tenths(ended.saturating_sub(fault.began)));
     }
@@ -67,9 +72,9 @@ pub(super) fn isolates(evidence: &Evidence, fault: &Disturbance) -> bool {
 }
 
 /// Returns the subject and the predicate.
-fn clause(evidence: &Evidence, fault: &Disturbance, leader: Option<NodeId>) -> (String, String) {
+fn clause(evidence: &Evidence, fault: &Disturbance, role: Roles<'_>) -> (String, String) {
     let effect = &fault.effect;
-    let targets = targets(evidence, &fault.nodes, leader);
+    let targets = targets(evidence, &fault.nodes, role);
     let was = if fault.nodes.len() == 1 { "was" } else { "were" };
     if let Some(percent) = effect.clock_rate_percent {
         return (format!("the clock of {targets}"), format!("ran at {percent} %"));
@@ -105,7 +110,7 @@ fn clause(evidence: &Evidence, fault: &Disturbance, leader: Option<NodeId>) -> (
     (targets, format!("had {what}"))
 }
 
-fn targets(evidence: &Evidence, nodes: &[NodeId], leader: Option<NodeId>) -> String {
+fn targets(evidence: &Evidence, nodes: &[NodeId], role: Roles<'_>) -> String {
     if nodes.is_empty() {
         return "the cluster".to_owned();
     }
@@ -114,9 +119,8 @@ fn targets(evidence: &Evidence, nodes: &[NodeId], leader: Option<NodeId>) -> Str
     }
     let mut names = Vec::new();
     for &node in nodes {
-        names.push(match leader {
-            Some(leader) if leader == node => format!("the leader {node}"),
-            Some(_) if nodes.len() == 1 => format!("the follower {node}"),
+        names.push(match role(node) {
+            Some(role) if role != FOLLOWER || nodes.len() == 1 => format!("the {role} {node}"),
             _ => node.to_string(),
         });
     }

@@ -52,8 +52,10 @@ enum FactKind {
     Fault,
     /// A node has exited on its own, or has lost its term.
     Damage,
-    /// Whether the cluster has kept its leader, or has none.
-    Result,
+    /// The period ends without a leader, or most of its operations have not succeeded.
+    Outage,
+    /// The cluster has kept its leader, or most operations have succeeded.
+    Calm,
     Election,
     Deposal,
     Return,
@@ -186,19 +188,24 @@ fn periods(evidence: &Evidence, end: Time) -> Vec<Period> {
     for period in &mut periods {
         let mut facts = Vec::new();
         for fault in &period.faults {
-            let leader = nodes.leader_at(fault.began);
-            facts.push(faults::fact(evidence, fault, leader.map(|leader| leader.node), end));
-            let hits_leader = leader.is_some_and(|leader| fault.nodes.contains(&leader.node));
+            facts.push(faults::fact(evidence, fault, &|node| nodes.role_at(node, fault.began), end));
+            let hits_leader =
+                nodes.leader_at(fault.began).is_some_and(|leader| fault.nodes.contains(&leader.node));
             period.pattern.0.push(format!("{} {hits_leader}", settings(evidence, fault)));
         }
         facts.extend(nodes.facts(period));
         facts.sort_by_key(|fact| fact.at);
+        // Two faults on one node can lead to the same fact.
+        facts.dedup_by(|one, other| {
+            one.node.is_some()
+                && (one.at, one.node, &one.predicate) == (other.at, other.node, &other.predicate)
+        });
         period.pattern.1 =
             facts.iter().map(|fact| fact.kind).filter(|kind| *kind != FactKind::Detail).collect();
         period.facts = facts;
     }
     // The time before the first fault is usually uneventful.
-    let is_calm = periods[0].pattern.1.iter().all(|kind| *kind == FactKind::Result);
+    let is_calm = periods[0].pattern.1.iter().all(|kind| *kind == FactKind::Calm);
     if periods[0].facts.is_empty() || (is_calm && periods.len() > 1) {
         periods.remove(0);
     }

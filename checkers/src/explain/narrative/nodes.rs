@@ -9,7 +9,7 @@ use evidence::text::count;
 use evidence::timeline::{LeadershipInterval, NodeState, leadership_intervals};
 use evidence::{Evidence, Observable, TraceCoverage, gaps};
 
-use super::faults::{heal_began, isolates};
+use super::faults::{FOLLOWER, heal_began, isolates};
 use super::{Fact, FactKind, Period, listed};
 use crate::explain::read::LOG_DELAY_NS;
 
@@ -52,6 +52,18 @@ impl<'a> Nodes<'a> {
     /// Returns the leader with the highest term at this time.
     pub(super) fn leader_at(&self, at: Time) -> Option<&LeadershipInterval> {
         self.leaders.iter().filter(|leader| leader.touches(at, at)).max_by_key(|leader| leader.term)
+    }
+
+    /// Returns the role of a node at this time, unless it is down or a candidate, or there is no leader.
+    pub(super) fn role_at(&self, node: NodeId, at: Time) -> Option<&'static str> {
+        if self.leader_at(at)?.node == node {
+            return Some("leader");
+        }
+        if self.leaders.iter().any(|leader| leader.node == node && leader.touches(at, at)) {
+            return Some("old leader");
+        }
+        let last = self.of_node(node, 0, at).rev().find_map(|(_, event)| NodeState::default().after(event));
+        last.is_none_or(|state| state.role == Some(Role::Follower)).then_some(FOLLOWER)
     }
 
     /// Returns the facts of a period, in no particular order.
@@ -120,11 +132,21 @@ impl<'a> Nodes<'a> {
         for &node in &fault.nodes {
             let term = self.of_node(node, 0, healed).rev().find_map(|(_, event)| event.entered_term());
             let in_term = term.and_then(|term| self.known(term)).map(|term| format!(" in term {term}"));
+            // The end of one fault is no return while another still keeps the node away.
+            let mut others = period.faults.iter().filter(|other| {
+                other.nodes.contains(&node)
+                    && other.began <= healed
+                    && heal_began(self.evidence, other).is_none_or(|later| later > healed)
+            });
+            let has_exited = matches!(self.of_node(node, 0, healed).next_back(), Some((_, TraceEvent::Exit)));
+            let is_halted = others.clone().any(|other| halts(other, node));
             let predicate = if fault.effect.down.contains(&node) {
                 "was restarted".to_owned()
+            } else if is_halted || has_exited {
+                continue;
             } else if fault.effect.stopped.contains(&node) {
                 "resumed".to_owned()
-            } else if isolates(self.evidence, fault) {
+            } else if isolates(self.evidence, fault) && !others.any(|other| isolates(self.evidence, other)) {
                 format!("returned{}", in_term.unwrap_or_default())
             } else {
                 continue;
@@ -191,8 +213,9 @@ impl<'a> Nodes<'a> {
             if leader.has_term { format!("won term {}", leader.term) } else { "became leader".to_owned() };
         let others =
             self.leaders.iter().filter(|other| other.node != leader.node && other.from <= leader.from);
-        // A line of a log may be read late, so a short overlap shows nothing.
-        let rivals = others.filter(|other| other.until > leader.from.saturating_add(LOG_DELAY_NS));
+        // A line of a log may be read late, so a short overlap shows nothing there.
+        let delay = if self.evidence.is_traced() { 0 } else { LOG_DELAY_NS };
+        let rivals = others.filter(|other| other.until > leader.from.saturating_add(delay));
         if let Some(rival) = rivals.max_by_key(|rival| rival.term) {
             let what = if rival.has_term && rival.term == leader.term {
                 "already led the same term".to_owned()
@@ -219,7 +242,12 @@ impl<'a> Nodes<'a> {
                 }
             }
             if let (Some(&candidate), 1) = (candidates.first(), candidates.len()) {
-                return Some(Fact::of(candidate, until, FactKind::Deposal, format!("deposed {node}")));
+                return Some(Fact::of(
+                    candidate,
+                    until,
+                    FactKind::Deposal,
+                    format!("deposed {node} with term {}", next.term),
+                ));
             }
         }
         Some(Fact::of(node, until, FactKind::Detail, "stepped down".to_owned()))
@@ -332,20 +360,25 @@ impl<'a> Nodes<'a> {
     /// Says that the leader has stayed, or that the period ends without one. Without such evidence, counts the operations.
     fn result(&self, period: &Period) -> Option<Fact> {
         let Period { from, until, .. } = *period;
-        let fact = |subject: &str, predicate| Fact::of_cluster(until, FactKind::Result, subject, predicate);
+        let fact = |kind, subject: &str, predicate| Fact::of_cluster(until, kind, subject, predicate);
         if !self.is_complete {
             let operations = self.evidence.history.operations().iter();
             let sent =
                 Vec::from_iter(operations.filter(|operation| (from..until).contains(&operation.invoked_at)));
             let succeeded = sent.iter().filter(|operation| operation.reply().is_some()).count();
             let subject = format!("{succeeded} of {}", count(sent.len(), "operation"));
-            return (!period.faults.is_empty()).then(|| fact(&subject, "succeeded".to_owned()));
+            let kind = if 2 * succeeded < sent.len() { FactKind::Outage } else { FactKind::Calm };
+            return (!period.faults.is_empty()).then(|| fact(kind, &subject, "succeeded".to_owned()));
         }
         if let Some(leader) = self.leader_at(until) {
             let has_stayed =
                 leader.from < from && self.leaders.iter().all(|other| !(from..=until).contains(&other.from));
             return has_stayed.then(|| {
-                fact(&leader.node.to_string(), format!("stayed leader{}", leader.term_after(" of term ")))
+                fact(
+                    FactKind::Calm,
+                    &leader.node.to_string(),
+                    format!("stayed leader{}", leader.term_after(" of term ")),
+                )
             });
         }
         let lost_at = self.leaders.iter().map(|leader| leader.until).filter(|at| *at <= until).max()?;
@@ -358,18 +391,23 @@ impl<'a> Nodes<'a> {
             expected.raft.is_some_and(|raft| (until - lost_at) / 1_000_000 > 2 * raft.election_ms);
         let mut idle = expected.nodes.clone();
         idle.retain(|&node| {
-            let is_halted = |fault: &Disturbance| {
-                fault.effect.down.contains(&node) || fault.effect.stopped.contains(&node)
-            };
-            !period.faults.iter().any(is_halted)
+            !period.faults.iter().any(|fault| halts(fault, node))
                 && self.campaigns(node, lost_at, until).is_empty()
                 && self.pre_vote_rounds(node, lost_at, until).is_empty()
         });
         if shows_timeouts && is_overdue && !idle.is_empty() {
             predicate += &format!(", and {} never tried to be elected", listed(&idle));
         }
-        Some(fact(&format!("for the last {}, the cluster", super::tenths(until - lost_at)), predicate))
+        Some(fact(
+            FactKind::Outage,
+            &format!("for the last {}, the cluster", super::tenths(until - lost_at)),
+            predicate,
+        ))
     }
+}
+
+fn halts(fault: &Disturbance, node: NodeId) -> bool {
+    fault.effect.down.contains(&node) || fault.effect.stopped.contains(&node)
 }
 
 fn times(number: usize) -> String {
