@@ -6,6 +6,8 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use serde_json::json;
+use systems::program::sha256_of;
 
 use super::locations::Locations;
 use crate::error::{Error, Result};
@@ -48,8 +50,9 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     super::print_wrapped(&local.to_text())?;
     plan.check_machine()?;
     plan.commands().iter().for_each(|command| print_progress(command));
-    // What an earlier search has learned holds only for its build.
-    let directory = args.locations.results.join(format!("shrink/{}-{:.6}", failure.name, build_of(&plan)));
+    // What an earlier search has learned holds only for its build, and for its plan: the file may have been replaced since.
+    let inputs = sha256_of(json!([build_of(&plan), failure.plan]).to_string().as_bytes());
+    let directory = args.locations.results.join(format!("shrink/{}-{inputs:.6}", failure.name));
     print_progress(&format!("shrinking {}", failure.signature));
     cancel_on_signals()?;
     let others = Mutex::new(Vec::new());
@@ -73,7 +76,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
         let reason = if is_interrupted() {
             "interrupted before the failure had recurred"
         } else {
-            "the failure has not recurred"
+            "no run has reproduced the failure"
         };
         let lines = [
             format!("{reason}, so the recorded run is still the smallest that has failed"),

@@ -113,7 +113,10 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
         }
         Verdict::Valid => {
             held(text, &judgement.findings);
-            if let Some(bug) = next.bug.as_deref().and_then(raft_kv::bugs::find) {
+            // The bug may have shown in the logs that this history lacks.
+            if let Some(bug) =
+                next.bug.as_deref().and_then(raft_kv::bugs::find).filter(|_| !judgement.lacks_logs)
+            {
                 let shown_by = format!(
                     "this command searches for it: {} test --bug {} {} --runs 5",
                     next.program, bug.name, bug.exposed_by
