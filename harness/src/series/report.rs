@@ -7,6 +7,7 @@
 //! All are made from one [`SeriesSummary`], so they agree with each other and with the exit status. Writing the report of a
 //! whole night also updates the state directory.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -180,7 +181,9 @@ impl SeriesSummary {
         }
         let rules = Vec::from_iter(self.cases.iter().flat_map(|case| &case.rules));
         for state in [RuleState::Broken, RuleState::Held, RuleState::NotChecked] {
-            let number = rules.iter().filter(|rule| rule.state == state).count();
+            // Several entries may show that the same promise is broken.
+            let with_state = rules.iter().filter(|rule| rule.state == state);
+            let number = BTreeSet::from_iter(with_state.map(|rule| &rule.about)).len();
             parts.extend((number > 0).then(|| format!("{} {state}", count(number, "rule"))));
         }
         match rules.iter().filter(|rule| rule.state == RuleState::DoesNotApply).count() {
