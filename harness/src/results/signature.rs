@@ -183,8 +183,13 @@ impl Problem {
             | UnknownReason::CheckerFailed
             | UnknownReason::PossibleSpin
             | UnknownReason::NotSteppable => false,
-            // A node that is stuck stays behind the others. But nothing excuses a term that it has lost.
-            UnknownReason::ContraryEvidence => leaves_node_down && other.checker == "same-states",
+            // A node that is stuck stays behind the others.
+            UnknownReason::ContraryEvidence if other.checker == "same-states" => leaves_node_down,
+            // A suspected loss of a term adds nothing to a run that has proven one.
+            UnknownReason::ContraryEvidence => matches!(
+                self.kind,
+                ProblemKind::Violation(AnomalyKind::TermLostAtARestart | AnomalyKind::TermDecreased)
+            ),
             UnknownReason::Undecided => ended_early,
             // A node that is down answers no request, and cannot be healed.
             UnknownReason::UnprovenHeal | UnknownReason::Overload | UnknownReason::MissingEvidence => {
