@@ -226,7 +226,10 @@ impl Round<'_> {
         // If the edit tests a cause, a run counts as a pass only if it could have shown the failure and has nothing that
         // resembles it.
         let is_clear = ran.found.is_judged() && !failures.iter().any(|other| sought.resembles(other));
-        if !ran.is_cut_short && (is_clear || trial.edit.removes.is_none()) {
+        // A measured rate is later compared with that of replays. There, a run that fails in another way is no pass, because the
+        // other failure may have hidden this one. Counting it here would look like a jump of the rate on the next night.
+        let is_hidden = self.question == Question::Rate && !failures.is_empty();
+        if !ran.is_cut_short && !is_hidden && (is_clear || trial.edit.removes.is_none()) {
             trial.rate.count(false);
         }
         ran.prune()
