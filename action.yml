@@ -1,5 +1,5 @@
 name: harness nightly
-description: Runs Raft clusters with injected faults, and fails while a failure is neither fixed nor accepted.
+description: Runs Raft clusters with injected faults, and fails while a failure is neither closed nor accepted.
 branding:
   icon: moon
   color: blue

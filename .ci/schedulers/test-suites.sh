@@ -12,4 +12,4 @@ sed -i 's/\["--bug={bug}"\]/"--bug=no-fsync"/' mykv.toml
 expect 1 INVALID harness nightly --allow-programs --shrink-budget 0
 examples=(results/nightly/*/examples/*)
 harness report "${examples[0]}" --save failures/lost.toml --close 'it is fixed'
-expect 1 'INVALID.* returned' env --unset XDG_CACHE_HOME go test .
+expect 1 'it has occurred again' env --unset XDG_CACHE_HOME go test .

@@ -54,7 +54,7 @@ jobs:
           budget: 2h
           shard: ${{ matrix.shard }}
 
-  # Combines the four parts into one report, and fails while a failure is neither fixed nor accepted.
+  # Combines the four parts into one report, and fails while a failure is neither closed nor accepted.
   report:
     needs: runs
     if: ${{ !cancelled() && needs.runs.result != 'skipped' }}

@@ -9,6 +9,7 @@
 //! 5. [`report`] formats the outcome.
 //!
 //! [`reproduce`] repeats and shrinks a failed run, `series` performs many runs, and [`search`] chooses their scripts.
+//! `failures` decides which of their violations make a night red.
 //!
 //! This example draws the plan of a run in which all nodes are killed and restarted:
 //!
@@ -21,6 +22,7 @@
 //! ```
 
 pub mod cli;
+mod failures;
 pub mod os;
 pub mod plan;
 pub mod report;

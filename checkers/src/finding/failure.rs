@@ -3,7 +3,7 @@
 //! One bug often violates many rules: a node forgets its term, so a term has two leaders, so a write is lost, so a node
 //! panics. Each of these is a *symptom*. A *failure* is a leading symptom with those that can be its consequences.
 //!
-//! A person who accepts a failure also accepts what follows it. So a symptom counts by itself, unless it was proven after the
+//! The grouping only arranges reports, and decides no verdict. A symptom stands by itself, unless it was proven after the
 //! lead began, and the table in [`Symptom::can_cause`] connects the two. Only findings are needed, not the evidence.
 
 use evidence::history::{NodeId, Time};

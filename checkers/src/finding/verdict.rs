@@ -76,8 +76,7 @@ pub enum UnknownReason {
     NotSteppable,
     /// The run or its record ended early.
     Incomplete,
-    /// Nothing speaks against the system, but the run did not exercise what it was meant to. This is the only reason
-    /// that a series may tolerate.
+    /// Nothing speaks against the system, but the run did not exercise what it was meant to.
     NotExercised,
 }
 

@@ -3,7 +3,7 @@
 //! An error is not a verdict on the system under test. If a cluster behaves incorrectly, the checkers report an
 //! anomaly, never an [`Error`].
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use evidence::text::plain::one_line;
@@ -16,6 +16,8 @@ pub enum ErrorOrigin {
     Usage,
     /// A failure of the machine, or of a program other than the system under test.
     Machine,
+    /// The machine has run out of disk space, memory or processes.
+    Exhausted,
     /// The cluster did not serve within its limit, although no node ended or panicked.
     SlowBoot,
     /// A node exited during the boot, but did not crash.
@@ -33,6 +35,8 @@ pub struct Error {
     pub bare_message: Option<String>,
     /// What the user can do.
     pub help: Option<String>,
+    /// The directory of the run that has ended with this error.
+    pub run: Option<PathBuf>,
 }
 
 /// The result of a command.
@@ -41,12 +45,24 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 impl Error {
     /// Creates an error for an invalid command line or an invalid file.
     pub fn usage(message: impl fmt::Display) -> Self {
-        Self { origin: ErrorOrigin::Usage, message: message.to_string(), bare_message: None, help: None }
+        Self {
+            origin: ErrorOrigin::Usage,
+            message: message.to_string(),
+            bare_message: None,
+            help: None,
+            run: None,
+        }
     }
 
     /// Creates an error for a failure of the harness or the machine.
     pub fn harness(message: impl fmt::Display) -> Self {
-        Self { origin: ErrorOrigin::Machine, message: message.to_string(), bare_message: None, help: None }
+        Self {
+            origin: ErrorOrigin::Machine,
+            message: message.to_string(),
+            bare_message: None,
+            help: None,
+            run: None,
+        }
     }
 
     /// Adds advice for the user to the error.
@@ -73,7 +89,7 @@ impl Error {
         let error = Self::file(action, path, source);
         match source.kind() {
             io::ErrorKind::StorageFull => {
-                error.help("the disk is full: free some space, or write results to another directory with --results DIR")
+                Self { origin: ErrorOrigin::Exhausted, ..error }.help("the disk is full: free some space, or write results to another directory with --results DIR")
             }
             io::ErrorKind::PermissionDenied => {
                 error.help("check the owner and the permissions, or write results to another directory with --results DIR")
@@ -86,7 +102,10 @@ impl Error {
     pub fn exit_status(&self) -> u8 {
         match self.origin {
             ErrorOrigin::Usage => 254,
-            ErrorOrigin::Machine | ErrorOrigin::SlowBoot | ErrorOrigin::ExitAtBoot => 255,
+            ErrorOrigin::Machine
+            | ErrorOrigin::Exhausted
+            | ErrorOrigin::SlowBoot
+            | ErrorOrigin::ExitAtBoot => 255,
         }
     }
 }

@@ -54,10 +54,10 @@ enum Command {
     Test(Box<test::TestArgs>),
     /// Run two configurations with the same seeds and report the differences
     Compare(Box<compare::CompareArgs>),
-    /// Run the entries of a file or of a built-in suite, and report which failures are new, open or fixed
+    /// Run the entries of a file or of a built-in suite, and report the failures
     #[command(visible_alias = "nightly")]
     Suite(Box<suite::SuiteArgs>),
-    /// Test whether a failure is fixed, or repeat any recorded run
+    /// Test whether a failure recurs, or repeat any recorded run
     Replay(replay::ReplayArgs),
     /// Find the smallest scenario that still fails, and the faults that it needs
     Shrink(shrink::ShrinkArgs),

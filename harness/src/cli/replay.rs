@@ -1,22 +1,26 @@
-//! `harness replay`: tests whether a failure is fixed, or repeats any recorded run.
+//! `harness replay`: tests whether a failure recurs, or repeats any recorded run.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use checkers::Verdict;
+use checkers::text::count;
 use serde_json::json;
 
 use super::locations::Locations;
 use crate::error::{Error, Result};
+use crate::failures::Occurrence;
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::{ProgressView, labelled, print_progress};
-use crate::reproduce::failure::Failure;
-use crate::reproduce::local::{Replacements, localize, with_programs};
-use crate::reproduce::record::FailureRecord;
-use crate::reproduce::replay::{REPLAYS, Replay, ReplayOutcome, Replays, in_normal_time, varied};
+use crate::reproduce::local::{LocalSystem, Replacements, localize, programs_for, with_programs};
+use crate::reproduce::named::Named;
+use crate::reproduce::replay::{
+    REPLAYS, ReplayOutcome, Replays, Sought, in_normal_time, neighbours, nth_replay,
+};
+use crate::reproduce::scenario;
 use crate::results::run_dir::Purpose;
 use crate::results::steps::{self, ReplayMatch, StepRecord};
 use crate::run::RunOptions;
@@ -25,10 +29,14 @@ use crate::spec::Mode;
 
 /// The exit status if the replays say nothing about the failure. `git bisect run` then skips the commit.
 const INCONCLUSIVE: u8 = 125;
+/// By default, replays continue until a failure with the measured rate would have passed all of them with this probability.
+const CHANCE: f64 = 0.01;
+/// Even if a failure occurred in every run, a change may only have made it rarer.
+const PASSES_MIN: u32 = 4;
 
 #[derive(clap::Args)]
 pub(super) struct ReplayArgs {
-    /// Run directory, history.jsonl of a run, or the file of a failure [default: the latest run]
+    /// Run directory, history.jsonl of a run, the file of a failure, or a regression scenario [default: the latest run]
     #[arg(value_name = "RUN")]
     run: Option<PathBuf>,
     /// Number of runs, of which all but the first have new randomness [default: until the failure recurs, or enough have passed]
@@ -73,57 +81,81 @@ impl ReplayArgs {
         }
         Ok(plan)
     }
+
+    /// Returns the plans for a record, for the file of a failure, or for an example that has both.
+    fn plans(&self, named: &Named, path: &Path) -> Result<Plans> {
+        let (programs, local) = match (&named.record, &named.stored) {
+            (Some(record), _) => {
+                let recorded = self.adapted(record.plan_to_run()?.clone())?;
+                let (plan, local) = localize(&recorded, path, &self.replacements, self.allow_programs)?;
+                (plan, Some(local))
+            }
+            (None, Some(stored)) => (programs_for(stored, &self.replacements, self.allow_programs)?, None),
+            (None, None) => unreachable!("a path without a run or a history is the file of a failure"),
+        };
+        let (targeted, sought) = match (&named.stored, named.failures.first()) {
+            (Some(stored), _) => {
+                let plan = scenario::plan(&stored.reproduction, &programs)?;
+                (Plan::clone(&plan), Sought::in_scenario(stored.keys(), &plan))
+            }
+            (None, Some(first)) => {
+                let keys = named.failures.iter().flat_map(|failure| failure.occurrence.keys()).collect();
+                (first.plan.clone(), Sought { keys, faults: first.occurrence.faults.clone() })
+            }
+            (None, None) => (Plan::clone(&programs), Sought::default()),
+        };
+        let targeted = with_programs(&self.adapted(targeted)?, &programs)?;
+        let recorded = if named.record.is_some() { programs } else { targeted.clone() };
+        recorded.check_machine()?;
+        Ok(Plans { recorded, targeted, sought, local })
+    }
+}
+
+struct Plans {
+    /// The plan of the first replay, and that of the further ones, which aims at the failure.
+    recorded: Admitted<Plan>,
+    targeted: Admitted<Plan>,
+    sought: Sought,
+    /// How the programs differ from those of the record, if there is one.
+    local: Option<LocalSystem>,
 }
 
 pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     let path = args.locations.or_latest(args.run.as_ref());
-    let (record, failures) = FailureRecord::named(&path)?;
-    // A run is fixed when none of its failures recurs.
-    let failure = failures.into_iter().map(|record| record.failure).reduce(|mut all, other| {
-        all.add_symptoms(&other);
-        all
-    });
-    let failure = failure.as_ref();
-    let recorded = match (&record, failure) {
-        (Some(record), _) => record.plan_to_run()?.clone(),
-        (None, Some(failure)) => failure.recorded.as_ref().unwrap_or(&failure.plan).read()?,
-        (None, None) => unreachable!("a path without a run or a history is the file of a failure"),
-    };
+    let named = Named::open(&path)?;
+    let (record, failure) = (named.record.as_ref(), named.occurrence());
     // A history that shows no failure may have had one in its logs, and a single run may miss that.
     let may_hide_failure =
-        failure.is_none() && record.as_ref().is_some_and(|record| record.evidence.expectations.lacks_logs);
-    let recorded_steps =
-        record.and_then(|record| record.run).map_or(Ok(Vec::new()), |run| steps::read(&run))?;
-    let targeted = failure.map_or(Ok(recorded.clone()), |failure| failure.plan.read())?;
+        failure.is_none() && record.is_some_and(|record| record.evidence.expectations.lacks_logs);
+    let recorded_steps = record.and_then(|record| record.run.as_ref()).map_or(Ok(Vec::new()), steps::read)?;
+    let Plans { recorded, targeted, sought, local } = args.plans(&named, &path)?;
     super::refuse_unused(
         "unless the run was stepped",
         &[("--until", args.until.is_some() && !recorded.stepped)],
     )?;
-    let (recorded, local) =
-        localize(&args.adapted(recorded)?, &path, &args.replacements, args.allow_programs)?;
-    recorded.check_machine()?;
     recorded.commands().iter().for_each(|command| print_progress(command));
     if let Some(step) = args.until {
         return freeze_time(&recorded_steps, &recorded, step, &args.locations);
     }
-    let targeted = with_programs(&args.adapted(targeted)?, &recorded)?;
     let mut runner = Runner::new(args.locations.results.join("replay"), args.jobs);
-    runner.keep_going = args.keep_going || !failure.is_some_and(|failure| failure.ends_early);
+    runner.keep_going = args.keep_going || !named.failures.first().is_some_and(|failure| failure.ends_early);
 
-    let needed = failure.map_or(0, |failure| failure.rate.passes_for_fix().unwrap_or(REPLAYS));
+    // Only one of the neighbouring crash points may be the right one, so each needs the whole number of replays.
+    let measured = failure.and_then(|failure| failure.reproduction.rate?.passes_needed(CHANCE));
+    let needed = measured.unwrap_or(REPLAYS).max(PASSES_MIN) * neighbours(&targeted);
     let runs = args.runs.unwrap_or(match failure {
         Some(_) => u32::MAX,
         None if may_hide_failure => 1 + REPLAYS,
         None => 1,
     });
-    let plans = (0..runs).map(|nth| (nth > 0, varied(if nth > 0 { &targeted } else { &recorded }, nth)));
+    let plans = (0..runs).map(|nth| (nth > 0, nth_replay(if nth > 0 { &targeted } else { &recorded }, nth)));
     let mut replays = Replays::default();
     let mut verdict = Verdict::Valid;
     let mut failed = None;
     let mut agreement = None;
     print_progress(&recorded.summary());
     runner.run_each(&recorded, plans, &|| false, &mut |is_varied, ran| {
-        let replay = Replay::of(failure, is_varied, &ran);
+        let replay = sought.replay(&targeted, is_varied, &ran);
         print_progress(&format!("run {} · {}", replays.0.len() + 1, replay.to_text()));
         replays.0.push(replay);
         if let Ok(ran) = &ran
@@ -146,11 +178,12 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
         Ok(args.runs.is_some() || !(is_answered || replays.are_mostly_inconclusive()))
     })?;
     let mut normal = None;
-    if let Some(plan) =
-        failure.filter(|_| replays.has_recurred()).and_then(|failure| in_normal_time(failure, &targeted))
+    if let Some(plan) = failure
+        .filter(|_| replays.has_recurred())
+        .and_then(|failure| in_normal_time(&failure.lead().key, &targeted))
     {
         print_progress("once more, in real time at normal speed");
-        normal = Some(Replay::of(failure, false, &runner.run(&targeted.admit(plan)?)));
+        normal = Some(sought.replay(&targeted, false, &runner.run(&targeted.admit(plan)?)));
     }
 
     // Real time never repeats the order of events, so only a stepped run can be exact.
@@ -162,9 +195,7 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     let new = failed.as_ref().filter(|_| failure.is_none()).map(|run| super::path_argument(run.path()));
     let command = |name| Vec::from_iter(new.iter().map(|run| format!("{} {name} {run}", super::program())));
     let (status, word, answer) = match (failure, verdict) {
-        (Some(failure), _) => {
-            answer(failure, &replays, failed.is_some(), args.runs.is_none().then_some(needed))
-        }
+        (Some(_), _) => answer(&replays, failed.is_some(), args.runs.is_none().then_some(needed)),
         (None, Verdict::Valid) => (0, "VALID", "no replay has failed".to_owned()),
         (None, Verdict::Invalid) if may_hide_failure => (
             1,
@@ -177,8 +208,13 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
         }
         (None, Verdict::Unknown) => (2, "UNKNOWN", "a replay could not be judged".to_owned()),
     };
+    let warning = match failure.filter(|_| status == 0).map(|failure| failure.reproduction.rate) {
+        Some(None) => Some("its failure rate was never measured, so this may be chance; `harness shrink` measures it on a build that fails".to_owned()),
+        Some(Some(rate)) if replays.rate().runs < needed => Some(format!("it failed in {rate} runs before, so fewer than {needed} replays may pass by chance")),
+        _ => None,
+    };
     let sections = [
-        ("failure", Vec::from_iter(failure.map(|failure| failure.signature.to_string()))),
+        ("failure", Vec::from_iter(failure.map(Occurrence::title))),
         ("replays", replays.lines()),
         ("exact", Vec::from_iter(exactness)),
         (
@@ -186,6 +222,7 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
             Vec::from_iter(normal.iter().map(|replay| format!("in real time, {}", replay.to_text()))),
         ),
         (word, vec![answer]),
+        ("warning", Vec::from_iter(warning.clone())),
         ("explain", command("explain")),
         ("shrink", command("shrink")),
     ];
@@ -193,12 +230,12 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     let reproduced = replays.0.iter().filter(|replay| replay.outcome == ReplayOutcome::Recurred).count();
     let object = json!({
         "format": 2, "verdict": verdict, "reproduced": reproduced, "rate": replays.rate(), "runs": replays, "steps": agreement,
-        "speed": recorded.speed(), "at_normal_speed": normal, "ran": local,
+        "speed": recorded.speed(), "at_normal_speed": normal, "ran": local, "warning": warning,
     });
     match super::print_report(
         args.json,
         object,
-        &(local.to_text() + &checkers::plain::lines(&text)),
+        &(local.as_ref().map(LocalSystem::to_text).unwrap_or_default() + &checkers::plain::lines(&text)),
         &recorded.left_out,
     ) {
         Err(error) if status != 1 => Err(error),
@@ -208,35 +245,18 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
 
 /// Returns the exit status, with a word and a sentence. `needed` replays with new randomness must have passed, unless the user
 /// has chosen their number.
-fn answer(
-    failure: &Failure,
-    replays: &Replays,
-    has_other_failure: bool,
-    needed: Option<u32>,
-) -> (u8, &'static str, String) {
+fn answer(replays: &Replays, has_other_failure: bool, needed: Option<u32>) -> (u8, &'static str, String) {
     if replays.has_recurred() {
-        return (1, "INVALID", "not fixed: the failure has recurred".to_owned());
+        return (1, "INVALID", "the failure has recurred".to_owned());
     }
-    let passes = replays.rate().runs;
-    let has_passed = replays.0.iter().any(|replay| replay.outcome == ReplayOutcome::Passed);
-    if !has_passed || needed > Some(passes) || has_other_failure {
+    if replays.passes() == 0 || needed > Some(replays.rate().runs) || has_other_failure {
         return (
             INCONCLUSIVE,
             "UNKNOWN",
             "it has not recurred, but some replays were inconclusive".to_owned(),
         );
     }
-    let rate = failure.rate;
-    let proof = match rate.passes_for_fix() {
-        Some(enough) if passes >= enough => format!("in enough replays for its failure rate of {rate}"),
-        Some(enough) => {
-            format!("but at its failure rate of {rate}, a fix needs {enough} replays with new randomness")
-        }
-        None => {
-            "but its failure rate is not known; `harness shrink` measures it on a build that fails".to_owned()
-        }
-    };
-    (0, "VALID", format!("it has not recurred, {proof}"))
+    (0, "VALID", format!("did not recur in {}", count(replays.passes() as usize, "replay")))
 }
 
 /// Repeats a stepped run in this process, up to a step.

@@ -1,15 +1,15 @@
 //! `harness report`: writes reports, merges the shards of a series, or saves a failure. Starts no nodes.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use checkers::plain::one_line;
 use history_import::CheckOptions;
 
 use crate::error::{Error, Result};
+use crate::failures::{self, Occurrence, Saved};
 use crate::report::files::write_page;
 use crate::report::{index, labelled};
-use crate::reproduce::record::Status;
+use crate::reproduce::named::{Named, no_failure};
 use crate::reproduce::saved;
 use crate::results::record::{Record, locate};
 use crate::results::recorded::HistorySource;
@@ -25,10 +25,13 @@ pub(super) struct ReportArgs {
     /// Save the failed run under this name in RESULTS/saved; with --accept or --close, as one small file to commit
     #[arg(long, value_name = "NAME")]
     save: Option<String>,
-    /// Accept the failure: nightly series pass although it occurs, until it is fixed or becomes much more frequent
+    /// Accept the failure: write a rule, so that nights pass although it occurs
     #[arg(long, value_name = "REASON", requires = "save")]
     accept: Option<String>,
-    /// Close the failure: nightly series still replay it, and fail only if it occurs again
+    /// Allow a rule that neither a message nor a fault limits
+    #[arg(long, requires = "accept")]
+    whole_kind: bool,
+    /// Close the failure: write a regression scenario, which runs every night
     #[arg(long, value_name = "REASON", requires = "save", conflicts_with = "accept")]
     close: Option<String>,
     /// Directory for merged series and saved failures [default: results]
@@ -65,22 +68,30 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
         ("--results", args.results.is_some() && args.save.is_none()),
     ];
     super::refuse_unused("here, because no directory is a shard with a journal", &unused)?;
-    let decision =
-        Some(Status::Accepted).zip(args.accept.as_ref()).or(Some(Status::Closed).zip(args.close.as_ref()));
-    match (&directories[..], &args.save, decision) {
-        ([failure], Some(name), Some((status, reason))) => {
-            let (file, record) = saved::decide(failure, results, name, status, reason)?;
-            let mut text = format!("  saved    {}; commit this file\n", super::path_argument(&file));
-            if let Some(decision) = record.decision.filter(|_| status == Status::Accepted) {
-                let lines = decision.symptoms.into_iter().chain([record.failure.cause()]);
-                text += &labelled("covers", 9, &Vec::from_iter(lines.map(|line| one_line(&line).into())));
-                if record.failure.untested_fault_count() > 0 {
-                    let warning = "its cause is not fully tested, so this may hide a second bug with the same violation, \
-                                   and a run with other faults may report the same bug as new";
-                    text += &labelled("warning", 9, &[warning.to_owned()]);
-                }
+    match (&directories[..], &args.save, args.accept.as_ref().or(args.close.as_ref())) {
+        (paths, Some(name), Some(reason)) if paths.len() == 1 || args.accept.is_some() => {
+            if reason.trim().is_empty() {
+                return Err(
+                    Error::usage("the reason is missing").help("say why, as in --accept 'issue 1234'")
+                );
             }
-            super::print(&text)?;
+            let mut file = PathBuf::from(name);
+            if !failures::is_toml(&file) {
+                saved::check_name(name)?;
+                file = results.join(failures::DIRECTORY).join(format!("{name}.toml"));
+            }
+            for path in paths {
+                let named = Named::open(path)?;
+                let occurrence = named.occurrence().ok_or_else(|| no_failure(path))?;
+                let details = match args.accept {
+                    Some(_) => accept(&file, occurrence, reason, args.whole_kind)?,
+                    None => close(&file, occurrence, reason)?,
+                };
+                super::print(&format!(
+                    "  saved    {}; commit this file\n{details}",
+                    super::path_argument(&file)
+                ))?;
+            }
         }
         ([run], Some(name), None) => {
             let saved = super::path_argument(&saved::save(&RunDir::open(locate(run))?, results, name)?);
@@ -94,8 +105,46 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Writes the rules for a failure, and returns the lines for the terminal.
+fn accept(file: &Path, occurrence: &Occurrence, reason: &str, allows_whole_kind: bool) -> Result<String> {
+    let rules = failures::accept(file, occurrence, reason, allows_whole_kind)?;
+    let mut text = labelled("rule", 9, &Vec::from_iter(rules.lines().map(str::to_owned)));
+    let names_faults = occurrence.violations.iter().any(|violation| !violation.is_named_by_message);
+    if names_faults && !occurrence.is_shrunk() {
+        text += "  warning  shrinking has not finished, so the same bug may occur without some of these faults, and fail a night;\n           \
+                 remove those that it does not need, or accept the result of `harness shrink`\n";
+    }
+    Ok(text)
+}
+
+/// Writes the regression scenario of a failure, and returns the lines for the terminal.
+fn close(file: &Path, occurrence: &Occurrence, reason: &str) -> Result<String> {
+    let regression = failures::close(file, occurrence, reason)?;
+    let closed =
+        regression.violations.iter().map(|key| format!("{key}, up to the night of {}", occurrence.night));
+    let mut warnings = Vec::new();
+    if occurrence.reproduction.rate.is_none() {
+        warnings.push(
+            "it was never measured how often this scenario fails, so it may miss a regression".to_owned(),
+        );
+    }
+    // The user may have chosen a directory with other TOML files, which no night reads.
+    for (name, rule) in Saved::read(&Path::new(".").join(file).with_file_name("")).unwrap_or_default().rules {
+        if occurrence
+            .violations
+            .iter()
+            .any(|own| rule.mismatches(occurrence, own, &occurrence.night).is_empty())
+        {
+            warnings.push(format!(
+                "a rule in {name} still accepts this failure; delete it, or it will hide a regression"
+            ));
+        }
+    }
+    Ok(labelled("closes", 9, &Vec::from_iter(closed)) + &labelled("warning", 9, &warnings))
+}
+
 /// Writes the page of a run or a history, or the index of a results directory, and returns its path.
-fn write(path: &std::path::Path) -> Result<PathBuf> {
+fn write(path: &Path) -> Result<PathBuf> {
     if path.is_dir() && RunDir::open(path).is_err() && HistorySource::find(path).is_none() {
         if series::is_named_as_shard(path) {
             return Err(Error::harness(format!(

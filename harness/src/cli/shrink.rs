@@ -1,6 +1,5 @@
 //! `harness shrink`: finds the smallest scenario that still fails.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -11,13 +10,15 @@ use systems::program::sha256_of;
 
 use super::locations::Locations;
 use crate::error::{Error, Result};
+use crate::failures::Key;
 use crate::report::{labelled, print_progress};
-use crate::reproduce::failure::Failure;
-use crate::reproduce::local::{Replacements, build_of, localize};
-use crate::reproduce::rate::Rate;
-use crate::reproduce::record::{self, FailureRecord};
-use crate::reproduce::replay::{REPLAYS, varied};
-use crate::reproduce::shrink::{self, ShrinkOptions};
+use crate::reproduce::failure::RunFailure;
+use crate::reproduce::local::{Replacements, build_of, localize, programs_for};
+use crate::reproduce::named::{self, Named};
+use crate::reproduce::replay::{REPLAYS, nth_replay};
+use crate::reproduce::scenario;
+use crate::reproduce::shrink::ShrinkOptions;
+use crate::results::signature::Problem;
 use crate::results::signature::ProblemKind::Violation;
 use crate::run::child::{Runner, cancel_on_signals, is_interrupted};
 use crate::spec::Span;
@@ -44,16 +45,17 @@ pub(super) struct ShrinkArgs {
 
 pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     let path = args.locations.or_latest(args.run.as_ref());
-    let mut record = failure_in(&path, args)?;
-    let failure = &record.failure;
-    let (plan, local) = localize(&failure.plan.read()?, &path, &args.replacements, args.allow_programs)?;
+    let named = Named::open(&path)?;
+    let failure = &failure_in(&named, &path, args)?;
+    let mut occurrence = named.stored.unwrap_or_else(|| failure.occurrence.clone());
+    let (plan, local) = localize(&failure.plan, &path, &args.replacements, args.allow_programs)?;
     super::print_wrapped(&local.to_text())?;
     plan.check_machine()?;
     plan.commands().iter().for_each(|command| print_progress(command));
     // What an earlier search has learned holds only for its build, and for its plan: the file may have been replaced since.
     let inputs = sha256_of(json!([build_of(&plan), failure.plan]).to_string().as_bytes());
-    let directory = args.locations.results.join(format!("shrink/{}-{inputs:.6}", failure.name));
-    print_progress(&format!("shrinking {}", failure.signature));
+    let directory = args.locations.results.join(format!("shrink/{}-{inputs:.6}", occurrence.name()));
+    print_progress(&format!("shrinking {}", occurrence.title()));
     cancel_on_signals()?;
     let others = Mutex::new(Vec::new());
     let shrinking = ShrinkOptions {
@@ -62,16 +64,14 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
         directory: &directory,
         jobs: args.jobs,
         budget: args.budget.into(),
-        known: &[],
-        on_other: &|ran| {
-            let failures = Failure::all(&ran.run, &ran.found.findings, &|_| true)?;
+        on_failure: &|ran| {
+            let failures = RunFailure::all(&ran.run, &ran.found.findings, &Problem::is_of_system)?;
             others.lock().extend(failures.into_iter().map(|other| (other, ran.run.path().to_owned())));
             Ok(())
         },
     };
     let smallest = shrinking.run()?;
-    let others =
-        other_violations(smallest.as_ref().map_or(failure, |smallest| &smallest.failure), &others.lock());
+    let others = other_violations(failure, &others.lock());
     let Some(smallest) = smallest else {
         let reason = if is_interrupted() {
             "interrupted before the failure had recurred"
@@ -85,42 +85,44 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
         super::print(&checkers::plain::lines(&(others + &labelled("UNKNOWN", 9, &lines))))?;
         return Ok(ExitCode::from(2));
     };
-    record.failure = smallest.failure;
-    let scenario = record.failure.shrunk.clone().unwrap_or_default().scenario;
-    crate::os::write(&directory.join(shrink::FILE), &scenario)?;
-    record.write(&directory.join(record::FILE))?;
+    smallest.apply(&mut occurrence);
+    let options = scenario::write(&directory, &occurrence.reproduction)?;
+    named::write(&directory.join(named::FILE), &occurrence)?;
     let command = |name, path| format!("{} {name} {}", super::program(), super::path_argument(path));
-    let file = directory.join(shrink::FILE);
-    let rate = match record.failure.rate {
-        Rate { hits: 0, .. } => "once so far; its rate is not measured".to_owned(),
-        rate => format!("in {rate} runs with new randomness"),
+    let file = directory.join(scenario::FILE);
+    let rate = match occurrence.reproduction.rate {
+        None => "once so far; its rate is not measured".to_owned(),
+        Some(rate) => format!("in {rate} runs with new randomness"),
     };
     let sections = [
-        ("failure", vec![record.failure.signature.to_string(), record.failure.cause()]),
-        ("smallest", scenario.lines().skip(1).map(str::to_owned).collect()),
+        ("failure", vec![occurrence.title(), occurrence.cause()]),
+        ("smallest", occurrence.reproduction.scenario.lines().map(str::to_owned).collect()),
         ("fails", vec![rate]),
         ("search", vec![smallest.end]),
-        ("run", vec![format!("{} {}", command("test --scenario", &file), smallest.options)]),
+        ("run", vec![format!("{} {options}", command("test --scenario", &file))]),
         ("explain", vec![command("explain", &smallest.run)]),
-        ("fixed?", vec![command("replay", &directory)]),
+        ("replay", vec![command("replay", &directory)]),
     ];
     let text: String = sections.iter().map(|(label, lines)| labelled(label, 9, lines)).collect();
     super::print(&checkers::plain::lines(&(text + &others))).map(|()| ExitCode::SUCCESS)
 }
 
 /// Describes the violations that the runs of the shrinker have had instead of the sought one, each with a run.
-fn other_violations(shrunk: &Failure, found: &[(Failure, PathBuf)]) -> String {
-    let mut known = BTreeSet::from_iter(shrunk.symptoms());
-    for (same, _) in found.iter().filter(|(other, _)| shrunk.occurs_in(other)) {
-        known.extend(same.symptoms());
+fn other_violations(shrunk: &RunFailure, found: &[(RunFailure, PathBuf)]) -> String {
+    let mut known = shrunk.occurrence.keys();
+    let forms = shrunk.occurrence.lead().key.forms();
+    for keys in found.iter().map(|(other, _)| other.occurrence.keys()) {
+        if forms.iter().any(|form| keys.contains(form)) {
+            known.extend(keys);
+        }
     }
     let mut text = String::new();
     for (other, run) in found {
-        let symptom = other.first_symptom();
-        if !known.insert(symptom) {
+        let symptom = &other.problem;
+        if !known.insert(other.occurrence.lead().key.clone()) {
             continue;
         }
-        let (label, doubt) = match (symptom.kind, shrunk.first_symptom().kind) {
+        let (label, doubt) = match (symptom.kind, shrunk.problem.kind) {
             (Violation(rule), Violation(harm)) if rule.breaks_rule_against(harm) => ("origin", "perhaps "),
             _ => ("also", ""),
         };
@@ -129,40 +131,51 @@ fn other_violations(shrunk: &Failure, found: &[(Failure, PathBuf)]) -> String {
     text
 }
 
-/// Returns the failure to shrink. A history that shows none may have had one in its logs. Its plan then runs until it fails, and
-/// that run takes the place of the history.
-fn failure_in(path: &Path, args: &ShrinkArgs) -> Result<FailureRecord> {
-    let (history, failures) = FailureRecord::named(path)?;
-    if let Some(first) = failures.into_iter().next() {
-        return Ok(first);
+/// Returns the failure to shrink. That needs a failed run, so a scenario first runs until it fails. So does the plan of a history
+/// that shows no failure, which may have had one in its logs.
+fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunFailure> {
+    if let Some(first) = named.failures.iter().find(|failure| failure.problem.is_of_system()) {
+        return Ok(first.clone());
     }
-    let Some(history) = history.filter(|history| history.evidence.expectations.lacks_logs) else {
-        return Err(record::no_failure(path));
+    let plan = match (&named.stored, &named.record) {
+        (Some(stored), None) => {
+            print_progress("the file has no run, so its scenario runs until it fails");
+            scenario::plan(
+                &stored.reproduction,
+                &programs_for(stored, &args.replacements, args.allow_programs)?,
+            )?
+        }
+        (_, Some(history)) if history.evidence.expectations.lacks_logs => {
+            print_progress("the history shows no failure without its logs, so its plan runs again");
+            localize(history.plan_to_run()?, path, &args.replacements, args.allow_programs)?.0
+        }
+        _ => return Err(named::no_failure(path)),
     };
-    let (plan, _) = localize(history.plan_to_run()?, path, &args.replacements, args.allow_programs)?;
     plan.check_machine()?;
-    print_progress("the history shows no failure without its logs, so its plan runs again");
+    let is_meant = |problem: &Problem| {
+        problem.is_of_system()
+            && named.stored.as_ref().is_none_or(|stored| stored.keys().contains(&Key::of(problem, "")))
+    };
     let deadline = Instant::now() + Duration::from(args.budget);
-    let plans = (0..=REPLAYS).map(|nth| ((), varied(&plan, nth)));
+    let plans = (0..=REPLAYS).map(|nth| ((), nth_replay(&plan, nth)));
     let (mut failed, mut runs) = (None, 0);
     let runner = Runner::new(args.locations.results.join("replay"), args.jobs);
     runner.run_each(&plan, plans, &|| Instant::now() > deadline, &mut |(), ran| {
         runs += 1;
         let ran = ran?;
-        if ran.found.has_failure() {
-            failed.get_or_insert(ran.run);
+        if let Some(first) = RunFailure::all(&ran.run, &ran.found.findings, &is_meant)?.into_iter().next() {
+            failed.get_or_insert((first, ran.run));
         }
         Ok(failed.is_none())
     })?;
-    let Some(run) = failed else {
+    let Some((failure, run)) = failed else {
         let runs = checkers::text::count(runs, "run");
         return Err(Error::usage(format!(
-            "{} shows no failure, and neither did {runs} of its plan",
+            "{} has no failed run, and {runs} of its plan gave none",
             path.display()
         ))
-        .help("ask for the whole directory of the run, which has its logs"));
+        .help("name the whole directory of the run that failed, which has its logs"));
     };
-    let run = run.path();
-    print_progress(&format!("it failed; to continue later, shrink {}", super::path_argument(run)));
-    FailureRecord::first_of(run)
+    print_progress(&format!("it failed; to continue later, shrink {}", super::path_argument(run.path())));
+    Ok(failure)
 }

@@ -42,6 +42,8 @@ pub(super) struct SuiteArgs {
     #[arg(long, value_name = "I/N", value_parser = Shard::parse, help_heading = super::series::HEADING)]
     shard: Option<Shard>,
     /// Time for shrinking each new failure; 0 shrinks none [default: half of the budget, but 1m to 10m]
+    ///
+    /// Replays and shrinking together get at most a quarter of a night
     #[arg(long, value_name = "TIME", help_heading = super::series::HEADING)]
     shrink_budget: Option<Span>,
     #[command(flatten)]

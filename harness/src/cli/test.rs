@@ -183,7 +183,10 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
     let judgement = runtime.block_on(run::run(&plan, &directory, &sandbox, options, &progress, &stop));
     directory.free_space(&plan);
     if let (true, Err(error)) = (series.json, &judgement) {
-        super::print(&format!("{}\n", serde_json::json!({ "error": error.origin })))?;
+        super::print(&format!(
+            "{}\n",
+            serde_json::json!({ "error": error.origin, "run": directory.path().to_str() })
+        ))?;
     }
     args.conclude(&judgement?, &directory, &plan)
 }

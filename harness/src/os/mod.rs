@@ -48,3 +48,9 @@ pub fn write(path: &Path, text: &str) -> Result<()> {
 pub(crate) fn append_to(path: &Path) -> std::io::Result<std::fs::File> {
     std::fs::File::options().append(true).create(true).open(path)
 }
+
+/// Whether the file system of a path has less than a mebibyte left.
+pub(crate) fn is_disk_full(path: &Path) -> bool {
+    nix::sys::statvfs::statvfs(path)
+        .is_ok_and(|disk| disk.blocks() > 0 && disk.blocks_available() * disk.fragment_size() < 1 << 20)
+}

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
-use super::context::{ChosenBy, ScheduleContext};
+use super::context::{ChosenBy, OMITTED, ScheduleContext};
 use super::options::FaultSource;
 use super::planner::SEARCH_TIMEOUTS;
 use super::{Plan, Planner};
@@ -40,7 +40,7 @@ const REAL_TIME_PERIOD: u64 = 7;
 const ROUNDS_MAX: f64 = 100.0;
 
 /// The combinations that are possible with one planner.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Space {
     /// Each comes with the fields that the description must add before the logs can show its phase, if any.
     pub possible: Vec<(Combination, Option<String>)>,
@@ -249,11 +249,7 @@ impl Planner {
         let mut drawn = Vec::new();
         let mut error = Error::usage(refusal.as_deref().unwrap_or("the options do not allow it"));
         for plan in plans.iter().filter(|plan| !is_missing(plan)) {
-            match self.draw_visit(
-                &mut ScheduleContext::new(std::slice::from_ref(plan), self.support),
-                visit,
-                scenario,
-            ) {
+            match self.draw_visit(&mut self.context(plan), visit, scenario) {
                 Ok(script) => drawn.push((plan.stepped, script)),
                 Err(reason) => error = reason,
             }
@@ -323,6 +319,12 @@ impl Planner {
         candidates
     }
 
+    fn context<'a>(&'a self, plan: &'a Plan) -> ScheduleContext<'a> {
+        let mut context = ScheduleContext::new(std::slice::from_ref(plan), self.support);
+        context.omitted = &self.omitted;
+        context
+    }
+
     fn draw_visit(
         &self,
         context: &mut ScheduleContext<'_>,
@@ -357,9 +359,7 @@ impl Planner {
                 .map(|(visit, scenario)| self.draw_visit(context, visit, scenario))
                 .collect()
         };
-        let can_draw = |plan: &Plan| {
-            draw_all(&mut ScheduleContext::new(std::slice::from_ref(plan), self.support)).map(drop)
-        };
+        let can_draw = |plan: &Plan| draw_all(&mut self.context(plan)).map(drop);
         // First fix the options. A random option is kept only if all scripts of the batch can still be drawn with it.
         let (needed, drawn) = self.draw_search_options(first, &self.requirements(first)?.setup, seed);
         let (chosen, refused) = self.allowed(needed, &drawn, &can_draw);
@@ -367,8 +367,8 @@ impl Planner {
         let mut plan = self.try_options(&chosen)?.with_raft_settings();
         plan.seed = seed;
 
-        let plans = [plan.clone()];
-        let mut context = ScheduleContext::new(&plans, self.support);
+        let without_faults = plan.clone();
+        let mut context = self.context(&without_faults);
         let mut scripts = Vec::from_iter(visits.iter().zip(draw_all(&mut context)?));
         // A script that needs a fresh cluster comes first. Those that remove members come last, because some properties cannot
         // be checked after a membership change.
@@ -392,6 +392,9 @@ impl Planner {
         };
         schedule.0.extend(Some(ending).filter(|script| script.injections().next().is_some()));
         context.left_out.extend(&self.space()?.left_out);
+        for name in &self.omitted {
+            context.left_out.add(Omitted::Fault, name, OMITTED);
+        }
         self.complete(plan, schedule, &context.left_out)
     }
 

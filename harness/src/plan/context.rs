@@ -18,6 +18,9 @@ use crate::error::{Error, Result};
 use crate::spec::faults::{check_support, opt_in_reason};
 use crate::spec::left_out::LeftOut;
 
+/// Why a run lacks the faults of [`Planner::omitting`](super::Planner::omitting).
+pub(super) const OMITTED: &str = "an accepted failure needs it, so half of the runs omit it";
+
 /// Fails with the reason why the machine that will execute a plan cannot inject a fault with these settings.
 pub type FaultSupport = fn(&Fault, &Params) -> Result<()>;
 
@@ -28,6 +31,8 @@ pub struct ScheduleContext<'a> {
     pub plan: &'a Plan,
     sides: Vec<(&'a Plan, &'static System)>,
     support: FaultSupport,
+    /// The names of faults that this schedule must do without.
+    pub(super) omitted: &'a [&'static str],
     /// Whether the systems of all sides report their leader.
     pub(super) shows_leader: bool,
     /// The random numbers of the schedule.
@@ -60,6 +65,7 @@ impl<'a> ScheduleContext<'a> {
             shows_leader: sides.iter().all(|(_, system)| system.shows_leader),
             sides,
             support,
+            omitted: &[],
             rng: nemesis::Rng::new(plans[0].seed_of(RandomStream::Faults), 0),
             left_out: LeftOut::default(),
             turn: plans[0].seed.wrapping_sub(1),
@@ -68,6 +74,9 @@ impl<'a> ScheduleContext<'a> {
 
     /// Fails with the reason why some side does not allow the fault.
     pub fn allows(&self, fault: &Fault, params: &Params, chosen: ChosenBy) -> Result<()> {
+        if self.omitted.contains(&fault.name) {
+            return Err(Error::usage(OMITTED));
+        }
         for &(plan, system) in &self.sides {
             check_support(fault, system)?;
             (self.support)(fault, params)?;

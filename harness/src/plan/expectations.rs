@@ -64,7 +64,7 @@ impl Plan {
                 self.expectations.ok_operations_min = self.ok_operations_min();
             }
         }
-        self.expect_service(source);
+        self.expect_service(!matches!(source, FaultSource::Named(_)));
     }
 
     /// Whether the system is correct only while the clocks of its nodes run at similar rates.
@@ -157,16 +157,24 @@ impl Plan {
         }
     }
 
-    /// Sets whether and how soon a connected majority must serve, and the exceptions to that.
-    fn expect_service(&mut self, source: &FaultSource) {
+    /// Whether it requires less service than a named scenario with the same options would.
+    pub(crate) fn excuses_disruption(&self) -> bool {
+        let mut named = self.clone();
+        named.expectations.exceptions.clear();
+        named.expect_service(false);
+        named.expectations != self.expectations
+    }
+
+    /// Sets whether and how soon a connected majority must serve, and the exceptions to that. `is_drawn` says that the harness
+    /// has chosen the faults.
+    pub(crate) fn expect_service(&mut self, is_drawn: bool) {
         let system = self.system();
         let has_leases = self.client_options().lease.is_some();
         let Self { settings, expectations: expected, .. } = self;
         expected.exceptions.extend(system.quirks());
         // Without PreVote or CheckQuorum, even correct Raft can be unavailable in a partial partition. A named scenario is
         // meant to demonstrate that, so it gets no exception. Faults that the harness has chosen would only meet it by chance.
-        let is_weakened = [settings.pre_vote, settings.check_quorum].contains(&Some(false))
-            && !matches!(source, FaultSource::Named(_));
+        let is_weakened = [settings.pre_vote, settings.check_quorum].contains(&Some(false)) && is_drawn;
         if is_weakened {
             let weakness = "without PreVote or CheckQuorum, a partial partition may prevent every election";
             expected.exceptions.entry(Quirk::PartialPartition).or_insert(weakness.to_owned());

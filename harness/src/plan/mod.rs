@@ -159,6 +159,8 @@ pub enum RandomStream {
     Packets,
     /// The election timeouts of the nodes.
     Nodes,
+    /// The faults that a run omits because an accepted failure needs them.
+    Omissions,
 }
 
 impl Plan {

@@ -239,6 +239,24 @@ fn tcp(given: &Assignments) -> Result<Tcp> {
 }
 
 impl Plan {
+    /// Returns what a scenario for this number of nodes must prefer to get the options of this plan: only what differs from the
+    /// defaults.
+    pub(crate) fn scenario_options(&self) -> Vec<String> {
+        let all = self.options();
+        let given = RunSpec::with(|spec| spec.cluster.nodes = Some(self.nodes));
+        let mut needed = all.to_settings();
+        for option in all.to_settings() {
+            let mut fewer = needed.clone();
+            fewer.retain(|other| *other != option);
+            let plan = RunSpec::from_settings(&fewer.join(","))
+                .and_then(|chosen| resolve(self, &given, &chosen, &FaultSource::Named(Vec::new())));
+            if plan.is_ok_and(|plan| plan.options() == all) {
+                needed = fewer;
+            }
+        }
+        needed
+    }
+
     /// Returns the options that give another run the cluster and the clients of this one. The reverse of [`resolve`].
     pub(crate) fn options(&self) -> RunSpec {
         let settings = &self.settings;

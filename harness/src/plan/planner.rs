@@ -55,6 +55,8 @@ pub struct Planner {
     pub(super) space: OnceLock<Space>,
     pub(super) cache: Cache,
     pub(super) support: FaultSupport,
+    /// See [`omitting`](Self::omitting).
+    pub(super) omitted: Vec<&'static str>,
 }
 
 impl Planner {
@@ -117,6 +119,7 @@ impl Planner {
             space: OnceLock::new(),
             cache: Cache::default(),
             support,
+            omitted: Vec::new(),
         };
         planner.prefer(&RunSpec::default())?;
         Ok(planner)
@@ -147,6 +150,12 @@ impl Planner {
         self.space.take();
         self.cache = Cache::default();
         Ok(())
+    }
+
+    /// Returns a planner for the same search, whose batches and endings have none of these faults.
+    pub(crate) fn omitting(&self, omitted: Vec<&'static str>) -> Result<Self> {
+        let planner = Self::of(&self.base, &self.given, self.source.clone(), self.is_search, self.support)?;
+        Ok(Self { base: self.base.clone(), space: self.space()?.clone().into(), omitted, ..planner })
     }
 
     /// Sets the limits within which the planner chooses.

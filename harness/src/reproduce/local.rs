@@ -17,8 +17,11 @@ use systems::program::{Program, sha256, sha256_of};
 use systems::{DescriptionFile, System, fetch, shell};
 
 use crate::error::{Error, Result};
-use crate::plan::Plan;
+use crate::failures::Occurrence;
 use crate::plan::consent::Admitted;
+use crate::plan::{Plan, Planner};
+use crate::results::signature::system_of;
+use crate::spec::RunSpec;
 
 const HELP: &str =
     "name the description in this checkout with --system FILE.toml, or the program with --binary PATH";
@@ -178,10 +181,29 @@ pub(crate) fn with_programs(recorded: &Plan, programs: &Admitted<Plan>) -> Resul
     programs.admit(plan)
 }
 
-/// The values of `--system` and `--binary` in a plan. They tell apart two branches of one system that a suite tests.
-pub(crate) fn selector_of(plan: &Plan) -> Vec<String> {
-    let names = plan.spec.iter().flat_map(|spec| spec.cluster.system.iter().chain(&spec.cluster.binary));
-    names.filter(|name| **name != plan.system).map(|name| name.trim_start_matches("./").to_owned()).collect()
+/// Returns a plan without faults that has the programs which the file of a failure names, or their replacements.
+pub(crate) fn programs_for(
+    occurrence: &Occurrence,
+    named: &Replacements,
+    allows_programs: bool,
+) -> Result<Admitted<Plan>> {
+    let given = RunSpec::with(|spec| {
+        spec.cluster.system.clone_from(&named.system);
+        spec.cluster.binary.clone_from(&named.binary);
+        spec.cluster.bug.clone_from(&occurrence.reproduction.programs.cluster.bug);
+        spec.other_version.clone_from(&named.other_version);
+        spec.faults = Some("none".to_owned());
+    });
+    let spec = given.over(&occurrence.reproduction.programs);
+    spec.cluster.system().map_err(|error| error.help(HELP))?;
+    // Naming the programs is consent to start them, unless the file adds one.
+    let is_allowed = allows_programs || spec == given;
+    let programs = Planner::new(&Admitted::spec(spec, is_allowed)?, false)?.base;
+    if programs.described.is_none() && named.system.is_none() && system_of(&programs) != occurrence.system {
+        return Err(Error::usage(format!("the file does not say where {} is described", occurrence.system))
+            .help(HELP));
+    }
+    Ok(programs)
 }
 
 /// A digest of the description and the programs of a plan, which is the same in every checkout.

@@ -1,21 +1,19 @@
-//! What happens to a failure after its run: it is replayed, shrunk to a small scenario, and kept in a file.
+//! What happens to a failure after its run: it is replayed, and shrunk to a small scenario.
 //!
 //! ```text
-//! failed run ──▶ failure ──▶ shrink ──▶ record: a file, which nights replay and a person can accept
-//!                   └──────▶ replay ◀─────┘
+//! failed run ──▶ failure ──▶ shrink ──▶ scenario ──▶ replay
 //! ```
 //!
-//! Real processes are not deterministic, so the same plan fails only in some of its runs, and one passing run proves nothing.
-//! Each claim here is therefore statistical: `rate` says how many runs must pass before a fault is called a cause, or a failure
-//! fixed.
+//! Real processes are not deterministic, so the same plan fails only in some of its runs, and no number of passing runs proves
+//! a fix. This module counts runs, and leaves the conclusion to a person.
 //!
-//! `local` adapts a recorded plan to the programs of this checkout. `saved` keeps failed runs as regression tests of the
-//! checkers.
+//! `named` opens what the user passes to a command, and `local` adapts a recorded plan to the programs of this checkout. `saved`
+//! keeps failed runs as regression tests of the checkers.
 
 pub(crate) mod failure;
 pub(crate) mod local;
-pub(crate) mod rate;
-pub(crate) mod record;
+pub(crate) mod named;
 pub(crate) mod replay;
 pub mod saved;
+pub(crate) mod scenario;
 pub(crate) mod shrink;

@@ -1,4 +1,4 @@
-//! Runs the plan of a failure again, to answer whether it is fixed.
+//! Runs the plan of a failure again, and counts how often it recurs.
 //!
 //! The first replay has the recorded randomness, and is the most likely to fail. If it passes, that proves little: any change of
 //! the program can shift its random numbers, and repeating it gives copies of one run. So each further replay has new randomness,
@@ -7,23 +7,33 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use checkers::Verdict;
+use checkers::finding::AnomalyKind;
+use checkers::history::Time;
 use nemesis::faults::Needs;
+use nemesis::script::Instruction;
 use serde::{Deserialize, Serialize};
 
-use super::failure::{Failure, includes, injected};
-use super::rate::Rate;
+use super::failure::{faults_before, has_ordinal, of_error};
 use crate::error::Result;
+use crate::failures::{FaultNames, Key, Occurrence, Rate};
 use crate::plan::Plan;
 use crate::results::evidence::read_evidence;
-use crate::results::signature::{ProblemKind, problems};
+use crate::results::signature::problems;
 use crate::run::child::RunResult;
 use crate::spec::Mode;
 
 /// The number of replays with new randomness for a failure whose rate is not known.
 pub(crate) const REPLAYS: u32 = 10;
-/// A rate counts as measured once the failure has recurred this many times.
-pub(crate) const HITS_FOR_RATE: u32 = 4;
+/// How successive replays move a crash point. It is the nth operation of a node, so any change of the program can shift it.
+const NEIGHBOURS: [i64; 7] = [0, 1, -1, 2, -2, 3, -3];
+
+/// What a replay looks for.
+#[derive(Default)]
+pub(crate) struct Sought {
+    pub keys: BTreeSet<Key>,
+    /// The faults that must take effect.
+    pub faults: FaultNames,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -31,6 +41,8 @@ pub(crate) enum ReplayOutcome {
     Recurred,
     /// The run was valid, and the faults of the failure took effect in it.
     Passed,
+    /// The faults took effect, and the run had only this other failure, which may have hidden the sought one.
+    FailedOtherwise(String),
     /// The run says nothing about the failure, for this reason.
     Inconclusive(String),
 }
@@ -45,45 +57,58 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    /// Judges a replay of a failure, or of a run that had none.
-    pub(crate) fn of(sought: Option<&Failure>, is_varied: bool, ran: &Result<RunResult>) -> Self {
-        let outcome = ran.as_ref().map_err(|error| error.message.clone());
-        let outcome = outcome.and_then(|ran| judge(sought, ran).map_err(|error| error.message));
-        let run = ran.as_ref().ok().map(|ran| ran.run.path().to_owned());
-        Self { is_varied, outcome: outcome.unwrap_or_else(ReplayOutcome::Inconclusive), run }
-    }
-
     pub(crate) fn to_text(&self) -> String {
         let outcome = match &self.outcome {
             ReplayOutcome::Recurred => "recurred",
             ReplayOutcome::Passed => "passed",
+            ReplayOutcome::FailedOtherwise(other) => &format!("another failure: {other}"),
             ReplayOutcome::Inconclusive(reason) => &format!("inconclusive: {reason}"),
         };
         format!("with {} randomness: {outcome}", if self.is_varied { "new" } else { "the recorded" })
     }
 }
 
-fn judge(sought: Option<&Failure>, RunResult { found, run, .. }: &RunResult) -> Result<ReplayOutcome> {
-    if let Some(sought) = sought
-        && Failure::all(run, &found.findings, &|_| true)?.iter().any(|failure| sought.may_explain(failure))
-    {
-        return Ok(ReplayOutcome::Recurred);
+impl Sought {
+    /// Looks for these keys in a plan that was made from a scenario, whose expectations name the required faults.
+    pub(crate) fn in_scenario(keys: BTreeSet<Key>, plan: &Plan) -> Self {
+        Self { keys, faults: plan.expectations.faults.iter().map(|fault| fault.name.clone()).collect() }
     }
-    // A run that is not valid is no pass, because another failure may have hidden this one.
-    if found.verdict != Verdict::Valid {
-        let first = problems(&found.findings).into_iter().next();
-        let reason =
-            first.map(|(problem, text)| format!(": {}: {text}", problem.checker)).unwrap_or_default();
-        return Ok(ReplayOutcome::Inconclusive(format!("the run was {}{reason}", found.verdict)));
+
+    pub(crate) fn has(&self, key: &Key) -> bool {
+        self.keys.iter().any(|own| own.is_like(key))
     }
-    // A valid run is evidence of a fix only if the faults of the failure, or stronger variants, took effect.
-    let injected = injected(&read_evidence(run)?.0);
-    let is_missing =
-        |name: &&String| !injected.iter().any(|fault| fault.is_installed && includes(&fault.name, name));
-    Ok(match sought.iter().flat_map(|sought| &sought.faults).find(is_missing) {
-        Some(name) => ReplayOutcome::Inconclusive(format!("{name} did not take effect")),
-        None => ReplayOutcome::Passed,
-    })
+
+    /// Judges a run of this plan.
+    pub(crate) fn replay(&self, plan: &Plan, is_varied: bool, ran: &Result<RunResult>) -> Replay {
+        let outcome = match ran {
+            Ok(ran) => self.outcome(ran).unwrap_or_else(|error| ReplayOutcome::Inconclusive(error.message)),
+            Err(error)
+                if of_error(error, plan).iter().flat_map(Occurrence::keys).any(|key| self.has(&key)) =>
+            {
+                ReplayOutcome::Recurred
+            }
+            Err(error) => ReplayOutcome::Inconclusive(error.message.clone()),
+        };
+        Replay { is_varied, outcome, run: ran.as_ref().ok().map(|ran| ran.run.path().to_owned()) }
+    }
+
+    fn outcome(&self, RunResult { found, run, .. }: &RunResult) -> Result<ReplayOutcome> {
+        let problems = problems(&found.findings);
+        if problems.iter().any(|(problem, text)| self.has(&Key::of(problem, text))) {
+            return Ok(ReplayOutcome::Recurred);
+        }
+        if let Some((doubt, text)) = problems.iter().find(|(problem, _)| !problem.is_of_system()) {
+            return Ok(ReplayOutcome::Inconclusive(format!("{}: {text}", doubt.checker)));
+        }
+        let in_effect = faults_before(&read_evidence(run)?.0, Time::MAX);
+        if let Some(name) = self.faults.difference(&in_effect).next() {
+            return Ok(ReplayOutcome::Inconclusive(format!("{name} did not take effect")));
+        }
+        Ok(match problems.first() {
+            Some((other, _)) => ReplayOutcome::FailedOtherwise(other.to_string()),
+            None => ReplayOutcome::Passed,
+        })
+    }
 }
 
 /// Some replays of one failure with one build.
@@ -95,9 +120,13 @@ impl Replays {
         self.0.iter().any(|replay| replay.outcome == ReplayOutcome::Recurred)
     }
 
-    /// Whether the recorded plan has been replayed, and at least one replay with new randomness was conclusive.
-    pub(crate) fn has_recorded_and_varied(&self) -> bool {
-        self.0.iter().any(|replay| !replay.is_varied) && self.rate().runs > 0
+    pub(crate) fn passes(&self) -> u32 {
+        self.0.iter().filter(|replay| replay.outcome == ReplayOutcome::Passed).count() as u32
+    }
+
+    /// Whether some replay has run with its faults in effect.
+    pub(crate) fn is_conclusive(&self) -> bool {
+        self.0.iter().any(|replay| !matches!(replay.outcome, ReplayOutcome::Inconclusive(_)))
     }
 
     fn varied(&self) -> impl Iterator<Item = &ReplayOutcome> {
@@ -124,10 +153,12 @@ impl Replays {
         if let Some(interval) = crate::report::statistics::rate(rate.hits as usize, rate.runs as usize) {
             lines.push(format!("with new randomness: recurred in {rate}, a rate of {interval}"));
         }
-        let mut inconclusive =
-            self.varied().filter(|outcome| matches!(outcome, ReplayOutcome::Inconclusive(_)));
-        if let Some(ReplayOutcome::Inconclusive(reason)) = inconclusive.next() {
-            lines.push(format!("with new randomness: {} inconclusive; {reason}", 1 + inconclusive.count()));
+        let has_no_answer = |replay: &&Replay| {
+            replay.is_varied && !matches!(replay.outcome, ReplayOutcome::Passed | ReplayOutcome::Recurred)
+        };
+        let mut others = self.0.iter().filter(has_no_answer);
+        if let Some(first) = others.next() {
+            lines.push(format!("{} ({} without a result)", first.to_text(), 1 + others.count()));
         }
         lines
     }
@@ -140,12 +171,35 @@ pub(crate) fn varied(plan: &Plan, nth: u32) -> Plan {
     Plan { seed: plan.seed.wrapping_add(u64::from(nth) * 1_000_003), ..plan.clone() }
 }
 
+/// The number of replays that try a plan with each of its neighbouring crash points; 1 if it has no crash point.
+pub(crate) fn neighbours(plan: &Plan) -> u32 {
+    if plan.schedule.injections().any(|injection| has_ordinal(injection.fault)) {
+        NEIGHBOURS.len() as u32
+    } else {
+        1
+    }
+}
+
+/// Returns the plan of the `nth` replay: it is [`varied`], and its crash points are moved to the next neighbour.
+pub(crate) fn nth_replay(plan: &Plan, nth: u32) -> Plan {
+    let mut plan = varied(plan, nth);
+    for step in plan.schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
+        if let Instruction::Inject(injection) = step
+            && has_ordinal(injection.fault)
+        {
+            let moved = injection.params.number("nth") + NEIGHBOURS[nth as usize % NEIGHBOURS.len()];
+            // No point precedes the first one. The fault refuses such a value, and keeps its own.
+            let _ = injection.params.set(injection.fault.params, "nth", &moved.to_string());
+        }
+    }
+    plan
+}
+
 /// Returns the plan in real time at normal speed, if its fast or stepped clocks may have caused the failure. Fast clocks make
 /// disks and CPUs look slow to the nodes. In stepped time, a node may hang on a timer that the stepper does not see, which can
 /// only explain a lack of progress.
-pub(crate) fn in_normal_time(failure: &Failure, plan: &Plan) -> Option<Plan> {
-    let is_outage =
-        matches!(failure.first_symptom().kind, ProblemKind::Violation(kind) if kind.is_lack_of_progress());
+pub(crate) fn in_normal_time(key: &Key, plan: &Plan) -> Option<Plan> {
+    let is_outage = key.kind.parse().is_ok_and(AnomalyKind::is_lack_of_progress);
     let is_doubtful = plan.speed() > 1 || (plan.stepped && is_outage && !plan.schedule.needs(Needs::Steps));
     is_doubtful.then(|| plan.clone().in_mode(Mode::RealTime).at_speed(1))
 }

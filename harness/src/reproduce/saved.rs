@@ -1,4 +1,4 @@
-//! Permanent copies of failed runs, and the files of accepted or closed failures.
+//! Permanent copies of failed runs.
 //!
 //! A saved run is a regression test of the checkers: `harness check` in every later build must report the saved findings again.
 //! It has only the files that are needed for that, such as the plan, the history and the traces. Logs, packets and data
@@ -7,17 +7,16 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use checkers::Verdict;
+use checkers::{Budget, CHECKERS, Verdict};
 
-use super::record::{FailureRecord, Status, is_toml};
 use crate::error::{Error, Result};
+use crate::failures::DIRECTORY;
 use crate::os::record;
 use crate::report::files::judge_run;
 use crate::results::earlier::EarlierJudgement;
+use crate::results::evidence::read_evidence;
+use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
-
-/// The name of the directory for saved failures, inside the results directory.
-pub const DIRECTORY: &str = "saved";
 
 /// Saves a run under a name. Returns the path of the new directory.
 ///
@@ -43,33 +42,8 @@ pub(crate) fn save(run: &RunDir, results: &Path, name: &str) -> Result<PathBuf> 
     Ok(place)
 }
 
-/// Saves the file of a failure with the decision of a person, as `name` if that is a path. Returns the path and the record.
-pub(crate) fn decide(
-    failure: &Path,
-    results: &Path,
-    name: &str,
-    status: Status,
-    reason: &str,
-) -> Result<(PathBuf, FailureRecord)> {
-    if reason.trim().is_empty() {
-        return Err(Error::usage("the reason is missing").help("say why, as in --accept 'issue 1234'"));
-    }
-    let mut file = PathBuf::from(name);
-    if !is_toml(&file) {
-        check_name(name)?;
-        file = results.join(DIRECTORY).join(format!("{name}.toml"));
-    }
-    let mut record = FailureRecord::first_of(failure)?;
-    if file.exists() && FailureRecord::first_of(&file)?.failure.name != record.failure.name {
-        return Err(
-            Error::usage(format!("{} has another failure", file.display())).help("choose another name")
-        );
-    }
-    record.decide(status, reason);
-    record.write(&file).map(|()| (file, record))
-}
-
-fn check_name(name: &str) -> Result<()> {
+/// Fails unless a name is safe for a file.
+pub(crate) fn check_name(name: &str) -> Result<()> {
     if systems::names::is_plain_name(name) {
         return Ok(());
     }
@@ -113,4 +87,27 @@ pub fn all(directory: &Path) -> Result<Vec<PathBuf>> {
     let mut places = record::list(directory)?;
     places.retain(|path| path.join("plan.json").is_file());
     Ok(places)
+}
+
+/// Checks the saved runs in a directory again. Returns a message for each run in which other checkers fail now than when it was
+/// saved.
+pub(crate) fn check_all(directory: &Path) -> Result<Vec<String>> {
+    let mut changed = Vec::new();
+    let places = all(directory)?;
+    if !directory.is_dir() {
+        changed.push(format!(
+            "{} is not a directory; correct `saved` in the suite, or commit a file .gitkeep there",
+            directory.display()
+        ));
+    }
+    for place in places {
+        let findings =
+            checkers::check(CHECKERS, &read_evidence(&RunDir::open(&place)?)?.0, Budget::default());
+        let current = SavedFindings::from(findings);
+        let [then, now] = [read_findings(&place)?, current].map(|found| found.failed_checkers().join(", "));
+        if then != now {
+            changed.push(format!("{}: found by {then} when it was saved, now by {now}", place.display()));
+        }
+    }
+    Ok(changed)
 }

@@ -6,7 +6,7 @@ use checkers::finding::AnomalyKind;
 use checkers::{Finding, NotChecked, Verdict};
 use serde::Deserialize;
 
-use super::signature::problems;
+use super::signature::{Problem, problems};
 use crate::error::{Error, Result};
 use crate::os::record;
 
@@ -35,6 +35,11 @@ pub fn read_findings(place: &Path) -> Result<SavedFindings> {
 
 /// The file in which the example of a series names the failure that it stands for.
 pub(crate) const EXAMPLE_OF: &str = "signature.json";
+
+/// Returns the problem that a run stands for, if it is the example of a series.
+pub(crate) fn example_of(run: &Path) -> Option<Problem> {
+    serde_json::from_str(&record::read_text(run, &run.join(EXAMPLE_OF)).ok()?).ok()
+}
 
 impl From<Vec<Finding>> for SavedFindings {
     fn from(findings: Vec<Finding>) -> Self {

@@ -8,11 +8,10 @@ use checkers::{
 };
 use std::collections::BTreeMap;
 
-use super::findings::EXAMPLE_OF;
+use super::findings::example_of;
 use super::run_dir::RunDir;
-use super::signature::{Problem, Signature};
+use super::signature::Problem;
 use crate::error::Error;
-use crate::os::record;
 
 /// The result of the checkers for a run.
 pub struct Judgement {
@@ -57,8 +56,7 @@ impl Judgement {
 
     /// If the run is an example of a series, shows the symptom that it stands for.
     pub(crate) fn show_example(&mut self, run: &RunDir, evidence: &Evidence) {
-        let text = record::read_text(run.path(), &run.path().join(EXAMPLE_OF)).unwrap_or_default();
-        let Ok(Signature { problem, .. }) = serde_json::from_str(&text) else { return };
+        let Some(problem) = example_of(run.path()) else { return };
         let mut symptoms = self.failures.iter().flatten();
         self.shown = symptoms
             .position(|symptom| Problem::of(&symptom.finding, symptom.anomaly()) == problem)

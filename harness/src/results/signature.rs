@@ -1,4 +1,4 @@
-//! What failures of the same bug have in common. Series, `replay` and `shrink` compare failures only by this module.
+//! What keeps a run from being valid, without the details that differ from run to run.
 //!
 //! A run has one [`Problem`] for each kind of violation, each different crash, and each reason for an unknown verdict. All of
 //! them count, because a frequent failure would otherwise hide a rare one.
@@ -6,6 +6,7 @@
 //! A *crash* is a violation. An *unexpected exit* of a node, without a crash, only makes the verdict unknown. A
 //! *doubt* is a checker's reason for an unknown verdict.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use checkers::finding::{Anomaly, AnomalyKind};
@@ -72,7 +73,7 @@ pub(crate) fn problems(findings: &[Finding]) -> Vec<(Problem, String)> {
     all
 }
 
-/// A violation or an unexpected exit, as a part of a failure.
+/// A problem that is no noise, as a part of a failure.
 #[derive(Clone, Debug)]
 pub(crate) struct Symptom {
     pub problem: Problem,
@@ -84,7 +85,7 @@ pub(crate) struct Symptom {
     pub period: Option<(Time, Time)>,
 }
 
-/// Returns the violations and unexpected exits of a run, [grouped](checkers::finding::failures) into failures, the most harmful
+/// Returns the problems of a run that are no noise, [grouped](checkers::finding::failures) into failures, the most harmful
 /// first. Each failure is named after the first symptom in its list.
 pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<Symptom>> {
     let owned = |symptom: checkers::finding::Symptom<'_>| Symptom {
@@ -98,20 +99,23 @@ pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<Symptom>> {
             .into_iter()
             .map(|failure| Vec::from_iter(failure.into_iter().map(owned))),
     );
-    // A finding may state an unexpected exit only as a doubt.
+    // Doubts have no time, so each stands alone.
     for (problem, text) in problems(findings) {
-        if problem.is_of_system() && all.iter().flatten().all(|known| known.problem != problem) {
+        if !problem.is_noise() && all.iter().flatten().all(|known| known.problem != problem) {
             all.push(vec![Symptom { problem, text, nodes: Vec::new(), period: None }]);
         }
     }
     all
 }
 
-/// Returns at most five sentences on what had happened to the affected node before this problem, the most relevant first.
-pub(crate) fn story(evidence: &Evidence, findings: &[Finding], problem: &Problem) -> Vec<String> {
-    let mut symptoms = checkers::diagnose(evidence, findings).into_iter().flatten();
-    let own = symptoms.find(|symptom| Problem::of(&symptom.finding, symptom.anomaly()) == *problem);
-    own.into_iter().flat_map(|symptom| symptom.story).take(5).collect()
+/// Returns for each violation at most five sentences on what had happened to the affected node before, the most relevant first.
+pub(crate) fn stories(evidence: &Evidence, findings: &[Finding]) -> BTreeMap<Problem, Vec<String>> {
+    let mut stories = BTreeMap::new();
+    for mut symptom in checkers::diagnose(evidence, findings).into_iter().flatten() {
+        symptom.story.truncate(5);
+        stories.insert(Problem::of(&symptom.finding, symptom.anomaly()), symptom.story);
+    }
+    stories
 }
 
 impl Problem {
@@ -137,6 +141,13 @@ impl Problem {
     /// Whether the run has not reached the situation that it was meant to test.
     pub(crate) fn is_not_exercised(&self) -> bool {
         self.kind == ProblemKind::Unknown(UnknownReason::NotExercised)
+    }
+
+    /// Whether it is a doubt that says nothing against the system: the machine was too slow, a checker or the run ran out of
+    /// time, or the run missed its aim.
+    pub(crate) fn is_noise(&self) -> bool {
+        use UnknownReason::{Incomplete, NotExercised, Overload, Undecided};
+        matches!(self.kind, ProblemKind::Unknown(Overload | Undecided | Incomplete | NotExercised))
     }
 
     pub(crate) fn is_overload(&self) -> bool {
@@ -212,68 +223,6 @@ impl Problem {
         })
     }
 
-    /// Returns the problem as people write it in files. For a violation, that is its narrowest [kind](Self::is_of_kind).
-    pub(crate) fn key(&self) -> String {
-        let kind = match self.kind {
-            ProblemKind::Violation(kind) => kind.to_string(),
-            ProblemKind::Unknown(reason) => reason.to_string(),
-        };
-        let separator = if self.identity.is_empty() { "" } else { ": " };
-        format!("{}: {kind}{separator}{}", self.checker, self.identity)
-    }
-
-    /// Returns the problems that a run may report for the same event, including this one.
-    ///
-    /// Either of two checkers may notice a lost write, depending on the keys that it hits. And a read of an old value may be a
-    /// stale read or a lost write; if no later read decides that, it is reported as `StaleReadOrLostWrite`.
-    pub(crate) fn forms(&self) -> Vec<Self> {
-        use AnomalyKind::{LostWrite, StaleRead, StaleReadOrLostWrite};
-        let linearizable = checkers::LINEARIZABLE.name;
-        let others: &[_] = match self.kind {
-            ProblemKind::Violation(LostWrite) => {
-                &[("lost-writes", LostWrite), (linearizable, LostWrite), (linearizable, StaleReadOrLostWrite)]
-            }
-            ProblemKind::Violation(StaleRead) if self.checker == linearizable => {
-                &[(linearizable, StaleReadOrLostWrite)]
-            }
-            _ => &[],
-        };
-        let form = |&(checker, kind): &(&str, _)| Self {
-            checker: checker.to_owned(),
-            kind: ProblemKind::Violation(kind),
-            identity: self.identity.clone(),
-        };
-        others.iter().map(form).chain([self.clone()]).collect()
-    }
-
-    pub(crate) fn is_crash(&self) -> bool {
-        self.kind == ProblemKind::Violation(AnomalyKind::NodeCrashed)
-    }
-
-    /// Whether it is a crash, or an unexpected exit without one.
-    pub(crate) fn ends_node(&self) -> bool {
-        self.is_crash() || self.kind == ProblemKind::Unknown(UnknownReason::UnexpectedExit)
-    }
-
-    /// Whether the replicas differ after the same entries. They can then give any wrong answer.
-    pub(crate) fn is_divergence(&self) -> bool {
-        self.kind == ProblemKind::Violation(AnomalyKind::DifferentStatesAfterTheSameIndex)
-    }
-
-    /// Whether the stored data is wrong, and not only an answer.
-    pub(crate) fn is_damaged_data(&self) -> bool {
-        self.is_divergence() || self.kind == ProblemKind::Violation(AnomalyKind::LostWrite)
-    }
-
-    /// Whether a node has restarted with an old term or vote. Both are stored together, and which of them a run misses depends
-    /// only on the moment of the crash.
-    pub(crate) fn is_lost_hard_state(&self) -> bool {
-        matches!(
-            self.kind,
-            ProblemKind::Violation(AnomalyKind::TermLostAtARestart | AnomalyKind::VoteLostAtARestart)
-        )
-    }
-
     /// Whether it violates an `assert` of a scenario, as opposed to a promise that holds in every run.
     pub(crate) fn is_assertion(&self) -> bool {
         self.checker == "bounds"
@@ -319,13 +268,7 @@ impl Signature {
 
     /// A name for the directory of an example.
     pub(crate) fn directory_name(&self) -> String {
-        self.name_in("")
-    }
-
-    /// A name for its occurrence in the run with this path: the checker and the title, and a digest of the signature and the
-    /// path.
-    pub(crate) fn name_in(&self, run: &str) -> String {
-        let digest = systems::program::sha256_of(format!("{self}{run}").as_bytes());
+        let digest = systems::program::sha256_of(self.to_string().as_bytes());
         let plain = |character: char| if character.is_ascii_alphanumeric() { character } else { '-' };
         let name = format!("{}-{}", self.problem.checker, self.problem.title());
         format!("{}-{}", name.chars().map(plain).take(50).collect::<String>(), &digest[..10])

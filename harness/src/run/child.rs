@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, Write};
-use std::os::unix::process::CommandExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -176,8 +176,10 @@ impl Runner {
         // when the thread that started the child process ends. This thread waits for the child process, so the thread
         // ends earlier only if the whole harness process dies.
         unsafe { command.pre_exec(|| set_pdeathsig(Signal::SIGTERM).map_err(Into::into)) };
-        let mut child =
-            command.spawn().map_err(|error| Error::harness(format!("failed to start a run: {error}")))?;
+        let mut child = command.spawn().map_err(|error| Error {
+            origin: ErrorOrigin::Exhausted,
+            ..Error::harness(format!("failed to start a run: {error}"))
+        })?;
         let pid = Pid::from_raw(child.id().cast_signed());
         [children, &ALL].iter().for_each(|group| group.add(pid));
         // If the child ends before it has read its plan, its exit status reports the error.
@@ -200,8 +202,13 @@ impl Runner {
             let message = cause
                 .map_or_else(|| format!("the run ended without a verdict: {}", output.status), str::to_owned);
             let printed: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-            let origin = serde_json::from_value(printed["error"].clone()).unwrap_or(ErrorOrigin::Machine);
-            return Err(Error { origin, ..Error::harness(message) }.help(last));
+            let mut origin = serde_json::from_value(printed["error"].clone()).unwrap_or(ErrorOrigin::Machine);
+            // The kernel sends SIGKILL when it has no memory left. On a full disk, a run can fail in any way.
+            if output.status.signal() == Some(libc::SIGKILL) || crate::os::is_disk_full(&self.results) {
+                origin = ErrorOrigin::Exhausted;
+            }
+            let run = printed["run"].as_str().map(PathBuf::from);
+            return Err(Error { origin, run, ..Error::harness(message) }.help(last));
         }
         let printed: serde_json::Value = serde_json::from_slice(&output.stdout).map_err(|error| {
             Error::harness(format!("the run of seed {} printed no verdict: {error}", plan.seed))

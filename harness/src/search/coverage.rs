@@ -201,6 +201,13 @@ impl Coverage {
         coverage
     }
 
+    /// Keeps only the attempts of an inconclusive run, which could not have shown every violation.
+    pub(crate) fn discount(&mut self) {
+        for visits in self.combinations.values_mut() {
+            visits.covered = 0;
+        }
+    }
+
     /// Counts one attempt of a combination.
     fn count(&mut self, combination: &str, has_occurred: bool, is_covered: bool) {
         let visits = self.combinations.entry(combination.to_owned()).or_default();

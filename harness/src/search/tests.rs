@@ -82,7 +82,7 @@ fn there_are_few_built_in_scenarios_and_no_two_have_one_name() {
 fn a_search_begins_with_the_basics_and_soon_has_every_phase_and_every_common_fault() {
     let mut search = Search::new(&Coverage::default(), 0, 1);
     let first = search.next();
-    assert!(first.len() == 6 && first.iter().all(|visit| visit.is_basic), "{first:?}");
+    assert!(first.len() == 7 && first.iter().all(|visit| visit.is_basic), "{first:?}");
     let visited = search.run(60);
     for (phase, _) in space::phases() {
         assert!(visited.iter().any(|(name, _)| name.starts_with(phase)), "{phase}");

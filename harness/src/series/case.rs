@@ -228,7 +228,8 @@ impl PreparedCase {
         self.files.iter().any(|(path, known, time)| changed_at(path) != *time && sha256(path).ok() != *known)
     }
 
-    /// Draws the plan of a seed. A search takes its scripts from `queue`.
+    /// Draws the plan of a seed. A search takes its scripts from `queue`, and does without the `omitted` faults if it has any
+    /// script that can.
     ///
     /// `all` are the cases of the suite entry. Cases whose counters are compared get the same schedule of faults, so that a
     /// difference comes from their settings and not from different faults.
@@ -238,9 +239,17 @@ impl PreparedCase {
         all: &[Self],
         seed: u64,
         queue: Option<&Queue>,
+        omitted: Vec<&'static str>,
     ) -> Result<Plan> {
         let planner = self.planner()?;
         if let Some(queue) = queue {
+            if !omitted.is_empty() {
+                let planner = planner.omitting(omitted)?;
+                let batch = planner.next_batch(queue);
+                if !batch.0.is_empty() {
+                    return planner.plan_batch(&batch, seed);
+                }
+            }
             return planner.plan_batch(&planner.next_batch(queue), seed);
         }
         let mut sides = Vec::new();

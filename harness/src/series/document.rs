@@ -8,7 +8,7 @@ use std::io;
 use checkers::plain::one_line;
 use maud::html;
 
-use super::summary::SeriesVerdict;
+use crate::failures::SeriesVerdict;
 use crate::os::wrap;
 use crate::report::page::frame::{self, table_head};
 

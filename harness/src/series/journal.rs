@@ -1,9 +1,7 @@
 //! The journal of one shard: an append-only file of JSON lines, from which a series resumes and its report is made.
 //!
 //! The [parent module](super) defines the terms. A *series* is many runs with one report, a *shard* is one machine's part of a
-//! series, and a *night* is the nightly series of one date. An *attempt* is one start or resumption of a shard. An
-//! *observation* is an input of the [tracker](super::tracker), such as the *occurrence* of a failure in one run. The *state
-//! directory* carries failures from one night to the next.
+//! series, and a *night* is the nightly series of one date. An *attempt* is one start or resumption of a shard.
 //!
 //! A series runs for hours and may be killed at any moment. So each result is appended and synced before it counts, as in a
 //! write-ahead log, and a torn last line is ignored. The file has a header, then one line per finished run and per observation
@@ -27,13 +25,14 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use systems::names::is_plain_name;
 
+use super::observations::{Observation, Observations};
 use super::suite::{SuiteEntry, cases};
 use super::tally::Tally;
-use super::tracker::{Observation, Occurrence, Source, Tracker};
 use crate::error::{Error, Result};
+use crate::failures::Occurrence;
 use crate::os::record;
 use crate::report::print_progress;
-use crate::results::run_dir::fresh_directory;
+use crate::results::run_dir::{fresh_directory, start_of_day};
 use crate::search::Grid;
 
 pub(crate) const FILE: &str = "journal.jsonl";
@@ -56,7 +55,6 @@ pub(super) enum JournalLine {
     Grid(usize, Grid),
     /// A finished run.
     Work(Box<Record>),
-    /// An input of the tracker, which derives the failures from all of these.
     Failures(Observation),
     End(SeriesEnd),
 }
@@ -116,7 +114,7 @@ pub(super) struct SeriesJournal {
     pub replaced: Vec<PathBuf>,
     file: File,
     /// All observations about failures that the file contains.
-    tracker: Mutex<Tracker>,
+    observations: Mutex<Observations>,
 }
 
 impl SeriesJournal {
@@ -148,11 +146,11 @@ impl SeriesJournal {
             header,
             replaced: Vec::new(),
             file,
-            tracker: Mutex::default(),
+            observations: Mutex::default(),
         };
         if journal.file.metadata().map_err(failed)?.len() == 0 {
             journal.append(&JournalLine::Header(journal.header.clone()))?;
-            // A night that was killed has not stored its failures in the state directory, so this night inherits them.
+            // A night that was killed has not stored its failures in the history, so this night inherits them.
             for killed in journal.killed_nights() {
                 journal.take_over(&move_away(&killed)?)?;
             }
@@ -197,7 +195,7 @@ impl SeriesJournal {
         for line in lines {
             match line {
                 JournalLine::Work(record) => done.push(*record),
-                JournalLine::Failures(observation) => self.tracker().add(observation),
+                JournalLine::Failures(observation) => self.observations().add(observation),
                 JournalLine::Header(_) | JournalLine::Grid(..) | JournalLine::End(_) => {}
             }
         }
@@ -229,9 +227,8 @@ impl SeriesJournal {
 
     /// Copies the occurrences of a replaced journal and their examples into this one, unless a report has shown them already.
     ///
-    /// A rare bug may not occur again, and a new build is no evidence that it is fixed. A night counts as reported only if it
-    /// ran to its end. A single shard of a night never counts as reported, because only the merged report updates the state
-    /// directory.
+    /// A rare bug may not occur again, and a new build is no evidence that it is fixed. The report of a single shard does not
+    /// count, because its machine may not keep the history.
     fn take_over(&mut self, replaced: &Path) -> Result<()> {
         // The journal may be damaged or come from another build of the harness, so use whichever lines can be parsed.
         let bytes = record::read(replaced, &replaced.join(FILE)).unwrap_or_default();
@@ -246,42 +243,41 @@ impl SeriesJournal {
             return Ok(());
         }
         self.replaced.push(replaced.to_owned());
-        let mut earlier = Tracker::default();
-        for line in lines.into_iter().filter(JournalLine::has_plain_names) {
-            if let JournalLine::Failures(observation @ Observation::Occurred(_)) = line {
+        let mut earlier = Observations::default();
+        for line in lines {
+            if let JournalLine::Failures(observation) = line {
                 earlier.add(observation);
             }
         }
-        for tracked in earlier.failures(&self.header.label, &BTreeMap::new()) {
+        // Reports look for runs only inside the directory of their series.
+        for failure in earlier.failures(&self.header.label) {
+            let Occurrence { id, run: Some(run), .. } = &failure.example else { continue };
             let mut text =
                 format!("found by an earlier attempt, whose results are in {}", replaced.display());
+            let place = self.directory.join(inherited(id));
             if let Err(error) =
-                super::examples::write(&[replaced.to_owned()], &earlier, &tracked, &self.directory)
+                super::examples::gather(&[replaced.to_owned()], run, &failure.example.lead().key, &place)
             {
                 text += &format!("; no example: {}", error.message);
             }
-            self.observe(Observation::Remark { name: tracked.name().clone(), text })?;
+            self.observe(Observation::Remark { id: id.clone(), text })?;
         }
-        // The rate of a failure is its occurrences in ordinary runs (`Source::Ordinary`), divided by the number of runs. The runs
-        // of that attempt are not copied, so its occurrences would inflate the rate. As `Source::Other`, they do not count for
-        // it.
-        for occurrence in earlier.occurrences {
-            let source =
-                if occurrence.source == Source::Ordinary { Source::Other } else { occurrence.source.clone() };
-            self.observe(Observation::Occurred(Occurrence { source, ..occurrence }.into()))?;
+        for (id, mut occurrence) in earlier.earlier.into_iter().chain(earlier.new) {
+            occurrence.run = occurrence.run.map(|_| inherited(&id));
+            self.observe(Observation::Earlier(occurrence.into()))?;
         }
         Ok(())
     }
 
-    pub(super) fn tracker(&self) -> MutexGuard<'_, Tracker> {
-        self.tracker.lock()
+    pub(super) fn observations(&self) -> MutexGuard<'_, Observations> {
+        self.observations.lock()
     }
 
-    /// Appends an observation and adds it to the tracker. The lock is held across both, so that both have the same order.
+    /// Appends an observation and adds it to the others. The lock is held across both, so that both have the same order.
     pub(super) fn observe(&self, observation: Observation) -> Result<()> {
-        let mut tracker = self.tracker();
+        let mut observations = self.observations();
         self.append(&JournalLine::Failures(observation.clone()))?;
-        tracker.add(observation);
+        observations.add(observation);
         Ok(())
     }
 
@@ -299,6 +295,11 @@ impl Drop for SeriesJournal {
     fn drop(&mut self) {
         let _ = self.file.unlock();
     }
+}
+
+/// The place for the run of an occurrence from a replaced attempt, relative to the directory of the series.
+pub(super) fn inherited(id: &str) -> PathBuf {
+    format!("inherited/{:.16}", super::encode::digest(&id)).into()
 }
 
 fn is_reported(directory: &Path) -> bool {
@@ -338,7 +339,7 @@ pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, 
         }
         JournalLine::Header(_) => true,
         JournalLine::Grid(case, _) => *case >= count,
-        JournalLine::Failures(_) | JournalLine::End(_) => !line.has_plain_names(),
+        JournalLine::Failures(_) | JournalLine::End(_) => false,
     };
     let is_digest = header.label.len() == 8 && header.label.bytes().all(|digit| digit.is_ascii_hexdigit());
     // Reports use these names in paths and these numbers as indexes, so a forged journal must not get any further.
@@ -350,19 +351,6 @@ pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, 
         return Err(refuse("this is not a shard that the harness has written".to_owned()));
     }
     Ok((header, lines.collect(), complete.map(|line| line.len() as u64).sum()))
-}
-
-impl JournalLine {
-    /// Whether its failures have names that are safe for files.
-    fn has_plain_names(&self) -> bool {
-        match self {
-            Self::Failures(Observation::Occurred(occurrence)) => is_plain_name(&occurrence.failure.name),
-            Self::Failures(Observation::Start { history, saved, .. }) => {
-                history.iter().chain(saved).all(|record| is_plain_name(&record.failure.name))
-            }
-            _ => true,
-        }
-    }
 }
 
 impl SeriesHeader {
@@ -426,10 +414,7 @@ impl std::fmt::Display for Shard {
 
 /// The first seed of a night: its date, followed by six digits for the number of the run.
 pub(super) fn first_seed(night: &str) -> Result<u64> {
-    let digits = night.replace('-', "");
-    let is_date =
-        night.split('-').map(str::len).eq([4, 2, 2]) && digits.bytes().all(|digit| digit.is_ascii_digit());
-    let date = digits.parse::<u64>().ok().filter(|_| is_date);
+    let date = start_of_day(night).and(night.replace('-', "").parse::<u64>().ok());
     date.map(|date| date * 1_000_000)
         .ok_or_else(|| Error::usage(format!("--night {night}: write a date such as 2026-12-22")))
 }

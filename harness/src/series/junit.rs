@@ -3,7 +3,9 @@
 //! The [parent module](super) defines the terms. A *series* is many runs with one report, and a *case* is one variation of a
 //! test in a suite.
 
-use super::summary::{CaseOutcome, SeriesSummary, SeriesVerdict};
+use super::summary::{CaseOutcome, SeriesSummary};
+use super::wording::title;
+use crate::failures::SeriesVerdict;
 use checkers::plain::{self, one_line};
 use maud::html;
 
@@ -21,14 +23,15 @@ pub(super) fn junit(summary: &SeriesSummary) -> String {
         .filter(|case| !matches!(case.outcome, CaseOutcome::Undecided | CaseOutcome::DoesNotApply))
         .collect::<Vec<_>>();
     let with = |verdict| cases.iter().filter(|case| case.outcome.verdict() == verdict).count();
-    let tests = cases.len() + summary.problems.len();
-    let errors = with(SeriesVerdict::Unknown) + summary.problems.len();
+    let problems = [summary.problems.clone(), summary.gaps()].concat();
+    let tests = cases.len() + problems.len();
+    let errors = with(SeriesVerdict::Unknown) + problems.len();
     let text = |lines: &[String]| lines.iter().map(|line| one_line(line)).collect::<Vec<_>>().join("\n");
     let xml = html! { testsuites name="harness" { testsuite name=(suite) tests=(tests) failures=(with(SeriesVerdict::Invalid)) errors=(errors) skipped=(with(SeriesVerdict::Known)) {
         @for case in &cases { testcase name=(one_line(&case.name)) classname=(suite) time=(format!("{:.3}", case.tally.seconds)) {
             @if let Some(coverage) = case.coverage() { properties { property name="coverage" value=(one_line(&coverage)) {} } }
             @let own = case.failures.iter().map(|&position| &summary.failures[position]);
-            @let lines = own.flat_map(|tracked| [tracked.title()].into_iter().chain(tracked.lines(summary)));
+            @let lines = own.flat_map(|failure| [title(failure)].into_iter().chain(summary.describe(failure)));
             @let failures = Vec::from_iter(lines.chain(case.tally.doubts().map(|group| format!("{}: {}", group.signature, group.summary))).chain(case.tally.search.broken_actions()));
             @match case.outcome.verdict() {
                 SeriesVerdict::Invalid => failure message=(text(&failures[..1])) { (text(&failures)) },
@@ -38,7 +41,7 @@ pub(super) fn junit(summary: &SeriesSummary) -> String {
             }
             system-out { (text(&case.details(true))) }
         } }
-        @for (nth, message) in summary.problems.iter().enumerate() {
+        @for (nth, message) in problems.iter().enumerate() {
             testcase name={ "error " (nth + 1) } classname=(suite) { error message=(one_line(message)) {} }
         }
     } } };

@@ -15,39 +15,26 @@
 //!
 //! - A **shard** is one machine's part of a series: with n shards, every nth run of each case.
 //! - A **night** is a series whose seeds come from the date. It passes its failures and its coverage on to the next night
-//!   through a **state directory** (`--history`, which is unrelated to the history of operations in a run).
+//!   through its **history** (`--history`, which is unrelated to the history of operations in a run).
 //! - The **journal** is the append-only log of one shard: a line per finished run, and a line per observation about a failure.
 //!   An interrupted shard resumes from it. Each start or resumption is an **attempt**.
 //!
 //! # What fails
 //!
-//! A **symptom** is one kind of violation, or one unexpected exit of a node. An **occurrence** is a group of related symptoms
-//! in one run that its case does not allow. A **failure** collects the occurrences that seem to come from one bug, and has a
-//! state:
-//!
-//! ```text
-//! new ──▶ open ──┬─ replays pass on a changed build ─▶ fixed ─────┬─ a replay fails ─▶ returned
-//!                ├─ a person closes it ──────────────▶ closed ────┘
-//!                └─ a person accepts it ─────────────▶ accepted ─┬── its rate jumps ─▶ worse
-//!                                                                └── replays pass ───▶ fixed
-//! ```
-//!
-//! A failure that is new, open, returned or worse is **unresolved**: it makes the exit status nonzero, and is open on the next
-//! night. Outside a night, every failure is new.
+//! An **occurrence** is a group of related violations in one run that its case does not allow. [`crate::failures`] says which
+//! of them are open, accepted or closed, and gives the exit status. Outside a night, all are open.
 //!
 //! # The flow between the files
 //!
 //! ```text
-//! suite ─▶ case ─▶ runner ─┬─▶ work ───┬─▶ journal ─▶ summary ─▶ report
-//!                          └─▶ triage ─┘      │          ▲          │
-//!                                ▲            ▼          │          ▼
-//!                                └──────── tracker ──────┘    nightly_state ─▶ the next night
+//! suite ─▶ case ─▶ runner ─┬─▶ work ───┬─▶ journal ─▶ summary ─▶ report ─▶ nightly_state ─▶ the next night
+//!                          └─▶ triage ─┘
 //! ```
 //!
 //! 1. `suite` parses the entries and expands them into cases. `case` gives each a calibrated planner.
-//! 2. `runner` decides which run starts next. `work` performs it, compares it with `expect`, and journals its `tally`.
-//! 3. `tracker` groups the journaled occurrences into failures. `triage` makes the extra runs that it needs for that: replays
-//!    of known failures, tests of whether an acceptance applies, and shrinking.
+//! 2. `runner` decides which run starts next. `work` performs it, compares it with `expect`, and journals its `tally` and its
+//!    `observations`.
+//! 3. `triage` runs the regression scenarios, and replays and shrinks the open failures.
 //! 4. `summary` adds up the journals, evaluates `compare` and `rules`, and derives the verdict.
 //! 5. `report` writes the result through `wording`, `document`, `junit` and `picture`, copies the `examples`, and updates the
 //!    `nightly_state`.
@@ -66,7 +53,9 @@ mod expect;
 mod finds;
 mod journal;
 mod junit;
+mod log_sample;
 mod nightly_state;
+mod observations;
 mod options;
 mod picture;
 mod report;
@@ -77,7 +66,6 @@ mod summary;
 mod tally;
 #[cfg(test)]
 mod tests;
-mod tracker;
 mod triage;
 mod wording;
 mod work;
@@ -91,19 +79,19 @@ pub(crate) use compare::DECISIVE;
 pub(crate) use journal::{FILE as JOURNAL, Shard};
 use journal::{JournalLine, SeriesHeader, SeriesJournal};
 use nemesis::faults::FAULTS;
+use nightly_state::NightlyState;
+use observations::Observation;
 pub(crate) use options::{HistoryOptions, SeriesOptions};
 pub(crate) use report::{SeriesOutput, write as write_report};
 use runner::SeriesRunner;
 use suite::Suite;
 use systems::program::sha256;
-use tracker::Observation;
 use triage::Triage;
 
 use crate::error::{Error, Result};
+use crate::failures::{self, Occurrence, Saved, State};
 use crate::report::print_progress;
-use crate::reproduce::record::FailureRecord;
 use crate::reproduce::saved;
-use crate::results::signature::system_of;
 use crate::run::calibrate::Calibrator;
 use crate::run::child::{RunResult, cancel_on_signals, is_interrupted};
 use crate::search::Queue;
@@ -142,7 +130,8 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
     for restarts in 0..=RESTARTS_MAX {
         // This probes the capabilities of the machine, which is only possible while the process has a single thread.
         let mut cases = PreparedCase::all(&entries, suite.is_built_in, options)?;
-        let start = night.as_ref().map(|_| start_of_night(suite, &cases, options)).transpose()?;
+        let saved = suite.saved.clone().unwrap_or(options.results.join(failures::DIRECTORY));
+        let committed = night.as_ref().map(|_| Saved::read(&saved)).transpose()?;
         let header = SeriesHeader {
             suite: suite.name.clone(),
             label: label.clone(),
@@ -155,16 +144,10 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
         };
         let budget = budget.map(|all| if restarts == 0 { all } else { all.saturating_sub(began.elapsed()) });
         let (journal, done) = SeriesJournal::open(&directory, header, budget)?;
-        if let Some(mut start) = start {
-            // If the journal has a `Start` line already, this attempt resumes an earlier one. That one may have written a
-            // report, which has added the observations of this journal to the state directory. Loading the records again would
-            // count those twice, so only the saved files and the injectable faults are refreshed.
-            if let Observation::Start { has_history, history, .. } = &mut start
-                && !journal.tracker().injectable_faults.is_empty()
-            {
-                (*has_history, *history) = (false, Vec::new());
-            }
-            journal.observe(start)?;
+        let mut history = NightlyState::default();
+        if let Some(committed) = committed {
+            history = options.history_options.history(&options.results, &suite.name, &label);
+            start_night(&journal, committed, &history)?;
         }
         if restarts == 0 {
             cancel_on_signals()?;
@@ -175,9 +158,9 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
         let failed_trials = calibrate(&mut cases, &entries, &calibrator, options)?;
         let worker = Worker::new(&cases, &journal, options);
         let runner =
-            SeriesRunner::new(&worker, queues(&cases, &journal, options)?, done, budget, attempt_began);
+            SeriesRunner::new(&worker, queues(&cases, &journal, &history)?, done, budget, attempt_began);
         for (job, ran) in failed_trials {
-            runner.finish(&job, &[], worker.record(&job, ran.map(Some)))?;
+            runner.finish(&job, &[], worker.record(&job, ran.map(Some))?)?;
         }
         // An earlier attempt may have been killed in the middle of runs that had already recorded a violation.
         worker.collect_interrupted(true)?;
@@ -186,21 +169,19 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
             count(cases.len(), "case"),
             journal.directory.display()
         ));
-        // The known failures are replayed first, and the ordinary runs get the rest of the budget.
-        let triage = Triage::new(&worker, runner.left(), shrink_time(suite, &cases, options, budget));
-        triage.replay_known()?;
+        let triage =
+            Triage::new(&worker, budget, runner.left(), shrink_time(suite, &cases, options, budget))?;
         let Some(mut end) = runner.run(&triage)? else {
             print_progress("a program under test has changed");
             continue;
         };
         worker.collect_interrupted(is_interrupted())?;
-        triage.shrink_new()?;
+        triage.shrink_open()?;
         // Shrinking also ends runs early, and those may have recorded further failures.
         worker.collect_interrupted(is_interrupted())?;
-        triage.attribute()?;
         end.is_interrupted |= is_interrupted();
         if let Some(saved) = &suite.saved {
-            end.problems.extend(triage::check_saved(saved).unwrap_or_else(|error| vec![error.message]));
+            end.problems.extend(saved::check_all(saved).unwrap_or_else(|error| vec![error.message]));
         }
         journal.append(&JournalLine::End(end))?;
         let shards = std::slice::from_ref(&directory);
@@ -209,25 +190,20 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
     Err(Error::harness("the programs under test keep changing").help("test a copy of them"))
 }
 
-/// Returns the first observation of a night: the failure records in the state directory, those that people have accepted or
-/// closed, and the faults that this machine can inject.
-fn start_of_night(suite: &Suite, cases: &[PreparedCase], options: &SeriesOptions) -> Result<Observation> {
-    let history = options.history_options.history(&options.results, &suite.name)?;
-    let mut saved =
-        FailureRecord::all(&suite.saved.clone().unwrap_or(options.results.join(saved::DIRECTORY)))?;
-    // Suites for different systems may share the directory of saved failures, so keep only the records of this suite.
-    saved.retain(|FailureRecord { failure, .. }| {
-        cases.iter().filter_map(PreparedCase::config).any(|plan| system_of(plan) == failure.signature.system)
-            || history.records.iter().any(|known| known.failure.name == failure.name)
-    });
+/// Journals what a night begins with. The machine that merges the shards needs neither the committed files nor the history.
+fn start_night(journal: &SeriesJournal, saved: Saved, history: &NightlyState) -> Result<()> {
+    let is_open = |occurrence: &&Occurrence| {
+        occurrence
+            .violations
+            .iter()
+            .any(|own| saved.state(occurrence, own, false, &journal.header.label) == State::Open)
+    };
+    for occurrence in history.occurrences.iter().filter(is_open) {
+        journal.observe(Observation::Earlier(occurrence.clone().into()))?;
+    }
     let faults =
         FAULTS.iter().filter(|fault| check_machine(fault).is_ok()).map(|fault| fault.name.to_owned());
-    Ok(Observation::Start {
-        has_history: !history.nights.is_empty(),
-        history: history.records,
-        saved,
-        faults: faults.collect(),
-    })
+    journal.observe(Observation::Start { saved, faults: faults.collect() })
 }
 
 /// Returns the queue of scripts for each case that is a search, and journals its grid of possible combinations of phase and
@@ -235,14 +211,9 @@ fn start_of_night(suite: &Suite, cases: &[PreparedCase], options: &SeriesOptions
 fn queues(
     cases: &[PreparedCase],
     journal: &SeriesJournal,
-    options: &SeriesOptions,
+    history: &NightlyState,
 ) -> Result<Vec<Option<Queue>>> {
-    let SeriesHeader { suite, label, shard, .. } = &journal.header;
-    let history = journal
-        .header
-        .night()
-        .map(|_| options.history_options.history(&options.results, suite))
-        .transpose()?;
+    let shard = journal.header.shard;
     let mut queues = Vec::new();
     for (position, prepared) in cases.iter().enumerate() {
         let Some(planner) = prepared.planner.as_ref().ok().filter(|planner| planner.is_search()) else {
@@ -250,9 +221,8 @@ fn queues(
             continue;
         };
         journal.append(&JournalLine::Grid(position, planner.grid()?))?;
-        let earlier = history.as_ref().map(|history| history.coverage_before(label, &prepared.case.name));
         queues.push(Some(planner.queue(
-            &earlier.unwrap_or_default(),
+            &history.coverage(&prepared.case.name),
             shard.number as usize - 1,
             shard.of as usize,
         )?));
@@ -305,7 +275,7 @@ fn calibrate(
             calibrator,
             options.jobs.is_none() && !is_single,
         )? {
-            failed.push((RunJob { case, number: None, seed: 0 }, ran));
+            failed.push((RunJob { case, number: None, seed: 0, replay: None }, ran));
         }
     }
     for sides in cases.chunk_by_mut(|one, other| one.case.entry == other.case.entry) {

@@ -1,118 +1,134 @@
-//! The state directory (`--history`), through which a night passes its failures and its coverage on to the next one.
+//! The history (`--history`), through which a night passes its open failures and its coverage on to the next one.
 //!
-//! The [parent module](super) defines the terms. A *series* is many runs with one report, a *night* is the nightly series of
-//! one date, and a *failure* collects the *occurrences*, in single runs, of what seems to be one bug.
-//!
-//! A rare failure does not occur every night. Without this state, the next night would pass although nothing was fixed.
+//! A rare failure does not occur every night. Without the history, the next night would pass although nothing was fixed.
 //!
 //! ```text
-//! 2026-12-22.json       one night: its number of runs, its unresolved failures, and what its searches have covered
-//! failures/NAME.toml    the record of each failure, open or fixed
-//! faults.txt            each fault that some night could inject on all its machines; losing one is an error
+//! 2026-12-22.json     one night: its runs, its passed replays, and what its searches have covered
+//! failures/ID.toml    one occurrence that was open in its night
 //! ```
 //!
-//! Nights may be reported twice or out of order, so writing never replaces a record by an older one, unless that reopens the
-//! failure.
+//! It has only facts, and no states, so nights can be reported twice or out of order. It is often a cache that cannot be edited,
+//! so nothing in it stops a night: a file that cannot be read counts as lost, and the report says so.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::encode::{digest, json};
 use crate::error::{Error, Result};
+use crate::failures::{Failure, FaultNames, Occurrence, State, is_toml};
 use crate::os::record;
-use crate::reproduce::failure::FaultNames;
-use crate::reproduce::record::FailureRecord;
+use crate::reproduce::named;
 use crate::search::Coverage;
 
-pub(super) const FAULTS: &str = "faults.txt";
+/// A night stores this many occurrences of a failure, and beyond them only those that a rule could tell apart by their keys or
+/// faults. A broken build can fail thousands of runs.
+const OCCURRENCES_MAX: usize = 30;
 
 /// The summary of one night.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Night {
     /// The date, for example `2026-12-22`.
     pub night: String,
-    /// The number of runs of each case, without those that show nothing about the system.
+    /// The number of conclusive runs of each case.
     pub runs: BTreeMap<String, u64>,
-    /// The names of the failures that were unresolved.
+    /// The ID of one occurrence of each open failure.
     pub failures: Vec<String>,
+    /// The number of replays that each open failure has passed, by its name.
+    pub passes: BTreeMap<String, u32>,
+    /// The faults that all its machines could inject.
+    pub faults: FaultNames,
     /// What each case that is a search has covered.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub coverage: BTreeMap<String, Coverage>,
 }
 
-/// The contents of the state directory.
+/// The history, as one night sees it.
 #[derive(Debug, Default)]
 pub(super) struct NightlyState {
     pub directory: PathBuf,
-    /// Oldest first.
+    /// The nights before this one, oldest first. So a night starts from the same coverage when it is repeated or resumed.
     pub nights: Vec<Night>,
-    pub records: Vec<FailureRecord>,
-    pub faults: FaultNames,
+    /// The occurrences of all nights.
+    pub occurrences: Vec<Occurrence>,
+    /// What is missing or cannot be read.
+    pub losses: Vec<String>,
 }
 
 impl NightlyState {
-    /// A missing directory is an empty state, but a damaged file is an error.
-    pub(super) fn read(directory: &Path) -> Result<Self> {
+    pub(super) fn read(directory: &Path, tonight: &str) -> Self {
         let mut history = Self { directory: directory.to_owned(), ..Self::default() };
-        history.records = FailureRecord::all(&directory.join("failures"))?;
-        for record in &mut history.records {
-            // A failure is accepted or closed only through a saved file, so deleting that file withdraws the decision.
-            record.decision = None;
-        }
-        for path in record::list(directory)? {
-            let damaged = |error| {
-                Error::usage(format!("{}: {error}", path.display())).help("restore or remove the file")
-            };
-            if path.extension() == Some("json".as_ref()) {
-                history
-                    .nights
-                    .push(serde_json::from_str(&record::read_text(directory, &path)?).map_err(damaged)?);
-            } else if path.ends_with(FAULTS) {
-                history.faults.extend(record::read_text(directory, &path)?.lines().map(str::to_owned));
+        for folder in [directory, &directory.join("failures")] {
+            let paths = record::list(folder).inspect_err(|error| history.losses.push(error.message.clone()));
+            for path in paths.unwrap_or_default() {
+                if let Err(error) = history.add_file(&path) {
+                    history.losses.extend(error.message.lines().next().map(str::to_owned));
+                }
             }
         }
-        Ok(history)
+        // A night that is repeated has written its own list before.
+        history.nights.retain(|night| *night.night <= *tonight);
+        if let Some(last) = history.nights.last() {
+            let stored = BTreeSet::from_iter(history.occurrences.iter().map(|occurrence| &occurrence.id));
+            if last.failures.iter().any(|id| !stored.contains(id)) {
+                history.losses.push(format!(
+                    "a failure that was open on {} is missing; the report of that night has it",
+                    last.night
+                ));
+            }
+        }
+        history.nights.retain(|night| night.night != tonight);
+        history
     }
 
-    /// Returns what a case has covered in all nights before this one. The night itself is excluded, so that it starts from the
-    /// same queue when it is repeated or resumed.
-    pub(super) fn coverage_before(&self, night: &str, case: &str) -> Coverage {
+    fn add_file(&mut self, path: &Path) -> Result<()> {
+        if is_toml(path) {
+            self.occurrences.push(Occurrence { run: None, ..named::read(path)? });
+        } else if path.extension() == Some("json".as_ref()) {
+            let night = serde_json::from_str(&record::read_text(&self.directory, path)?);
+            self.nights.push(night.map_err(|error| Error::usage(error).within(path.display()))?);
+        }
+        Ok(())
+    }
+
+    /// Returns what a case has covered in the earlier nights.
+    pub(super) fn coverage(&self, case: &str) -> Coverage {
         let mut sum = Coverage::default();
-        for earlier in self.nights.iter().filter(|earlier| *earlier.night < *night) {
-            earlier.coverage.get(case).into_iter().for_each(|coverage| sum.add(coverage));
+        for coverage in self.nights.iter().filter_map(|night| night.coverage.get(case)) {
+            sum.add(coverage);
         }
         sum
     }
 
-    /// Stores a night and the records of its failures. Reporting an old night again does not overwrite what later nights wrote.
-    pub(super) fn write<'a>(
-        &self,
-        night: &Night,
-        records: impl Iterator<Item = &'a FailureRecord>,
-    ) -> Result<()> {
-        for record in records {
-            let name = &record.failure.name;
-            let mut record = record.clone();
-            record.decision = None;
-            if let Some(stored) = self.records.iter().find(|own| own.failure.name == *name) {
-                let (stored, new) = (&stored.nights, &mut record.nights);
-                // A newer stored record normally wins. The exception is an occurrence that ends a fix or an acceptance: it must
-                // count even if its night is reported late.
-                let has_occurred = new.last == night.night && new.fixed.is_none();
-                // It ends a stored fix if it is not older than that fix. Without a stored fix, it counts if it has begun a new
-                // episode.
-                let reopens = has_occurred
-                    && stored.fixed.as_ref().map_or(stored.episode < new.episode, |date| *date <= new.last);
-                if !reopens && (stored.updated > new.updated || stored.episode > new.episode) {
-                    continue;
-                }
-                new.episode = new.episode.max(stored.episode);
-            }
-            record.write(&self.directory.join(format!("failures/{name}.toml")))?;
-        }
-        let faults: String = self.faults.iter().map(|name| format!("{name}\n")).collect();
-        crate::os::write(&self.directory.join(FAULTS), &faults)?;
-        crate::os::write(&self.directory.join(format!("{}.json", night.night)), &super::encode::json(night))
+    pub(super) fn write_night(&self, night: &Night) -> Result<()> {
+        crate::os::write(&self.directory.join(format!("{}.json", night.night)), &json(night))
     }
+
+    /// Stores the occurrences of the open failures. Accepted ones are left out: they would reopen the failure on another branch
+    /// that shares the history, and has the fix.
+    pub(super) fn write_open(&self, failures: &[Failure]) -> Result<()> {
+        let stored = BTreeSet::from_iter(self.occurrences.iter().map(|occurrence| &occurrence.id));
+        for failure in failures.iter().filter(|failure| failure.state == State::Open) {
+            let mut written = Vec::<&Occurrence>::new();
+            let unstored = failure.earlier.iter().filter(|occurrence| !stored.contains(&occurrence.id));
+            for occurrence in unstored.chain(&failure.new) {
+                if written.len() < OCCURRENCES_MAX || !written.iter().any(|other| implies(other, occurrence))
+                {
+                    let name = format!("failures/{:.16}.toml", digest(&occurrence.id));
+                    named::write(&self.directory.join(name), occurrence)?;
+                    written.push(occurrence);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether each commit that deals with one occurrence also deals with the other, unless it asks for a line in the log.
+fn implies(one: &Occurrence, other: &Occurrence) -> bool {
+    one.night >= other.night
+        && other.violations.iter().all(|its| {
+            one.violations.iter().any(|own| own.key == its.key && own.faults.is_subset(&its.faults))
+        })
 }

@@ -24,7 +24,7 @@ pub(crate) struct SeriesOptions {
     pub history_options: HistoryOptions,
 }
 
-/// The location of the state directory of a nightly series.
+/// The location of the history of a nightly series.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct HistoryOptions {
     /// Directory in which nightly series keep their failures [default: RESULTS/SUITE/history]
@@ -38,8 +38,11 @@ impl HistoryOptions {
         crate::spec::refuse_unused(case, &[("--history", self.history.is_some() && !is_night)])
     }
 
-    /// Reads the state directory.
-    pub(super) fn history(&self, results: &Path, suite: &str) -> Result<NightlyState> {
-        NightlyState::read(&self.history.clone().unwrap_or_else(|| results.join(suite).join("history")))
+    /// Reads the history.
+    pub(super) fn history(&self, results: &Path, suite: &str, tonight: &str) -> NightlyState {
+        NightlyState::read(
+            &self.history.clone().unwrap_or_else(|| results.join(suite).join("history")),
+            tonight,
+        )
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! The [parent module](super) defines the terms. A *series* is many runs with one report, a *case* is one variation of a test
 //! in a suite, and a *night* is the nightly series of one date. A night is *whole* if it is not just one shard.
-//! [`super::summary`] contrasts the kinds of results that appear here, such as allowed and accepted, or unknown and unjudged.
+//! [`super::summary`] contrasts the kinds of results that appear here, such as allowed and accepted, or unknown and inconclusive.
 //!
 //! All are made from one [`SeriesSummary`], so they agree with each other and with the exit status. Writing the report of a
-//! whole night also updates the state directory.
+//! night also updates the history.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -22,13 +22,12 @@ use super::journal::{REPORTS, Shard};
 use super::junit::junit;
 use super::picture::draw;
 use super::rules::RuleState;
-use super::summary::{CaseOutcome, CaseResult, SeriesSummary, SeriesVerdict};
+use super::summary::{AcceptanceResult, CaseOutcome, CaseResult, SeriesSummary};
 use super::tally::{FailureGroup, Tally};
-use super::tracker::{State, TrackedFailure};
-use super::wording::details;
+use super::wording::{details, title};
 use crate::error::{Error, Result};
+use crate::failures::{self, Failure, SeriesVerdict, State};
 use crate::report::statistics::{Estimate, median};
-use crate::reproduce::saved;
 use crate::series::HistoryOptions;
 use crate::spec::left_out::LeftOut;
 
@@ -58,27 +57,17 @@ pub(crate) fn write(
     results: &Path,
     history_options: &HistoryOptions,
 ) -> Result<SeriesOutput> {
-    let mut summary = SeriesSummary::of(shards, own.is_none(), results, history_options)?;
+    let summary = SeriesSummary::of(shards, own.is_none(), results, history_options)?;
     let header = &summary.header;
     let directory = &own.map_or_else(|| results.join(&header.suite).join(&header.label), Path::to_owned);
-    // Only a whole night updates the state directory. The records of one shard would overwrite those of the others.
-    if header.night().is_some() && header.shard == Shard::WHOLE {
-        summary.history.write(&summary.night, summary.failures.iter().map(|tracked| &tracked.record))?;
-    }
-    for tracked in &mut summary.failures {
-        if let Err(error) = examples::write(shards, &summary.tracker, tracked, directory) {
-            tracked.remarks.push(format!("no example: {}", error.message));
+    if header.night().is_some() {
+        summary.history.write_open(&summary.failures)?;
+        // The counts of one shard would overwrite those of the others.
+        if header.shard == Shard::WHOLE {
+            summary.history.write_night(&summary.night)?;
         }
     }
-    for case in &summary.cases {
-        for FailureGroup { signature, .. } in case.tally.doubts().chain(&case.tally.tolerated) {
-            let name = signature.directory_name();
-            if let Err(error) = examples::gather(shards, &examples::path(&name), signature, directory, &name)
-            {
-                crate::report::print_progress(&format!("warning  no example: {}", error.message));
-            }
-        }
-    }
+    write_examples(&summary, shards, directory);
     let mut pictures =
         Vec::from_iter(draw(&summary).map(|svg| ("leaders.svg".to_owned(), "Leaders over time", svg)));
     for (nth, case) in summary.searches().enumerate() {
@@ -122,6 +111,21 @@ pub(crate) fn write(
             .map_err(|error| Error::io("write", &path, &error))?;
     }
     Ok(SeriesOutput { text, json, status: summary.status })
+}
+
+/// Writes an example of each failure, and gathers the others from the shards. An error does not prevent the report.
+fn write_examples(summary: &SeriesSummary, shards: &[PathBuf], directory: &Path) {
+    let mut written = Vec::new();
+    for failure in summary.failures.iter().filter(|failure| failure.state != State::Closed) {
+        written.push(examples::write(shards, failure, directory));
+    }
+    for group in summary.cases.iter().flat_map(|case| case.tally.doubts().chain(&case.tally.tolerated)) {
+        let path = examples::path(&group.signature.directory_name());
+        written.push(examples::gather(shards, &path, &group.key(), &directory.join(&path)));
+    }
+    for error in written.into_iter().filter_map(Result::err) {
+        crate::report::print_progress(&format!("warning  no example: {}", error.message));
+    }
 }
 
 impl SeriesSummary {
@@ -169,11 +173,11 @@ impl SeriesSummary {
             .filter(|group| group.is_violation())
             .count();
         // A comparison replaces pairs that have an unknown run, and its answer counts those, so they are not counted here.
-        let unjudged = self
+        let inconclusive = self
             .cases
             .iter()
             .filter(|case| case.pairs.is_none())
-            .map(|case| case.tally.unjudged)
+            .map(|case| case.tally.inconclusive)
             .sum::<u64>();
         let mut parts = Vec::new();
         if !self.problems.is_empty() {
@@ -214,8 +218,10 @@ impl SeriesSummary {
         if broken > 0 {
             parts.push(format!("{} of the description always failed", count(broken, "action")));
         }
-        if self.header.night().is_some() && !self.tracker.has_history {
+        if self.header.night().is_some() && self.history.nights.is_empty() {
             parts.push("no history of earlier nights".to_owned());
+        } else if !self.history.losses.is_empty() {
+            parts.push("part of the history is lost".to_owned());
         }
         if !self.lost_faults.is_empty() {
             parts.push(format!(
@@ -248,8 +254,8 @@ impl SeriesSummary {
         if found == 0 && allowed > 0 {
             parts.push(format!("{} of violation allowed", count(allowed, "kind")));
         }
-        if unjudged > 0 {
-            parts.push(format!("{} with an unknown verdict", count(unjudged as usize, "run")));
+        if inconclusive > 0 {
+            parts.push(count(inconclusive as usize, "inconclusive run"));
         }
         if untested > 0 {
             parts.push(format!("{} not tested enough", count(untested as usize, "case")));
@@ -266,12 +272,14 @@ fn interval(Estimate { value, low, high }: Estimate) -> String {
 /// The body of the report: the verdict and errors first, then rules and failures, then the tables.
 fn blocks(summary: &SeriesSummary, directory: &Path, results: &Path) -> Vec<ReportBlock> {
     let mut blocks = vec![ReportBlock::Title(summary.verdict, summary.headline())];
-    for line in summary.problems.iter().flat_map(|problem| problem.lines().enumerate()) {
+    for line in summary.problems.iter().chain(&summary.gaps()).flat_map(|problem| problem.lines().enumerate())
+    {
         blocks.push(ReportBlock::Text(match line {
             (0, first) => format!("error: {first}"),
             (_, further) => further.to_owned(),
         }));
     }
+    blocks.extend(summary.warnings().iter().map(|line| ReportBlock::Text(format!("warning: {line}"))));
     let mut section = |title: &str, items: Vec<ReportBlock>| {
         if !items.is_empty() {
             blocks.push(ReportBlock::Heading(title.to_owned()));
@@ -279,22 +287,12 @@ fn blocks(summary: &SeriesSummary, directory: &Path, results: &Path) -> Vec<Repo
         blocks.extend(items);
     };
     section("Rules", Vec::from_iter(rule_table(summary)));
-    for same in summary.failures.chunk_by(|one, other| one.state == other.state) {
-        let title = match same[0].state {
-            State::New if summary.header.night().is_none() => "Failures",
-            State::New => "New failures",
-            State::Returned => "Failures that have returned",
-            State::Worse => "No longer accepted, because the failure rate has jumped",
-            State::Open => "Open failures",
-            State::Accepted => "Accepted failures",
-            State::Closed => "Closed failures",
-            State::Fixed => "Fixed failures",
-        };
-        section(
-            title,
-            same.iter().map(|tracked| failure_item(summary, tracked, directory, results)).collect(),
-        );
+    let open = if summary.header.night().is_some() { "Open failures" } else { "Failures" };
+    for (state, title) in [(State::Open, open), (State::Accepted, "Accepted failures")] {
+        let failures = summary.failures.iter().filter(|failure| failure.state == state);
+        section(title, failures.map(|failure| failure_item(summary, failure, directory, results)).collect());
     }
+    section("Committed files", committed_items(summary));
     let item = |group| group_item(summary, directory, group);
     section(
         "Runs with an unknown verdict",
@@ -353,40 +351,65 @@ fn stories(summary: &SeriesSummary) -> Vec<ReportBlock> {
 }
 
 /// Describes a failure, with the commands that a person needs next.
-fn failure_item(
-    summary: &SeriesSummary,
-    tracked: &TrackedFailure,
-    directory: &Path,
-    results: &Path,
-) -> ReportBlock {
-    let name = tracked.name();
-    let example = quoted(directory.join(examples::path(name)));
-    let mut lines = tracked.lines(summary);
-    if tracked.state.fails_series() {
-        // If shrinking has tested for each fault whether the failure needs it, the next thing to do is to fix and replay it.
-        // Otherwise, it should be shrunk first, unless it violates an assertion, from whose scenario no fault can be removed.
-        let failure = &tracked.record.failure;
-        let is_minimal = failure.untested_fault_count() == 0 || failure.first_symptom().is_assertion();
-        let (purpose, command) =
-            if is_minimal { ("a fix", "replay") } else { ("which faults it needs", "shrink") };
+fn failure_item(summary: &SeriesSummary, failure: &Failure, directory: &Path, results: &Path) -> ReportBlock {
+    let name = failure.name();
+    let example = quoted(directory.join(examples::path(&name)));
+    let mut lines = summary.describe(failure);
+    let is_open = failure.state == State::Open;
+    if is_open {
+        let can_shrink = !failure.example.is_shrunk() && !failure.example.lead().is_doubt;
+        let (command, purpose) =
+            if can_shrink { ("shrink", "which faults it needs") } else { ("replay", "a fix") };
         lines.push(format!("$ harness {command} {example}  # tests {purpose}"));
     }
-    // The directory of saved failures holds the decisions of people: to accept a failure, or to close it.
-    let saved = summary.header.saved.clone().unwrap_or(results.join(saved::DIRECTORY));
-    let save = format!("harness report {example} --save {}", quoted(saved.join(format!("{name}.toml"))));
-    if summary.header.night().is_some() && tracked.state.fails_series() {
-        lines.push(format!("$ {save} --accept REASON"));
-    } else if tracked.state == State::Fixed && tracked.record.decision.is_none() {
-        lines.push(format!("$ {save} --close fixed  # keeps it even if the --history directory is lost"));
+    if summary.header.night().is_some() {
+        let saved = summary.header.saved.clone().unwrap_or(results.join(failures::DIRECTORY));
+        let save = |prefix| {
+            format!(
+                "$ harness report {example} --save {}",
+                quoted(saved.join(format!("{prefix}-{name}.toml")))
+            )
+        };
+        lines.push(format!("{} --close REASON", save("closed")));
+        if is_open {
+            lines.push(format!("{} --accept REASON", save("accepted")));
+            if let others @ 1.. = failure.beyond_draft() {
+                lines.push(format!(
+                    "that rule would not match {} with other faults",
+                    count(others, "occurrence")
+                ));
+            }
+        }
     }
-    ReportBlock::Item(tracked.title(), lines, example_of(directory, name))
+    ReportBlock::Item(title(failure), lines, example_of(directory, &name))
+}
+
+/// The matches of each rule, and the result of each regression scenario.
+fn committed_items(summary: &SeriesSummary) -> Vec<ReportBlock> {
+    let mut items = Vec::new();
+    for AcceptanceResult { file, rule, matches } in &summary.acceptances {
+        let result = match rule.expired(&summary.night.night) {
+            Some(date) => format!("expired on {date}"),
+            None => format!("matched in {}", count(*matches, "run")),
+        };
+        items.push(ReportBlock::Item(
+            format!("{file}: {}", rule.reason),
+            vec![format!("{}: {result}", rule.kinds.join(", "))],
+            None,
+        ));
+    }
+    for (file, replays) in &summary.regressions {
+        items.push(ReportBlock::Item(format!("{file}: regression scenario"), replays.lines(), None));
+    }
+    items
 }
 
 fn example_of(directory: &Path, name: &str) -> Option<String> {
-    examples::exists(directory, name).then(|| examples::path(name).display().to_string())
+    examples::has_run(&directory.join(examples::path(name)))
+        .then(|| examples::path(name).display().to_string())
 }
 
-/// Describes a problem that is not tracked as a failure: an allowed one, or a reason for an unknown verdict.
+/// Describes a problem that is no failure: an allowed one, or noise.
 fn group_item(summary: &SeriesSummary, directory: &Path, group: &FailureGroup) -> ReportBlock {
     let FailureGroup { signature, seeds, .. } = group;
     let mut lines = vec![
@@ -515,7 +538,7 @@ fn tested(summary: &SeriesSummary, verbose: bool) -> Vec<ReportBlock> {
 
 /// A table of the latest nights; empty for the first night, and for a series that is no night.
 fn trend(SeriesSummary { history, night, .. }: &SeriesSummary) -> Vec<ReportBlock> {
-    let earlier = history.nights.iter().rev().filter(|earlier| earlier.night < night.night);
+    let earlier = history.nights.iter().rev();
     let rows = Vec::from_iter([night].into_iter().chain(earlier).take(NIGHTS_MAX).map(|night| {
         let runs: u64 = night.runs.values().sum();
         (None, vec![night.night.clone(), runs.to_string(), night.failures.len().to_string()])
@@ -525,6 +548,6 @@ fn trend(SeriesSummary { history, night, .. }: &SeriesSummary) -> Vec<ReportBloc
     }
     vec![
         ReportBlock::Heading("Nights".to_owned()),
-        ReportBlock::table(&["night", "runs", "unresolved failures"], rows),
+        ReportBlock::table(&["night", "runs", "open failures"], rows),
     ]
 }

@@ -44,8 +44,8 @@ pub(super) struct RuleResult {
 
 /// Returns why a case does not apply to its system; `None` if it does. `all` are the cases of the suite.
 ///
-/// Only rules and the comparisons of a built-in suite are written for any system. Elsewhere, an option that the system lacks is
-/// a mistake of the user.
+/// Only rules, entries with `if-supported` and the comparisons of a built-in suite are written for any system. Elsewhere, an
+/// option that the system lacks is a mistake of the user.
 pub(super) fn why_inapplicable(
     case: &SuiteCase,
     all: &[SuiteCase],
@@ -57,7 +57,7 @@ pub(super) fn why_inapplicable(
         // One side is of no use without the other.
         return all.iter().filter(|side| side.entry == case.entry).find_map(lacking_feature);
     }
-    if entry.rules.is_empty() { None } else { lacking_feature(case) }
+    if entry.rules.is_empty() && !entry.if_supported { None } else { lacking_feature(case) }
 }
 
 /// Describes a switch that the case sets, or a fault that it injects, but that its system does not have. Any other mistake in the

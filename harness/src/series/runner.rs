@@ -10,6 +10,8 @@
 //! free CPUs as the calibration says that the run needs. After a failure, that thread shrinks it before it starts further runs.
 //! The end of the budget stops the runs in progress. A search also has a [`Queue`], which chooses the scripts of each run.
 //!
+//! The replays of a night go through the same loop, before the ordinary runs.
+//!
 //! The invariant: a run is in the journal before it is counted here, so a resumed series can rebuild these counts.
 
 use std::collections::BTreeSet;
@@ -33,8 +35,9 @@ use crate::report::ProgressView;
 use crate::run::child::is_interrupted;
 use crate::search::{CoverageGoal, Queue};
 
-/// A case is abandoned after this many successive runs in which the harness itself failed.
-const ERRORS_MAX: u32 = 3;
+/// A case is abandoned after this many successive runs that ended with an error. If it has had a conclusive run, its
+/// errors are intermittent, and it takes the second number.
+const ERRORS_MAX: [u32; 2] = [3, 20];
 
 pub(super) struct SeriesRunner<'a> {
     worker: &'a Worker<'a>,
@@ -62,6 +65,13 @@ struct RunnerState {
     /// Whether a program under test has changed on disk.
     has_changed: bool,
     error: Option<Error>,
+}
+
+impl RunnerState {
+    fn is_abandoned(&self, case: usize) -> bool {
+        let has_worked = self.tallies[case].inconclusive < self.tallies[case].runs;
+        self.cases[case].successive_errors >= ERRORS_MAX[usize::from(has_worked)]
+    }
 }
 
 #[derive(Clone, Default)]
@@ -136,13 +146,15 @@ impl<'a> SeriesRunner<'a> {
         // forever.
         let perform = |job: RunJob, plan, planned: Vec<CoverageGoal>| {
             let perform = AssertUnwindSafe(|| {
-                let record = self.worker.perform(&job, plan, &|| self.is_over(job.case));
-                let has_failed = !record.tally.failures.is_empty();
-                self.finish(&job, &planned, record)?;
-                if has_failed {
-                    triage.attribute()?;
-                    self.state().is_triaged = false;
+                let mut may_have_failed = true;
+                if let Some((subject, nth)) = job.replay {
+                    triage.replay(&triage.subjects[subject], nth)?;
+                } else {
+                    let record = self.worker.perform(&job, plan, &|| self.is_over(job.case))?;
+                    may_have_failed = !record.tally.failures.is_empty();
+                    self.finish(&job, &planned, record)?;
                 }
+                self.state().is_triaged &= !may_have_failed;
                 Ok(())
             });
             let finished = catch_unwind(perform)
@@ -160,23 +172,20 @@ impl<'a> SeriesRunner<'a> {
         };
         std::thread::scope(|scope| {
             let mut state = self.state();
-            let mut has_finished_a_run = false;
             while !is_interrupted() && !state.has_changed && state.error.is_none() {
-                // Shrink new failures before starting further runs, but only after the first run has ended. `shrink_new` also
-                // tests whether failures match accepted ones, and those tests ignore the budget. If they came first, they could
-                // use up a short night before it had made any ordinary run. For the same reason, all rules are decided first.
-                if has_finished_a_run
-                    && !self.has_open_rules(&state)
-                    && !std::mem::replace(&mut state.is_triaged, true)
-                {
-                    let shrunk = MutexGuard::unlocked(&mut state, || triage.shrink_new());
+                // Shrink a failure before further runs start. Rules are decided first, because shrinking can take minutes.
+                if !self.has_open_rules(&state) && !std::mem::replace(&mut state.is_triaged, true) {
+                    let shrunk = MutexGuard::unlocked(&mut state, || triage.shrink_open());
                     state.error = state.error.take().or(shrunk.err());
                     state.has_changed |= self.cases.iter().any(PreparedCase::has_changed);
                     continue;
                 }
                 // If the selected run does not fit, wait for it. Starting a smaller one instead could starve the larger case.
-                if let Some(job) = self.select(&state) {
-                    let plan = self.worker.plan(&job, state.queues[job.case].as_ref());
+                if let Some(job) = next_replay(&state, triage).or_else(|| self.select(&state)) {
+                    let plan = match job.replay {
+                        Some((subject, _)) => Ok(triage.subjects[subject].plan.clone()),
+                        None => self.worker.plan(&job, state.queues[job.case].as_ref()),
+                    };
                     if let Some(room) = self.room_for(&state, &job, plan.as_deref().ok()) {
                         self.start(&mut state, &job, room);
                         let planned = plan.as_ref().map(|plan| plan.search.clone()).unwrap_or_default();
@@ -192,7 +201,6 @@ impl<'a> SeriesRunner<'a> {
                 // Wait for a run to end. That frees room, and may create work even if none is left now: a comparison gets a
                 // further seed for each pair of runs that turns out to be unusable.
                 has_ended.wait(&mut state);
-                has_finished_a_run = true;
             }
         });
         progress.clear();
@@ -247,6 +255,9 @@ impl<'a> SeriesRunner<'a> {
         for (case, prepared) in self.cases.iter().enumerate() {
             if let Err(error) = &prepared.planner {
                 end.unfinished.insert(case, error.message.clone());
+            } else if state.is_abandoned(case) {
+                end.unfinished
+                    .insert(case, "it was abandoned, because run after run ended with an error".to_owned());
             } else if self.next_seed(state, case).is_some() && !end.is_interrupted {
                 end.budget = self.budget;
                 // A case without a number of runs is meant to end with the budget. It is unfinished only if it got no run.
@@ -277,9 +288,11 @@ impl<'a> SeriesRunner<'a> {
 
     /// Marks the number of a run as started, and reserves its `room`.
     fn start(&self, state: &mut RunnerState, job: &RunJob, room: f64) {
-        state.cases[job.case].began_s.get_or_insert(self.elapsed_s());
-        state.cases[job.case].started.extend(job.number);
-        self.advance(state, job.case);
+        if let Some(number) = job.number {
+            state.cases[job.case].began_s.get_or_insert(self.elapsed_s());
+            state.cases[job.case].started.insert(number);
+            self.advance(state, job.case);
+        }
         state.running.push((job.clone(), room));
     }
 
@@ -318,7 +331,12 @@ impl<'a> SeriesRunner<'a> {
         let open =
             (0..self.cases.len()).filter(|&case| has_time(case) && self.next_seed(state, case).is_some());
         let case = open.min_by_key(order)?;
-        Some(RunJob { case, number: Some(state.cases[case].next), seed: self.next_seed(state, case)? })
+        Some(RunJob {
+            case,
+            number: Some(state.cases[case].next),
+            seed: self.next_seed(state, case)?,
+            replay: None,
+        })
     }
 
     /// The seed of the next run of a case, if it needs one.
@@ -339,7 +357,7 @@ impl<'a> SeriesRunner<'a> {
         };
         let is_decided = self.has_shown_expected_violation(state, case)
             || state.decided.contains(&suite_case.entry) && !is_in_round();
-        let is_broken = self.cases[case].planner.is_err() || progress.successive_errors >= ERRORS_MAX;
+        let is_broken = self.cases[case].planner.is_err() || state.is_abandoned(case);
         (progress.next < end && !is_broken && (self.worker.options.is_exhaustive || !is_decided))
             .then(|| first + progress.next)
     }
@@ -406,6 +424,20 @@ impl<'a> SeriesRunner<'a> {
             state.decided.insert(entry);
         }
     }
+}
+
+/// Returns the next replay of the subject that has had the fewest. Each depends on the result of the one before, so a subject has
+/// one at a time.
+fn next_replay(state: &RunnerState, triage: &Triage<'_>) -> Option<RunJob> {
+    let mut due = Vec::new();
+    for (index, subject) in triage.subjects.iter().enumerate() {
+        if !state.running.iter().any(|(job, _)| job.replay.is_some_and(|(other, _)| other == index)) {
+            due.extend(triage.next_replay(subject).map(|nth| (nth, index)));
+        }
+    }
+    let (nth, index) = due.into_iter().min()?;
+    let subject = &triage.subjects[index];
+    Some(RunJob { case: subject.case, number: None, seed: subject.plan.seed, replay: Some((index, nth)) })
 }
 
 /// Describes the result of one run for its line of progress.

@@ -82,6 +82,8 @@ pub(crate) struct SuiteEntry {
     pub faults_only: bool,
     /// Whether its runs are stepped if the system and the machine allow it.
     pub prefers_stepping: bool,
+    /// Whether a case is left out, instead of refused, if the system lacks its switch or one of its faults.
+    pub if_supported: bool,
     /// The rules of the protocol that its runs test.
     pub rules: Vec<Rule>,
 }
@@ -111,6 +113,13 @@ pub(crate) struct SuiteCase {
     /// Whether some runs may fail to reach the situation that their scenario tests (`not-exercised`) without counting against
     /// the case. That is normal in a search, in a comparison, in a test of rules, and where a bug is expected.
     pub may_be_unexercised: bool,
+}
+
+impl SuiteCase {
+    /// Whether it looks for a planted bug, which can also keep a cluster from booting.
+    pub(super) fn expects_planted_bug(&self) -> bool {
+        self.spec.cluster.bug.is_some() && self.expect.is_violation_expected()
+    }
 }
 
 #[derive(Default, Deserialize)]

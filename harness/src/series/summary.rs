@@ -7,49 +7,50 @@
 //!
 //! - A violation is *allowed* (`tolerated`) if the suite permits it. A failure is *accepted* if a person has decided so.
 //! - The `problems` of a series are errors of the harness. The `problem` of a signature is what a checker has reported.
-//! - A run is *unknown* by its verdict. It is also *unjudged* unless a node has exited unexpectedly, which does say something
-//!   about the system. The *doubts* are the reasons for unknown verdicts.
+//! - A run is *inconclusive* if it could not have shown every violation. The *doubts* are the reasons for unknown verdicts.
 //! - A case is *unfinished* if it has not got all its runs, *untested* if too few have a result, and *missed* if none has shown
 //!   the expected violation. The last two make it *incomplete*. The word `INCOMPLETE` in a report means `problems` instead.
-//! - `history` is the state directory that earlier nights have left, and not the history of operations in a run.
+//! - `history` is what earlier nights have left, and not the history of operations in a run.
 //!
-//! The tallies of each case are added up and compared with its expectation, and the tracker supplies the failures. The verdict
-//! is the worst outcome of any case.
+//! The tallies of each case are added up and compared with its expectation. [`failures::status`] then gives the verdict.
 //!
-//! The invariant: missing evidence never passes. A missing or interrupted shard, a case with too few results, a lost failure
-//! record, or a fault that the machine can no longer inject each make the exit status nonzero.
+//! The invariant: missing evidence never passes. A missing or interrupted shard, a case with too few results, or a regression
+//! scenario that has not run each make the exit status nonzero.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use checkers::Verdict;
-use checkers::text::joined;
 use serde::Serialize;
+use serde_json::json;
 
 use super::compare::{self, PairCounts};
 use super::discovery::DiscoveryTimes;
 use super::journal::{self, JournalLine, SeriesHeader, Shard};
-use super::nightly_state::{self, Night, NightlyState};
+use super::nightly_state::{Night, NightlyState};
+use super::observations::{Observation, Observations, regression_name};
 use super::rules::{self, RuleResult, RuleState};
 use super::suite::{SuiteCase, cases};
 use super::tally::Tally;
-use super::tracker::{State, TrackedFailure, Tracker};
 use crate::error::{Error, Result};
-use crate::reproduce::failure::FaultNames;
-use crate::reproduce::record::SimilarRun;
+use crate::failures::{
+    self, Acceptance, Facts, Failure, FaultNames, Occurrence, SeriesVerdict, Source, State,
+};
+use crate::reproduce::replay::Replays;
 use crate::search::{Coverage, Grid};
 use crate::series::HistoryOptions;
+use crate::spec::syntax::merge;
 
-/// The result of a series, from best to worst, so that `max` combines results. The exit status is 0 for `Valid` and `Known`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::Display)]
-#[serde(rename_all = "kebab-case")]
-#[strum(serialize_all = "lowercase")]
-pub(super) enum SeriesVerdict {
-    Valid,
-    /// There are failures, but a person has accepted all of them. This is unrelated to the *known bugs* of released systems.
-    Known,
-    Unknown,
-    Invalid,
+/// For this many nights, the report mentions a fault that the machine can no longer inject.
+const LOST_FAULT_NIGHTS: usize = 30;
+
+/// A committed rule, with the number of tonight's runs in which it has accepted a violation.
+#[derive(Debug, Serialize)]
+pub(super) struct AcceptanceResult {
+    pub file: String,
+    #[serde(flatten)]
+    pub rule: Acceptance,
+    pub matches: usize,
 }
 
 /// What the runs of a case say about its expectation.
@@ -119,23 +120,26 @@ pub(super) struct CaseResult {
 #[derive(Debug, Serialize)]
 pub(super) struct SeriesSummary {
     pub format: u32,
-    /// The worst outcome of a case; at least unknown if there are `problems`.
     pub verdict: SeriesVerdict,
-    /// The exit status: 1 if a violation is neither allowed nor accepted, otherwise 255 if there are `problems`, otherwise 2 if
-    /// something is unknown, otherwise 0.
     pub status: u8,
     #[serde(flatten)]
     pub header: SeriesHeader,
     /// What the harness could not do, and the shards that are missing.
     pub problems: Vec<String>,
     pub cases: Vec<CaseResult>,
-    pub failures: Vec<TrackedFailure>,
+    #[serde(serialize_with = "without_logs")]
+    pub failures: Vec<Failure>,
+    pub acceptances: Vec<AcceptanceResult>,
+    /// The runs of each regression scenario, by its file. A single shard has only its own.
+    pub regressions: BTreeMap<String, Replays>,
+    /// For a whole night, the number of its inconclusive runs and that of all.
+    pub noise: Option<(u64, u64)>,
     /// The rows of each entry that is a comparison.
     pub comparisons: BTreeMap<String, Vec<compare::CounterRow>>,
     /// The faults that earlier nights could inject, but some machine of this one cannot.
     pub lost_faults: FaultNames,
     #[serde(skip)]
-    pub tracker: Tracker,
+    pub observations: Observations,
     /// The state that earlier nights have left.
     #[serde(skip)]
     pub history: NightlyState,
@@ -149,7 +153,7 @@ pub(super) struct SeriesSummary {
 struct Journals {
     headers: Vec<SeriesHeader>,
     problems: Vec<String>,
-    tracker: Tracker,
+    observations: Observations,
     /// This map and the following ones are keyed by the index of the case.
     unfinished: BTreeMap<usize, String>,
     tallies: BTreeMap<usize, Tally>,
@@ -180,6 +184,7 @@ impl Journals {
                 header.shard
             )),
         }
+        let saved_by_others = self.observations.saved.clone();
         for line in lines {
             match line {
                 JournalLine::Work(mut record) => {
@@ -197,9 +202,15 @@ impl Journals {
                         self.grids.insert(case, grid);
                     }
                 }
-                JournalLine::Failures(observation) => self.tracker.add(observation),
+                JournalLine::Failures(observation) => self.observations.add(observation),
                 JournalLine::Header(_) | JournalLine::End(_) => (),
             }
+        }
+        if !self.headers.is_empty() && self.observations.saved != saved_by_others {
+            self.problems.push(format!(
+                "shard {} has other rules or regression scenarios; run all shards on one commit",
+                header.shard
+            ));
         }
         self.headers.push(header);
         Ok(())
@@ -222,7 +233,7 @@ impl SeriesSummary {
         let Journals {
             headers,
             mut problems,
-            tracker,
+            observations,
             unfinished,
             mut tallies,
             mut discovery_times,
@@ -245,11 +256,10 @@ impl SeriesSummary {
         history_options.check("for a series that is not nightly", header.night().is_some())?;
         let mut history = NightlyState::default();
         if header.night().is_some() {
-            history = history_options.history(results, &header.suite)?;
-            // Among the hundreds of seeds of a night, some do not reach the situation that their scenario tests, and that must
-            // not fail it. `outcome` still requires enough runs with a result.
+            history = history_options.history(results, &header.suite, &header.label);
+            // Among hundreds of runs, some are noise. A night limits only their share.
             for Tally { failures, tolerated, .. } in &mut tallies {
-                tolerated.extend(failures.extract_if(.., |group| group.signature.problem.is_not_exercised()));
+                tolerated.extend(failures.extract_if(.., |group| group.signature.problem.is_noise()));
             }
         }
         let mut summary = Self {
@@ -261,9 +271,12 @@ impl SeriesSummary {
             problems,
             cases: Vec::new(),
             failures: Vec::new(),
+            acceptances: Vec::new(),
+            regressions: BTreeMap::new(),
+            noise: None,
             comparisons: BTreeMap::new(),
             lost_faults: FaultNames::new(),
-            tracker,
+            observations,
             history,
         };
         summary.add_cases(cases, &tallies, unfinished);
@@ -271,12 +284,12 @@ impl SeriesSummary {
             case.discovery_times = discovery_times.remove(&position).unwrap_or_default();
             if let Some(grid) = grids.remove(&position) {
                 case.combinations = Some(grid.count(&case.tally.search));
-                case.grid = Some((grid, summary.history.coverage_before(&summary.night.night, &case.name)));
+                case.grid = Some((grid, summary.history.coverage(&case.name)));
                 summary.night.coverage.insert(case.name.clone(), case.tally.search.clone());
             }
         }
-        summary.add_history();
         summary.add_failures();
+        summary.add_committed();
         summary.decide();
         Ok(summary)
     }
@@ -306,14 +319,7 @@ impl SeriesSummary {
                 self.comparisons.get(&entry.name).is_some_and(|rows| rows.iter().any(|row| row.is_higher(1)));
             let unfinished = unfinished.remove(&position);
             let pairs = entry.replaces_pairs().then_some(pairs);
-            let mut outcome = outcome(
-                &case,
-                tally,
-                pairs,
-                is_higher,
-                unfinished.is_some(),
-                self.header.shard == Shard::WHOLE,
-            );
+            let mut outcome = outcome(&case, tally, pairs, is_higher, unfinished.is_some(), &self.header);
             if inapplicable.is_some() {
                 outcome = CaseOutcome::DoesNotApply;
             }
@@ -326,12 +332,12 @@ impl SeriesSummary {
             if is_unchecked && outcome == CaseOutcome::AsExpected && self.header.shard == Shard::WHOLE {
                 outcome = CaseOutcome::Untested;
             }
-            // A run in which the harness itself failed has no verdict, not even unknown, and is an error of the series. The
-            // exception is a planted bug, which can keep a cluster from booting, as long as some run of the case has a verdict.
-            if case.spec.cluster.bug.is_none() || !case.expect.is_violation_expected() || tally.runs == 0 {
+            // In a night, the error of a run is a failure or noise. Elsewhere it is an error of the series, unless a planted bug
+            // explains it.
+            if self.header.night().is_none() && (!case.expects_planted_bug() || tally.runs == 0) {
                 self.problems.extend(tally.errors.iter().map(|error| format!("{}: {error}", case.name)));
             }
-            self.night.runs.insert(case.name.clone(), tally.runs.saturating_sub(tally.unjudged));
+            self.night.runs.insert(case.name.clone(), tally.runs.saturating_sub(tally.inconclusive));
             self.cases.push(CaseResult {
                 name: case.name.clone(),
                 options: case.spec.to_options(),
@@ -351,125 +357,115 @@ impl SeriesSummary {
         }
     }
 
-    /// Adds the records of the local state directory, which shards on other machines may have lacked. Also reports what has
-    /// been lost since earlier nights: faults that can no longer be injected, and records of unresolved failures.
-    fn add_history(&mut self) {
-        let Self { tracker, history, night, .. } = self;
-        tracker.has_history |= history.nights.iter().any(|earlier| earlier.night < night.night);
-        for record in &history.records {
-            // The report of a night can be made more than once. After the first time, the stored record already includes its
-            // observations. Loading it would count them twice.
-            let name = &record.failure.name;
-            let is_own = tracker.history.contains_key(name)
-                || tracker.occurrences.iter().any(|own| own.failure.name == *name);
-            if record.nights.updated < night.night || !is_own {
-                tracker.remember(record.clone());
-            }
-        }
-        for faults in &tracker.injectable_faults {
-            self.lost_faults.extend(&history.faults - faults);
-        }
-        // This set only grows, and later nights must be able to inject all of it. So add only the faults that every machine of
-        // this night could inject.
-        history.faults.extend(
-            tracker.injectable_faults.iter().cloned().reduce(|all, own| &all & &own).unwrap_or_default(),
-        );
-        if !self.lost_faults.is_empty() {
-            self.problems.push(format!(
-                "earlier nights injected faults that this machine no longer supports: {}\n`harness doctor` says why; to do without them, delete {}",
-                joined(&Vec::from_iter(&self.lost_faults), ", "),
-                history.directory.join(nightly_state::FAULTS).display()
-            ));
-        }
-        for name in history
-            .nights
-            .iter()
-            .rfind(|earlier| earlier.night < night.night)
-            .iter()
-            .flat_map(|last| &last.failures)
-        {
-            if !tracker.history.contains_key(name)
-                && history.records.iter().all(|record| record.failure.name != *name)
-            {
-                self.problems.push(format!(
-                    "the --history directory has lost the record of the open failure {name}\nrestore it, or remove the name from {}",
-                    history.directory.join(format!("{}.json", night.night)).display()
-                ));
-                // Keep the name in the list of this night, so that the next night reports the loss too.
-                night.failures.push(name.clone());
-            }
-        }
-    }
-
-    /// Gets the failures from the tracker, and assigns the unresolved and accepted ones to their cases.
+    /// Derives the failures, with those of the local history, which shards on other machines may have lacked.
     fn add_failures(&mut self) {
-        self.failures = self.tracker.failures(&self.night.night, &self.night.runs);
-        if self.header.shard != Shard::WHOLE {
-            // One shard reports only the failures of which it has an occurrence (`members`), a replay or a remark. The replays
-            // of known failures are divided among the shards, so another may just have proven that the rest are fixed.
-            self.failures.retain(|tracked| {
-                tracked.members.len() + tracked.replays.0.len() + tracked.remarks.len() > 0
-            });
+        for occurrence in &self.history.occurrences {
+            self.observations.add(Observation::Earlier(occurrence.clone().into()));
         }
-        for tracked in self.failures.iter().filter(|tracked| !tracked.state.fails_series()) {
-            // A similar run was grouped with this failure only by resemblance, so it may have hit a second bug. Now that the
-            // failure is resolved, that run is repeated, and the night cannot pass until the repetitions have. Only one shard
-            // makes them, so only the whole night can tell.
-            if self.header.shard == Shard::WHOLE && tracked.record.similar.iter().any(SimilarRun::is_pending)
-            {
-                self.problems.push(format!(
-                    "a run that resembled {0} may show a second bug, and has not passed yet; if no night can repeat it, remove it from `similar` in failures/{0}.toml of the --history directory",
-                    tracked.name()
-                ));
+        self.failures = self.observations.failures(&self.night.night);
+        for (position, failure) in
+            self.failures.iter().enumerate().filter(|(_, failure)| failure.state != State::Closed)
+        {
+            if failure.state == State::Open {
+                self.night.failures.push(failure.example.id.clone());
+                self.night
+                    .passes
+                    .insert(failure.name(), self.observations.replays_of(&failure.name()).passes());
+            }
+            // JUnit lists failures by case. One whose cases have been renamed or removed goes to the first.
+            let has =
+                |case: &CaseResult| failure.occurrences().any(|occurrence| occurrence.case == case.name);
+            let is_orphan = !self.cases.iter().any(has);
+            for (nth, case) in self.cases.iter_mut().enumerate() {
+                if has(case) || (is_orphan && nth == 0) {
+                    case.failures.push(position);
+                }
             }
         }
-        // The states up to `Accepted` are those in which the bug is taken to be still present.
-        for (position, tracked) in
-            self.failures.iter().enumerate().filter(|(_, tracked)| tracked.state <= State::Accepted)
-        {
-            self.night.failures.extend(tracked.state.fails_series().then(|| tracked.name().clone()));
-            // If its cases have been renamed or removed, it counts against the first case, so that it still affects the
-            // verdict.
-            let has = |case: &CaseResult| tracked.record.nights.cases.contains(&case.name);
-            let is_orphan = !self.cases.iter().any(has);
-            for (_, case) in
-                self.cases.iter_mut().enumerate().filter(|(nth, case)| has(case) || (is_orphan && *nth == 0))
-            {
-                case.failures.push(position);
+        self.night.faults = self.observations.injectable.clone().unwrap_or_default();
+        for earlier in self.history.nights.iter().rev().take(LOST_FAULT_NIGHTS) {
+            self.lost_faults.extend(&earlier.faults - &self.night.faults);
+        }
+        self.lost_faults.retain(|name| nemesis::faults::FAULTS.iter().any(|fault| fault.name == name));
+    }
+
+    /// Adds what tonight has shown about each rule and each regression scenario.
+    fn add_committed(&mut self) {
+        let Observations { saved, new, .. } = &self.observations;
+        for (file, rule) in &saved.rules {
+            let is_matched = |own: &&Occurrence| {
+                own.violations
+                    .iter()
+                    .any(|violation| rule.mismatches(own, violation, &self.night.night).is_empty())
+            };
+            let matches = count_runs(new.values().filter(is_matched));
+            self.acceptances.push(AcceptanceResult { file: file.clone(), rule: rule.clone(), matches });
+        }
+        for (file, regression) in &saved.regressions {
+            let replays = self.observations.replays_of(&regression_name(file, regression));
+            if self.header.shard == Shard::WHOLE || !replays.0.is_empty() {
+                self.regressions.insert(file.clone(), replays);
             }
         }
     }
 
-    /// Derives the verdict and the exit status.
+    /// Derives the verdict and the exit status, and adds the failures to the outcomes of their cases.
     fn decide(&mut self) {
-        if !self.problems.is_empty() {
-            self.verdict = SeriesVerdict::Unknown;
-        }
+        let mut untested_cases = 0;
         for case in &mut self.cases {
+            let has_doubts = case.tally.doubts().count() + case.tally.search.broken_actions().len() > 0;
+            untested_cases += usize::from(has_doubts || case.is_incomplete);
             let of_failures = case.failures.iter().map(|&position| match &self.failures[position] {
-                tracked if !tracked.state.fails_series() => CaseOutcome::Known,
-                tracked if tracked.verdict() == Verdict::Invalid => CaseOutcome::Violated,
+                failure if failure.state != State::Open => CaseOutcome::Known,
+                failure if failure.example.verdict() == Verdict::Invalid => CaseOutcome::Violated,
                 _ => CaseOutcome::Unknown,
             });
-            let doubts = case.tally.doubts().count() + case.tally.search.broken_actions().len();
-            for outcome in of_failures.chain((doubts > 0).then_some(CaseOutcome::Unknown)) {
+            for outcome in of_failures.chain(has_doubts.then_some(CaseOutcome::Unknown)) {
                 if outcome.verdict() > case.outcome.verdict() {
                     case.outcome = outcome;
                 }
             }
-            self.verdict = self.verdict.max(case.outcome.verdict());
         }
-        self.status = match self.verdict {
-            SeriesVerdict::Invalid => 1,
-            SeriesVerdict::Unknown if !self.problems.is_empty() => 255,
-            SeriesVerdict::Unknown => 2,
-            SeriesVerdict::Valid | SeriesVerdict::Known => 0,
-        };
+        if self.header.night().is_some() && self.header.shard == Shard::WHOLE {
+            let tallies = self.cases.iter().map(|case| &case.tally);
+            self.noise =
+                Some((tallies.clone().map(|own| own.inconclusive).sum(), tallies.map(|own| own.runs).sum()));
+        }
+        (self.verdict, self.status) = failures::status(&Facts {
+            failures: &self.failures,
+            untested_regressions: self
+                .regressions
+                .values()
+                .filter(|replays| !replays.is_conclusive())
+                .count(),
+            untested_cases,
+            noise: self.noise,
+            is_incomplete: !self.problems.is_empty(),
+        });
     }
 
     pub(super) fn cases_of(&self, entry: usize) -> Vec<&CaseResult> {
         self.cases.iter().filter(|result| result.case.entry == entry).collect()
     }
+}
+
+/// The number of runs from which some occurrences come.
+fn count_runs<'a>(occurrences: impl Iterator<Item = &'a Occurrence>) -> usize {
+    BTreeSet::from_iter(occurrences.map(|occurrence| (&occurrence.case, occurrence.seed))).len()
+}
+
+/// The number of ordinary runs of this series that have a failure.
+pub(super) fn hits(failure: &Failure) -> usize {
+    count_runs(failure.new.iter().filter(|occurrence| occurrence.source == Source::Ordinary))
+}
+
+/// Writes each failure as its example, with its name, its state and its [`hits`].
+fn without_logs<S: serde::Serializer>(failures: &[Failure], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(failures.iter().map(|failure| {
+        let mut object = json!(Occurrence { log: Vec::new(), ..failure.example.clone() });
+        merge(&mut object, json!({ "name": failure.name(), "state": failure.state, "hits": hits(failure) }));
+        object
+    }))
 }
 
 /// Fails unless two headers are those of different shards of one series. A case that one machine cannot run is no difference.
@@ -499,24 +495,26 @@ fn check_same_series(directory: &Path, header: &SeriesHeader, other: &SeriesHead
 
 /// Compares the runs of a case with its expectation. Failures are not considered here; `SeriesSummary::decide` adds them.
 ///
-/// `is_higher` says that a compared counter is significantly higher in the second case of its entry, and `is_whole` that the
-/// tally covers all shards.
+/// `is_higher` says that a compared counter is significantly higher in the second case of its entry.
 fn outcome(
     case: &SuiteCase,
     tally: &Tally,
     pairs: Option<PairCounts>,
     is_higher: bool,
     is_unfinished: bool,
-    is_whole: bool,
+    header: &SeriesHeader,
 ) -> CaseOutcome {
+    let is_whole = header.shard == Shard::WHOLE;
     let expect = &case.expect;
     // Normally, most runs must have a result. One is enough if the runs of the case may miss the situation that their scenario
     // tests. An example is the control of a planted bug (the same case without the bug): it gets only as many runs as the bug
     // needs to show, which may be very few. A search may miss situations too, but still needs a majority.
     let is_enough = match pairs {
         Some(pairs) => pairs.are_enough(),
-        None if case.may_be_unexercised && !case.is_guided => tally.unjudged < tally.runs,
-        None => 2 * tally.unjudged < tally.runs,
+        // A night limits the share of its inconclusive runs as a whole, when all shards are merged.
+        None if header.night().is_some() => tally.inconclusive < tally.runs || !is_whole,
+        None if case.may_be_unexercised && !case.is_guided => tally.inconclusive < tally.runs,
+        None => 2 * tally.inconclusive < tally.runs,
     };
     if tally.hits > 0 || (expect.higher && is_higher) {
         return CaseOutcome::AsExpected;

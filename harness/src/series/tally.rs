@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::covered::{CoverageCounts, Dimension};
 use super::suite::SuiteCase;
+use crate::failures::Key;
 use crate::results::findings::SavedFindings;
 use crate::results::signature::{Problem, Signature, problems};
 use crate::search::Coverage;
@@ -30,8 +31,8 @@ pub(super) struct Tally {
     pub runs: u64,
     pub invalid: u64,
     pub unknown: u64,
-    /// The number of unknown runs without a violation or an unexpected exit. They show nothing about the system.
-    pub unjudged: u64,
+    /// The number of runs that could not have shown every violation. They cover nothing, but their violations count.
+    pub inconclusive: u64,
     /// The number of runs that have shown the expected violation.
     pub hits: u64,
     /// For a planted bug in a system that runs from a description: the number of hits that the clients' operations alone prove.
@@ -91,7 +92,7 @@ pub(super) struct Sample {
     pub story: Vec<String>,
 }
 
-/// The problems of several runs that have the same signature. Unlike a failure of the tracker, a group has exactly one problem,
+/// The problems of several runs that have the same signature. Unlike a failure, a group has exactly one problem,
 /// which may also be an allowed one or a reason for an unknown verdict.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct FailureGroup {
@@ -106,6 +107,10 @@ pub(super) struct FailureGroup {
 }
 
 impl FailureGroup {
+    pub(super) fn key(&self) -> Key {
+        Key::of(&self.signature.problem, &self.summary)
+    }
+
     pub(super) fn is_violation(&self) -> bool {
         self.verdict == Verdict::Invalid
     }
@@ -125,12 +130,10 @@ impl Tally {
     ) -> Self {
         let verdict = checkers::verdict(&found.findings);
         let problems = problems(&found.findings);
-        let has_failed = problems.iter().any(|(problem, _)| problem.is_of_system());
         let mut tally = Self {
             runs: 1,
             invalid: (verdict == Verdict::Invalid).into(),
             unknown: (verdict == Verdict::Unknown).into(),
-            unjudged: (verdict == Verdict::Unknown && !has_failed).into(),
             ..Self::default()
         };
         for (problem, summary) in problems {
@@ -143,6 +146,9 @@ impl Tally {
                 || is_planted
                 || is_moot
                 || (problem.is_not_exercised() && case.may_be_unexercised);
+            if problem.verdict() == Verdict::Unknown && !is_planted && !is_moot {
+                tally.inconclusive = 1;
+            }
             let group = FailureGroup {
                 verdict: problem.verdict(),
                 signature: sign(problem),
@@ -184,10 +190,9 @@ impl Tally {
         tally
     }
 
-    /// The problems that count against the case but are not the system's, such as an undecided check. Violations and unexpected
-    /// exits are reported through the tracker instead.
+    /// The noise that counts against the case. All other problems are reported as failures.
     pub(super) fn doubts(&self) -> impl Iterator<Item = &FailureGroup> {
-        self.failures.iter().filter(|group| !group.signature.problem.is_of_system())
+        self.failures.iter().filter(|group| group.signature.problem.is_noise())
     }
 
     /// Returns the promises that none of the runs has checked.
@@ -204,7 +209,7 @@ impl Tally {
         self.runs += other.runs;
         self.invalid += other.invalid;
         self.unknown += other.unknown;
-        self.unjudged += other.unjudged;
+        self.inconclusive += other.inconclusive;
         self.hits += other.hits;
         self.client_hits = self.client_hits.into_iter().chain(other.client_hits).reduce(u64::saturating_add);
         self.seconds += other.seconds;

@@ -1,16 +1,16 @@
 //! The sentences about one case and about one failure, which the terminal, Markdown, HTML and JUnit reports share.
 //!
 //! The [parent module](super) defines the terms. A *case* is one variation of a test in a suite, and a *failure* collects the
-//! *occurrences*, in single runs, of what seems to be one bug. [`super::summary`] contrasts the kinds of results, and `tracker`
-//! explains replays, similar runs and what proves a fix.
+//! *occurrences*, in single runs, of what seems to be one bug. [`super::summary`] contrasts the kinds of results.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::covered::Dimension;
-use super::summary::{CaseOutcome, CaseResult, SeriesSummary};
+use super::summary::{CaseOutcome, CaseResult, SeriesSummary, hits};
 use super::tally::Tally;
-use super::tracker::{Source, State, TrackedFailure};
-use crate::reproduce::record::FailureRecord;
+use crate::failures::{Failure, Mismatch, Source, State, is_too_noisy};
+use crate::results::run_dir::start_of_day;
 use crate::spec::left_out::LeftOut;
 use checkers::Exception;
 use checkers::plain::one_line;
@@ -99,85 +99,147 @@ impl CaseResult {
     }
 }
 
-impl TrackedFailure {
-    /// The verdict of an unresolved failure or the state of a resolved one, and then its system and its first symptom.
-    pub(super) fn title(&self) -> String {
-        let label =
-            if self.state.fails_series() { self.verdict().to_string() } else { self.state.to_string() };
-        format!("{label}: {}", self.record.failure.signature)
-    }
+/// The verdict of an open failure or else its state, and then its system and its first violation.
+pub(super) fn title(Failure { state, example, .. }: &Failure) -> String {
+    let label = if *state == State::Open { example.verdict().to_string() } else { state.to_string() };
+    format!("{label}: {}", example.title())
+}
 
-    /// Describes the failure: its cause and the affected nodes, then what happened, and then the results of its replays.
-    pub(super) fn lines(&self, summary: &SeriesSummary) -> Vec<String> {
-        let FailureRecord { failure, nights, decision, .. } = &self.record;
-        // The title names the first symptom of the failure, so take the details from an occurrence that begins with the same
-        // one.
-        let mut members = self.members.iter().map(|&member| &summary.tracker.occurrences[member]);
-        let member = members.find(|member| member.failure.first_symptom() == failure.first_symptom());
-        let example = member.map_or(failure, |member| &member.failure);
-        let mut lines = vec![failure.cause()];
-        // The details matter only while the bug is taken to be present: in every state but closed and fixed.
-        if self.state <= State::Accepted {
-            if !example.nodes.is_empty() {
-                lines[0] += &format!("; affects {}", joined(&example.nodes, ", "));
-            }
-            lines.push(example.summary.clone());
-            lines.extend(example.story.iter().cloned());
-            lines.extend(failure.followed.iter().map(|symptom| format!("also: {symptom}")));
-            let mut similar = BTreeSet::from_iter(self.record.similar.iter().flat_map(|run| &run.symptoms));
-            similar.retain(|symptom| failure.symptoms().all(|own| own != *symptom));
-            lines.extend(similar.iter().map(|symptom| format!("in a similar run: {symptom}")));
-            // `self.search` here and `failure.rate` below are rates, which print as "3 of 20".
-            lines.push(format!("in {} runs of this series", self.search));
+impl SeriesSummary {
+    /// Describes a failure: its cause, what happened, how often, and why it is open.
+    pub(super) fn describe(&self, failure: &Failure) -> Vec<String> {
+        let (example, lead) = (&failure.example, failure.example.lead());
+        let mut lines = vec![example.cause(), lead.summary.clone()];
+        if !lead.nodes.is_empty() {
+            lines[0] += &format!("; affects {}", joined(&lead.nodes, ", "));
         }
-        lines.extend(member.map(|member| match member.source {
-            // A short run without faults before the ordinary runs, which measures what the system supports.
-            Source::Calibration => format!("in a calibration run of {}", member.case),
-            _ => format!("seed {} of {}", example.seed, member.case),
-        }));
-        if failure.shrunk.is_some() && failure.rate.runs > 0 {
-            lines.push(format!("its smallest scenario has failed in {} runs", failure.rate));
-        }
-        if summary.header.night().is_some() {
-            let fixed = nights.fixed.as_ref().map(|date| format!(", fixed on {date}")).unwrap_or_default();
-            lines.push(format!("first on {}, last on {}{fixed}", nights.first, nights.last));
-        }
-        lines.extend(decision.iter().map(|decision| format!("reason: {}", decision.reason)));
-        lines.extend(self.replays.lines().iter().map(|line| format!("replay {line}")));
+        lines.extend(lead.story.iter().cloned());
+        lines.extend(example.violations[1..].iter().map(|violation| format!("also: {}", violation.title)));
+        let runs: u64 = self.cases.iter().map(|case| case.tally.runs).sum();
+        lines.push(format!("in {} of {runs} runs of this series", hits(failure)));
+        lines.push(match example.source {
+            Source::Calibration => format!("in a calibration run of {}", example.case),
+            Source::Ordinary | Source::Other => format!("seed {} of {}", example.seed, example.case),
+        });
         lines.extend(
-            self.why_not_fixed(summary.tracker.has_history).map(|reason| format!("not fixed: {reason}")),
+            example.reproduction.rate.map(|rate| format!("its smallest scenario has failed in {rate} runs")),
         );
-        [lines, self.remarks.clone()].concat()
+        lines.extend(failure.occurrences().filter_map(|own| self.observations.remarks.get(&own.id)).cloned());
+        if self.header.night().is_some() && failure.state == State::Open {
+            let first = failure.occurrences().map(|own| &own.night).min().unwrap_or(&example.night);
+            lines.push(format!("first on {first}, last on {}", example.night));
+            lines.extend(self.replay_lines(failure));
+            lines.extend(self.near_misses(failure));
+        }
+        lines
     }
 
-    /// Why a failure that has not occurred tonight does not count as fixed; `None` if it has occurred, or is closed or fixed.
-    /// The reasons mirror the conditions for a fix in `Tracker::after_replays`.
-    fn why_not_fixed(&self, has_history: bool) -> Option<String> {
-        let FailureRecord { failure, nights, .. } = &self.record;
-        if self.state > State::Accepted || !self.members.is_empty() || self.replays.has_recurred() {
-            return None;
+    fn replay_lines(&self, failure: &Failure) -> Vec<String> {
+        // Shrinking may have given the failure another example since its replays.
+        let replays =
+            failure.earlier.iter().flat_map(|own| self.observations.replays_of(&own.name()).lines());
+        let mut lines = Vec::from_iter(replays.map(|line| format!("replay {line}")));
+        if !failure.new.is_empty() {
+            return lines;
         }
-        let reason = match failure.rate.passes_for_fix() {
-            // A fix needs a replay of the recorded plan with its original seed, and a conclusive replay with a new seed.
-            _ if !self.replays.has_recorded_and_varied() => "too few of its replays have ended with a result",
-            None => {
-                // Only replays with a new seed ("new randomness") measure the rate. Without a hit, it may be arbitrarily low,
-                // so no number of passes is enough.
-                "it has never recurred with new randomness, so replays cannot prove a fix; a person can close it"
+        if lines.is_empty() {
+            lines.push("not replayed: there was no time left, or another shard replays it".to_owned());
+        }
+        let last = &failure.example.night;
+        let since = self.history.nights.iter().filter(|night| night.night > *last).chain([&self.night]);
+        let passes: usize =
+            since.filter_map(|night| night.passes.get(&failure.name())).map(|&own| own as usize).sum();
+        if passes > 0 {
+            let caveat = if failure.example.reproduction.rate.is_none() {
+                ", but its failure rate was never measured"
+            } else {
+                ""
+            };
+            lines.push(format!(
+                "passed {} since {last}{caveat}; if you have fixed it, close it",
+                count(passes, "replay")
+            ));
+        }
+        lines
+    }
+
+    /// Says why the committed files that nearly apply to an open failure do not.
+    fn near_misses(&self, failure: &Failure) -> BTreeSet<String> {
+        let saved = &self.observations.saved;
+        let mut lines = BTreeSet::new();
+        for occurrence in failure.occurrences() {
+            for violation in &occurrence.violations {
+                let key = &violation.key;
+                for (file, regression) in saved.regressions_of(occurrence, violation) {
+                    lines.insert(format!(
+                        "{file} has closed it up to {}, and it has occurred again",
+                        regression.closed.0
+                    ));
+                }
+                for (file, rule) in &saved.rules {
+                    let reason = match &rule.mismatches(occurrence, violation, &self.night.night)[..] {
+                        [Mismatch::System] => format!("it names the system {}", rule.system),
+                        [Mismatch::Kind] => format!("it does not list the kind {}", key.kind),
+                        [] | [Mismatch::System | Mismatch::Kind, ..] => continue,
+                        [Mismatch::Message, ..] => {
+                            format!("the message of {} is `{}`", key.kind, key.message)
+                        }
+                        [Mismatch::Log, ..] => "no kept line of the logs has its pattern".to_owned(),
+                        [Mismatch::Faults(missing), ..] => format!(
+                            "{} had not taken effect before",
+                            joined(&Vec::from_iter(missing), " and ")
+                        ),
+                        [Mismatch::Expired(date), ..] => format!("it expired on {date}"),
+                    };
+                    lines.insert(format!("the rule in {file} does not match: {reason}"));
+                }
             }
-            // The description and its files, including the programs, are the build. An unchanged build still has the bug.
-            _ if !self.has_changed => "neither the description nor a file that it names has changed",
-            _ if !has_history => {
-                "without the state of earlier nights (--history), no failure counts as fixed"
-            }
-            // The only condition left concerns the runs that were grouped with this failure by resemblance alone.
-            Some(needed) if nights.passes >= needed => "the plans of its similar runs have not passed yet",
-            Some(needed) => &format!(
-                "{} of the {needed} replays that its failure rate requires have passed",
-                nights.passes
-            ),
-        };
-        Some(reason.to_owned())
+        }
+        lines
+    }
+
+    /// The reasons, apart from its failures and its cases, why a night cannot be green.
+    pub(super) fn gaps(&self) -> Vec<String> {
+        let mut gaps = Vec::new();
+        for (file, replays) in self.regressions.iter().filter(|(_, replays)| !replays.is_conclusive()) {
+            let reason = replays.lines().into_iter().next().unwrap_or("it has not run".to_owned());
+            gaps.push(format!("the regression scenario {file} has tested nothing ({reason}); edit it, or replace it by a rule"));
+        }
+        match self.noise.filter(|noise| is_too_noisy(*noise)) {
+            Some((_, 0)) => gaps.push("no run has ended; raise --budget, or shorten the runs".to_owned()),
+            Some((inconclusive, runs)) => gaps
+                .push(format!("{inconclusive} of {runs} runs were inconclusive, and a night allows a third")),
+            None => {}
+        }
+        gaps
+    }
+
+    /// What a reader of a night must know, although it does not change the status.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let mut lines = Vec::from_iter(
+            self.history.losses.iter().map(|loss| format!("part of the history is lost: {loss}")),
+        );
+        if let Some(last) = self.history.nights.last()
+            && start_of_day(&last.night).map(|day| day + Duration::from_hours(24))
+                < start_of_day(&self.night.night)
+        {
+            lines.push(format!(
+                "the history ends on {}; it lacks the failures of any night since",
+                last.night
+            ));
+        }
+        if !self.lost_faults.is_empty() {
+            let faults = joined(&Vec::from_iter(&self.lost_faults), ", ");
+            lines.push(format!(
+                "earlier nights could inject {faults}; `harness doctor` says why this machine cannot"
+            ));
+        }
+        for (file, rule) in &self.observations.saved.rules {
+            lines.extend(
+                rule.unknown_names().iter().map(|name| format!("{file}: there is no kind or fault `{name}`")),
+            );
+        }
+        lines
     }
 }
 
@@ -239,8 +301,8 @@ pub(super) fn details(tally: &Tally, verbose: bool) -> Vec<String> {
     if tally.cut_short > 0 {
         add("Runs stopped early, without a failure until then", &tally.cut_short.to_string());
     }
-    if !tally.errors.is_empty() {
-        add("Runs that ended with an error", &tally.errors.len().to_string());
+    if let Some(first) = tally.errors.first().and_then(|error| error.lines().next()) {
+        add("Runs that ended with an error", &format!("{}, such as {first}", tally.errors.len()));
     }
     lines
 }

@@ -3,8 +3,8 @@
 //! The [parent module](super) defines the terms. A *series* is many runs with one report, a *case* is one variation of a test
 //! in a suite, and the *journal* is the log from which the series resumes and is reported.
 //!
-//! Each problem of the run is compared with the expectation of the case. The counts go into a [`Tally`], and each violation or
-//! unexpected exit that is not allowed becomes an [`Occurrence`] for the tracker.
+//! Each problem of the run is compared with the expectation of the case. The counts go into a [`Tally`], and whatever is
+//! neither allowed nor noise becomes an [`Occurrence`].
 //!
 //! The invariant: a violation that a run has recorded is never lost, because a rare bug may not recur. Occurrences are
 //! journaled before their run counts as finished, and the directories of killed runs are checked afterwards.
@@ -18,31 +18,37 @@ use checkers::explain::narrative;
 use checkers::history::Phase;
 use checkers::{Evidence, Expectations, Summary, TraceCoverage, UnknownReason, Verdict};
 use journal::SeriesJournal;
+use nemesis::faults::{FAULTS, Fault};
 use parking_lot::Mutex;
+use rand::RngExt;
+use rand::seq::IteratorRandom;
 
 use super::covered::{CoverageCounts, Dimension};
 use super::finds::known_find;
 use super::journal::{self, JournalLine, Record};
+use super::observations::Observation;
 use super::suite::PACKETS;
-use super::tally::{Sample, Tally};
-use super::tracker::{Observation, Occurrence, Source};
-use super::{PreparedCase, examples};
-use crate::error::Result;
-use crate::plan::Plan;
+use super::tally::{FailureGroup, Sample, Tally};
+use super::{PreparedCase, examples, log_sample};
+use crate::error::{Error, ErrorOrigin, Result};
+use crate::failures::{Occurrence, Saved, Source};
 use crate::plan::consent::Admitted;
+use crate::plan::{Plan, RandomStream};
 use crate::report::files::judge_run;
 use crate::report::print_progress;
-use crate::reproduce::failure::{Failure, injected};
+use crate::reproduce::failure::{RunFailure, of_error};
+use crate::reproduce::replay::Sought;
+use crate::reproduce::shrink::includes;
 use crate::results::evidence::{read_evidence, read_plan_and_history};
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
-use crate::results::signature::{Problem, Signature, problems};
+use crate::results::signature::{Problem, Signature, problems, system_of};
 use crate::run::{child, own_checker};
 use crate::search::{Coverage, Queue};
 use crate::series::SeriesOptions;
 use crate::series::suite::SuiteEntry;
 
-/// The subdirectory of a series for the runs that shrink or test a failure. Those of one failure are in `NAME/runs`.
+/// The subdirectory of a series for the runs that shrink a failure. Those of one failure are in `NAME/runs`.
 pub(super) const TRIAGE_RUNS: &str = "runs/triage";
 
 /// A run to be performed.
@@ -50,9 +56,11 @@ pub(super) const TRIAGE_RUNS: &str = "runs/triage";
 pub(super) struct RunJob {
     /// The index of the case.
     pub case: usize,
-    /// The number of the run within its case, from 0. `None` for a calibration run.
+    /// The number of the run within its case, from 0. `None` for a calibration run or a replay.
     pub number: Option<u64>,
     pub seed: u64,
+    /// For a replay, the index of its subject and its number.
+    pub replay: Option<(usize, u32)>,
 }
 
 /// Performs runs. It is shared by all threads of a series.
@@ -98,76 +106,106 @@ impl<'a> Worker<'a> {
     pub(super) fn plan(&self, job: &RunJob, queue: Option<&Queue>) -> Result<Admitted<Plan>> {
         let prepared = &self.cases[job.case];
         let all = &self.cases[self.cases_of(prepared.case.entry)];
-        prepared.planner()?.base.admit(prepared.plan(self.entry(job.case), all, job.seed, queue)?)
+        let base = &prepared.planner()?.base;
+        let omitted = omitted_faults(
+            &self.journal.observations().saved,
+            &system_of(base),
+            &self.options.night,
+            job.seed,
+        );
+        base.admit(prepared.plan(self.entry(job.case), all, job.seed, queue, omitted)?)
     }
 
     pub(super) fn runner(&self) -> child::Runner {
         let runner = child::Runner::new(self.journal.directory.join("runs"), None);
-        child::Runner { keep_files: self.options.keeps_runs, watches_programs: true, ..runner }
-    }
-
-    /// Returns the failures of a run that its case does not allow.
-    pub(super) fn occurrences(
-        &self,
-        case: usize,
-        run: &RunDir,
-        found: &SavedFindings,
-        source: &Source,
-    ) -> Result<Vec<Occurrence>> {
-        if !found.has_failure() {
-            return Ok(Vec::new());
+        child::Runner {
+            keep_going: true,
+            keep_files: self.options.keeps_runs,
+            watches_programs: true,
+            ..runner
         }
+    }
+
+    /// Journals the failures of a replay, or of a run of the shrinker. What is `sought` counts even if the case allows it.
+    pub(super) fn observe(&self, case: usize, ran: &child::RunResult, sought: &Sought) -> Result<()> {
+        let child::RunResult { run, found, is_cut_short, .. } = ran;
         let judged = FinishedRun { plan: &run.read_plan()?, evidence: &read_evidence(run)?.0, found, run };
-        self.occurrences_in(case, &self.tally(case, &judged), &judged, source)
+        let Tally { mut failures, tolerated, .. } = self.tally(case, &judged);
+        failures.extend(tolerated.into_iter().filter(|group| sought.has(&group.key())));
+        failures.retain(|group| !is_cut_short || survives_early_end(group));
+        self.observe_groups(case, &failures, &judged, Source::Other)
     }
 
-    /// Groups the symptoms of a run into occurrences. A group counts only if one of its symptoms is in `tally.failures`.
-    fn occurrences_in(
+    /// Journals these problems of a run, except for noise.
+    fn observe_groups(
         &self,
         case: usize,
-        tally: &Tally,
+        groups: &[FailureGroup],
         judged: &FinishedRun<'_>,
-        source: &Source,
-    ) -> Result<Vec<Occurrence>> {
-        let group =
-            |problem: &Problem| tally.failures.iter().find(|group| group.signature.problem == *problem);
-        let failures = Failure::all(judged.run, &judged.found.findings, &|problem| group(problem).is_some())?;
-        let occurrence = |mut failure: Failure| {
-            failure.signature.like =
-                group(failure.first_symptom()).and_then(|group| group.signature.like.clone());
-            let run = self.relative(judged.run).unwrap_or_default();
-            Occurrence {
-                failure,
-                case: self.cases[case].case.name.clone(),
-                run,
-                source: source.clone(),
-                injected: injected(judged.evidence).into_iter().map(|fault| fault.name).collect(),
-                needs: None,
+        source: Source,
+    ) -> Result<()> {
+        let counts = |problem: &Problem| groups.iter().any(|group| group.signature.problem == *problem);
+        let mut occurrences = Vec::new();
+        for RunFailure { mut occurrence, problem, .. } in
+            RunFailure::all(judged.run, &judged.found.findings, &counts)?
+        {
+            let group = groups.iter().find(|group| group.signature.problem == problem);
+            if let Some(find) = group.and_then(|group| group.signature.like.as_ref()) {
+                occurrence.violations[0].title += &format!(" (like {find})");
             }
-        };
-        Ok(failures.into_iter().map(occurrence).collect())
+            occurrences.push(occurrence);
+        }
+        self.write(case, occurrences, Some(judged.run), source)
     }
 
-    /// Writes the [`occurrences`](Self::occurrences) of a run into the journal.
-    pub(super) fn observe(
+    /// Journals the error of a run as a failure, which a person can accept. A machine without space or memory is only noise.
+    pub(super) fn observe_error(
         &self,
         case: usize,
-        run: &RunDir,
-        found: &SavedFindings,
-        source: &Source,
+        error: &Error,
+        plan: &Plan,
+        source: Source,
     ) -> Result<()> {
-        self.write(self.occurrences(case, run, found, source)?)
+        let prepared = &self.cases[case];
+        // A planted bug may keep a cluster from booting, and a signal or a half-written program certainly does.
+        let is_explained =
+            prepared.case.expects_planted_bug() || child::is_interrupted() || prepared.has_changed();
+        if is_explained || error.origin == ErrorOrigin::Exhausted || self.journal.header.night().is_none() {
+            return Ok(());
+        }
+        let run = error.run.as_ref().and_then(|path| RunDir::open(path).ok());
+        self.write(case, of_error(error, plan), run.as_ref(), source)
     }
 
-    pub(super) fn write(&self, occurrences: Vec<Occurrence>) -> Result<()> {
-        occurrences
-            .into_iter()
-            .try_for_each(|occurrence| self.journal.observe(Observation::Occurred(occurrence.into())))
+    fn write(
+        &self,
+        case: usize,
+        occurrences: Vec<Occurrence>,
+        run: Option<&RunDir>,
+        source: Source,
+    ) -> Result<()> {
+        let mut log = Vec::new();
+        if let Some(run) = run.filter(|_| !occurrences.is_empty() && self.journal.header.night().is_some()) {
+            let saved = self.journal.observations().saved.clone();
+            log = log_sample::of_run(run, &saved);
+        }
+        for found in occurrences {
+            let mut place = run.and_then(|run| self.relative(run.path()));
+            // A run of a replaced attempt is outside the directory of the series, where no report looks.
+            if let (Some(run), None) = (run, &place) {
+                let copy = self.journal.directory.join(place.insert(journal::inherited(&found.id)));
+                warn(examples::copy(run, &found.lead().key, &copy));
+            }
+            let (night, case) = (self.options.night.clone(), self.cases[case].case.name.clone());
+            let occurrence = Occurrence { night, case, source, run: place, log: log.clone(), ..found };
+            self.journal.observe(Observation::Occurred(occurrence.into()))?;
+        }
+        Ok(())
     }
 
     /// The path of a run within the directory of the series.
-    pub(super) fn relative(&self, run: &RunDir) -> Option<PathBuf> {
-        run.path().strip_prefix(self.journal.directory.canonicalize().ok()?).ok().map(Path::to_owned)
+    pub(super) fn relative(&self, run: &Path) -> Option<PathBuf> {
+        run.strip_prefix(self.journal.directory.canonicalize().ok()?).ok().map(Path::to_owned)
     }
 
     /// Performs a run, and stops it early when `is_over` returns `true`.
@@ -176,7 +214,7 @@ impl<'a> Worker<'a> {
         job: &RunJob,
         plan: Result<Admitted<Plan>>,
         is_over: &dyn Fn() -> bool,
-    ) -> Record {
+    ) -> Result<Record> {
         let prepared = &self.cases[job.case];
         let mut runner = self.runner();
         // A run normally continues after a violation, so that a known or allowed one does not hide a later one. It may stop
@@ -184,25 +222,30 @@ impl<'a> Worker<'a> {
         runner.keep_going = self.entry(job.case).is_measured() || !prepared.case.expect.allows_all();
         let began = Instant::now();
         let planned = plan.as_ref().map(|plan| plan.search.clone()).unwrap_or_default();
-        let mut record = self.record(job, plan.and_then(|plan| runner.run_until(&plan, is_over)));
+        let mut record = self.record(job, plan.and_then(|plan| runner.run_until(&plan, is_over)))?;
         record.tally.seconds = began.elapsed().as_secs_f64();
         // The run has failed before its first script. Count its scripts as attempted, or the search would choose them forever.
         if record.tally.search.is_empty() && record.tally.cut_short == 0 {
             record.tally.search = Coverage::of_prevented(&planned);
         }
-        record
+        Ok(record)
     }
 
     /// Converts the result of a run into its line of the journal. `Ok(None)` is a run that was stopped before it had a verdict.
-    pub(super) fn record(&self, job: &RunJob, ran: Result<Option<child::RunResult>>) -> Record {
-        let &RunJob { case, number, seed } = job;
+    pub(super) fn record(&self, job: &RunJob, ran: Result<Option<child::RunResult>>) -> Result<Record> {
+        let &RunJob { case, number, seed, .. } = job;
+        let source = if number.is_some() { Source::Ordinary } else { Source::Calibration };
         let mut record =
             Record { case, unit: number, seed, run: None, ended_s: 0.0, tally: Tally::default() };
-        match ran.transpose().map(|ran| self.add_run(ran?, &mut record)) {
+        match ran.transpose().map(|ran| self.add_run(ran?, source, &mut record)) {
             Some(Ok(())) => {}
             Some(Err(error)) => {
                 let text = format!("seed {seed}: {}", error.to_string().trim_start_matches("error: "));
                 record.tally.errors.insert(text);
+                self.observe_error(case, &error, &self.cases[case].planner()?.base, source)?;
+                if self.journal.header.night().is_some() {
+                    record.tally.add(Tally { runs: 1, unknown: 1, inconclusive: 1, ..Tally::default() });
+                }
             }
             None => record.tally.cut_short = 1,
         }
@@ -218,12 +261,12 @@ impl<'a> Worker<'a> {
             }
             record.tally = Tally { failures, errors, ..Tally::default() };
         }
-        record
+        Ok(record)
     }
 
     /// Adds the result of a run to `record`, journals its occurrences, and saves examples. Deletes the run directory unless it
     /// has a failure or is needed later.
-    fn add_run(&self, result: child::RunResult, record: &mut Record) -> Result<()> {
+    fn add_run(&self, result: child::RunResult, source: Source, record: &mut Record) -> Result<()> {
         let child::RunResult { found, run, cpu_s, is_cut_short } = result;
         let has_failure = found.has_failure();
         // Read the plan back from the run, which has added what it had to leave out.
@@ -241,43 +284,42 @@ impl<'a> Worker<'a> {
         let judged = FinishedRun { plan, evidence, found: &found, run: &run };
         let mut tally = self.tally(record.case, &judged);
         // Journal the occurrences now. After an interruption the run is repeated, but its failure may not recur.
-        let source = if record.unit.is_some() { Source::Ordinary } else { Source::Calibration };
-        self.write(self.occurrences_in(record.case, &tally, &judged, &source)?)?;
+        tally.failures.retain(|group| !is_cut_short || survives_early_end(group));
+        self.observe_groups(record.case, &tally.failures, &judged, source)?;
         if is_cut_short && !has_failure {
-            // The run is unknown only because it was stopped. It counts as no run, but what it has exercised is kept.
-            tally =
-                Tally { cut_short: 1, covered: tally.covered, left_out: tally.left_out, ..Tally::default() };
+            // The run is unknown only because it was stopped. Its scripts stay due.
+            tally = Tally { cut_short: 1, left_out: tally.left_out, ..Tally::default() };
+        } else {
+            tally.search = Coverage::of_run(&plan.search, &plan.schedule, &plan.workload, evidence, cpu_s);
+        }
+        if tally.inconclusive > 0 {
+            tally.search.discount();
         }
         tally.cpu_s = cpu_s;
         tally.nodes_cpu_s = run.read_traffic("nodes_cpu_s").unwrap_or(0.0);
-        tally.search = Coverage::of_run(&plan.search, &plan.schedule, &plan.workload, evidence, cpu_s);
         let is_kept = has_failure
+            || (found.verdict != Verdict::Valid && self.journal.header.night().is_some())
             || !tally.failures.is_empty()
             || self.options.keeps_runs
             || !self.entry(record.case).counters.is_empty();
         let tolerated =
             tally.tolerated.iter().filter(|group| typical.as_ref() == Some(&group.signature.problem));
         for group in tally.doubts().chain(tolerated) {
-            if self.needs_example(&group.signature) {
-                warn(examples::copy(&run, &group.signature, directory, &group.signature.directory_name()));
+            let place = directory.join(examples::path(&group.signature.directory_name()));
+            if self.examples.lock().insert(group.signature.clone()) && !examples::has_run(&place) {
+                warn(examples::copy(&run, &group.key(), &place));
             }
         }
         if !is_kept {
             warn(run.remove());
         } else {
-            record.run = self.relative(&run);
+            record.run = self.relative(run.path());
         }
         for sample in tally.samples.values_mut() {
             sample.run.clone_from(&record.run);
         }
         record.tally.add(tally);
         Ok(())
-    }
-
-    /// Returns `true` once for each signature that has no example.
-    fn needs_example(&self, signature: &Signature) -> bool {
-        self.examples.lock().insert(signature.clone())
-            && !examples::exists(&self.journal.directory, &signature.directory_name())
     }
 
     /// Finds the run directories that no journal mentions, because their runs were killed, and journals their failures.
@@ -299,15 +341,14 @@ impl<'a> Worker<'a> {
             let lines = journal::read(attempt).map(|(_, lines, _)| lines).unwrap_or_default();
             let kept = |line| match line {
                 JournalLine::Work(record) => record.run,
-                JournalLine::Failures(Observation::Occurred(occurrence)) => Some(occurrence.run),
+                JournalLine::Failures(Observation::Occurred(occurrence)) => occurrence.run,
                 _ => None,
             };
             let counted = Vec::from_iter(lines.into_iter().filter_map(kept).map(|run| attempt.join(run)));
             uncounted
                 .extend(folders(attempt.join("runs")).flat_map(folders).filter(|run| !counted.contains(run)));
-            // The triage has already handled each of its runs that got as far as writing findings.
             let tests = folders(attempt.join(TRIAGE_RUNS)).flat_map(|failure| folders(failure.join("runs")));
-            uncounted.extend(tests.flat_map(folders).filter(|run| !run.join("findings.json").exists()));
+            uncounted.extend(tests.flat_map(folders).filter(|run| !counted.contains(run)));
         }
         // This function is called several times per attempt, but must count each run once.
         uncounted.retain(|path| self.collected.lock().insert(path.clone()));
@@ -318,26 +359,7 @@ impl<'a> Worker<'a> {
             failures.retain(|group| {
                 group.is_violation() || (!was_signalled && group.signature.problem.always_counts())
             });
-            let tally = Tally { failures, ..Tally::default() };
-            let occurrences = self.occurrences_in(case, &tally, &judged, &Source::Other)?;
-            // A run of a replaced attempt is outside the directory of the series, where no report looks. Copy it now.
-            for Occurrence { failure, .. } in occurrences.iter().filter(|_| self.relative(&run).is_none()) {
-                warn(examples::copy(&run, &failure.signature, directory, &failure.name));
-            }
-            self.write(occurrences)?;
-            // Problems that are not the system's, such as a crashed checker, are not tracked as failures. They reach the report
-            // through a tally.
-            if tally.doubts().next().is_some() {
-                let record = Record {
-                    case,
-                    unit: None,
-                    seed: plan.seed,
-                    run: self.relative(&run),
-                    ended_s: 0.0,
-                    tally,
-                };
-                self.journal.append(&JournalLine::Work(record.into()))?;
-            }
+            self.observe_groups(case, &failures, &judged, Source::Other)?;
         }
         Ok(())
     }
@@ -392,6 +414,13 @@ impl<'a> Worker<'a> {
             ..Tally::default()
         };
         tally.add(Tally::of_run(known, plan.seed, found, is_hit, &sign));
+        // A violation explains why the rest of its run was not exercised. If it is accepted, that run has still tested nothing.
+        let has_faults = summary.faults.iter().any(|fault| fault.installed > 0)
+            || plan.schedule.injections().next().is_none();
+        let has_ended = evidence.history.phase_start(Phase::End).is_some();
+        if !(tally.failures.is_empty() || (has_ended && has_faults && summary.operations.ok > 0)) {
+            tally.inconclusive = 1;
+        }
         if entry.is_measured() {
             let verdict = checkers::verdict(&found.findings);
             let mut doubts = found.findings.iter().flat_map(|finding| &finding.doubts);
@@ -409,6 +438,32 @@ impl<'a> Worker<'a> {
 
         tally
     }
+}
+
+/// Whether a problem counts in a run that was stopped early, which by itself causes most doubts.
+fn survives_early_end(group: &FailureGroup) -> bool {
+    group.is_violation() || group.signature.problem.always_counts()
+}
+
+/// Returns the faults that the run of a search with this seed does without. In a drawn half of the runs, these are one fault of
+/// each rule, and all that include it. No rule with faults can then match, so a second bug with the same symptom is reported.
+pub(super) fn omitted_faults(saved: &Saved, system: &str, tonight: &str, seed: u64) -> Vec<&'static str> {
+    let rng = &mut nemesis::Rng::new(Plan { seed, ..Plan::default() }.seed_of(RandomStream::Omissions), 0);
+    let mut omitted = Vec::new();
+    if rng.random() {
+        return omitted;
+    }
+    for (_, rule) in &saved.rules {
+        if rule.system == system
+            && rule.expired(tonight).is_none()
+            && let Some(required) = rule.faults.iter().choose(rng)
+        {
+            let counts_as_required =
+                |fault: &&&Fault| includes(fault.name, required) || (required == "kill" && fault.takes_down);
+            omitted.extend(FAULTS.iter().filter(counts_as_required).map(|fault| fault.name));
+        }
+    }
+    omitted
 }
 
 /// Prints an error and continues. A failure to copy or delete files must not discard the verdict of a run.

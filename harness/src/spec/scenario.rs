@@ -38,6 +38,11 @@ pub static REPRODUCTIONS: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
         .collect()
 });
 
+/// The table that makes a file a regression scenario, which the module `failures` reads.
+pub(crate) const REGRESSION: &str = "regression";
+/// The limit of `repeat`.
+pub(crate) const REPEAT_MAX: usize = 100;
+
 const NOTATION: &str = "docs/scenarios.md describes the notation. An example:
 [returning-leader]
 steps = '''
@@ -129,8 +134,11 @@ pub(crate) fn select(list: &str) -> Result<Vec<Arc<Scenario>>> {
 /// Parses the text of a file. An error names the file, the line and the column.
 pub(crate) fn read(file: &str, text: &str) -> Result<Vec<Arc<Scenario>>> {
     let source = SourceFile { file, text };
-    let tables: BTreeMap<String, Scenario> =
-        toml::from_str(text).map_err(|error| match text.find("[[steps]]").or(text.find("time_limit_s")) {
+    let tables = toml::de::DeTable::parse(text).and_then(|mut tables| {
+        tables.get_mut().remove(REGRESSION);
+        BTreeMap::<String, Scenario>::deserialize(toml::Deserializer::from(tables))
+    });
+    let tables = tables.map_err(|error| match text.find("[[steps]]").or(text.find("time_limit_s")) {
             Some(offset) => source
                 .error(offset, &"this is the old notation; a scenario is now a table whose `steps` has one instruction per line")
                 .help(NOTATION),
@@ -209,7 +217,7 @@ impl Scenario {
 
     fn parse_steps(&mut self, source: &SourceFile<'_>) -> Result<()> {
         let mut end = self.steps.span().start;
-        if !(1..=100).contains(&self.repetitions()) {
+        if !(1..=REPEAT_MAX as u64).contains(&self.repetitions()) {
             return Err(source.error(end, &"the repeat of this scenario must be 1 to 100"));
         }
         let roles = self.roles.iter().map(|(name, choice)| (name.clone(), choice.0[0].clone()));

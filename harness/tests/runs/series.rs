@@ -297,7 +297,7 @@ fn shards_have_the_result_of_the_whole_night_and_the_next_night_knows_its_failur
         let failures = summary["failures"].as_array().expect("a list").iter();
         (
             column(&summary, "invalid"),
-            Vec::from_iter(failures.map(|failure| json!([failure["signature"], failure["search"]]))),
+            Vec::from_iter(failures.map(|failure| json!([failure["violations"][0]["key"], failure["hits"]]))),
         )
     };
     let whole = result(place.ends(&format!("{NIGHT} --json --results whole"), 1, "durable-votes"));
@@ -317,7 +317,7 @@ fn shards_have_the_result_of_the_whole_night_and_the_next_night_knows_its_failur
     );
     place.ends("nightly --night 2026-12-06 --runs 1 --shrink-budget 0", 1, "INVALID  1 open");
     // Neither a night without any run nor the repetition of a date forgets it.
-    place.ends("nightly --night 2026-12-06 --budget 0", 1, "no time for its replays");
+    place.ends("nightly --night 2026-12-06 --budget 0", 1, "no time left");
 }
 
 #[apply(case)]
@@ -379,7 +379,7 @@ fn an_entry_without_a_run_is_not_green() {
     assert_eq!(column(&summary, "outcome"), json!(["untested", "as-expected"]));
     place.entry("faults = 'kill'");
     let words = format!("HARNESS_TUN=/nonexistent/tun {} nightly --runs 1", env!("CARGO_BIN_EXE_harness"));
-    ends(place.start_as("env".as_ref(), &words), 255, "failed to open the TUN device");
+    ends(place.start_as("env".as_ref(), &words), 2, "failed to open the TUN device");
 }
 
 #[apply(case)]
@@ -461,35 +461,21 @@ fn a_suite_starts_no_program_without_consent() {
     assert!(!place.path("ran").exists());
 
     // The consent is remembered, and covers a new version of the script. The journal does not.
-    place.ends("nightly --night 2026-12-05 --runs 1 --allow-programs", 255, "ended while booting");
+    place.ends("nightly --night 2026-12-05 --runs 1 --allow-programs", 2, "ended while booting");
     assert!(place.path("ran").exists());
     write_marker(&place, "changed");
-    place.ends("nightly --night 2026-12-05 --runs 1", 255, "the file marker.sh changed");
+    place.ends("nightly --night 2026-12-05 --runs 1", 2, "the file marker.sh changed");
 }
 
 #[apply(case)]
 fn the_file_of_a_failure_starts_no_other_program() {
     let place = Place::new("shrink");
     write_marker(&place, "");
-    place.ends(
-        "test --system ./foreign.toml --nodes 1 --faults none --results made",
-        255,
-        "ended while booting",
+    let header = "system = 'foreign'\nviolations = ['lost-write']\nclosed = 2027-01-01\nreason = 'x'";
+    place.write(
+        "forged.toml",
+        &format!("[regression]\n{header}\nprograms.system = './foreign.toml'\n[a]\nsteps = 'kill n1'"),
     );
-    fs::remove_file(place.path("ran")).expect("the program has run");
-    fs::remove_dir_all(place.path("cache")).expect("it has the consent");
-    let plan: Json = serde_json::from_str(&place.read("made/latest/plan.json")).expect("it is JSON");
-    let save = concat!(
-        "report ",
-        env!("CARGO_MANIFEST_DIR"),
-        "/../results/saved/half-a-quorum --save forged.toml --accept yes"
-    );
-    place.ends(save, 0, "commit this file");
-    let mut file: toml::Value = toml::from_str(&place.read("forged.toml")).expect("it is TOML");
-    for field in ["plan", "recorded"] {
-        file["failure"][field] = plan.to_string().into();
-    }
-    place.write("forged.toml", &toml::to_string(&file).expect("it is a table"));
     for command in ["shrink", "replay"] {
         place.ends(&format!("{command} forged.toml"), 254, "--allow-programs");
     }

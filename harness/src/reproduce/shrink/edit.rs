@@ -1,16 +1,15 @@
-//! The candidates of the shrinker, the edits that make one smaller, and its text as a scenario file.
+//! The edits that make a candidate of the shrinker smaller.
 //!
 //! Nothing here starts a run. The invariant: an edit changes only the faults, the waits and the size of the cluster, never what
 //! the system promises, so a violation in a smaller candidate is still a bug.
 
-use checkers::Bound;
 use checkers::text::joined;
 use nemesis::faults::FAULTS;
 use nemesis::script::{Condition, Injection, Instruction, Schedule, Script, StepCommand};
 use nemesis::target::Target;
 use serde::{Deserialize, Serialize};
 
-use crate::reproduce::failure::{FaultNames, simpler_fault};
+use crate::reproduce::scenario::Candidate;
 
 /// The minimum for a halved wait, and for the length of a scenario that waits for no event. A shorter run would test too little
 /// after the fix.
@@ -18,18 +17,6 @@ const WAIT_MIN_MS: u64 = 1000;
 /// A script ends with a heal. A wait of this length before it lets the last requests be answered under the fault. No edit
 /// removes it, because that would save nothing, and make a failure in those requests rarer.
 const LAST_WAIT_MS: u64 = 200;
-
-/// Everything that a scenario file says about a run.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Candidate {
-    /// The options that differ from their defaults, such as `pre-vote=off`. No edit changes them, because the promises of the
-    /// system rest on them: without `sync=on`, a correct one loses writes too.
-    pub options: Vec<String>,
-    pub nodes: u16,
-    pub schedule: Schedule,
-    pub assertions: Vec<Bound>,
-}
 
 /// A smaller candidate.
 #[derive(Clone, Serialize, Deserialize)]
@@ -42,10 +29,6 @@ pub(super) struct Edit {
 }
 
 impl Candidate {
-    pub(super) fn faults(&self) -> FaultNames {
-        self.schedule.injections().map(|injection| injection.fault.name.to_owned()).collect()
-    }
-
     /// Returns all edits: first those that make later runs much cheaper, then those that find the cause, and last those that
     /// only make the result easier to read.
     pub(super) fn edits(&self) -> Vec<Edit> {
@@ -145,44 +128,27 @@ impl Candidate {
             script.clone_from(new);
         }
     }
+}
 
-    /// The text of a scenario file. Its first table has the options.
-    pub(super) fn to_toml(&self) -> String {
-        let mut text = String::new();
-        for (position, same) in self.schedule.0.chunk_by(PartialEq::eq).enumerate() {
-            let Script { name, roles, steps } = &same[0];
-            let name = name.replace(|character: char| !character.is_ascii_alphanumeric(), "-");
-            let mut lines: Vec<_> = steps.iter().map(Instruction::to_string).collect();
-            if lines.is_empty() {
-                // The failure needs no fault, but a scenario must have at least one line.
-                lines.push(Instruction::Wait(0).to_string());
-            }
-            text += &format!("[{name}-{}]\n", position + 1);
-            if position == 0 {
-                text += &field("nodes", &[self.nodes]);
-                text += &field("prefers", &(!self.options.is_empty()).then(|| self.options.join(",")));
-                for Bound { counter, is_upper, value, .. } in &self.assertions {
-                    lines.push(format!("assert {counter} {} {value}", if *is_upper { "<=" } else { ">=" }));
-                }
-            }
-            let lines = lines.join("\n") + "\n";
-            let mut roles = roles.clone();
-            roles.retain(|name, _| lines.contains(&format!("@{name}")));
-            text += &field("repeat", &(same.len() > 1).then_some(same.len()));
-            text += &field("roles", &(!roles.is_empty()).then_some(roles));
-            text += &field("steps", &lines);
-        }
-        text
+/// Returns the simpler fault that this one includes, as a power loss includes a kill. This only chooses which
+/// runs to try, so it may be generous.
+fn simpler_fault(name: &str) -> Option<&'static str> {
+    match name {
+        "disk-crash" | "torn-write" => Some("power-loss"),
+        "power-loss" | "stop" | "restart-storm" | "crash-at" | "pause-thread" | "disk-eio"
+        | "fsync-error" | "disk-full" => Some("kill"),
+        "flap" | "constrained-election" | "hold" => Some("partition"),
+        _ => name.starts_with("partition-").then_some("partition"),
     }
 }
 
-/// A line of TOML; nothing for `None`.
-fn field(name: &str, value: &impl Serialize) -> String {
-    toml::Value::try_from(value).map(|value| format!("{name} = {value}\n")).unwrap_or_default()
+/// Whether `fault` is `other`, or a stronger variant that does all that `other` does.
+pub(crate) fn includes(fault: &str, other: &str) -> bool {
+    fault == other || simpler_fault(fault).is_some_and(|simpler| includes(simpler, other))
 }
 
 /// Replaces a fault everywhere by a simpler one that it includes, such as `power-loss` by `kill`.
-pub(crate) fn replace_fault(schedule: &mut Schedule, old: &str, new: &str) {
+fn replace_fault(schedule: &mut Schedule, old: &str, new: &str) {
     for step in schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
         // Without `hold`, no command can choose the winner of an election. Cut off the leader and wait for any successor
         // instead.
@@ -208,7 +174,7 @@ pub(crate) fn replace_fault(schedule: &mut Schedule, old: &str, new: &str) {
 }
 
 /// Removes the faults for whose names `is_meant` holds, with their heals, and with the step commands that need them.
-pub(crate) fn remove_faults(schedule: &mut Schedule, is_meant: &dyn Fn(&str) -> bool) {
+fn remove_faults(schedule: &mut Schedule, is_meant: &dyn Fn(&str) -> bool) {
     let is_meant =
         |step: &Instruction| matches!(step, Instruction::Inject(injection) if is_meant(injection.fault.name));
     for script in &mut schedule.0 {

@@ -21,27 +21,25 @@ mod trial;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use checkers::plain::one_line;
 use checkers::text::count;
 use edit::Edit;
-pub(crate) use edit::{remove_faults, replace_fault};
+pub(crate) use edit::includes;
 use serde::{Deserialize, Serialize};
 use trial::{Goal, Hit, Question, Round, Trial};
 
-use super::failure::{Failure, FaultNames, Shrunk, StoredPlan, includes};
-use super::rate::Rate;
-use super::replay::{HITS_FOR_RATE, REPLAYS};
+use super::failure::RunFailure;
+use super::replay::REPLAYS;
 use crate::error::{Error, Result};
+use crate::failures::{FaultNames, Occurrence, Rate, Reproduction, Shrunk, Violation};
 use crate::os::pool::cores;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::print_progress;
-use crate::results::findings::read_findings;
 use crate::results::run_dir::RunDir;
 use crate::run::child::{RunResult, is_interrupted};
 
-/// The file with the result.
-pub(crate) const FILE: &str = "scenario.toml";
+/// A rate counts as measured once the failure has recurred this many times.
+const HITS_FOR_RATE: u32 = 4;
 /// The accepted probability of calling a fault necessary only because all runs without it have passed by chance.
 const WRONG_CAUSE: f64 = 0.05;
 /// The first variation of the runs that measure the rate of an edited candidate. Those that select it count from 0, so the two
@@ -54,7 +52,7 @@ const JOBS_PER_CPU_MAX: usize = 3;
 
 /// The failure to shrink, and the limits for doing so.
 pub(crate) struct ShrinkOptions<'a> {
-    pub failure: &'a Failure,
+    pub failure: &'a RunFailure,
     /// The plan of the failure, with the programs that run.
     pub plan: &'a Admitted<Plan>,
     /// The directory for `shrink.json` and the runs.
@@ -62,22 +60,36 @@ pub(crate) struct ShrinkOptions<'a> {
     /// The number of runs at the same time. By default, it follows from the CPU time that the failed runs have needed.
     pub jobs: Option<u32>,
     pub budget: Duration,
-    /// The faults of accepted failures. Shrinking ends early when exactly one of these sets is left, because the caller can
-    /// then test whether the acceptance applies.
-    pub known: &'a [FaultNames],
-    /// Called for each run in which some failure does not begin like this one.
-    pub on_other: &'a (dyn Fn(&RunResult) -> Result<()> + Sync),
+    /// Called for each run that has a failure, whether this one or another.
+    pub on_failure: &'a (dyn Fn(&RunResult) -> Result<()> + Sync),
 }
 
 /// The result of shrinking.
 pub(crate) struct ShrinkResult {
-    /// The failure, with its smallest scenario.
-    pub failure: Failure,
-    /// The further options of `harness test` with which the scenario fails, and a run in which it did.
-    pub options: String,
+    /// The smallest scenario, its faults that took effect before the failure, and a run in which it has failed.
+    reproduction: Reproduction,
+    faults: FaultNames,
     pub run: PathBuf,
     /// Why shrinking has ended, as text for the user.
     pub end: String,
+    shrunk: Shrunk,
+}
+
+impl ShrinkResult {
+    /// Gives an occurrence of the failure the smallest scenario.
+    pub(crate) fn apply(&self, occurrence: &mut Occurrence) {
+        occurrence.reproduction = self.reproduction.clone();
+        occurrence.faults.clone_from(&self.faults);
+        occurrence.shrunk = Some(self.shrunk.clone());
+        // Take the description from the smallest run, in which irrelevant faults no longer distract.
+        let key = &self.shrunk.key;
+        if let Ok(Some(smallest)) = RunDir::open(&self.run).and_then(|run| RunFailure::find(&run, key))
+            && let Some(own) = occurrence.violations.iter_mut().find(|own| own.key == *key)
+        {
+            let Violation { summary, story, nodes, .. } = smallest.occurrence.lead().clone();
+            *own = Violation { summary, story, nodes, ..own.clone() };
+        }
+    }
 }
 
 /// The contents of `shrink.json`.
@@ -98,8 +110,6 @@ struct ShrinkState {
 
 struct Shrinker<'a> {
     task: &'a ShrinkOptions<'a>,
-    /// The failure, with the further symptoms that its repetitions have shown.
-    failure: Failure,
     file: PathBuf,
     began: Instant,
     /// When the current stage ends.
@@ -113,7 +123,6 @@ impl ShrinkOptions<'_> {
         let began = Instant::now();
         let mut shrinker = Shrinker {
             task: self,
-            failure: self.failure.clone(),
             file: self.directory.join("shrink.json"),
             began,
             deadline: began + self.budget,
@@ -129,7 +138,7 @@ impl ShrinkOptions<'_> {
         let is_minimal = shrinker.search()?;
         shrinker.deadline = began + self.budget;
         let measured = shrinker.measure()?;
-        shrinker.finish(measured, is_minimal).map(Some)
+        Ok(Some(shrinker.finish(measured, is_minimal)))
     }
 }
 
@@ -173,10 +182,6 @@ impl Shrinker<'_> {
         Instant::now() >= self.deadline || is_interrupted()
     }
 
-    fn is_known(&self) -> bool {
-        self.task.known.contains(&self.smallest().edit.candidate.faults())
-    }
-
     /// The number of runs at the same time, if they are like this one.
     fn jobs(&self, like: Option<&Hit>) -> u32 {
         let fitting = like.map_or(0.0, |hit| CPU_SHARE * cores() as f64 * hit.time.as_secs_f64() / hit.cpu_s);
@@ -184,7 +189,7 @@ impl Shrinker<'_> {
     }
 
     /// Runs one round, and prints its results.
-    fn run(&mut self, question: Question, trials: Vec<Trial>) -> Result<Vec<Trial>> {
+    fn run(&self, question: Question, trials: Vec<Trial>) -> Result<Vec<Trial>> {
         let smallest =
             self.state.accepted.last().filter(|_| question == Question::First).unwrap_or(&trials[0]);
         // An edit may leave the cluster stuck until all timeouts have expired. It must not use up the budget of the others.
@@ -198,7 +203,7 @@ impl Shrinker<'_> {
             run_time_max: first_time.map_or(Duration::MAX, |time| (3 * time).max(self.task.budget / 6)),
         };
         let attempts = Vec::from_iter(trials.iter().map(|trial| trial.attempts));
-        let trials = round.run(trials, &mut self.failure)?;
+        let trials = round.run(trials)?;
         for (trial, before) in trials.iter().zip(attempts) {
             let result = match trial.rate {
                 _ if trial.attempts == before => continue,
@@ -290,10 +295,9 @@ impl Shrinker<'_> {
         needed
     }
 
-    /// Applies edits greedily. Returns `true` if no edit is left, and `false` if it stops earlier: at the deadline, after a
-    /// signal, or at the faults of an accepted failure.
+    /// Applies edits greedily. Returns `true` if no edit is left, and `false` if it stops at the deadline or after a signal.
     fn search(&mut self) -> Result<bool> {
-        while !self.is_over() && !self.is_known() {
+        while !self.is_over() {
             let faults = self.smallest().edit.candidate.faults();
             // Once the cause is known, the last quarter of the time is for measuring.
             let share = if faults.is_subset(&self.needed()) { 0.75 } else { 1.0 };
@@ -392,7 +396,7 @@ impl Shrinker<'_> {
                 trial.rate =
                     Rate { hits: first.rate.hits.saturating_sub(1), runs: first.rate.runs.saturating_sub(1) };
             }
-            if self.is_over() || self.is_known() {
+            if self.is_over() {
                 return Ok(trial);
             }
             if !trial.is_accepted() {
@@ -406,12 +410,26 @@ impl Shrinker<'_> {
                 continue;
             }
             trial.goal = Goal { hits: HITS_FOR_RATE, tries: 2 * REPLAYS, ..trial.goal };
-            return Ok(self.run(Question::Rate, vec![trial])?.remove(0));
+            trial = self.run(Question::Rate, vec![trial])?.remove(0);
+            if !can_revert || self.is_over() || !self.is_needlessly_rare(trial.rate) {
+                return Ok(trial);
+            }
+            self.state.refused.extend(self.state.accepted.pop());
+            self.save()?;
         }
     }
 
+    /// Whether the failure has lost half of its rate, and the last edit has removed no fault. The result may become a regression
+    /// scenario that runs once a night, where the rate is worth more than a line.
+    fn is_needlessly_rare(&self, measured: Rate) -> bool {
+        let [.., before, last] = &self.state.accepted[..] else { return false };
+        let first = self.state.accepted[0].rate;
+        before.edit.candidate.faults() == last.edit.candidate.faults()
+            && 2 * measured.hits * first.runs <= first.hits * measured.runs
+    }
+
     /// Builds the shrunk failure from the smallest candidate that has failed, and its last failed run.
-    fn finish(self, measured: Trial, is_minimal: bool) -> Result<ShrinkResult> {
+    fn finish(self, measured: Trial, is_minimal: bool) -> ShrinkResult {
         // An interrupted edit may have failed once. That is too little to build on, but it is the smallest that has failed.
         let interrupted =
             self.state.undecided.iter().find(|trial| self.state.has_begun && trial.last_hit.is_some());
@@ -425,12 +443,10 @@ impl Shrinker<'_> {
         let hit = measured.and_then(|measured| measured.last_hit).or_else(|| selected.last_hit.clone());
         let Hit { run, seed, faults, .. } = hit.expect("a candidate is selected for a failed run");
 
-        let mut plan = Plan { seed, spec: self.task.plan.spec.clone(), ..self.task.plan_of(candidate)? };
         // In a replay, only the faults that preceded the failure must take effect. Later ones are left over from incomplete
         // shrinking.
-        plan.expectations.faults.retain(|fault| faults.contains(&fault.name));
-        let options = format!("{} --seed {seed}", self.task.command_line(candidate).to_options());
-        let options = options.trim_start().to_owned();
+        let rate = (rate.hits > 0).then_some(rate);
+        let reproduction = Reproduction { seed, rate, ..candidate.reproduction(self.task.plan, &faults) };
         let end = if !candidate.assertions.is_empty() {
             "an assertion holds only for its scenario as written, so no line is removed"
         } else if is_minimal {
@@ -441,26 +457,9 @@ impl Shrinker<'_> {
             "reached the time limit; the same command continues"
         };
         let end = format!("{}; {end}", self.candidates());
-        let scenario =
-            format!("# harness test --scenario {FILE} {}\n{}", one_line(&options), candidate.to_toml());
-
-        // Take the description from the smallest run, in which irrelevant faults no longer distract.
-        let smallest = RunDir::open(&run)
-            .and_then(|failed| Failure::all(&failed, &read_findings(&run)?.findings, &|_| true));
-        let repeated = smallest.into_iter().flatten().find(|other| self.task.failure.is_repeated_by(other));
-        let Failure { summary, nodes, story, .. } = repeated.unwrap_or_else(|| self.failure.clone());
-        let failure = Failure {
-            summary,
-            nodes,
-            story,
-            shrunk: Some(Shrunk { scenario, untested: &faults - &self.needed() }),
-            preceding: faults.clone(),
-            faults,
-            rate,
-            injection: plan.schedule.injections().count().checked_sub(1),
-            plan: StoredPlan::of(&plan),
-            ..self.failure
-        };
-        Ok(ShrinkResult { failure, options, run, end })
+        let untested = &faults - &self.needed();
+        let key = self.task.failure.occurrence.lead().key.clone();
+        let shrunk = Shrunk { key, is_finished: is_minimal || untested.is_empty(), untested };
+        ShrinkResult { reproduction, faults, run, end, shrunk }
     }
 }

@@ -12,12 +12,12 @@ use serde::{Deserialize, Serialize};
 use super::edit::Edit;
 use super::{JOBS_PER_CPU_MAX, ShrinkOptions};
 use crate::error::Result;
+use crate::failures::{FaultNames, Rate};
 use crate::os::pool;
-use crate::plan::Plan;
 use crate::report::print_progress;
-use crate::reproduce::failure::{Failure, FaultNames};
-use crate::reproduce::rate::Rate;
+use crate::reproduce::failure::RunFailure;
 use crate::reproduce::replay::varied;
+use crate::results::signature::problems;
 use crate::run::child::{RunResult, Runner, is_interrupted};
 
 /// A candidate, with the results of its runs.
@@ -98,25 +98,19 @@ impl Trial {
 }
 
 impl Round<'_> {
-    /// Runs the trials until the question is answered, the deadline has passed, or a signal has arrived. `failure` gets the
-    /// further symptoms that its repetitions show.
-    pub(super) fn run(&self, trials: Vec<Trial>, failure: &mut Failure) -> Result<Vec<Trial>> {
+    /// Runs the trials until the question is answered, the deadline has passed, or a signal has arrived.
+    pub(super) fn run(&self, trials: Vec<Trial>) -> Result<Vec<Trial>> {
         let mut plans = Vec::new();
         let mut queue = Vec::new();
         for (position, trial) in trials.iter().enumerate() {
-            // Keep the original `spec`. If these runs show another failure, it must name its programs as the user did, so that
-            // the next night finds a case for it.
-            plans.push(Plan {
-                spec: self.task.plan.spec.clone(),
-                ..self.task.plan_of(&trial.edit.candidate)?
-            });
+            plans.push(self.task.plan_of(&trial.edit.candidate)?);
             queue.extend((trial.attempts..trial.goal.tries).map(|nth| (position, nth)));
         }
         if self.question == Question::Cheapest {
             queue.sort_by_key(|&(_, nth)| nth);
         }
         let trials = Mutex::new(trials);
-        let outcome = Mutex::new((failure, Ok(())));
+        let outcome = Mutex::new(Ok(()));
         let queue = queue.into_iter().filter(|&(position, _)| self.may_start(&trials.lock(), position));
         pool::work_on(queue, self.jobs as usize, |(position, nth)| {
             let variation = trials.lock()[position].goal.variation + nth;
@@ -131,15 +125,15 @@ impl Round<'_> {
             let ran = plan.and_then(|plan| self.runner().run_until(&plan, &is_over));
             let time = began.elapsed();
 
-            let (failure, result) = &mut *outcome.lock();
+            let result = &mut *outcome.lock();
             let mut trial = trials.lock()[position].clone();
-            let added = self.add(&mut trial, ran, time, failure);
+            let added = self.add(&mut trial, ran, time);
             trials.lock()[position] = trial;
             if result.is_ok() {
                 *result = added;
             }
         });
-        outcome.into_inner().1.map(|()| trials.into_inner())
+        outcome.into_inner().map(|()| trials.into_inner())
     }
 
     fn is_over(&self) -> bool {
@@ -172,7 +166,7 @@ impl Round<'_> {
 
     fn runner(&self) -> Runner {
         let failure = self.task.failure;
-        let sought = failure.first_symptom();
+        let sought = &failure.problem;
         // An `assert` is about the whole run, and may seem violated before its end.
         let is_watched = !failure.ends_early && !sought.is_assertion();
         Runner {
@@ -183,13 +177,7 @@ impl Round<'_> {
     }
 
     /// Adds the result of one run to its trial.
-    fn add(
-        &self,
-        trial: &mut Trial,
-        ran: Result<Option<RunResult>>,
-        time: Duration,
-        failure: &mut Failure,
-    ) -> Result<()> {
+    fn add(&self, trial: &mut Trial, ran: Result<Option<RunResult>>, time: Duration) -> Result<()> {
         let sought = self.task.failure;
         let ran = match ran {
             Ok(Some(ran)) if !ran.is_cut_short || ran.found.has_failure() => ran,
@@ -208,28 +196,24 @@ impl Round<'_> {
             }
         };
         trial.attempts += 1;
-        let failures = Failure::all(&ran.run, &ran.found.findings, &|_| true)?;
-        if failures.iter().any(|other| !sought.is_repeated_by(other)) {
-            (self.task.on_other)(&ran)?;
+        if ran.found.has_failure() {
+            (self.task.on_failure)(&ran)?;
         }
-        if let Some(same) = failures.iter().find(|other| sought.occurs_in(other)) {
-            // If the violation follows another one here, the symptoms of that one may belong to another bug.
-            if sought.is_repeated_by(same) {
-                failure.add_symptoms(same);
-            }
+        if let Some(same) = RunFailure::find(&ran.run, &sought.occurrence.lead().key)? {
             trial.rate.count(true);
             trial.shown_ms = trial.shown_ms.max(same.shown_ms);
-            let (run, faults) = (ran.run.path().to_owned(), same.preceding.clone());
-            trial.last_hit = Some(Hit { run, seed: same.seed, faults, time, cpu_s: ran.cpu_s });
+            let (run, faults) =
+                (ran.run.path().to_owned(), &same.occurrence.lead().faults & &trial.edit.candidate.faults());
+            trial.last_hit = Some(Hit { run, seed: same.plan.seed, faults, time, cpu_s: ran.cpu_s });
             return Ok(());
         }
-        // If the edit tests a cause, a run counts as a pass only if it could have shown the failure and has nothing that
-        // resembles it.
-        let is_clear = ran.found.is_judged() && !failures.iter().any(|other| sought.resembles(other));
-        // A measured rate is later compared with that of replays. There, a run that fails in another way is no pass, because the
-        // other failure may have hidden this one. Counting it here would look like a jump of the rate on the next night.
-        let is_hidden = self.question == Question::Rate && !failures.is_empty();
-        if !ran.is_cut_short && !is_hidden && (is_clear || trial.edit.removes.is_none()) {
+        // If the edit tests a cause, a run counts as a pass only if it could have shown the failure. Another violation of the
+        // same promise may be the same damage, under other concurrent operations.
+        let is_similar = problems(&ran.found.findings)
+            .iter()
+            .any(|(other, _)| other.is_of_system() && other.checker == sought.problem.checker);
+        let is_clear = ran.found.is_judged() && !is_similar;
+        if !ran.is_cut_short && (is_clear || trial.edit.removes.is_none()) {
             trial.rate.count(false);
         }
         ran.prune()

@@ -16,17 +16,20 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
 use super::expect::Expect;
-use super::journal::{JournalLine, REPORTS, Record, SeriesEnd, SeriesHeader, SeriesJournal, Shard};
+use super::journal::{JournalLine, REPORTS, Record, SeriesEnd, Shard};
+use super::observations::Observation;
 use super::suite::{SearchKind, SuiteEntry, cases};
 use super::tally::{Sample, Tally};
-use super::tracker::Observation;
+use super::work::omitted_faults;
 use super::{HistoryOptions, SeriesOutput, write_report};
-use crate::reproduce::record::Status;
-use crate::reproduce::saved;
+use crate::failures::{self, Saved};
+use crate::plan::Planner;
+use crate::plan::consent::Admitted;
 use crate::results::findings::SavedFindings;
 use crate::results::signature::{Problem, ProblemKind, Signature};
+use crate::spec::RunSpec;
 
-const RUNS: u64 = 4;
+const RUNS: u64 = 6;
 const CHECKERS: [&str; 3] = ["linearizable", "crashes", "coverage"];
 const ADDITION: &str = "the added problem";
 
@@ -43,7 +46,7 @@ enum Interruption {
 #[derive(Debug)]
 struct GreenSeries {
     entry: SuiteEntry,
-    /// A failure of all runs but the first, which is allowed, expected, or accepted after the first night.
+    /// A failure of the second run, which is allowed, expected, or accepted after the first night.
     usual: Option<Problem>,
     shards: u64,
     interruption: Interruption,
@@ -62,7 +65,10 @@ fn draw(added: &Problem, rng: &mut Pcg64Mcg) -> GreenSeries {
     }
     let mut entry =
         SuiteEntry { name: "a".to_owned(), search: Some(SearchKind::Random), ..SuiteEntry::default() };
-    let kinds = Vec::from_iter((usual.verdict() == Verdict::Invalid).then(|| usual.key()));
+    let kinds = Vec::from_iter(
+        (usual.verdict() == Verdict::Invalid)
+            .then(|| format!("{}: {}", usual.checker, failures::Key::of(&usual, ""))),
+    );
     let mut has_usual = true;
     match rng.random_range(0..5) {
         0 => entry.expect = Some(Expect { allowed: kinds, ..Expect::default() }),
@@ -78,9 +84,8 @@ fn draw(added: &Problem, rng: &mut Pcg64Mcg) -> GreenSeries {
         }
         _ => {}
     }
-    // Only violations and unexpected exits are carried over when a series restarts with another build.
     let interruptions = [Interruption::None, Interruption::Resumed, Interruption::Rebuilt];
-    let interruption = interruptions[rng.random_range(0..if added.is_of_system() { 3 } else { 2 })];
+    let interruption = interruptions[rng.random_range(0..3)];
     GreenSeries { entry, usual: has_usual.then_some(usual), shards: rng.random_range(1..=2), interruption }
 }
 
@@ -125,7 +130,7 @@ impl GreenSeries {
         let cases = cases(std::slice::from_ref(&self.entry)).expect("a valid entry");
         let mut lines = Vec::new();
         for (position, case) in cases.iter().enumerate() {
-            let usual = if seed == 0 { Some(&missed) } else { self.usual.as_ref() };
+            let usual = if seed == 0 { Some(&missed) } else { self.usual.as_ref().filter(|_| seed == 1) };
             // A finding lists only ten anomalies of a kind.
             let mut problems = Vec::from_iter(usual.map(|usual| (usual, "as usual"))).repeat(11);
             if let Some((at, added)) = addition
@@ -140,11 +145,13 @@ impl GreenSeries {
                 problem,
                 like: None,
             });
-            for group in tally.failures.iter().filter(|group| group.signature.problem.is_of_system()) {
-                let name = group.signature.name_in(&format!("{date} {seed} {position}"));
-                let mut occurrence = nights::occurrence(name, &group.signature.problem, "kill");
+            for group in tally.failures.iter().filter(|group| !group.signature.problem.is_noise()) {
+                let mut occurrence =
+                    failures::tests::occurrence(date, &[&group.key().to_string()], &["kill"]);
+                occurrence.id += &case.name;
                 occurrence.case.clone_from(&case.name);
-                occurrence.failure.summary.clone_from(&group.summary);
+                occurrence.violations[0].summary.clone_from(&group.summary);
+                occurrence.violations[0].is_doubt = !group.is_violation();
                 lines.push(JournalLine::Failures(Observation::Occurred(occurrence.into())));
             }
             tally.hits = found.shows(&case.expect.violations).into();
@@ -178,18 +185,7 @@ impl GreenSeries {
             let shard = Shard { number, of: self.shards };
             let directory = results.join(format!("suite/{date}-{shard}"));
             let attempt = |build: &str, seeds: &[u64], addition| {
-                let header = SeriesHeader {
-                    suite: "suite".to_owned(),
-                    label: date.to_owned(),
-                    shard,
-                    harness: build.to_owned(),
-                    programs: Vec::new(),
-                    inapplicable: Default::default(),
-                    entries: vec![self.entry.clone()],
-                    saved: None,
-                };
-                let (journal, _) = SeriesJournal::open(&directory, header, None).expect("a journal");
-                journal.observe(nights::start(results, true, &["kill"])).expect("a line");
+                let journal = nights::open(results, date, shard, build, self.entry.clone());
                 for line in seeds.iter().flat_map(|seed| self.work(date, *seed, addition)) {
                     journal.append(&line).expect("a line");
                 }
@@ -236,11 +232,8 @@ fn require(status: u8, (finished, directory): &(SeriesOutput, PathBuf), context:
         json.contains(&format!("\"verdict\":\"{}\",\"status\":{status}", word.to_lowercase())),
         "{context}"
     );
-    assert_eq!(
-        (junit.contains("<failure"), junit.contains("<error")),
-        (status == 1, status == 2),
-        "{context}\n{junit}"
-    );
+    assert_eq!(junit.contains("<failure"), status == 1, "{context}\n{junit}");
+    assert_eq!(junit.contains("<failure") || junit.contains("<error"), status != 0, "{context}\n{junit}");
 }
 
 #[test]
@@ -248,7 +241,7 @@ fn no_series_stays_green_after_one_more_violation_or_death() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let results = scratch.path().join("results");
     let rng = &mut Pcg64Mcg::seed_from_u64(1);
-    let reasons = UnknownReason::ALL.iter().copied().filter(|reason| *reason != UnknownReason::NotExercised);
+    let reasons = UnknownReason::ALL.iter().copied();
     let reasons = reasons.chain([UnknownReason::UnexpectedExit; 10]);
     // A series treats all kinds of violations alike, so the gate takes a sample.
     let stride = if std::env::var_os("THOROUGH").is_some() { 1 } else { 8 };
@@ -258,6 +251,9 @@ fn no_series_stays_green_after_one_more_violation_or_death() {
             kind,
             identity: "added".to_owned(),
         };
+        if added.is_noise() {
+            continue;
+        }
         let series = draw(&added, rng);
         // A failure can explain the other reasons for an unknown verdict, so those are added to seed 0, which has no failure.
 
@@ -267,12 +263,18 @@ fn no_series_stays_green_after_one_more_violation_or_death() {
 
         let (_, first) = series.night(&results, "2027-01-01", None);
         for example in crate::os::record::list(&first.join("examples")).expect("our own files") {
-            saved::decide(&example, &results, "usual", Status::Accepted, "as usual").expect(&context);
+            failures::accept(
+                &results.join("saved/usual.toml"),
+                &nights::example(&example),
+                "as usual",
+                false,
+            )
+            .expect(&context);
         }
         require(0, &series.night(&results, "2027-01-02", None), &context);
         require(status, &series.night(&results, "2027-01-03", Some((seed, &added))), &context);
         // Nothing turns green by itself.
-        require(status, &series.night(&results, "2027-01-04", Some((seed, &added))), &context);
+        require(status, &series.night(&results, "2027-01-04", None), &context);
         fs::remove_dir_all(&results).expect("the directory is ours");
     }
 }
@@ -305,7 +307,7 @@ fn only_a_case_with_finds_tolerates_what_resembles_one() {
 }
 
 #[test]
-fn no_night_is_green_while_the_record_of_an_open_failure_is_lost() {
+fn a_night_says_that_the_record_of_an_open_failure_is_lost() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let kind = violations().next().expect("a kind");
     let problem = Problem { checker: "linearizable".to_owned(), kind, identity: String::new() };
@@ -313,8 +315,61 @@ fn no_night_is_green_while_the_record_of_an_open_failure_is_lost() {
     let series = GreenSeries { entry, usual: None, shards: 1, interruption: Interruption::None };
     series.night(scratch.path(), "2027-01-01", Some((1, &problem)));
     fs::remove_dir_all(scratch.path().join("suite/history/failures")).expect("the directory is ours");
-    for date in ["2027-01-02", "2027-01-03"] {
-        let (SeriesOutput { status, text, .. }, _) = series.night(scratch.path(), date, None);
-        assert!(status == 255 && text.contains("has lost the record"), "{text}");
+    let (SeriesOutput { text, .. }, _) = series.night(scratch.path(), "2027-01-02", None);
+    assert!(text.contains("part of the history is lost: a failure that was open on 2027-01-01"), "{text}");
+}
+
+#[test]
+fn noise_is_counted_and_fails_a_night_only_above_its_share() {
+    use UnknownReason::{Incomplete, NotExercised, Overload, Undecided};
+    for reason in [Incomplete, NotExercised, Overload, Undecided] {
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let noise = Problem {
+            checker: "coverage".to_owned(),
+            kind: ProblemKind::Unknown(reason),
+            identity: String::new(),
+        };
+        let entry = SuiteEntry { name: "a".to_owned(), ..SuiteEntry::default() };
+        let series =
+            GreenSeries { entry, usual: Some(noise.clone()), shards: 2, interruption: Interruption::None };
+        let (above, _) = series.night(scratch.path(), "2027-01-01", Some((2, &noise)));
+        assert!(above.status == 2 && above.json.contains(r#""noise":[3,6]"#), "{}", above.text);
+        let (within, _) = series.night(scratch.path(), "2027-01-02", None);
+        assert!(within.status == 0 && within.json.contains(r#""noise":[2,"#), "{}", within.text);
+    }
+}
+
+#[test]
+fn half_of_the_runs_of_a_search_omit_a_fault_of_each_rule() {
+    let rule = |faults| {
+        toml::from_str(&format!(
+            "system = 'raft-kv'\nkinds = ['lost-write']\nreason = 'x'\nfaults = {faults}"
+        ))
+        .expect("a rule")
+    };
+    let rules = ["['kill', 'pause']", "['partition']"].map(|faults| (String::new(), rule(faults)));
+    let saved = Saved { rules: rules.into(), ..Saved::default() };
+    // These are the seeds of one of two shards.
+    let mut omissions =
+        Vec::from_iter((0..400).step_by(2).map(|seed| omitted_faults(&saved, "raft-kv", "2027-01-01", seed)));
+    omissions.retain(|omitted| !omitted.is_empty());
+    assert!((80..120).contains(&omissions.len()), "{}", omissions.len());
+
+    let spec = Admitted::spec(RunSpec::default(), false).expect("it is built in");
+    let planner = Planner::with_support(&spec, true, |_, _| Ok(())).expect("a planner");
+    let mut queue = planner.queue(&Default::default(), 0, 1).expect("a queue");
+    for (seed, omitted) in (0..8).zip(omissions) {
+        assert!(
+            omitted.contains(&"partition-halves")
+                && omitted.contains(&"pause") != omitted.contains(&"power-loss")
+        );
+        let planner = planner.omitting(omitted.clone()).expect("a planner");
+        let plan = planner.plan_batch(&planner.next_batch(&queue), seed).expect("a plan");
+        assert!(
+            plan.schedule.injections().all(|injection| !omitted.contains(&injection.fault.name)),
+            "{}",
+            plan.schedule
+        );
+        queue.start(&plan.search);
     }
 }

@@ -1,0 +1,145 @@
+//! What one run has shown, as a value that outlives the directory of the run.
+//!
+//! A rule may be committed weeks later, so an occurrence has everything that a rule can ask for. Journals, the history of nights
+//! and the file `failure.toml` all contain occurrences. Unknown fields are ignored and most may be missing, so that another
+//! version of the harness can read them.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use checkers::Verdict;
+use checkers::history::NodeId;
+use checkers::text::joined;
+use serde::{Deserialize, Serialize};
+use systems::program::sha256_of;
+
+use super::key::Key;
+use super::regression::Reproduction;
+
+/// The names of some faults, such as `kill`.
+pub(crate) type FaultNames = BTreeSet<String>;
+
+/// Violations of one run, of which the later ones can be consequences of the first.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Occurrence {
+    /// A digest that no other occurrence has.
+    pub id: String,
+    /// The name of the system without its version, and its planted bug.
+    pub system: String,
+    /// The date of its night, such as `2026-12-22`.
+    pub night: String,
+    pub case: String,
+    pub seed: u64,
+    pub source: Source,
+    /// Its run, relative to the directory of the current series.
+    pub run: Option<PathBuf>,
+    /// The faults of the scripts during which it happened; once it is shrunk, those of the smallest scenario.
+    pub faults: FaultNames,
+    pub shrunk: Option<Shrunk>,
+    pub violations: Vec<Violation>,
+    pub reproduction: Reproduction,
+    /// Lines from the logs of its nodes: one of each form, and one for each rule whose `log` matched.
+    pub log: Vec<String>,
+}
+
+/// The first violation with one key in a run. A doubt that is no noise, such as a failed boot, is treated like one.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Violation {
+    pub key: Key,
+    pub is_doubt: bool,
+    /// Whether the message of the key says more about the cause than the faults do, as that of a panic.
+    pub is_named_by_message: bool,
+    /// The faults that had taken effect before the history proved it.
+    pub faults: FaultNames,
+    /// Its checker and its kind in words, one line on what happened, and what had happened to an affected node before.
+    pub title: String,
+    pub summary: String,
+    pub story: Vec<String>,
+    pub nodes: Vec<NodeId>,
+}
+
+/// The purpose of a run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Source {
+    Ordinary,
+    Calibration,
+    /// A replay, a run of the shrinker, or a run that was killed.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+/// The result of shrinking.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Shrunk {
+    /// The violation that the smallest scenario has kept.
+    pub key: Key,
+    /// Its faults that are not shown to be necessary.
+    pub untested: FaultNames,
+    /// Whether more time would not change its faults.
+    pub is_finished: bool,
+}
+
+impl Occurrence {
+    /// The violation after which it is named. Occurrences without one are refused when they are read.
+    pub(crate) fn lead(&self) -> &Violation {
+        &self.violations[0]
+    }
+
+    pub(crate) fn keys(&self) -> BTreeSet<Key> {
+        self.violations.iter().map(|violation| violation.key.clone()).collect()
+    }
+
+    pub(crate) fn verdict(&self) -> Verdict {
+        if self.violations.iter().all(|violation| violation.is_doubt) {
+            Verdict::Unknown
+        } else {
+            Verdict::Invalid
+        }
+    }
+
+    pub(crate) fn title(&self) -> String {
+        format!("{} · {}", self.system, self.lead().title)
+    }
+
+    /// A name that is safe for files, whatever a journal or the history contains.
+    pub(crate) fn name(&self) -> String {
+        let key = &self.lead().key;
+        let kind = key.kind.replace(|character: char| !character.is_ascii_alphanumeric(), "-");
+        format!("{kind:.40}-{:.10}", sha256_of(format!("{} {key}", self.id).as_bytes()))
+    }
+
+    pub(crate) fn is_shrunk(&self) -> bool {
+        self.shrunk.as_ref().is_some_and(|shrunk| shrunk.is_finished)
+    }
+
+    /// The faults without which it has vanished during shrinking.
+    pub(crate) fn needed(&self) -> FaultNames {
+        self.shrunk.as_ref().map(|shrunk| &self.faults - &shrunk.untested).unwrap_or_default()
+    }
+
+    /// Says what is known about its faults.
+    pub(crate) fn cause(&self) -> String {
+        let needed = joined(&Vec::from_iter(self.needed()), " and ");
+        let untested = joined(&Vec::from_iter(&self.faults - &self.needed()), ", ");
+        match (needed.is_empty(), untested.is_empty()) {
+            (true, true) if self.shrunk.is_none() => {
+                "no fault is known to have taken effect before it".to_owned()
+            }
+            (true, true) => "needs no fault".to_owned(),
+            (false, true) => format!("needs {needed}"),
+            (false, false) => format!("needs {needed}; also active: {untested}"),
+            (true, false) => format!("cause not tested; active faults: {untested}"),
+        }
+    }
+
+    /// Adds the violations of another occurrence whose keys this one lacks.
+    pub(crate) fn add_violations(&mut self, other: &Self) {
+        let known = self.keys();
+        self.violations.extend(other.violations.iter().filter(|new| !known.contains(&new.key)).cloned());
+    }
+}

@@ -1,0 +1,57 @@
+//! The verdict and the exit status of a series.
+
+use checkers::Verdict;
+use serde::Serialize;
+
+use super::group::Failure;
+use super::saved::State;
+
+/// The result of a series, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::Display)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "lowercase")]
+pub(crate) enum SeriesVerdict {
+    Valid,
+    /// There are failures, but rules accept all of them.
+    Known,
+    Unknown,
+    Invalid,
+}
+
+/// Everything that the status of a series depends on.
+#[derive(Default)]
+pub(crate) struct Facts<'a> {
+    pub failures: &'a [Failure],
+    /// The regression scenarios that have not run with their faults in effect.
+    pub untested_regressions: usize,
+    /// The cases that have too few conclusive runs, or have missed the violation that they expect.
+    pub untested_cases: usize,
+    /// For a whole night, the number of its inconclusive runs and that of all.
+    pub noise: Option<(u64, u64)>,
+    /// Whether the series was interrupted, a shard is missing, or the harness has failed.
+    pub is_incomplete: bool,
+}
+
+/// Whether more than a third of the runs are inconclusive, or there is none. A healthy night has a few percent.
+pub(crate) fn is_too_noisy((inconclusive, runs): (u64, u64)) -> bool {
+    3 * inconclusive > runs || runs == 0
+}
+
+/// Returns the verdict and the exit status.
+pub(crate) fn status(facts: &Facts<'_>) -> (SeriesVerdict, u8) {
+    let with = |state| facts.failures.iter().filter(move |failure| failure.state == state);
+    let worst_open = with(State::Open).map(|failure| failure.example.verdict()).max();
+    let has_gap =
+        facts.untested_regressions + facts.untested_cases > 0 || facts.noise.is_some_and(is_too_noisy);
+    if worst_open == Some(Verdict::Invalid) {
+        (SeriesVerdict::Invalid, 1)
+    } else if facts.is_incomplete {
+        (SeriesVerdict::Unknown, 255)
+    } else if worst_open.is_some() || has_gap {
+        (SeriesVerdict::Unknown, 2)
+    } else if with(State::Accepted).next().is_some() {
+        (SeriesVerdict::Known, 0)
+    } else {
+        (SeriesVerdict::Valid, 0)
+    }
+}

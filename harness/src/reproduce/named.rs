@@ -1,0 +1,94 @@
+//! Finds the failure in what a user passes to `replay`, `shrink` and `report --save`.
+//!
+//! | argument | has a run | has a scenario |
+//! |---|---|---|
+//! | a run or its history | yes | no |
+//! | the example of a series | if the failure occurred in that series | yes |
+//! | `failure.toml`, the directory of `shrink`, or a regression file | no | yes |
+
+use std::path::Path;
+
+use checkers::Budget;
+use history_import::CheckOptions;
+
+use super::failure::RunFailure;
+use crate::error::{Error, Result};
+use crate::failures::{Key, Occurrence, Regression, Violation, is_toml};
+use crate::os::record::read_text;
+use crate::results::findings::{example_of, read_findings};
+use crate::results::record::{Record, locate};
+use crate::results::run_dir::RunDir;
+use crate::results::signature::Problem;
+
+/// The file of an occurrence, in an example and beside a shrunk scenario.
+pub(crate) const FILE: &str = "failure.toml";
+
+/// What a path contains.
+#[derive(Default)]
+pub(crate) struct Named {
+    pub record: Option<Record>,
+    /// The failures of that record, violations first. In an example, only the one that it stands for.
+    pub failures: Vec<RunFailure>,
+    /// The contents of the file of a failure.
+    pub stored: Option<Occurrence>,
+}
+
+impl Named {
+    pub(crate) fn open(path: &Path) -> Result<Self> {
+        let path = locate(path);
+        let file = if is_toml(path) { path.to_owned() } else { path.join(FILE) };
+        let stored = (is_toml(path) || file.exists()).then(|| read(&file)).transpose()?;
+        if stored.is_some() && RunDir::open(path).is_err() {
+            return Ok(Self { stored, ..Self::default() });
+        }
+        let record = Record::open(path, &CheckOptions::default())?;
+        // A run has the findings of the checkers that judged it, which saw all its files.
+        let findings = match &record.run {
+            Some(run) => read_findings(run.path())?.findings,
+            None => record.judge(Budget::default()).findings,
+        };
+        let meant = example_of(path);
+        let counts = |problem: &Problem| meant.as_ref().is_none_or(|meant| meant == problem);
+        let mut failures = RunFailure::in_record(&record, &findings, &counts)?;
+        // Among violations, a failed `assert` of a scenario comes last, because it cannot be shrunk.
+        failures.sort_by_key(|failure| (failure.occurrence.lead().is_doubt, failure.problem.is_assertion()));
+        Ok(Self { record: Some(record), failures, stored })
+    }
+
+    /// The failure that is meant.
+    pub(crate) fn occurrence(&self) -> Option<&Occurrence> {
+        self.stored.as_ref().or(self.failures.first().map(|failure| &failure.occurrence))
+    }
+}
+
+/// Reads the file of an occurrence, or a regression file as the occurrence that it has closed.
+pub(crate) fn read(path: &Path) -> Result<Occurrence> {
+    let text = read_text(&path.with_file_name(""), path)?;
+    let occurrence: Occurrence = toml::from_str(&text).map_err(|error| {
+        Error::usage(format!("{}: not the file of a failure: {}", path.display(), error.message()))
+    })?;
+    if !occurrence.violations.is_empty() {
+        return Ok(occurrence);
+    }
+    let Regression { system, violations, closed, reproduction, .. } = Regression::read(path)?;
+    let violation = |key: Key| Violation { title: key.to_string(), key, ..Violation::default() };
+    let violations = Vec::from_iter(violations.into_iter().map(violation));
+    if violations.is_empty() {
+        return Err(no_failure(path).help("`harness test --scenario` runs its scenario"));
+    }
+    Ok(Occurrence { system, violations, night: closed.0, reproduction, ..Occurrence::default() })
+}
+
+/// Writes the file of an occurrence.
+pub(crate) fn write(path: &Path, occurrence: &Occurrence) -> Result<()> {
+    let text = toml::to_string(&Occurrence { run: None, ..occurrence.clone() }).map_err(Error::harness)?;
+    crate::os::write(
+        path,
+        &format!("# A failure that harness has found. `harness replay FILE` runs its scenario.\n{text}"),
+    )
+}
+
+/// The error for a record in which a command needs a failure.
+pub(crate) fn no_failure(path: &Path) -> Error {
+    Error::usage(format!("{} has no failure", path.display())).help("`harness check` shows its verdict")
+}

@@ -1,0 +1,170 @@
+//! Converts a plan to a scenario file, and such a file back to a plan.
+//!
+//! Shrinking, replays and regression tests all plan from the text, so a file is exactly what was tested. It keeps the options,
+//! limits and exceptions of the original, so a correct system passes it.
+
+use std::path::Path;
+
+use checkers::Bound;
+use nemesis::faults::Needs;
+use nemesis::script::{Instruction, Schedule, Script};
+use serde::{Deserialize, Serialize};
+use systems::program::Program;
+
+use super::local::was_given;
+use crate::error::{Error, Result};
+use crate::failures::{FaultNames, Reproduction};
+use crate::plan::consent::Admitted;
+use crate::plan::{FaultSource, Plan, Planner};
+use crate::spec::{RunSpec, SYSTEM, scenario};
+
+/// The name of the file in an example, and in the directory of `shrink`.
+pub(crate) const FILE: &str = "scenario.toml";
+
+/// Everything that a scenario file says about a run.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Candidate {
+    /// The options that differ from their defaults, such as `pre-vote=off`. No edit changes them, because the promises of the
+    /// system rest on them: without `sync=on`, a correct one loses writes too.
+    pub options: Vec<String>,
+    pub nodes: u16,
+    pub schedule: Schedule,
+    pub assertions: Vec<Bound>,
+}
+
+impl Candidate {
+    /// Returns the scenario of a plan. Its `assert` lines stay only if the failure `is_assertion`.
+    pub(super) fn of(plan: &Plan, is_assertion: bool) -> Self {
+        let mut schedule = plan.schedule.clone();
+        if schedule.0.is_empty() {
+            schedule.0.push(Script { name: "no-faults".to_owned(), ..Script::default() });
+        }
+        // In the original run, the clients continued after the last script until the time limit.
+        if let rest_ms @ 2.. = plan.time_limit_ms.saturating_sub(plan.schedule.length_ms(0))
+            && let Some(last) = schedule.0.last_mut()
+        {
+            last.steps.extend([Instruction::Heal([].into()), Instruction::Wait(rest_ms)]);
+        }
+        // An edit or a fix may remove the event for which a line waits, and the run must then still be valid.
+        for step in schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
+            *step = step.clone().optional();
+        }
+        let mut assertions = plan.expectations.bounds.clone();
+        assertions.retain(|bound| bound.is_asserted && is_assertion);
+        Self { options: plan.scenario_options(), nodes: plan.nodes, schedule, assertions }
+    }
+
+    pub(super) fn faults(&self) -> FaultNames {
+        self.schedule.injections().map(|injection| injection.fault.name.to_owned()).collect()
+    }
+
+    /// Returns this scenario with the programs and the seed of a plan. The `required` faults must take effect in a replay.
+    pub(super) fn reproduction(&self, plan: &Plan, required: &FaultNames) -> Reproduction {
+        let mut programs = programs_of(plan);
+        programs.other_version.take_if(|_| !self.schedule.needs(Needs::Versions));
+        Reproduction {
+            programs,
+            seed: plan.seed,
+            optional_faults: &self.faults() - required,
+            excuses_disruption: plan.excuses_disruption(),
+            rate: None,
+            scenario: self.to_toml(),
+        }
+    }
+
+    /// The text of a scenario file. Its first table has the options.
+    fn to_toml(&self) -> String {
+        let mut text = String::new();
+        for (position, same) in self
+            .schedule
+            .0
+            .chunk_by(PartialEq::eq)
+            .flat_map(|same| same.chunks(scenario::REPEAT_MAX))
+            .enumerate()
+        {
+            let Script { name, roles, steps } = &same[0];
+            let name = name.replace(|character: char| !character.is_ascii_alphanumeric(), "-");
+            let mut lines: Vec<_> = steps.iter().map(Instruction::to_string).collect();
+            if lines.is_empty() {
+                // The failure needs no fault, but a scenario must have at least one line.
+                lines.push(Instruction::Wait(0).to_string());
+            }
+            text += &format!("[{name}-{}]\n", position + 1);
+            if position == 0 {
+                text += &field("nodes", &[self.nodes]);
+                text += &field("prefers", &(!self.options.is_empty()).then(|| self.options.join(",")));
+                for Bound { counter, is_upper, value, .. } in &self.assertions {
+                    lines.push(format!("assert {counter} {} {value}", if *is_upper { "<=" } else { ">=" }));
+                }
+            }
+            let lines = lines.join("\n") + "\n";
+            let mut roles = roles.clone();
+            roles.retain(|name, _| lines.contains(&format!("@{name}")));
+            text += &field("repeat", &(same.len() > 1).then_some(same.len()));
+            text += &field("roles", &(!roles.is_empty()).then_some(roles));
+            text += &field("steps", &lines);
+        }
+        text
+    }
+}
+
+/// A line of TOML; nothing for `None`.
+fn field(name: &str, value: &impl Serialize) -> String {
+    toml::Value::try_from(value).map(|value| format!("{name} = {value}\n")).unwrap_or_default()
+}
+
+/// The options that select the programs of a plan and its planted bug. Paths in the current directory are relative.
+pub(crate) fn programs_of(plan: &Plan) -> RunSpec {
+    let current = std::env::current_dir().unwrap_or_default();
+    let short =
+        |path: &Path| Path::new(".").join(path.strip_prefix(&current).unwrap_or(path)).display().to_string();
+    let description = &plan.system().file.path;
+    let mut system = if description.is_absolute() { short(description) } else { plan.system.clone() };
+    let mut spec = RunSpec::default();
+    match &plan.program {
+        Some(program) if program.package.is_some() => system += &format!("@{}", program.version),
+        Some(program) if was_given(plan, program) => spec.cluster.binary = Some(short(&program.path)),
+        _ => {}
+    }
+    let name =
+        |other: &Program| if other.package.is_some() { other.version.clone() } else { short(&other.path) };
+    spec.other_version = plan.other_program.as_ref().map(name);
+    spec.cluster.system = (system != SYSTEM).then_some(system);
+    spec.cluster.bug.clone_from(&plan.settings.bug);
+    spec
+}
+
+/// Plans a scenario with the programs of another plan.
+///
+/// # Errors
+///
+/// Fails if the scenario has a mistake, or if these programs or this machine cannot run it with all its options.
+pub(crate) fn plan(reproduction: &Reproduction, programs: &Admitted<Plan>) -> Result<Admitted<Plan>> {
+    let source = FaultSource::Named(scenario::read(FILE, &reproduction.scenario)?);
+    let given = RunSpec { other_version: None, ..programs_of(programs) };
+    let planner = Planner::with_programs(programs, &given, source)?;
+    // An ordinary scenario only prefers its options. Without one of them, this run would pass for the wrong reason.
+    if let Some(option) = planner.base.left_out.lines().first() {
+        return Err(Error::usage(format!("the scenario cannot have its option {option}")));
+    }
+    let mut plan = planner.plan(reproduction.seed)?;
+    if reproduction.excuses_disruption {
+        plan.expect_service(true);
+    }
+    plan.expectations.faults.retain(|fault| !reproduction.optional_faults.contains(&fault.name));
+    // Of many scripts in a row, some find nothing to act on, as in the search that has drawn them.
+    for fault in plan.expectations.faults.iter_mut().filter(|_| plan.schedule.0.len() > 1) {
+        fault.times = fault.times.div_ceil(2);
+    }
+    plan.check_machine()?;
+    programs.admit(plan)
+}
+
+/// Writes the scenario into a directory. Its first line is the command that runs it; returns the options of that command.
+pub(crate) fn write(directory: &Path, reproduction: &Reproduction) -> Result<String> {
+    let options = format!("{} --seed {}", reproduction.programs.to_options(), reproduction.seed);
+    let options = checkers::plain::one_line(options.trim_start()).into_owned();
+    let text = format!("# harness test --scenario {FILE} {options}\n{}", reproduction.scenario);
+    crate::os::write(&directory.join(FILE), &text).map(|()| options)
+}

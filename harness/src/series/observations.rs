@@ -1,0 +1,79 @@
+//! What the journals of a series say about failures: the inputs of [`crate::failures`], and the results of replays.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::encode::digest;
+use crate::failures::{self, Failure, FaultNames, Occurrence, Regression, Saved};
+use crate::reproduce::replay::{Replay, Replays};
+
+/// A line of the journal about failures.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Observation {
+    /// A night begins or resumes with these committed files, on a machine that can inject these faults.
+    Start { saved: Saved, faults: FaultNames },
+    /// An occurrence from the history, or from a series that was killed before its report.
+    Earlier(Box<Occurrence>),
+    /// A run has failed. Shrinking writes the occurrence again, with its smallest scenario.
+    Occurred(Box<Occurrence>),
+    /// A replay of the open failure with this name, or of a [regression scenario](regression_name).
+    Replayed { name: String, replay: Replay },
+    /// A note for the report about the occurrence with this ID.
+    Remark { id: String, text: String },
+    /// The time that replays and shrinking have used so far.
+    Spent(Duration),
+}
+
+/// The sum of some observations.
+#[derive(Debug, Default)]
+pub(super) struct Observations {
+    pub saved: Saved,
+    /// The faults that every machine of the night could inject.
+    pub injectable: Option<FaultNames>,
+    /// The occurrences by their ID. None is in both maps.
+    pub earlier: BTreeMap<String, Occurrence>,
+    pub new: BTreeMap<String, Occurrence>,
+    pub replays: BTreeMap<String, Replays>,
+    pub remarks: BTreeMap<String, String>,
+    pub spent: Duration,
+}
+
+impl Observations {
+    pub(super) fn add(&mut self, observation: Observation) {
+        match observation {
+            Observation::Start { saved, faults } => {
+                self.saved = saved;
+                self.injectable = Some(self.injectable.as_ref().unwrap_or(&faults) & &faults);
+            }
+            // After the first report of a series, the history has its own occurrences too.
+            Observation::Earlier(occurrence) if self.new.contains_key(&occurrence.id) => {}
+            Observation::Earlier(occurrence) => {
+                self.earlier.entry(occurrence.id.clone()).or_insert(*occurrence);
+            }
+            Observation::Occurred(occurrence) => {
+                self.earlier.remove(&occurrence.id);
+                self.new.insert(occurrence.id.clone(), *occurrence);
+            }
+            Observation::Replayed { name, replay } => self.replays.entry(name).or_default().0.push(replay),
+            Observation::Remark { id, text } => drop(self.remarks.insert(id, text)),
+            Observation::Spent(time) => self.spent = self.spent.max(time),
+        }
+    }
+
+    pub(super) fn failures(&self, tonight: &str) -> Vec<Failure> {
+        failures::failures(&self.saved, self.earlier.values(), self.new.values(), tonight)
+    }
+
+    pub(super) fn replays_of(&self, name: &str) -> Replays {
+        self.replays.get(name).cloned().unwrap_or_default()
+    }
+}
+
+/// The name under which the runs of a regression scenario are journaled. A file that is edited before its night resumes gets
+/// another, and so runs again.
+pub(super) fn regression_name(file: &str, regression: &Regression) -> String {
+    format!("{file} {:.8}", digest(regression))
+}
