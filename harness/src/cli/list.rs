@@ -75,10 +75,13 @@ pub(super) fn run(args: &ListArgs) -> Result<ExitCode> {
 const FAULTS_HELP: &str = "Select faults with --faults NAME[:TARGET][:SETTING=VALUE],…, for example --faults kill,delay:leader:delay_ms=100.\n\
     Without a target or setting, each injection chooses one of those listed here at random.\n\n";
 
-/// Formats names and their descriptions as two columns.
+/// Formats names and their descriptions as two columns. A name that ends with a colon is a heading.
 fn table(rows: &[(String, String)]) -> String {
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-    rows.iter().map(|(name, about)| format!("  {name:<width$}  {about}\n")).collect()
+    let row = |(name, about): &(String, String)| {
+        if name.ends_with(':') { format!("\n{name}\n") } else { format!("  {name:<width$}  {about}\n") }
+    };
+    rows.iter().map(row).collect()
 }
 
 /// Lists each fault with its group, its targets and its settings, and shows which faults this machine or this system does
@@ -157,10 +160,14 @@ fn items(kind: ListKind, system: &System) -> Vec<(String, String)> {
             .collect(),
         ListKind::Workloads => WORKLOADS.iter().map(|workload| item(workload.name, workload.about)).collect(),
         ListKind::Scenarios => {
-            let named = scenario::SCENARIOS.iter().map(|scenario| item(&scenario.name, &scenario.about));
-            named
-                .chain(crate::search::phases().map(|(phase, about)| item(&format!("{phase}+FAULT"), about)))
-                .collect()
+            let mut rows = Vec::new();
+            for (topic, scenarios) in scenario::by_topic() {
+                rows.push(item(&format!("{topic}:"), ""));
+                rows.extend(scenarios.iter().map(|scenario| item(&scenario.name, &scenario.about)));
+            }
+            rows.push(item("phases of the search:", ""));
+            rows.extend(crate::search::phases().map(|(phase, about)| item(&format!("{phase}+FAULT"), about)));
+            rows
         }
 
         ListKind::Bugs => raft_kv::bugs::BUGS

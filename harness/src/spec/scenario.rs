@@ -38,6 +38,18 @@ pub static REPRODUCTIONS: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
         .collect()
 });
 
+/// Returns all scenarios that `--scenario` knows by name, grouped by topic, in the order of their files.
+pub fn by_topic() -> Vec<(&'static str, Vec<&'static Scenario>)> {
+    let mut topics = Vec::<(&str, Vec<&Scenario>)>::new();
+    for scenario in SCENARIOS.iter().chain(&*REPRODUCTIONS) {
+        match topics.iter_mut().find(|(topic, _)| *topic == scenario.topic) {
+            Some((_, scenarios)) => scenarios.push(scenario),
+            None => topics.push((&scenario.topic, vec![scenario])),
+        }
+    }
+    topics
+}
+
 /// The table that makes a file a regression scenario, which the module `failures` reads.
 pub(crate) const REGRESSION: &str = "regression";
 /// The limit of `repeat`.
@@ -62,6 +74,9 @@ pub struct Scenario {
     /// The SHA-256 of its file, by which a series notices a change.
     #[serde(skip)]
     pub(crate) digest: String,
+    /// The heading under which `harness list scenarios` shows a built-in scenario.
+    #[serde(default)]
+    topic: String,
     /// What happens, in one line.
     #[serde(default)]
     pub about: String,
@@ -186,6 +201,7 @@ impl Scenario {
         let mut scenario = Self {
             name: name.to_owned(),
             digest: String::new(),
+            topic: String::new(),
             about: String::new(),
             prefers,
             nodes,
@@ -305,4 +321,20 @@ fn without_labels<'a>(
         offset += part.len();
     }
     Ok((label, plain))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_built_in_scenario_has_a_common_topic_and_steps_of_its_own() {
+        let mut names = BTreeMap::new();
+        for (topic, scenarios) in by_topic() {
+            assert!(!topic.is_empty() && scenarios.len() > 1, "the topic of {}", scenarios[0].name);
+            for Scenario { name, steps, .. } in scenarios {
+                assert_eq!(names.insert(steps.get_ref(), name), None, "{name} is a duplicate");
+            }
+        }
+    }
 }

@@ -51,6 +51,14 @@ fn a_mistyped_workload_is_corrected() {
 }
 
 #[apply(case)]
+fn scenarios_of_all_files_are_listed_by_topic() {
+    let text = shown(&run(&["list", "scenarios"]));
+    for part in ["old leaders:\n  tour ", "lease-outlives-pause", "slow-rejoin", "leader-hands-over"] {
+        assert!(text.contains(part), "missing {part} in {text}");
+    }
+}
+
+#[apply(case)]
 fn every_counter_is_listed() {
     let text = shown(&run(&["list", "counters"]));
     for counter in COUNTERS {

@@ -7,7 +7,7 @@ use std::process::Command;
 use checkers::timeline::COUNTERS;
 use checkers::transactions::Level;
 use checkers::{CHECKERS, Exception, Quirk};
-use harness::spec::scenario::SCENARIOS;
+use harness::spec::scenario::by_topic;
 use harness::workload::WORKLOADS;
 use history_import::MODELS;
 use nemesis::faults::FAULTS;
@@ -69,7 +69,10 @@ fn reference() -> String {
         "[Scenarios](scenarios.md) wait for them and expect them, reports show them, and `harness compare` compares them.",
         head(&["counter", "what it counts"]).chain(counters),
     );
-    let scenarios = SCENARIOS.iter().map(|scenario| vec![code(&scenario.name), scenario.about.clone()]);
+    let scenarios = by_topic().into_iter().flat_map(|(topic, scenarios)| {
+        let rows = scenarios.into_iter().map(|scenario| vec![code(&scenario.name), scenario.about.clone()]);
+        head(&[&format!("**{topic}**"), ""]).chain(rows)
+    });
     text += &table(
         "Scenarios",
         "`--scenario NAME` runs one.",

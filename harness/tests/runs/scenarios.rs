@@ -25,7 +25,7 @@ const FAILURES: &[(&str, &str, &str, &str)] = &[
     ("impatient-follower", "", "--bug pre-vote-despite-leader", "bounds"),
     ("highest-node-flaps", "", "--bug skip-pre-vote", "bounds"),
     ("half-split", "", "--bug half-quorum", "durable-commit"),
-    ("leader-is-cut-off", "--workload set", "--bug ack-before-commit", "linearizable"),
+    ("leader-cut-off-for-10s", "--workload set", "--bug ack-before-commit", "linearizable"),
     ("first-node-killed", "--workload set", "--bug ack-before-commit", "linearizable"),
     ("first-node-cut-off", "--workload set", "--bug ack-before-commit", "linearizable"),
     ("lagging-node-survives", "--workload set", "--bug ack-before-commit", "linearizable"),

@@ -156,7 +156,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "a node considers vote requests although its leader is alive (Raft thesis §4.2.3)",
         source: "Raft thesis §4.2.3",
         breaks: &["stable-leader", "bounds"],
-        exposed_by: "--scenario candidate-loses-leader --nodes 3",
+        exposed_by: "--scenario follower-loses-leader --pre-vote off --nodes 3",
         rules: Rules { sticks_to_leader: false, ..BASE },
     },
 ];
