@@ -78,7 +78,11 @@ fn processes(_sandbox: &doctor::Report) -> Result<String, ProbeError> {
 }
 
 fn disks(sandbox: &doctor::Report) -> Result<String, ProbeError> {
-    require_namespaces(sandbox)?;
+    // Name both needs at once, so that the user does not learn of the second only after providing the first.
+    require_namespaces(sandbox).map_err(|MissingCapability { reason, help }| MissingCapability {
+        reason,
+        help: format!("{help}; disk faults also need {}", disk::DEVICE),
+    })?;
     disk::self_test().map(|()| "a FUSE file system that can discard unsynced data".to_owned())
 }
 

@@ -301,13 +301,11 @@ fn cluster_id(peers: &BTreeMap<NodeId, SocketAddr>, founders: &BTreeSet<NodeId>)
 
 fn find_bug(name: &str) -> Result<&'static Bug, CliError> {
     bugs::find(name).ok_or_else(|| {
-        let nearest = BUGS
-            .iter()
-            .min_by_key(|bug| strsim::damerau_levenshtein(bug.name, name))
-            .map_or("", |bug| bug.name);
+        let nearest = BUGS.iter().find(|bug| strsim::damerau_levenshtein(bug.name, name) <= 2);
+        let hint = nearest.map(|bug| format!("; did you mean {}?", bug.name)).unwrap_or_default();
         let names: Vec<&str> = BUGS.iter().map(|bug| bug.name).collect();
         CliError {
-            what: format!("--bug {name}: no such bug; did you mean {nearest}?"),
+            what: format!("--bug {name}: no such bug{hint}"),
             help: format!("the bugs are {}", names.join(", ")),
         }
     })

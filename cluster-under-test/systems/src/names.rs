@@ -3,6 +3,35 @@
 
 use crate::error::{Error, Result};
 
+/// Our commands, options, workloads and bugs, each with what Jepsen, Maelstrom or a new user calls it.
+const SYNONYMS: &[(&str, &[&str])] = &[
+    ("test", &["run", "fuzz", "search"]),
+    ("suite", &["test-all"]),
+    ("check", &["analyze", "verify"]),
+    ("report", &["serve"]),
+    ("replay", &["reproduce", "rerun"]),
+    ("shrink", &["minimize"]),
+    ("--binary", &["--bin"]),
+    ("--concurrency", &["--clients", "--threads"]),
+    ("--consistency", &["--consistency-models", "--expected-consistency-model"]),
+    ("--faults", &["--nemesis", "--nemeses"]),
+    ("--nodes", &["--node-count", "--replicas"]),
+    ("--results", &["--store"]),
+    ("--runs", &["--test-count", "--iterations"]),
+    ("--system", &["--db", "--version"]),
+    ("--time-limit", &["--duration", "--time"]),
+    ("--workload", &["-w"]),
+    ("register", &["lin-kv", "cas-register"]),
+    ("txn", &["list-append", "txn-list-append"]),
+    ("half-quorum", &["two-leaders", "split-brain"]),
+    ("ack-before-commit", &["lost-write", "lost-writes", "data-loss"]),
+];
+
+/// Returns the one of these names that the user has probably meant, if any.
+pub fn nearest<'a>(wanted: &str, names: &[&'a str]) -> Option<&'a str> {
+    nemesis::faults::nearest(wanted, names, SYNONYMS)
+}
+
 /// Returns the item with the name `wanted`, or an error that suggests the most similar name.
 ///
 /// `kind` is the type of the items, such as `bug` or `system`. The error refers to the command that lists all items,
@@ -21,14 +50,9 @@ pub fn find<'a, T: ?Sized>(
 }
 
 /// Returns the error for an unknown name. `shown_by` is the command that lists all names.
-pub fn unknown<'a>(
-    kind: &str,
-    wanted: &str,
-    mut names: impl Iterator<Item = &'a str>,
-    shown_by: &str,
-) -> Error {
+pub fn unknown<'a>(kind: &str, wanted: &str, names: impl Iterator<Item = &'a str>, shown_by: &str) -> Error {
     let error = Error::usage(format!("there is no {kind} `{wanted}`"));
-    match nemesis::faults::nearest(wanted, &mut names) {
+    match nearest(wanted, &Vec::from_iter(names)) {
         Some(name) => error.help(format!("did you mean `{name}`? `{shown_by}` shows all")),
         None => error.help(format!("`{shown_by}` shows all")),
     }

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use anstream::{AutoStream, ColorChoice};
 use checkers::{Verdict, plain};
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use systems::shell::quoted;
 
 use crate::error::{Error, Result};
@@ -27,6 +27,7 @@ mod docs;
 mod doctor;
 mod explain;
 mod generate;
+mod hints;
 mod limits;
 mod list;
 mod locations;
@@ -40,7 +41,7 @@ mod up;
 
 /// Runs a Raft cluster as OS processes, injects faults while clients send requests, and checks the recorded history.
 #[derive(Parser)]
-#[command(name = "harness", version, max_term_width = 100, disable_help_subcommand = true, after_help = EXIT_STATUS)]
+#[command(name = "harness", version, max_term_width = 100, after_help = EXIT_STATUS)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -101,7 +102,8 @@ pub fn main() -> ExitCode {
     nemesis::os::memory::watch();
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
-        Err(error) => {
+        Err(mut error) => {
+            hints::correct(&mut error, Cli::command());
             // Help and version are not errors, and go to standard output.
             let status = if error.use_stderr() { 254 } else { 0 };
             let _ = error.print();
@@ -276,8 +278,6 @@ fn fresh_seed() -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]

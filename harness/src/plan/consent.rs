@@ -28,6 +28,9 @@ use crate::spec::RunSpec;
 /// again.
 const RECORD_BYTES_MAX: u64 = 1 << 20;
 
+/// [`fetch::program`] or [`fetch::placeholder`].
+type Obtain = fn(&System, Option<&str>) -> Result<Option<Program>>;
+
 /// A specification or plan whose programs may start. It cannot be changed.
 #[derive(Clone, Debug)]
 pub struct Admitted<T>(T);
@@ -64,27 +67,27 @@ impl Admitted<RunSpec> {
 
     /// Returns a plan that has only the system, its programs and the date. Downloads the programs, or starts them to learn their versions. Call this
     /// function before the process enters the sandbox, which has no access to the internet.
-    pub(super) fn programs(&self) -> Result<Admitted<Plan>> {
+    pub(super) fn programs(&self, obtain: Obtain) -> Result<Admitted<Plan>> {
         let (system, version) = self.cluster.system()?;
         let plan = Plan {
             system: system.name.clone(),
             described: system.recorded().cloned(),
             program: match &self.cluster.binary {
                 Some(path) => Some(fetch::from_file(system, version, "--binary", Path::new(path))?),
-                None => fetch::program(system, version)?,
+                None => obtain(system, version)?,
             },
             date: std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs()),
-            other_program: self.other_program(system)?,
+            other_program: self.other_program(system, obtain)?,
             ..Plan::default()
         };
-        if plan.program.is_some() {
+        if plan.program.as_ref().is_some_and(|program| !program.is_placeholder()) {
             remember(&fingerprint(&plan));
         }
         Ok(Admitted(plan))
     }
 
     /// The program of the other version, if the specification has one.
-    fn other_program(&self, system: &System) -> Result<Option<Program>> {
+    fn other_program(&self, system: &System, obtain: Obtain) -> Result<Option<Program>> {
         const HELP: &str =
             "`harness list versions` shows all; for your own program, write its path, such as ./server";
         let Some(version) = &self.other_version else { return Ok(None) };
@@ -98,7 +101,7 @@ impl Admitted<RunSpec> {
             ))
             .help(HELP));
         }
-        fetch::program(system, Some(version)).map_err(|error| error.help(HELP))
+        obtain(system, Some(version)).map_err(|error| error.help(HELP))
     }
 }
 

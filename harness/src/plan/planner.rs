@@ -14,7 +14,7 @@ use checkers::TraceCoverage;
 use checkers::text::joined;
 use nemesis::faults::{FAULTS, Needs, Params};
 use nemesis::script::Schedule;
-use systems::{Action, Settings};
+use systems::{Action, Settings, fetch};
 
 use super::batch::{Cache, Space};
 use super::consent::Admitted;
@@ -78,7 +78,22 @@ impl Planner {
     pub fn with_support(given: &Admitted<RunSpec>, is_search: bool, support: FaultSupport) -> Result<Self> {
         let (system, _) = given.cluster.system()?;
         let source = FaultSource::of(given, system, is_search)?;
-        Self::of(&given.programs()?, given, source, is_search, support)
+        // A download can take minutes, so first report the mistakes that do not depend on its files.
+        if !system.download.is_empty() && given.cluster.binary.is_none() {
+            let placeholders = given.programs(fetch::placeholder)?;
+            Self::of(&placeholders, given, source.clone(), is_search, support)?.check_named_faults()?;
+        }
+        Self::of(&given.programs(fetch::program)?, given, source, is_search, support)
+    }
+
+    /// Fails if the user has named faults or scenarios that are not possible. Some are possible only with some seeds.
+    fn check_named_faults(&self) -> Result<()> {
+        const SEEDS: u64 = 20;
+        let are_named = self.given.faults.is_some() || matches!(self.source, FaultSource::Named(_));
+        if !are_named || (1..SEEDS).any(|seed| self.plan(seed).is_ok()) {
+            return Ok(());
+        }
+        self.plan(0).map(drop)
     }
 
     /// Like [`new`](Self::new), for options of `harness test` such as `--nodes 3 --bug stale-read`.

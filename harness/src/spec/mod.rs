@@ -120,11 +120,12 @@ pub struct RunSpec {
     /// is `kill,pause,partition`, but plain `harness test` runs the scenario `tour`
     #[arg(long, value_name = "LIST", value_parser = list)]
     pub faults: Option<String>,
-    /// Scenarios of faults and waits [default: all]
+    /// Scenarios of faults and waits, or `all`
     ///
     /// Names from `harness list scenarios`, or files, which run in this order. With `all`, the seed chooses them, and
     /// --budget or --runs starts a search.
-    /// For raft-kv, the default is random --faults instead, and plain `harness test` runs `tour`
+    /// `all` is the default, except for special workloads and for single runs of built-in systems such as raft-kv: these get
+    /// random --faults, and plain `harness test` runs `tour`
     #[arg(long, value_name = "LIST", conflicts_with = "faults", value_parser = list)]
     pub scenario: Option<String>,
     /// Run the clocks of all nodes N times faster [default: 1; with --scenario all, so that an election timeout takes 200ms]

@@ -28,6 +28,62 @@ fn a_mistyped_fault_is_corrected() {
 }
 
 #[apply(case)]
+fn hints_know_the_words_of_jepsen() {
+    assert!(run(&["help"]).status.success() && shown(&run(&["help", "test"])).contains("--faults"));
+    for (command, hint) in [
+        ("run", "'test'"),
+        ("nigthly", "'nightly'"),
+        ("list scenario", "exists: 'scenarios'"),
+        ("test --nemesis partition", "'--faults'"),
+        ("test --duration=10", "'--time-limit'"),
+        ("test --test-count 3", "'--runs'"),
+        ("up --node-count 3", "'--nodes'"),
+        ("test --faults skew", "`clock`"),
+        ("test --faults bridge", "`partition-bridge`"),
+        ("test --bug two-leaders", "`half-quorum`"),
+    ] {
+        assert_error(&run(&Vec::from_iter(command.split(' '))), 254, &[hint]);
+    }
+}
+
+#[apply(case)]
+fn nothing_unrelated_is_suggested() {
+    for command in
+        ["status", "test --ratio 1", "clean --nemesis", "test --faults dns", "test --bug slow-leader"]
+    {
+        let text = shown(&run(&Vec::from_iter(command.split(' '))));
+        assert!(["similar", "did you mean", "--rate"].iter().all(|hint| !text.contains(hint)), "{text}");
+    }
+}
+
+#[apply(case)]
+fn usage_errors_come_before_downloads() {
+    let scratch = Scratch::new("no-download");
+    for (options, error) in [
+        ("--bug stale-read --print-spec", "no planted bugs"),
+        ("--nodes 0", "choose 1 to 99"),
+        ("--workload nonsense", "no workload"),
+        ("--param nonsense=1", "no parameter"),
+        ("--faults kill:n9", "n9"),
+        ("--scenario half-split --time-limit 2", "--time-limit"),
+        ("--other-version 1.2.3", "cannot be downloaded"),
+    ] {
+        let mut command = harness(scratch.path(), &["test", "--system", "etcd"]);
+        // Without its tools, a download fails with another error.
+        command.args(options.split(' ')).env("HARNESS_CACHE", scratch.path()).env("PATH", "");
+        assert_error(&command.output().expect("the harness starts"), 254, &[error]);
+    }
+}
+
+#[apply(case)]
+fn a_disk_fault_names_both_devices_that_it_needs() {
+    let scratch = Scratch::new("devices");
+    let mut command = harness(scratch.path(), &["test", "--faults", "power-loss"]);
+    let output = command.env("HARNESS_TUN", "/nonexistent").output().expect("the harness starts");
+    assert!(shown(&output).contains("/dev/fuse"), "{}", shown(&output));
+}
+
+#[apply(case)]
 fn a_mistyped_bug_is_corrected() {
     assert_error(
         &run(&["test", "--bug", "stale-raed"]),

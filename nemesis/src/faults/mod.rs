@@ -415,19 +415,47 @@ pub struct Unknown {
 }
 
 /// Returns the end of a message about a mistyped name; empty if no name is similar.
-pub(crate) fn suggestion<'a>(wanted: &str, mut names: impl Iterator<Item = &'a str>) -> String {
-    nearest(wanted, &mut names).map(|near| format!(", did you mean `{near}`?")).unwrap_or_default()
+pub(crate) fn suggestion<'a>(wanted: &str, names: impl Iterator<Item = &'a str>) -> String {
+    nearest(wanted, &Vec::from_iter(names), SYNONYMS)
+        .map(|near| format!(", did you mean `{near}`?"))
+        .unwrap_or_default()
 }
 
-/// Returns the name that is most similar to a mistyped name, if one is similar enough.
-pub fn nearest<'a>(wanted: &str, names: &mut dyn Iterator<Item = &'a str>) -> Option<&'a str> {
-    // Typing errors are rarely in the first letters, and the Jaro-Winkler similarity is higher for names with a common
-    // prefix. A similarity below 0.7 is accidental.
-    names
-        .map(|name| (strsim::jaro_winkler(wanted, name), name))
-        .filter(|(similarity, _)| *similarity > 0.7)
-        .max_by(|a, b| a.0.total_cmp(&b.0))
-        .map(|(_, name)| name)
+/// What Jepsen and other tools call our faults and groups.
+const SYNONYMS: &[(&str, &[&str])] = &[
+    ("clock", &["skew", "clock-skew", "time"]),
+    ("clock-rate", &["drift", "clock-drift"]),
+    ("clock-step", &["bump", "bump-clock", "clock-bump"]),
+    ("clock-strobe", &["strobe-clock"]),
+    ("delay", &["latency"]),
+    ("kill", &["crash"]),
+    ("maintenance", &["admin"]),
+    ("members", &["membership"]),
+    ("partition", &["isolate", "netsplit", "split-brain"]),
+    ("partition-halves", &["partition-random-halves"]),
+    ("partition-ring", &["majorities-ring", "partition-majorities-ring"]),
+    ("pause", &["hammer-time"]),
+    ("power-loss", &["lazyfs"]),
+];
+
+/// Returns the name that the user has probably meant: one that has `wanted` among its `synonyms`, one that differs by a typing
+/// error, or the only one that contains it at the beginning of a word. A wrong suggestion is worse than none.
+pub fn nearest<'a>(wanted: &str, names: &[&'a str], synonyms: &[(&str, &[&str])]) -> Option<&'a str> {
+    let wanted = wanted.to_lowercase();
+    let names = names.iter().copied();
+    let is_synonym =
+        |name: &&str| synonyms.iter().any(|(own, others)| own == name && others.contains(&&*wanted));
+    if let Some(name) = names.clone().find(is_synonym) {
+        return Some(name);
+    }
+    let word = wanted.trim_start_matches('-');
+    let (errors, closest) = names.clone().map(|name| (strsim::osa_distance(&wanted, name), name)).min()?;
+    // One error is accepted from three letters on, and two from eight.
+    if errors <= ((word.len() + 2) / 5).min(2) {
+        return Some(closest);
+    }
+    let longer = Vec::from_iter(names.filter(|name| format!("-{name}").contains(&format!("-{word}"))));
+    (word.len() >= 3 && longer.len() == 1).then(|| longer[0])
 }
 
 #[cfg(test)]

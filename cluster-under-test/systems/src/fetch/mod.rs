@@ -33,6 +33,20 @@ pub fn program(system: &System, version: Option<&str>) -> Result<Option<Program>
     }
 }
 
+/// Like [`program`], but downloads nothing: returns a [placeholder](Program::is_placeholder), with which options can be checked.
+///
+/// # Errors
+///
+/// Fails if the version is unknown.
+pub fn placeholder(system: &System, version: Option<&str>) -> Result<Option<Program>> {
+    Ok(choose(system, version)?.map(|package| Program {
+        path: package.version.clone().into(),
+        package: Some(package.source()),
+        version: package.version,
+        ..Program::default()
+    }))
+}
+
 /// Returns this machine's download of the program of a plan, which may come from another machine. Returns `None` if the
 /// user provided the program. The Debian revision in [`Program::package`] can differ from that of the plan, because a
 /// mirror has only the latest revision.

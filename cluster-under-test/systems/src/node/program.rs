@@ -41,6 +41,11 @@ pub struct Program {
 }
 
 impl Program {
+    /// Whether it only stands for a download, and has no files yet.
+    pub fn is_placeholder(&self) -> bool {
+        self.package.is_some() && self.sha256.is_empty()
+    }
+
     /// Updates the SHA-256 of each file that has changed. Returns whether a file has changed.
     ///
     /// # Errors

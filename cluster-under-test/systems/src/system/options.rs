@@ -80,7 +80,7 @@ impl System {
         if let Some(message) = self.unmet(nodes, program, settings) {
             return Err(Error::usage(format!("{}: {message}", self.name)));
         }
-        if self.is_built_in {
+        if self.is_built_in || program.is_some_and(Program::is_placeholder) {
             return Ok(());
         }
         if self.file.path.is_relative() {
