@@ -82,7 +82,11 @@ pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding],
     section("What happened", narrative::long(evidence));
     let (anomaly, name) = (diagnosis.anomaly(), &diagnosis.checker);
     let case = AnomalyCase::new(evidence, anomaly);
-    section(&format!("Evidence ({name}: {})", anomaly.title), anomaly.text.clone());
+    // The first line of a crash has its message and its place. The rest is mostly a stack, which would hide the events.
+    let mut proof = anomaly.text.clone();
+    let is_crash = anomaly.kind.damage_kind() == DamageKind::Crash && !proof.is_empty();
+    let log = if is_crash { proof.split_off(1) } else { Vec::new() };
+    section(&format!("Evidence ({name}: {})", anomaly.title), proof);
     let (from, until) = (seconds(case.from), seconds(case.until));
     // Of another tool's history, only the operations are read, so nothing is known about its faults and leaders.
     if !evidence.history.is_imported() {
@@ -93,6 +97,7 @@ pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding],
     let rule = checkers.iter().filter(|checker| checker.name == name);
     let rule = rule.map(|checker| format!("{name}: {}", checker.about));
     section("Violated rule", rule.chain(case.role_of_reader().unwrap_or_default()).collect());
+    section("Details of the exit", log);
     text
 }
 

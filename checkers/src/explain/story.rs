@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use evidence::disturbance::Disturbance;
 use evidence::history::trace::{PreVoteAnswer, SnapshotOrigin, TraceEvent};
 use evidence::history::{Event, NodeId, Source, Time};
-use evidence::text::log_lines::{is_logged_error, printable};
+use evidence::text::log_lines::{is_logged_error, is_warning, printable, readable};
 use evidence::text::{count, names, seconds};
 
 use super::AnomalyCase;
@@ -40,9 +40,10 @@ impl NodeStory<'_> {
         // The anomaly of a crash already quotes its message.
         if let Some((at, text)) = error.filter(|_| self.anomaly.kind.damage_kind() != DamageKind::Crash) {
             sentences.push(format!(
-                "Last error of {node}, by {}: {}",
+                "Last {} of {node}, by {}: {}",
+                if is_warning(text) { "warning" } else { "error" },
                 seconds(at),
-                printable(text, QUOTE_CHARS)
+                printable(&readable(text), QUOTE_CHARS)
             ));
         }
         if let Some((is_telling, damage)) = self.damage(node, error.map_or("", |(_, text)| text)) {

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use evidence::disturbance::{Disturbance, disturbances};
 use evidence::history::{Event, EventIndex, ExitIntent, NodeId, Time};
+use evidence::text::log_lines::readable;
 use evidence::text::{identity, seconds};
 use evidence::{Evidence, Exception};
 
@@ -97,8 +98,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 if !cause.is_empty() {
                     headline += &format!(": {cause}");
                 }
-                let text =
-                    [headline].into_iter().chain(log.iter().map(|line| format!("{node}: {line}"))).collect();
+                let log = log.iter().map(|line| format!("{node}: {}", readable(line)));
+                let text = [headline].into_iter().chain(log).collect();
                 let kind =
                     if *crash { AnomalyKind::NodeCrashed } else { AnomalyKind::NodeExitedWithoutACrash };
                 let anomaly = Anomaly {

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use checkers::history::{Completion, ExitIntent, NodeId, Object, Op};
-use checkers::log_lines::{is_logged_error, printable};
+use checkers::log_lines::{is_logged_error, printable, readable};
 use nemesis::net::{Endpoint, SandboxKind, foreign};
 use nemesis::os::memory;
 use systems::{Action, Client, NodeSpec};
@@ -312,8 +312,10 @@ fn streams(spec: &NodeSpec) -> Vec<(PathBuf, Vec<String>)> {
     let read = |path: PathBuf| {
         // A log that cannot be read is shown as empty, with its path.
         let lines = logs::last_lines(&path, LINES_SEARCHED).unwrap_or_default();
-        let lines =
-            lines.iter().map(|line| printable(line, LINE_CHARS)).filter(|line| !line.trim().is_empty());
+        let lines = lines
+            .iter()
+            .map(|line| printable(&readable(line), LINE_CHARS))
+            .filter(|line| !line.trim().is_empty());
         (path, lines.collect())
     };
     paths.map(read).collect()

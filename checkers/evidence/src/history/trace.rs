@@ -625,7 +625,7 @@ impl Place<'_> {
     pub fn quote(&self) -> Vec<String> {
         let Some(source) = self.source() else { return Vec::new() };
         vec![
-            format!("{} logged: {}", self.node(), source.line),
+            format!("{} logged: {}", self.node(), crate::text::log_lines::readable(&source.line)),
             format!("This line matches {}", source.patterns.join(", ")),
         ]
     }

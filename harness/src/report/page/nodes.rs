@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use checkers::finding::Stall;
 use checkers::history::{NodeId, Time};
-use checkers::log_lines::{is_logged_error, printable};
+use checkers::log_lines::{is_logged_error, printable, readable};
 use checkers::plain::one_line;
 use checkers::text::{count, identity, seconds};
 use checkers::{Chart, Diagnosis, Finding, Verdict};
@@ -188,7 +188,7 @@ fn most_repeated(lines: &[TimedLine], stall: Stall) -> Option<(usize, String)> {
 }
 
 fn shown(line: &str) -> String {
-    one_line(&printable(line, LINE_CHARS)).into_owned()
+    one_line(&printable(&readable(line), LINE_CHARS)).into_owned()
 }
 
 fn excerpt(lines: &[TimedLine]) -> Markup {
