@@ -92,10 +92,10 @@ impl Diagnosis {
         &self.finding.anomalies[0]
     }
 
-    /// Returns the title, the checker and the nodes: `stale read (linearizable) on n1`.
+    /// Returns the title, the nodes and the checker: `stale read on n1 (failed check: linearizable)`.
     pub fn heading(&self) -> String {
         let on = if self.nodes.is_empty() { String::new() } else { format!(" on {}", names(&self.nodes)) };
-        format!("{} ({}){on}", self.title, self.checker)
+        format!("{}{on} (failed check: {})", self.title, self.checker)
     }
 
     /// Returns the observation, the story and the faults.

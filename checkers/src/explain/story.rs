@@ -57,8 +57,8 @@ impl NodeStory<'_> {
         sentences
     }
 
-    /// Lists the faults between the onset and the proof, and then the earlier ones. Those that hit the affected node come first, and
-    /// among them the nearest to the onset.
+    /// Lists the faults in force at the proof, and then those that had ended. Those since the onset come first, then those that hit
+    /// the affected node, and among them the nearest to the onset.
     pub(super) fn faults(&self) -> Vec<String> {
         let Extent { ref nodes, onset_ns, proven_ns } = *self.extent;
         let near = self.near();
@@ -67,12 +67,13 @@ impl NodeStory<'_> {
         );
         faults.sort_by_key(|fault| {
             let hits = !fault.effect.is_empty() && fault.nodes.iter().any(|node| nodes.contains(node));
-            (!hits, fault.ended.filter(|ended| *ended < near).unwrap_or(fault.began).abs_diff(near))
+            let distance = fault.ended.filter(|ended| *ended < near).unwrap_or(fault.began).abs_diff(near);
+            (!fault.touches(onset_ns, proven_ns), !hits, distance)
         });
         let (during, before): (Vec<_>, _) =
-            faults.into_iter().partition(|fault| fault.touches(onset_ns, proven_ns));
+            faults.into_iter().partition(|fault| fault.touches(proven_ns, proven_ns));
         let mut sentences = Vec::new();
-        for (label, faults) in [("In force", during), ("Earlier", before)] {
+        for (label, faults) in [("Active faults", during), ("Earlier faults", before)] {
             let phrases = faults.into_iter().map(|fault| self.fault(fault));
             sentences.extend(list(phrases.collect()).map(|list| format!("{label}: {list}.")));
         }

@@ -246,7 +246,7 @@ impl Explanation<'_> {
         reasons.push(self.reason(a, b));
         reasons.push(self.reason(b, a));
         reasons.push(format!(
-            "so {} and {} must each come before the other, which is impossible",
+            "so {} and {} must each be older than the other, which is impossible",
             self.label(a),
             self.label(b)
         ));
@@ -255,7 +255,7 @@ impl Explanation<'_> {
 
     /// Explains why the block `before` must come before the block `after`.
     fn reason(&self, before: &Block<'_>, after: &Block<'_>) -> String {
-        let labels = format!("{} before {}", self.label(before), self.label(after));
+        let labels = format!("the value {} must be older than {}", self.label(before), self.label(after));
         if before.is_initial {
             let initial = self.history.values().show(self.initial);
             return format!("{labels}: the register starts as {initial}, and no operation writes {initial}");
@@ -291,7 +291,7 @@ impl Explanation<'_> {
                 let (early, late) = (first_return?, last_call?);
                 let mut reasons = self.links(block);
                 let labels = format!(
-                    "{} before {}",
+                    "the value {} must be older than {}",
                     self.history.values().show(later.value),
                     self.history.values().show(earlier.value)
                 );

@@ -22,7 +22,7 @@ const MAIN_PROMISES: [(&str, &str, &str); 5] = [
     ("durable-commit", "commits are on a majority of disks", "commit"),
     ("recovery", "service resumes after the faults", "node"),
 ];
-/// If more promises than this were not checked, the verdict only counts them.
+/// The verdict names this many promises that were not checked, and counts the others.
 const NOT_CHECKED_SHOWN: usize = 2;
 /// Beside its headline and its origin, a failure names this many symptoms.
 const SYMPTOMS_SHOWN: usize = 3;
@@ -98,7 +98,7 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
             for (problem, first) in
                 problems(&judgement.findings).iter().filter(|(problem, _)| !problem.is_of_system())
             {
-                line(text, "also", &format!("{first} ({})", problem.checker));
+                line(text, "also", &format!("{}: {first}", problem.checker));
             }
         }
         Verdict::Invalid | Verdict::Unknown => {
@@ -179,16 +179,13 @@ fn held(text: &mut String, findings: &[Finding]) {
         let noun = if lines.is_empty() { "checker" } else { "more checker" };
         lines.push(format!("{} found no violation", count(checked.len() - lines.len(), noun)));
     }
-    let promises = Vec::from_iter(
-        checkers::finding::not_checked(findings).into_iter().map(|lack| lack.promise.as_str()),
-    );
+    let lacks = checkers::finding::not_checked(findings);
+    let mut promises = Vec::from_iter(lacks.iter().map(|lack| format!("\"{}\"", lack.promise)));
+    let more = promises.split_off(promises.len().min(NOT_CHECKED_SHOWN)).len();
+    promises.extend((more > 0).then(|| format!("and {more} more")));
     if !promises.is_empty() {
-        let what = if promises.len() > NOT_CHECKED_SHOWN {
-            count(promises.len(), "promise")
-        } else {
-            promises.join(", ")
-        };
-        lines.push(format!("Not checked: {what}; --verbose says what this run lacked"));
+        let promises = promises.join(", ");
+        lines.push(format!("Not checked: {promises}, which this run could not test; --verbose says why"));
     }
     for (at, rest) in lines.iter().enumerate() {
         line(text, if at == 0 { "VALID" } else { "" }, rest);
@@ -219,8 +216,7 @@ fn failure(text: &mut String, symptoms: &[Diagnosis], next: &NextSteps) {
     let mut others = Vec::from_iter(symptoms[1..].iter().filter(|symptom| !headline.contains(symptom)));
     others.sort_by_key(|symptom| symptom.anomaly().kind.harm());
     let more = others.split_off(others.len().min(SYMPTOMS_SHOWN)).len();
-    let mut names =
-        Vec::from_iter(others.iter().map(|symptom| format!("{} ({})", symptom.title, symptom.checker)));
+    let mut names = Vec::from_iter(others.iter().map(|symptom| symptom.heading()));
     names.extend((more > 0).then(|| format!("{more} more, which `explain` lists")));
     if !names.is_empty() {
         line(text, "also", &names.join(" · "));
@@ -239,7 +235,7 @@ fn details(text: &mut String, judgement: &Judgement) {
     }
     line(text, "checked", &Vec::from_iter(judgement.findings.iter().map(mark)).join(" · "));
     for NotChecked { checker, promise, missing } in checkers::finding::not_checked(&judgement.findings) {
-        line(text, "", &format!("not checked by {checker}: {promise} ({missing})"));
+        line(text, "", &format!("{checker} could not check: {promise} ({missing})"));
     }
     for finding in judgement.findings.iter().filter(|finding| finding.verdict() != Verdict::Valid) {
         line(text, &finding.verdict().to_string(), &format!("{}: {}", finding.checker, finding.summary));
@@ -299,9 +295,10 @@ fn injected(judgement: &Judgement) -> Vec<String> {
 
 fn mark(finding: &Finding) -> String {
     let mark = match finding.verdict() {
-        Verdict::Valid => '✓',
-        Verdict::Unknown => '?',
-        Verdict::Invalid => '✗',
+        Verdict::Valid if !finding.not_checked.is_empty() => "✓ in part",
+        Verdict::Valid => "✓",
+        Verdict::Unknown => "?",
+        Verdict::Invalid => "✗",
     };
     format!("{} {mark}", finding.checker)
 }

@@ -116,7 +116,7 @@ pub const COUNTERS: &[Counter] = &[
     Counter {
         name: "two_leaders",
         about: "periods in which several nodes considered themselves leader, which is correct in different terms",
-        phrase: Some("overlap of an old and a new leader (legal in different terms)"),
+        phrase: Some("overlap of an old and a new leader"),
         ..counter(Onsets(|state| state.leaders().count() > 1))
     },
     Counter {
@@ -153,9 +153,7 @@ pub const COUNTERS: &[Counter] = &[
         about: "rounds of PreVotes, and campaigns",
         needs: TraceCoverage::Leadership,
         observables: &[Observable::Candidate],
-        ..counter(Events(|_, _, event| {
-            matches!(event, TraceEvent::PreVote { .. } | TraceEvent::Role { role: Role::Candidate, .. })
-        }))
+        ..counter(Events(is_timeout))
     },
     Counter {
         name: "campaigns",
@@ -185,7 +183,7 @@ pub const COUNTERS: &[Counter] = &[
         about: "nodes that sought election although the leader was connected with a majority (Raft thesis, 4.2.3 and 9.6)",
         needs: TraceCoverage::Leadership,
         observables: &[Observable::Candidate],
-        phrase: Some("campaign against a healthy leader"),
+        phrase: Some("PreVote or campaign against a healthy leader"),
         ..counter(Events(is_challenge))
     },
     Counter {
@@ -356,6 +354,20 @@ fn has_lost_leader(state: &ClusterState) -> bool {
 fn is_step_down(state: &ClusterState, node: NodeId, event: &TraceEvent) -> bool {
     let TraceEvent::Role { role, term } = *event else { return false };
     role != Role::Leader && state.leaders().any(|leader| leader == (node, term))
+}
+
+/// A candidate that campaigns again may trace only its vote, and a log may show only the role. The first of the two counts.
+fn is_timeout(state: &ClusterState, node: NodeId, event: &TraceEvent) -> bool {
+    let term = match *event {
+        TraceEvent::PreVote { .. } => return true,
+        TraceEvent::Role { role: Role::Candidate, term } => term,
+        TraceEvent::Vote { term, candidate } if candidate == node => term,
+        _ => return false,
+    };
+    let has_role =
+        state.nodes.get(&node).is_some_and(|own| own.role == Some(Role::Candidate) && own.term == term);
+    let has_voted = state.candidates.get(&term).is_some_and(|nodes| nodes.contains(&node));
+    !has_role && !has_voted
 }
 
 fn is_second_candidate(state: &ClusterState, node: NodeId, event: &TraceEvent) -> bool {

@@ -302,11 +302,12 @@ impl BlockReason {
                 let reason = |edge: &CycleEdge<BlockOrder>| {
                     let (from, to) =
                         (Values::default().show(values[edge.from]), Values::default().show(values[edge.to]));
+                    let order = format!("the value {from} must be older than {to}");
                     match edge.reason {
                         BlockOrder::Process { earlier, later } => {
-                            format!("{from} before {to}: {} came before {}", phrase(earlier), phrase(later))
+                            format!("{order}: {} came before {}", phrase(earlier), phrase(later))
                         }
-                        BlockOrder::Initial => format!("{from} before {to}: the register starts as nil"),
+                        BlockOrder::Initial => format!("{order}: the register starts as nil"),
                     }
                 };
                 edges.iter().map(reason).collect()

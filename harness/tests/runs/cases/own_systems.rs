@@ -40,7 +40,7 @@ fn clients_find_a_leader_that_no_follower_names_and_still_ask_an_old_one() {
 
     let old_leader = "node == 2\nsys.argv[1] += '/..' * (node == 1)";
     checkout.edit("mine.py", "node != 3", old_leader);
-    assert!(checkout.run(1, &test).contains("(linearizable)"));
+    assert!(checkout.run(1, &test).contains("(failed check: linearizable)"));
 }
 
 #[apply(case)]

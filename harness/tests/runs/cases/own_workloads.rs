@@ -27,7 +27,10 @@ fn an_own_checker_finds_a_bug_that_is_replayed_in_another_checkout() {
     );
 
     let text = checkout.run(1, &format!("{TICKETS} --param variant=bug"));
-    assert!(text.contains("ticket given twice (workload)") && text.contains("Number 1"), "{text}");
+    assert!(
+        ["ticket given twice", "check: workload)", "Number 1"].iter().all(|part| text.contains(part)),
+        "{text}"
+    );
     assert!(checkout.read("results/latest/report.html").contains("ticket given twice"));
     checkout.run(0, "report results/latest --save twice");
     let saved = checkout.path("results/saved/twice").display().to_string();

@@ -62,7 +62,7 @@ fn a_missing_fsync_is_one_failure_of_which_each_symptom_can_be_shown() {
     assert_eq!(checkout.run(1, "explain results/latest"), selected);
     checkout.command("report results/latest").output().expect("the harness starts");
     let page = checkout.read("results/latest/report.html");
-    assert!(page.lines().any(|line| line.starts_with("<title>") && line.contains("(lost-writes)")));
+    assert!(page.lines().any(|line| line.starts_with("<title>") && line.contains("check: lost-writes)")));
 }
 
 /// In the second run, each node has a process in Go beside its server, which would not survive a request for its stacks.
