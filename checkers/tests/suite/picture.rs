@@ -100,6 +100,8 @@ fn a_stale_read_is_drawn_with_its_leaders_and_its_fault() {
         assert!(picture.contains(label), "no `{label}` in\n{picture}");
     }
     assert!(!picture.contains("<script"));
+    let red = Vec::from_iter(picture.lines().filter(|line| line.contains(r#"class="violation""#)));
+    assert!(matches!(red[..], [read, _legend] if read.contains("read → 1  @n1")), "{red:?}");
     // The read of process 3 is not part of the core, so the picture shows this read without a label.
     assert!(picture.contains("<title>read → 2  @n2</title>"));
     assert!(!picture.contains(">read → 2  @n2</text>"));
@@ -119,6 +121,7 @@ fn a_violation_without_client_operations_is_drawn_from_the_traces() {
     let events = r#"{"time":1,"type":"phase","phase":"drive"}"#;
     let evidence = evidence(events, &[&format!("{one}\n"), &format!("{other}\n")]);
     let picture = draw_first(&evidence, &judged(&evidence)).expect("two leaders have a picture");
+    assert_eq!(picture.matches(r#"<path class="violation""#).count(), 1);
     assert_well_formed(&picture);
     for label in ["election-safety: two leaders in one term", "leads term 2", "n1 · term 2", "n2 · term 2"]
     {

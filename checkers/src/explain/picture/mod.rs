@@ -5,7 +5,7 @@
 //! are at the bottom. Faults are also shaded across all rows.
 //!
 //! Operations of the counterexample have labels. Other operations on the same keys are faint and show their description
-//! as a tooltip.
+//! as a tooltip. Only the operation or the trace event that completes the violation is red.
 //!
 //! A picture depends only on evidence and finding, contains no scripts, and has at most [`BYTES_MAX`] bytes for any
 //! history.
@@ -63,19 +63,39 @@ const LINES_MAX: usize = 15;
 pub fn draw(evidence: &Evidence, finding: &Finding) -> Option<String> {
     let anomaly = finding.anomalies.first()?;
     let mut core = Counterexample::of(evidence, anomaly);
-    // In a long counterexample, the last operations matter most.
+    // In a long counterexample, the last operations and events matter most.
     core.operations.drain(..core.operations.len().saturating_sub(CORE_MAX));
-    core.trace.truncate(EVENTS_MAX);
+    core.trace.drain(..core.trace.len().saturating_sub(EVENTS_MAX));
     (!core.times().is_empty()).then(|| Picture::new(evidence, core).draw(finding, anomaly))
 }
 
 struct Picture<'a> {
     evidence: &'a Evidence,
     core: Counterexample,
+    culprit: Option<Culprit>,
     scale: Scale,
     svg: Svg,
     /// The top of the next row.
     y: f64,
+}
+
+/// What completes the violation, by its position in the counterexample.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Culprit {
+    Event(usize),
+    Operation(usize),
+}
+
+impl Culprit {
+    /// Returns the last to complete. A timeout proves nothing, so such an operation counts from its invocation.
+    fn of(core: &Counterexample) -> Option<Self> {
+        let events = core.trace.iter().enumerate().map(|(index, event)| (event.time_ns, Self::Event(index)));
+        let operations = core.operations.iter().enumerate().map(|(index, operation)| {
+            let returned = operation.completed_ns.filter(|_| !never_returned(operation.completion.as_ref()));
+            (returned.unwrap_or(operation.invoked_ns), Self::Operation(index))
+        });
+        events.chain(operations).max().map(|(_, culprit)| culprit)
+    }
 }
 
 impl<'a> Picture<'a> {
@@ -92,7 +112,7 @@ impl<'a> Picture<'a> {
         others.extend(known.iter().filter_map(|known| known.ended));
         others.extend(intervals.iter().flat_map(|interval| [interval.from, interval.until]));
         let scale = Scale::new(&important, &others, LEFT, RIGHT);
-        Picture { evidence, core, scale, svg: Svg::default(), y: 30.0 }
+        Picture { evidence, culprit: Culprit::of(&core), core, scale, svg: Svg::default(), y: 30.0 }
     }
 
     fn draw(mut self, finding: &Finding, anomaly: &Anomaly) -> String {
@@ -204,7 +224,8 @@ impl<'a> Picture<'a> {
             let label = fitted(left, right, &bar.label);
             let (start, end, anchor, at) = label_position(left, right, &label);
             let y = self.y + lanes.take(start, end) as f64 * ROW;
-            self.svg.rect_with_tooltip(bar.class, (left, y), (width, BAR), &bar.label);
+            let class = if self.culprit == Some(Culprit::Operation(index)) { "violation" } else { bar.class };
+            self.svg.rect_with_tooltip(class, (left, y), (width, BAR), &bar.label);
             self.svg.text("", (at, y + 13.5), anchor, &label);
             spots[index] = Spot { left, right: left + width, middle: y + BAR / 2.0 };
         }
@@ -233,18 +254,19 @@ impl<'a> Picture<'a> {
 
     /// Draws the trace events of the counterexample, with one row per node.
     fn nodes(&mut self) {
-        let mut rows: BTreeMap<NodeId, Vec<(f64, String)>> = BTreeMap::new();
-        for event in &self.core.trace {
+        let mut rows: BTreeMap<NodeId, Vec<(f64, &str, String)>> = BTreeMap::new();
+        for (index, event) in self.core.trace.iter().enumerate() {
+            let class = if self.culprit == Some(Culprit::Event(index)) { "violation" } else { "mark" };
             let place = self.scale.place(event.time_ns);
-            rows.entry(event.node).or_default().push((place, clipped(&event.event)));
+            rows.entry(event.node).or_default().push((place, class, clipped(&event.event)));
         }
         for (node, events) in rows {
             let mut lanes = Lanes::default();
-            for (at, label) in events {
+            for (at, class, label) in events {
                 let label = fitted(at - 7.0, at + 7.0, &label);
                 let (start, end, anchor, x) = label_position(at - 7.0, at + 7.0, &label);
                 let y = self.y + lanes.take(start, end) as f64 * ROW + BAR / 2.0;
-                self.svg.diamond("mark", (at, y));
+                self.svg.diamond(class, (at, y));
                 self.svg.text("", (x, y + 4.5), anchor, &label);
             }
             self.row_name(&node.to_string(), self.y);
@@ -293,7 +315,7 @@ impl<'a> Picture<'a> {
     }
 
     fn legend(&mut self) {
-        let mut x = 16.0;
+        let mut x = self.svg.legend_box("violation", (16.0, self.y), 12.0, "violation");
         if !self.core.operations.is_empty() {
             for (class, label) in
                 [("ok", "ok"), ("fail", "fail: no effect"), ("info", "unknown, may take effect later")]

@@ -5,10 +5,10 @@
 const CHARACTER: f64 = 7.3;
 
 const STYLE: &str = "\
-svg{--page:#fff;--ink:#1b1f24;--faint:#6a737d;--line:#d0d7de;--ok:#2da44e;--fail:#cf222e;--info:#bf8700;\
---fault:#cf222e;--lead:#0969da;--arrow:#8250df}\
+svg{--page:#fff;--ink:#1b1f24;--faint:#6a737d;--line:#d0d7de;--ok:#2da44e;--info:#bf8700;\
+--violation:#cf222e;--lead:#0969da;--arrow:#8250df}\
 @media(prefers-color-scheme:dark){svg{--page:#0d1117;--ink:#e6edf3;--faint:#8b949e;--line:#30363d;--ok:#3fb950;\
---fail:#f85149;--info:#d29922;--fault:#f85149;--lead:#58a6ff;--arrow:#bc8cff;--shade:.16}}\
+--info:#d29922;--violation:#f85149;--lead:#58a6ff;--arrow:#bc8cff;--shade:.16}}\
 text{font:12px ui-monospace,SFMono-Regular,Menlo,Consolas,'DejaVu Sans Mono',monospace;fill:#1b1f24;fill:var(--ink);\
 paint-order:stroke;stroke:#fff;stroke:var(--page);stroke-width:2.5px;stroke-opacity:.75}\
 .page{fill:#fff;fill:var(--page)}\
@@ -17,12 +17,13 @@ paint-order:stroke;stroke:#fff;stroke:var(--page);stroke-width:2.5px;stroke-opac
 .rule{stroke:#d0d7de;stroke:var(--line);fill:none}\
 .tick{stroke:#d0d7de;stroke:var(--line);stroke-dasharray:2 3;fill:none}\
 .ok{fill:#2da44e;fill:var(--ok);stroke:#2da44e;stroke:var(--ok)}\
-.fail{fill:#cf222e;fill:var(--fail);stroke:#cf222e;stroke:var(--fail)}\
+.fail{fill:#6a737d;fill:var(--faint);stroke:#6a737d;stroke:var(--faint)}\
+.violation{fill:#cf222e;fill:var(--violation);stroke:#cf222e;stroke:var(--violation)}\
 .info{fill:#bf8700;fill:var(--info);stroke:#bf8700;stroke:var(--info);stroke-dasharray:4 3}\
-.ok,.fail,.info{fill-opacity:.25;stroke-width:1.5}\
+.ok,.fail,.info,rect.violation{fill-opacity:.25;stroke-width:1.5}\
 .aside{fill-opacity:.12;stroke-opacity:.3;stroke-width:.7}\
-.fault{fill:#cf222e;fill:var(--fault);fill-opacity:.07;fill-opacity:var(--shade,.07)}\
-.cause{fill:#cf222e;fill:var(--fault);fill-opacity:.2}\
+.fault{fill:#6a737d;fill:var(--faint);fill-opacity:.07;fill-opacity:var(--shade,.07)}\
+.cause{fill:#6a737d;fill:var(--faint);fill-opacity:.2}\
 .lead{fill:#0969da;fill:var(--lead);fill-opacity:.22;stroke:#0969da;stroke:var(--lead)}\
 .mark{fill:#8250df;fill:var(--arrow)}\
 .before,.seen{stroke:#8250df;stroke:var(--arrow);fill:none;stroke-width:1.6}\
