@@ -130,6 +130,14 @@ fn a_violation_without_client_operations_is_drawn_from_the_traces() {
 }
 
 #[test]
+fn the_log_of_a_crash_is_readable_and_follows_the_events() {
+    let death = r#"{"time":1,"type":"death","node":"n1","status":"SIGABRT","crash":true,"log":["{\"level\":\"fatal\",\"msg\":\"no WAL\"}"]}"#;
+    let evidence = evidence(&format!("{death}\n"), &[]);
+    let text = history_checker::explain::explain(&[], &evidence, &judged(&evidence), 0);
+    assert!(text.contains("Events around") && text.ends_with("n1: FATAL no WAL\n"), "{text}");
+}
+
+#[test]
 fn nothing_is_drawn_of_a_valid_run() {
     let valid: String =
         STALE_READ.lines().filter(|line| !line.contains("process\":1")).collect::<Vec<_>>().join("\n");

@@ -317,6 +317,7 @@ fn there_are_thirteen_commands_and_the_help_of_test_fits_on_one_screen() {
         commands
             .lines()
             .filter(|line| line.starts_with("  ") && line.chars().nth(2).is_some_and(char::is_alphabetic))
+            .filter(|line| !line.starts_with("  help "))
             .count(),
         13,
         "{commands}"

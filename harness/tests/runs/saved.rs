@@ -43,7 +43,7 @@ fn a_saved_stale_read_is_explained() {
     let (evidence, _) = read_evidence(&run).expect("it can be read");
     let text = explain(checkers::CHECKERS, &evidence, &found.findings, 0);
     for expected in [
-        "Symptom: stale read on n",
+        "Symptom: stale read (failed check: linearizable)",
         "the others elected ",
         "which had been overwritten before the read began",
         "Evidence (linearizable",
