@@ -77,12 +77,7 @@ fn run(name: &str, again: &str) -> (Json, String) {
 fn the_log_and_the_clients_of_a_restarted_node_decide_the_verdict() {
     let panic = "echo leader in term 5; echo \\\"thread 'raft' panicked at node.rs:1:1: no entry\\\"";
     let cases: [(&str, &str, Option<&str>, &[&str]); 5] = [
-        (
-            "forgets",
-            "echo leader in term 1",
-            Some("monotone"),
-            &["had been in term 4", "kill of the leader n1"],
-        ),
+        ("forgets", "echo leader in term 1", Some("monotone"), &["had been in term 4", "the leader n1 was"]),
         (
             "resumes",
             "echo leader in term 4",
@@ -95,7 +90,7 @@ fn the_log_and_the_clients_of_a_restarted_node_decide_the_verdict() {
             "reads",
             "touch broken; echo follower in term 4; echo error: no quorum",
             Some("recovery"),
-            &["n1 served 0 of", "kill of the leader n1", "error: no quorum", "not the leader"],
+            &["n1 served 0 of", "the leader n1 was", "error: no quorum", "not the leader"],
         ),
     ];
     for (name, again, checker, phrases) in cases {
