@@ -78,10 +78,9 @@ pub use evidence::summary::Summary;
 pub use evidence::timeline::{self, COUNTERS, Counter, Timeline};
 pub use evidence::{
     Bound, CheckerOutput, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService,
-    NO_LOGS, Observable, Quirk, RaftSettings, ServiceTimes, TimeLimit, TraceCoverage, history, overload,
-    text,
+    NO_LOGS, Observable, Quirk, RaftSettings, ServiceTimes, TimeLimit, TraceCoverage, disturbance, history,
+    overload, text,
 };
-pub use explain::chart::{self, Chart};
 pub use explain::counterexample::Counterexample;
 pub use explain::diagnosis::{Diagnosis, completed_at, diagnose, headline};
 pub use explain::picture;

@@ -3,14 +3,14 @@
 
 use std::process::Command;
 
-/// Replays the failures that `harness report --save failures/NAME.toml --close REASON` has saved, and then searches for a minute.
+/// Replays the failures that `harness report --save failures/NAME.toml --close REASON` has saved, and then searches for three minutes.
 #[test]
 fn faults() {
     // With the results of an earlier test, the harness would continue that one. After a failure, its report stays here.
     let results = concat!(env!("CARGO_TARGET_TMPDIR"), "/harness");
     let _ = std::fs::remove_dir_all(results);
     let output = Command::new("harness")
-        .args(["nightly", "--allow-programs", "--budget=1m", "--results", results])
+        .args(["nightly", "--allow-programs", "--budget=3m", "--results", results])
         .output()
         .expect("harness is on the PATH");
     let [report, log] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Replays the failures that `harness report --save failures/NAME.toml --close REASON` has saved, and then searches for a minute.
+// Replays the failures that `harness report --save failures/NAME.toml --close REASON` has saved, and then searches for three minutes.
 func TestFaults(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes a minute")
@@ -17,7 +17,7 @@ func TestFaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	harness := exec.Command("harness", "nightly", "--allow-programs", "--budget=1m", "--results", results)
+	harness := exec.Command("harness", "nightly", "--allow-programs", "--budget=3m", "--results", results)
 	if output, err := harness.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, output)
 	}

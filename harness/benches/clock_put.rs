@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 use checkers::history::{Completion, NodeId, Op};
 use harness::os::stop::StopRequest;
 use harness::plan::{Plan, Planner};
-use harness::report::ProgressView;
 use harness::results::run_dir::{Purpose, RunDir};
 use nemesis::clock::probe;
 use nemesis::net::{self, Request, Sandbox};
@@ -95,8 +94,7 @@ fn puts(
     runtime.block_on(async {
         let admitted = harness::plan::consent::Admitted::plan(plan.clone(), false)?;
         let cluster = harness::run::cluster::RunningCluster::new(&admitted, &run, network)?;
-        harness::run::boot::boot(&plan, &cluster, &ProgressView::new("running", 0), &StopRequest::default())
-            .await?;
+        harness::run::boot::boot(&plan, &cluster, &StopRequest::default()).await?;
         let node = cluster.spec(NodeId(1));
         let mut client = cluster.system().client(node, plan.client_options());
         let mut times = Vec::new();

@@ -99,6 +99,19 @@ impl Counterexample {
         Counterexample { operations, trace }
     }
 
+    /// Returns the operation that completes the violation; `None` if a trace event does. A timeout proves nothing, so such an
+    /// operation counts from its invocation.
+    pub fn guilty_operation(&self) -> Option<&CoreOperation> {
+        let end = |operation: &&CoreOperation| match (&operation.completion, operation.completed_ns) {
+            (Some(Completion::Ok(_) | Completion::Fail { .. }), Some(at)) => at,
+            _ => operation.invoked_ns,
+        };
+        self.operations
+            .iter()
+            .max_by_key(end)
+            .filter(|last| self.trace.iter().all(|event| event.time_ns <= end(last)))
+    }
+
     /// Returns the times of all invocations, completions and trace events.
     pub(crate) fn times(&self) -> Vec<Time> {
         let of_clients =
@@ -108,7 +121,7 @@ impl Counterexample {
 }
 
 /// Describes a trace event in a few words.
-pub(crate) fn describe(evidence: &Evidence, event: &TraceEvent) -> String {
+pub fn describe(evidence: &Evidence, event: &TraceEvent) -> String {
     let has_terms = evidence.expectations.trace_coverage.has_terms();
     match event {
         TraceEvent::Role { role, .. } if !has_terms => describe_role(*role, 0),

@@ -34,6 +34,21 @@ pub struct Diagnosis {
     pub finding: Finding,
 }
 
+/// Where a symptom is in time, for a program that shows it on a timeline.
+#[derive(Debug)]
+pub struct Moments {
+    /// The period that shows it best; `None` if it may have happened at any time.
+    pub period: Option<(Time, Time)>,
+    /// The last election before it, with a few words.
+    pub election: Option<(Time, String)>,
+    /// When and where it began, with a few words, if it was detected only much later.
+    pub onset: Option<(Time, Option<NodeId>, String)>,
+    /// When and where the last event of its proof happened.
+    pub last: Option<(Time, Option<NodeId>)>,
+    /// Its end, which can be after the last event of the history.
+    pub until: Time,
+}
+
 /// Describes the symptoms of each [failure](failures).
 pub fn diagnose(evidence: &Evidence, findings: &[Finding]) -> Vec<Vec<Diagnosis>> {
     let describe =
@@ -84,6 +99,22 @@ impl Diagnosis {
             faults: surroundings.faults(),
             event: event.map(|event| event.event),
             finding: Finding { anomalies: vec![anomaly.clone()], ..finding.clone() },
+        }
+    }
+
+    /// Returns where the symptom is in time.
+    pub fn moments(&self, evidence: &Evidence) -> Moments {
+        let case = AnomalyCase::new(evidence, self.anomaly());
+        // States are compared only now and then, so they may have diverged at any time.
+        let has_time = self.finding.violation_form != ViolationForm::DifferenceAtTheEnd;
+        Moments {
+            period: case.period_from_onset().or_else(|| case.period()).filter(|_| has_time),
+            election: case
+                .last_election()
+                .map(|led| (led.from, format!("{} became leader{}", led.node, led.term_after(" of term ")))),
+            onset: case.onset().map(|(at, text)| (at, case.stall.and_then(|stall| stall.node), text)),
+            last: case.last_event().map(|last| (last.at, last.node)),
+            until: case.until,
         }
     }
 

@@ -20,7 +20,6 @@ use crate::explain::diagnosis::diagnose;
 use crate::finding::{Anomaly, AnomalyKind, Checker, DamageKind, Extent, Finding, Stall, Verdict};
 
 pub(crate) mod cause;
-pub mod chart;
 pub(crate) mod counterexample;
 pub(crate) mod diagnosis;
 mod json;
@@ -29,6 +28,8 @@ pub mod picture;
 mod read;
 mod story;
 
+pub use counterexample::describe;
+pub use diagnosis::Moments;
 pub use json::to_json;
 
 /// The time between the start of the timeline and the first event of the anomaly.

@@ -161,7 +161,7 @@ pub(crate) enum DamageKind {
 
 impl AnomalyKind {
     /// Returns whether it is a violation or a death.
-    pub(crate) fn is_symptom(self) -> bool {
+    pub fn is_symptom(self) -> bool {
         self.is_violation() || self == Self::NodeExitedWithoutACrash
     }
 

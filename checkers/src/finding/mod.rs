@@ -127,7 +127,7 @@ impl Anomaly {
     }
 
     /// Returns the time at which its proof was complete.
-    pub(crate) fn proven(&self) -> Option<Time> {
+    pub fn proven(&self) -> Option<Time> {
         self.extent.as_ref().map(|extent| extent.proven_ns)
     }
 

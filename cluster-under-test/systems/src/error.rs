@@ -25,7 +25,7 @@ pub enum ErrorOrigin {
 }
 
 /// An error with advice for the user.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub struct Error {
     /// The origin of the error.
     pub origin: ErrorOrigin,

@@ -9,7 +9,7 @@ use checkers::text::count;
 use clap::Parser;
 use harness::error::{Error, Result};
 use harness::os::pool::sweep;
-use harness::report::{ProgressView, print_progress};
+use harness::report::{Task, print_progress};
 use harness::spec::RunSpec;
 use raft_kv::bugs::{BUGS, Bug};
 use self_test::Simulator;
@@ -111,17 +111,17 @@ fn run(command: Command) -> Result<Verdict> {
 /// Returns the worst verdict of the runs.
 fn simulate(simulator: &Simulator, first: u64, runs: u64, results: &Path) -> Result<Verdict> {
     let end = first.checked_add(runs).ok_or_else(|| Error::usage("--seed: choose a smaller seed"))?;
-    let progress = ProgressView::new("simulate", runs);
+    let task = Task::begin("simulate", Some(runs), None);
     let judged = sweep(first..end, |seed| -> Result<_> {
-        progress.at(seed - first, &format!("seed {seed}"));
         let findings = simulator.draw(seed)?.run()?.judge();
         let verdict = checkers::verdict(&findings);
+        task.count(verdict == Verdict::Invalid);
         Ok((
             verdict,
             findings.into_iter().find(|finding| verdict != Verdict::Valid && finding.verdict() == verdict),
         ))
     });
-    progress.clear();
+    drop(task);
     let mut verdicts = Vec::new();
     let mut saved = BTreeSet::new();
     for (seed, result) in judged {

@@ -14,7 +14,7 @@ use systems::shell::quoted;
 use crate::error::{Error, Result};
 use crate::os::wrap;
 use crate::plan::Plan;
-use crate::report::NextSteps;
+use crate::report::{NextSteps, live};
 use crate::results::judgement::Judgement;
 use crate::spec::left_out::LeftOut;
 use crate::spec::refuse_unused;
@@ -110,11 +110,13 @@ pub fn main() -> ExitCode {
             return ExitCode::from(status);
         }
     };
+    crate::run::event::listen(live::show);
     // The panic handler has already printed the message. A panic is an internal error, never a verdict.
     let outcome = catch_unwind(|| run(&cli.command)).unwrap_or_else(|_| {
         Err(Error::harness("harness panicked; this is a bug in harness, please report it"))
     });
     outcome.unwrap_or_else(|error| {
+        live::clear();
         print_error(&error);
         ExitCode::from(error.exit_status())
     })
@@ -182,6 +184,7 @@ fn next_steps(judgement: &Judgement, record: &Path, plan: &Plan) -> NextSteps {
         report: judgement.has_report.then(|| short_path(&record.join("report.html"))),
         bug: plan.settings.bug.clone(),
         left_out: plan.left_out.clone(),
+        is_interrupted: crate::os::stop::was_signalled(),
     }
 }
 

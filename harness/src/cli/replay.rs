@@ -14,7 +14,7 @@ use crate::failures::Occurrence;
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
-use crate::report::{ProgressView, labelled, print_progress};
+use crate::report::{Task, files, labelled, print_progress};
 use crate::reproduce::local::{LocalSystem, Replacements, localize, programs_for, with_programs};
 use crate::reproduce::named::Named;
 use crate::reproduce::replay::{
@@ -24,7 +24,7 @@ use crate::reproduce::scenario;
 use crate::results::run_dir::Purpose;
 use crate::results::steps::{self, ReplayMatch, StepRecord};
 use crate::run::RunOptions;
-use crate::run::child::Runner;
+use crate::run::child::{Runner, cancel_on_signals, is_interrupted};
 use crate::spec::Mode;
 
 /// The exit status if the replays say nothing about the failure. `git bisect run` then skips the commit.
@@ -154,10 +154,13 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     let mut failed = None;
     let mut agreement = None;
     print_progress(&recorded.summary());
+    cancel_on_signals()?;
+    let task = Task::begin("replay", Some(args.runs.unwrap_or(runs.min(needed + 1)).into()), None);
     runner.run_each(&recorded, plans, &|| false, &mut |is_varied, ran| {
         let replay = sought.replay(&targeted, is_varied, &ran);
         print_progress(&format!("run {} · {}", replays.0.len() + 1, replay.to_text()));
         replays.0.push(replay);
+        task.count(ran.as_ref().is_ok_and(|ran| ran.found.has_failure()));
         if let Ok(ran) = &ran
             && ran.found.has_failure()
         {
@@ -177,9 +180,13 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
         };
         Ok(args.runs.is_some() || !(is_answered || replays.are_mostly_inconclusive()))
     })?;
+    drop(task);
+    if is_interrupted() {
+        verdict = verdict.max(Verdict::Unknown);
+    }
     let mut normal = None;
     if let Some(plan) = failure
-        .filter(|_| replays.has_recurred())
+        .filter(|_| replays.has_recurred() && !is_interrupted())
         .and_then(|failure| in_normal_time(&failure.lead().key, &targeted))
     {
         print_progress("once more, in real time at normal speed");
@@ -195,6 +202,11 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     let new = failed.as_ref().filter(|_| failure.is_none()).map(|run| super::path_argument(run.path()));
     let command = |name| Vec::from_iter(new.iter().map(|run| format!("{} {name} {run}", super::program())));
     let (status, word, answer) = match (failure, verdict) {
+        _ if is_interrupted() && failed.is_none() && !replays.has_recurred() => (
+            255,
+            "UNKNOWN",
+            format!("interrupted; no failure in {} so far", count(replays.0.len(), "replay")),
+        ),
         (Some(_), _) => answer(&replays, failed.is_some(), args.runs.is_none().then_some(needed)),
         (None, Verdict::Valid) => (0, "VALID", "no replay has failed".to_owned()),
         (None, Verdict::Invalid) if may_hide_failure => (
@@ -278,21 +290,10 @@ fn freeze_time(
         Locations { results: locations.results.join("replay") }.enter(plan, Purpose::Test, listeners)?;
     let runtime = crate::os::runtime()?;
     let stop = StopRequest::on_signals(&runtime)?;
-    let options = RunOptions {
-        keep_pcap: true,
-        keep_going: true,
-        until: None,
-        always_reports: true,
-        until_step: Some(until),
-    };
-    runtime.block_on(crate::run::run(
-        plan,
-        &run,
-        &sandbox,
-        options,
-        &ProgressView::new("running", 0),
-        &stop,
-    ))?;
+    let options = RunOptions { keep_going: true, until: None, until_step: Some(until) };
+    let ended = runtime.block_on(crate::run::run(plan, &run, &sandbox, options, &stop))?;
+    files::judge_record(&ended.record, true);
+    ended.error.map_or(Ok(()), Err)?;
     if !stop.requested() {
         return Err(Error::harness(format!("the replay has ended before step {step}"))
             .help("`harness replay` shows where it differs"));

@@ -42,6 +42,9 @@ pub(super) struct ReportArgs {
     /// Print the result of merged shards as one JSON object
     #[arg(long)]
     json: bool,
+    /// Also print every case, rule and gap of merged shards
+    #[arg(long)]
+    verbose: bool,
 }
 
 pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
@@ -53,7 +56,7 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
     let is_series = directories.iter().any(|path| path.join(JOURNAL).exists());
     if is_series && args.save.is_none() {
         let merged = series::write_report(&directories, None, results, &args.history_options)?;
-        return super::series::print(&merged, args.json);
+        return super::series::print(&merged, args.json, args.verbose);
     }
     // A pattern that matches nothing stays as it is. That is no mistake in the command, but a night that has not taken place.
     if let Some(pattern) =
@@ -65,6 +68,7 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
     let unused = [
         ("--history", args.history_options.history.is_some()),
         ("--json", args.json),
+        ("--verbose", args.verbose),
         ("--results", args.results.is_some() && args.save.is_none()),
     ];
     super::refuse_unused("here, because no directory is a shard with a journal", &unused)?;

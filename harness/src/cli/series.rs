@@ -41,6 +41,9 @@ pub(super) struct SeriesArgs {
     /// Print the complete specification of each configuration as TOML and exit
     #[arg(long, conflicts_with_all = ["json", "jobs", "keep_files"], help_heading = OUTPUT)]
     pub print_spec: bool,
+    /// Also print the details: of a run, every checker and counter; of a series, every case, rule and gap
+    #[arg(long, help_heading = OUTPUT)]
+    pub verbose: bool,
     /// Print the result as one JSON object
     #[arg(long)]
     pub json: bool,
@@ -82,7 +85,7 @@ impl SeriesArgs {
                     .with_writer(std::io::stderr)
                     .init();
             }
-            return print(&series::run(&suite, options)?, self.json);
+            return print(&series::run(&suite, options)?, self.json, self.verbose);
         }
         super::refuse_unused(
             "in a guided search, whose runs differ",
@@ -93,9 +96,9 @@ impl SeriesArgs {
 }
 
 /// Prints the result. An error of the output does not hide a violation.
-pub(super) fn print(finished: &SeriesOutput, is_json: bool) -> Result<ExitCode> {
-    let printed = if is_json { super::print(&finished.json) } else { super::print_wrapped(&finished.text) };
-    match printed {
+pub(super) fn print(finished: &SeriesOutput, is_json: bool, verbose: bool) -> Result<ExitCode> {
+    let text = if verbose { &finished.verbose_text } else { &finished.text };
+    match super::print(if is_json { &finished.json } else { text }) {
         Err(error) if finished.status != 1 => Err(error),
         _ => Ok(ExitCode::from(finished.status)),
     }

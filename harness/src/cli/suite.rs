@@ -89,7 +89,7 @@ pub(super) fn run(args: &SuiteArgs) -> Result<ExitCode> {
                 "  {}\n    harness test {}{search}\n    {}",
                 case.name,
                 case.spec.to_options(),
-                format!("{}; {about}", case.expect).trim_end_matches("; ")
+                format!("{}; {about}", case.expect.to_text()).trim_end_matches("; ")
             )
         });
         return super::print_wrapped(&(lines.collect::<Vec<_>>().join("\n") + "\n"))

@@ -3,21 +3,22 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use checkers::Consistency;
 use checkers::text::count;
+use checkers::{Consistency, Verdict};
 use systems::Reads;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::os::stop::StopRequest;
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, Planner};
-use crate::report::{self, JudgedRun, ProgressView};
+use crate::report::{self, JudgedRun, files, print_labelled};
 use crate::reproduce::local::{Replacements, localize};
 use crate::results::judgement::Judgement;
 use crate::results::run_dir::{Purpose, RunDir};
 use crate::results::signature::Problem;
 use crate::run::calibrate::Calibrator;
-use crate::run::{self, RunOptions};
+use crate::run::event::{self, RunEvent};
+use crate::run::{self, EndedRun, RunOptions};
 use crate::series::suite::{Suite, SuiteEntry};
 use crate::spec::RunSpec;
 
@@ -35,7 +36,7 @@ pub(super) struct TestArgs {
     /// Allow this plan to start programs that you have not run before
     #[arg(long, requires = "plan", help_heading = super::series::OUTPUT)]
     allow_programs: bool,
-    /// The harness that starts this run has already checked this machine, and found the programs of the plan
+    /// Another harness has started this run, and reads its events. It has checked this machine, and found the programs of the plan
     #[arg(long, hide = true, requires = "plan")]
     localized: bool,
     /// It also notices a change of these programs, whose hashes can cost a tenth of a run
@@ -47,10 +48,6 @@ pub(super) struct TestArgs {
     /// Continue until the time limit when a violation has been found
     #[arg(long)]
     keep_going: bool,
-
-    /// Also print the result of every checker, and all counters
-    #[arg(long)]
-    verbose: bool,
 }
 
 impl TestArgs {
@@ -59,24 +56,61 @@ impl TestArgs {
         Suite::single("test", entry)
     }
 
+    /// Judges a run that has just ended, and writes its findings and its page.
+    fn judge(
+        &self,
+        EndedRun { record, error }: EndedRun,
+        directory: &RunDir,
+        plan: &Plan,
+    ) -> Result<Judgement> {
+        let mut judgement = files::judge_record(&record, false);
+        match (judgement.verdict, error) {
+            // The recorded events prove a violation, whatever went wrong afterwards.
+            (Verdict::Invalid, Some(Error { message, help, .. })) => {
+                event::warn(message);
+                help.iter().flat_map(|help| help.lines()).for_each(|line| print_labelled("", line));
+            }
+            (_, Some(error)) => return Err(error),
+            (Verdict::Valid, None) => {
+                // The page comes second, because it links to the files that exist.
+                run::warn(run::remove_unneeded_files(directory, plan, self.series.keep_files));
+                if !self.series.json {
+                    files::add_page(&record, directory, &mut judgement);
+                }
+            }
+            (_, None) => {}
+        }
+        Ok(judgement)
+    }
+
     fn conclude(&self, judgement: &Judgement, run: &RunDir, plan: &Plan) -> Result<ExitCode> {
+        if self.localized {
+            event::emit(RunEvent::Ended(Ok(super::short_path(run.path()).into())));
+            return Ok(ExitCode::SUCCESS);
+        }
         // The run adds to its plan what the nodes have missed.
         let plan = &run.read_plan().unwrap_or_else(|_| plan.clone());
         let text = if self.series.json {
             let path = super::short_path(run.path());
             format!("{}\n", report::object(judgement, Some(&JudgedRun { path: &path, plan })))
         } else {
-            report::outcome(judgement, &super::next_steps(judgement, run.path(), plan), self.verbose)
+            report::outcome(judgement, &super::next_steps(judgement, run.path(), plan), self.series.verbose)
         };
         super::conclude(judgement.verdict, super::print(&text))
     }
 }
 
 pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
+    if args.localized {
+        event::listen(run::child::tell_parent);
+    }
+    test(args).inspect_err(|error| event::emit(RunEvent::Ended(Err(error.clone()))))
+}
+
+fn test(args: &TestArgs) -> Result<ExitCode> {
     let (series, locations) = (&args.series, &args.series.locations);
     if series.runs.is_some() || series.budget.is_some() {
-        let of_one =
-            [("--keep-going", args.keep_going), ("--verbose", args.verbose), ("--plan", args.plan.is_some())];
+        let of_one = [("--keep-going", args.keep_going), ("--plan", args.plan.is_some())];
         super::refuse_unused("in a series of runs", &of_one)?;
         return series.run(args.suite(), &series.options());
     }
@@ -122,7 +156,7 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
                 let run = failed?.run;
                 report::print_progress("the system failed in that calibration run, which has no faults");
                 let _is_linked = run.make_latest(&locations.results);
-                return args.conclude(&report::files::judge_run(&run)?, &run, &run.read_plan()?);
+                return args.conclude(&files::judge_run(&run)?, &run, &run.read_plan()?);
             }
             planner.calibrate(calibrated.calibration)?;
             if series.print_spec {
@@ -150,45 +184,38 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
         plan.check_machine()?;
     }
     let (sandbox, directory) = locations.enter(&plan, Purpose::Test, Vec::new())?;
-    let progress = ProgressView::new("running", 0);
-    directory.make_latest(&locations.results).unwrap_or_else(|error| progress.warn(&error.message));
-    progress.phase("plan", &describe(&plan));
-    if plan.scenario.is_none() {
-        progress.phase("faults", &plan.schedule.to_string());
-    }
-    if let Some(other) = &plan.other_program {
-        progress.phase("versions", &format!("change-version restarts nodes as {}", other.version));
-    }
-    if args.plan.is_some() {
-        plan.commands().iter().for_each(|command| progress.phase("program", command));
+    run::warn(directory.make_latest(&locations.results));
+    if !args.localized {
+        announce(&plan, args.plan.is_some());
+        print_labelled("sandbox", &sandbox.kind().to_string());
     }
     if rebuilt {
-        progress.warn("the program file has changed since this plan was made");
+        event::warn("the program file has changed since this plan was made");
     }
-
-    progress.phase("sandbox", &sandbox.kind().to_string());
-    for warning in &sandbox.warnings {
-        progress.warn(warning);
-    }
+    sandbox.warnings.iter().for_each(event::warn);
     let _span = tracing::info_span!("run", system = plan.system, seed = plan.seed).entered();
     let runtime = crate::os::runtime()?;
     let stop = StopRequest::on_signals(&runtime)?;
-    let options = RunOptions {
-        keep_pcap: series.keep_files,
-        keep_going: args.keep_going,
-        until: args.until.as_ref(),
-        always_reports: !series.json,
-        until_step: None,
-    };
-    let judgement = runtime.block_on(run::run(&plan, &directory, &sandbox, options, &progress, &stop));
+    let options = RunOptions { keep_going: args.keep_going, until: args.until.as_ref(), until_step: None };
+    let ended = runtime.block_on(run::run(&plan, &directory, &sandbox, options, &stop));
+    let judgement = ended.and_then(|ended| args.judge(ended, &directory, &plan));
     directory.free_space(&plan);
-    if let (true, Err(error)) = (series.json, &judgement) {
-        super::print(&format!(
-            "{}\n",
-            serde_json::json!({ "error": error.origin, "run": directory.path().to_str() })
-        ))?;
+    let run = Some(super::short_path(directory.path()).into());
+    args.conclude(&judgement.map_err(|error| Error { run, ..error })?, &directory, &plan)
+}
+
+/// Says what is about to run. A plan from a file may start any program, so its commands are shown.
+fn announce(plan: &Plan, is_from_file: bool) {
+    print_labelled("plan", &describe(plan));
+    if plan.scenario.is_none() {
+        print_labelled("faults", &plan.schedule.to_string());
     }
-    args.conclude(&judgement?, &directory, &plan)
+    if let Some(other) = &plan.other_program {
+        print_labelled("versions", &format!("change-version restarts nodes as {}", other.version));
+    }
+    if is_from_file {
+        plan.commands().iter().for_each(|command| print_labelled("program", command));
+    }
 }
 
 fn describe(plan: &Plan) -> String {

@@ -15,7 +15,6 @@ use crate::error::{Error, Result};
 use crate::os::stop::StopRequest;
 use crate::plan::Planner;
 use crate::plan::consent::Admitted;
-use crate::report::ProgressView;
 use crate::results::run_dir::Purpose;
 use crate::run::boot::boot;
 use crate::run::cluster::RunningCluster;
@@ -77,10 +76,9 @@ pub(super) fn run(args: &UpArgs) -> Result<ExitCode> {
     let runtime = crate::os::runtime()?;
     let stop = StopRequest::on_signals(&runtime)?;
     runtime.block_on(async {
-        let progress = ProgressView::new("running", 0);
         let network = run::network(&plan, &sandbox, None)?;
         let cluster = RunningCluster::new(&plan, &directory, network)?;
-        boot(&plan, &cluster, &progress, &stop).await?;
+        boot(&plan, &cluster, &stop).await?;
         for (node, address) in cluster.publish(&sandbox.host_listeners)? {
             super::print(&format!("  {node}       {address}\n"))?;
         }

@@ -32,7 +32,7 @@ pub(crate) fn failures<'a>(
     for (whole, is_new) in earlier.zip(repeat(false)).chain(new.zip(repeat(true))) {
         for state in [State::Open, State::Accepted, State::Closed] {
             let mut violations = whole.violations.clone();
-            violations.retain(|violation| saved.state(whole, violation, is_new, tonight) == state);
+            violations.retain(|violation| saved.state(whole, violation, tonight) == state);
             let Some(lead) = violations.first() else { continue };
             let shrunk = whole.shrunk.clone().filter(|shrunk| shrunk.key == lead.key);
             parts.push((state, is_new, Occurrence { violations, shrunk, ..whole.clone() }));
@@ -89,7 +89,7 @@ impl Failure {
         let rules = Acceptance::drafts(&self.example, "").into_iter().map(|rule| (String::new(), rule));
         let drafted = Saved { rules: rules.collect(), ..Saved::default() };
         let stays_open = |own: &&Occurrence| {
-            own.violations.iter().any(|violation| drafted.state(own, violation, true, "") == State::Open)
+            own.violations.iter().any(|violation| drafted.state(own, violation, "") == State::Open)
         };
         self.occurrences().filter(stays_open).count()
     }

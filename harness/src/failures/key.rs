@@ -64,6 +64,11 @@ impl Key {
         self.forms().contains(other) || other.forms().contains(self)
     }
 
+    /// Its kind in words, such as `lost write`.
+    pub(crate) fn title(&self) -> String {
+        self.kind.parse().map_or_else(|_| self.kind.replace('-', " "), AnomalyKind::title)
+    }
+
     /// All kinds that this build can report.
     pub(super) fn kinds() -> Vec<String> {
         let mut kinds = vec![FAILED_BOOT.to_owned(), FAILED_RUN.to_owned()];

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use checkers::Verdict;
+use checkers::finding::{AnomalyKind, Harm};
 use checkers::history::NodeId;
 use checkers::text::joined;
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,8 @@ pub(crate) struct Occurrence {
     pub system: String,
     /// The date of its night, such as `2026-12-22`.
     pub night: String,
+    /// The [closures](super::Saved::closures) that were already committed when it happened. None of them can close it.
+    pub despite: BTreeSet<String>,
     pub case: String,
     pub seed: u64,
     pub source: Source,
@@ -53,11 +56,13 @@ pub(crate) struct Violation {
     pub is_named_by_message: bool,
     /// The faults that had taken effect before the history proved it.
     pub faults: FaultNames,
-    /// Its checker and its kind in words, one line on what happened, and what had happened to an affected node before.
+    /// Its key in words, one line on what happened, and what had led to it, the most telling line first.
     pub title: String,
     pub summary: String,
     pub story: Vec<String>,
     pub nodes: Vec<NodeId>,
+    /// The known bug of a released system that has the same symptoms, by its name in the suite `finds`.
+    pub like: Option<String>,
 }
 
 /// The purpose of a run.
@@ -88,6 +93,14 @@ impl Occurrence {
     /// The violation after which it is named. Occurrences without one are refused when they are read.
     pub(crate) fn lead(&self) -> &Violation {
         &self.violations[0]
+    }
+
+    /// Its kinds of violation in words, the most harmful first.
+    pub(crate) fn harms(&self) -> Vec<String> {
+        let mut keys = Vec::from_iter(self.violations.iter().map(|violation| &violation.key));
+        keys.sort_by_key(|key| key.kind.parse().map_or(Harm::Doubt, AnomalyKind::harm));
+        let mut seen = BTreeSet::new();
+        keys.iter().map(|key| key.title()).filter(|title| seen.insert(title.clone())).collect()
     }
 
     pub(crate) fn keys(&self) -> BTreeSet<Key> {
@@ -132,8 +145,8 @@ impl Occurrence {
             }
             (true, true) => "needs no fault".to_owned(),
             (false, true) => format!("needs {needed}"),
-            (false, false) => format!("needs {needed}; also active: {untested}"),
-            (true, false) => format!("cause not tested; active faults: {untested}"),
+            (false, false) => format!("needs {needed}, and perhaps {untested}"),
+            (true, false) => format!("after {untested}, which it may not need"),
         }
     }
 

@@ -48,6 +48,9 @@ pub(crate) struct Regression {
     pub system: String,
     pub violations: BTreeSet<Key>,
     pub closed: Date,
+    /// The ID of the occurrence from which it was made.
+    #[serde(default)]
+    pub occurrence: String,
     pub reason: String,
     #[serde(flatten)]
     pub reproduction: Reproduction,
@@ -61,6 +64,7 @@ impl Regression {
             "system",
             "violations",
             "closed",
+            "occurrence",
             "reason",
             "programs",
             "seed",

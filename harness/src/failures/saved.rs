@@ -1,6 +1,6 @@
 //! The directory in which people commit their rules and regression scenarios, and the state that these give to a violation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,7 @@ pub(crate) enum State {
     Open,
     /// A rule matches it.
     Accepted,
-    /// A regression scenario names its key, and its night or a later one.
+    /// A regression scenario that was committed after it names its key, and its night or a later one.
     Closed,
 }
 
@@ -58,18 +58,11 @@ impl Saved {
     }
 
     /// Returns the state of one violation in the night `tonight`.
-    ///
-    /// An occurrence that `is_new` comes from the series that has read these files. It has happened after they were committed,
-    /// so none of them closes it, whatever its date.
-    pub(crate) fn state(
-        &self,
-        occurrence: &Occurrence,
-        violation: &Violation,
-        is_new: bool,
-        tonight: &str,
-    ) -> State {
-        let mut closures = self.regressions_of(occurrence, violation);
-        if !is_new && closures.any(|(_, regression)| occurrence.night <= regression.closed.0) {
+    pub(crate) fn state(&self, occurrence: &Occurrence, violation: &Violation, tonight: &str) -> State {
+        let closes = |(_, regression): (&String, &Regression)| {
+            occurrence.night <= regression.closed.0 && !occurrence.despite.contains(&closure(regression))
+        };
+        if self.regressions_of(occurrence, violation).any(closes) {
             State::Closed
         } else if self
             .rules
@@ -82,6 +75,13 @@ impl Saved {
         }
     }
 
+    /// The commits that have closed a key of this occurrence. A date alone cannot tell whether an occurrence came before a fix:
+    /// a night is often repeated on the day of the fix.
+    pub(crate) fn closures(&self, occurrence: &Occurrence) -> BTreeSet<String> {
+        let regressions = occurrence.violations.iter().flat_map(|own| self.regressions_of(occurrence, own));
+        regressions.map(|(_, regression)| closure(regression)).collect()
+    }
+
     /// The regression scenarios that name the key of a violation.
     pub(crate) fn regressions_of(
         &self,
@@ -92,6 +92,11 @@ impl Saved {
             .iter()
             .filter(|(_, own)| own.system == occurrence.system && own.violations.contains(&violation.key))
     }
+}
+
+/// Names the act of closing. A new file name or reason is not a new one.
+fn closure(regression: &Regression) -> String {
+    format!("{} {}", regression.closed.0, regression.occurrence)
 }
 
 impl SavedFile {
@@ -172,6 +177,7 @@ pub(crate) fn close(path: &Path, occurrence: &Occurrence, reason: &str) -> Resul
         system: occurrence.system.clone(),
         violations: occurrence.keys(),
         closed: Date(occurrence.night.clone()),
+        occurrence: occurrence.id.clone(),
         reason: reason.to_owned(),
         reproduction: occurrence.reproduction.clone(),
     };

@@ -53,6 +53,8 @@ fn rule(fields: &str) -> crate::error::Result<Saved> {
 }
 
 fn exit_status(saved: &Saved, earlier: &[Occurrence], new: &[Occurrence]) -> u8 {
+    let new =
+        Vec::from_iter(new.iter().map(|own| Occurrence { despite: saved.closures(own), ..own.clone() }));
     let failures = &failures(saved, earlier.iter(), new.iter(), TONIGHT);
     status(&Facts { failures, ..Facts::default() }).1
 }

@@ -6,6 +6,7 @@
 //! signal of Ctrl-C twice. The terminal sends this signal to every foreground process, and the sandbox also forwards it
 //! to the run.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::runtime::Runtime;
@@ -16,6 +17,13 @@ use crate::error::{Error, Result};
 
 /// Two signals within this time are treated as one request.
 const SAME_REQUEST: Duration = Duration::from_secs(1);
+
+static WAS_SIGNALLED: AtomicBool = AtomicBool::new(false);
+
+/// Whether a signal has made a request, as opposed to a violation or an error.
+pub(crate) fn was_signalled() -> bool {
+    WAS_SIGNALLED.load(Ordering::Relaxed)
+}
 
 /// A request to end the run. All clones share the same state.
 #[derive(Clone, Debug, Default)]
@@ -66,6 +74,7 @@ impl StopRequest {
                 if first.get_or_insert_with(Instant::now).elapsed() >= SAME_REQUEST {
                     std::process::exit(255);
                 }
+                WAS_SIGNALLED.store(true, Ordering::Relaxed);
                 requested.request();
             }
         });

@@ -30,10 +30,6 @@ pub(crate) fn prose_for_stream(text: &str, stream: impl AsFd) -> String {
 
 /// Continuations are indented, so quoted text cannot look like a verdict. A long word, such as a path, stays whole.
 fn wrap(line: &str, width: usize, indent: usize) -> String {
-    // A command must stay one line, so that it can be copied.
-    if line.trim_start().starts_with("$ harness ") {
-        return line.to_owned();
-    }
     // The row of a table continues in its last column, if that leaves enough space.
     let last_column = line.trim_end().rfind("  ").map_or(0, |gap| line[..gap].chars().count() + 2);
     let indent = if (TEXT_COLUMN..=width * 3 / 5).contains(&last_column) { last_column } else { indent };

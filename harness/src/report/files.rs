@@ -81,17 +81,21 @@ pub(crate) fn judge_record(record: &Record, always: bool) -> Judgement {
     if !always && lacks_logs && findings == earlier.text && run.report().is_file() {
         return Judgement { has_report: true, ..judgement };
     }
+    let written =
+        [replace(&run.findings(), Some(&findings)), replace(&run.picture(), judgement.picture.as_deref())];
+    judgement.unwritten.extend(written.into_iter().filter_map(Result::err));
     // If the run already has a report, replace it, because the old report could contradict the current judgement.
-    let report = (always || judgement.verdict != Verdict::Valid || run.report().exists())
-        .then(|| RunPage::new(record, &judgement).to_html());
-    let written = [
-        replace(&run.findings(), Some(&findings)),
-        replace(&run.picture(), judgement.picture.as_deref()),
-        replace(&run.report(), report.as_deref()),
-    ];
-    let has_report = report.is_some() && written[2].is_ok();
-    let unwritten = written.into_iter().filter_map(Result::err).collect();
-    Judgement { has_report, unwritten, ..judgement }
+    if always || judgement.verdict != Verdict::Valid || run.report().symlink_metadata().is_ok() {
+        add_page(record, run, &mut judgement);
+    }
+    judgement
+}
+
+/// Writes the page of a judged run, and notes in the judgement whether that has succeeded.
+pub(crate) fn add_page(record: &Record, run: &RunDir, judgement: &mut Judgement) {
+    let written = crate::os::write(&run.report(), &RunPage::new(record, judgement).to_html());
+    judgement.has_report = written.is_ok();
+    judgement.unwritten.extend(written.err());
 }
 
 /// Writes `text` to the file. Without a text, deletes the file, because a file from an earlier judgement could

@@ -148,7 +148,7 @@ fn to_html(results: &Path) -> Result<String> {
             tbody { @for entry in entries { (row(results, entry)) } }
         }
     };
-    Ok(page("harness: runs", include_str!("page/index.css"), include_str!("page/index.js"), &body))
+    Ok(page("harness: runs", &[], include_str!("page/index.js"), &body))
 }
 
 fn verdict(entry: &IndexedRun) -> &'static str {

@@ -1,17 +1,21 @@
-//! The output of a run: its progress, and its outcome as text and as JSON.
+//! Renders what runs and series have found. No other module draws or lays out a result, and `run` does not know this one.
+//!
+//! - `live` shows the events of runs while they proceed.
+//! - `terminal`, `json` and `page` show one judged run, and [`files`] writes them into its directory.
+//! - `series` shows many runs, and `index` a results directory.
 
 pub mod files;
 pub(crate) mod index;
 mod json;
+pub(crate) mod live;
 pub(crate) mod page;
-mod progress;
+pub(crate) mod series;
 pub mod statistics;
 mod terminal;
 
 pub(crate) use json::{JudgedRun, object};
-pub(crate) use progress::DriveState;
-pub use progress::{ProgressView, print_progress};
-pub(crate) use progress::{leads, print_if_silent};
+pub(crate) use live::print_labelled;
+pub use live::{Task, print_progress};
 pub(crate) use terminal::{NextSteps, outcome};
 
 /// What every report says about a history that came without the logs of its run.

@@ -40,6 +40,8 @@ pub(crate) struct NextSteps {
     pub bug: Option<String>,
     /// What was requested, but is not part of the run.
     pub left_out: LeftOut,
+    /// Whether a signal has ended the run.
+    pub is_interrupted: bool,
 }
 
 /// Formats the outcome of a run as lines of text. With `verbose`, the text also lists every checker and every
@@ -57,7 +59,7 @@ pub(crate) fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) ->
         line(&mut text, "model", &format!("{judged_as}{see}"));
     }
     line(&mut text, "ran", &run_summary(judgement));
-    if let injected @ [_, ..] = &injected(judgement)[..] {
+    if let injected @ [_, ..] = &injected(judgement, next.is_interrupted)[..] {
         line(&mut text, "injected", &injected.join(" · "));
     }
     if judgement.lacks_logs {
@@ -99,6 +101,15 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
                 problems(&judgement.findings).iter().filter(|(problem, _)| !problem.is_of_system())
             {
                 line(text, "also", &format!("{}: {first}", problem.checker));
+            }
+        }
+        Verdict::Unknown if next.is_interrupted => {
+            line(text, "UNKNOWN", "interrupted; no violation so far");
+            // The early end explains all other doubts.
+            for (problem, first) in
+                problems(&judgement.findings).iter().filter(|(problem, _)| problem.always_counts())
+            {
+                line(text, "also", &format!("{first} ({})", problem.checker));
             }
         }
         Verdict::Invalid | Verdict::Unknown => {
@@ -275,14 +286,16 @@ fn run_summary(judgement: &Judgement) -> String {
 }
 
 /// Says for each fault how often it took effect, and how often it did not.
-fn injected(judgement: &Judgement) -> Vec<String> {
-    // A violation ends the run, so the faults that were planned for later do not matter.
-    let is_invalid = judgement.verdict == Verdict::Invalid;
+fn injected(judgement: &Judgement, is_interrupted: bool) -> Vec<String> {
+    // A violation or a signal ends the run, so the faults that were planned for later do not matter.
+    let has_ended_early = is_interrupted || judgement.verdict == Verdict::Invalid;
     let mut items = Vec::new();
-    for fault in judgement.summary.faults.iter().filter(|fault| !is_invalid || fault.installed > 0) {
+    for fault in judgement.summary.faults.iter().filter(|fault| !has_ended_early || fault.installed > 0) {
         let mut text = format!("{} ×{}", fault.name, fault.installed);
-        let others =
-            [(if is_invalid { 0 } else { fault.skipped }, "skipped"), (fault.indeterminate, "unconfirmed")];
+        let others = [
+            (if has_ended_early { 0 } else { fault.skipped }, "skipped"),
+            (fault.indeterminate, "unconfirmed"),
+        ];
         let others = others.into_iter().filter(|(count, _)| *count > 0);
         let others = others.map(|(count, what)| format!("{count} {what}")).collect::<Vec<_>>().join(", ");
         if !others.is_empty() {

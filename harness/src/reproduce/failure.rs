@@ -120,7 +120,7 @@ pub(crate) fn of_error(error: &Error, plan: &Plan) -> Vec<Occurrence> {
     if has_booted || all.is_empty() {
         let key = Key::of_error(error, has_booted);
         let violation = Violation {
-            title: format!("{} ({})", key.kind.replace('-', " "), key.message),
+            title: format!("{} ({})", key.title(), key.message),
             key,
             is_doubt: true,
             is_named_by_message: true,
@@ -136,8 +136,10 @@ pub(crate) fn of_error(error: &Error, plan: &Plan) -> Vec<Occurrence> {
         ));
     }
     let last = &mut all.last_mut().expect("the error or an exit was added").violations[0];
-    last.summary.clone_from(&error.message);
-    last.story = error.help.iter().flat_map(|help| help.lines()).map(str::to_owned).collect();
+    let exit = std::mem::replace(&mut last.summary, error.message.clone());
+    last.story =
+        vec![if exit.is_empty() { "the report has the details of this error".to_owned() } else { exit }];
+    last.story.extend(error.help.iter().flat_map(|help| help.lines()).map(str::to_owned));
     all
 }
 
@@ -150,7 +152,7 @@ fn occurrence(
     is_assertion: bool,
 ) -> Occurrence {
     Occurrence {
-        id: sha256_of(format!("{place} {}", violations[0].title).as_bytes())[..16].to_owned(),
+        id: sha256_of(format!("{place} {}", violations[0].key).as_bytes())[..16].to_owned(),
         system: system_of(plan),
         night: date(SystemTime::now()),
         seed: plan.seed,
@@ -181,7 +183,8 @@ fn violations(
             is_doubt: problem.verdict() == Verdict::Unknown,
             is_named_by_message: is_named_by_message(&problem, evidence),
             faults,
-            title: problem.to_string(),
+            title: problem.phrase(),
+            like: None,
             summary: text,
             story: stories.get(&problem).cloned().unwrap_or_default(),
             nodes,

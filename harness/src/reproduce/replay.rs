@@ -7,8 +7,9 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use checkers::UnknownReason;
 use checkers::finding::AnomalyKind;
-use checkers::history::Time;
+use checkers::history::{Phase, Time};
 use nemesis::faults::Needs;
 use nemesis::script::Instruction;
 use serde::{Deserialize, Serialize};
@@ -100,11 +101,24 @@ impl Sought {
         if let Some((doubt, text)) = problems.iter().find(|(problem, _)| !problem.is_of_system()) {
             return Ok(ReplayOutcome::Inconclusive(format!("{}: {text}", doubt.checker)));
         }
-        let in_effect = faults_before(&read_evidence(run)?.0, Time::MAX);
+        let (evidence, _) = read_evidence(run)?;
+        let in_effect = faults_before(&evidence, Time::MAX);
         if let Some(name) = self.faults.difference(&in_effect).next() {
             return Ok(ReplayOutcome::Inconclusive(format!("{name} did not take effect")));
         }
+        // A cluster that a known crash has stopped cannot show whether it has also lost its data.
+        let final_reads = evidence.history.phase_start(Phase::FinalReads).unwrap_or(Time::MAX);
+        let was_read = evidence
+            .history
+            .operations()
+            .iter()
+            .any(|own| own.invoked_at >= final_reads && own.reply().is_some());
+        let mut doubts = found.findings.iter().flat_map(|finding| &finding.doubts);
+        let is_judged = was_read && doubts.all(|doubt| doubt.reason == UnknownReason::UnexpectedExit);
         Ok(match problems.first() {
+            Some((other, _)) if !is_judged => {
+                ReplayOutcome::Inconclusive(format!("another failure has ended its test: {other}"))
+            }
             Some((other, _)) => ReplayOutcome::FailedOtherwise(other.to_string()),
             None => ReplayOutcome::Passed,
         })

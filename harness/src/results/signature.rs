@@ -108,12 +108,15 @@ pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<Symptom>> {
     all
 }
 
-/// Returns for each violation at most five sentences on what had happened to the affected node before, the most relevant first.
+/// Returns for each violation a paragraph on the faults and elections that led to it, and then at most five sentences on what had
+/// happened to the affected node, the most relevant first.
 pub(crate) fn stories(evidence: &Evidence, findings: &[Finding]) -> BTreeMap<Problem, Vec<String>> {
     let mut stories = BTreeMap::new();
-    for mut symptom in checkers::diagnose(evidence, findings).into_iter().flatten() {
-        symptom.story.truncate(5);
-        stories.insert(Problem::of(&symptom.finding, symptom.anomaly()), symptom.story);
+    for symptom in checkers::diagnose(evidence, findings).iter().flatten() {
+        let mut story = checkers::explain::narrative::short(evidence, Some(std::slice::from_ref(symptom)));
+        story.truncate(1);
+        story.extend(symptom.story.iter().take(5).cloned());
+        stories.insert(Problem::of(&symptom.finding, symptom.anomaly()), story);
     }
     stories
 }
@@ -129,6 +132,11 @@ impl Problem {
             },
             identity: violation.identity.clone(),
         }
+    }
+
+    /// Names it without its checker, whose name can read like the opposite: `stale read`, not `linearizable`.
+    pub(crate) fn phrase(&self) -> String {
+        if self.identity.is_empty() { self.title() } else { format!("{} ({})", self.title(), self.identity) }
     }
 
     pub(crate) fn verdict(&self) -> Verdict {
@@ -238,8 +246,7 @@ impl Problem {
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} · {}", self.checker, self.title())?;
-        if self.identity.is_empty() { Ok(()) } else { write!(f, " ({})", self.identity) }
+        write!(f, "{} · {}", self.checker, self.phrase())
     }
 }
 

@@ -19,8 +19,8 @@ use crate::error::{Error, ErrorOrigin, Result};
 use crate::os::logs;
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;
-use crate::report::{ProgressView, leads};
 use crate::run::cluster::{Death, RunningCluster};
+use crate::run::event::{self, Leader, Stage};
 use crate::workload::{self, Workload};
 
 /// Maximum time for which [`boot`] waits for the observer to find a leader, after all nodes serve requests.
@@ -37,6 +37,8 @@ const REFUSING_FOLLOWERS: &str = "another node serves. If followers neither forw
 
 const ONE_USER: &str = "without root, an entry point cannot switch to another user or give files to one; if it tries, name that user \
     as `node.user`\n";
+/// Every node refuses its first requests, so their errors are shown only after this time.
+const USUAL_BOOT: Duration = Duration::from_secs(3);
 
 /// Starts the nodes and waits until every node serves requests.
 ///
@@ -44,12 +46,7 @@ const ONE_USER: &str = "without root, an entry point cannot switch to another us
 ///
 /// Fails if a node ends or does not serve requests in time. The error contains the last error of the client and
 /// excerpts of the nodes' logs.
-pub async fn boot(
-    plan: &Plan,
-    cluster: &RunningCluster,
-    progress: &ProgressView,
-    stop: &StopRequest,
-) -> Result<()> {
+pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> Result<()> {
     check_client_port(cluster)?;
     let probe = Probe::of(plan)?;
     let began = Instant::now();
@@ -67,8 +64,8 @@ pub async fn boot(
             }
             let is_last = nodes.last() == Some(&node);
             tokio::select! {
-                served = wait_until_serving(plan, cluster, &probe, (node, is_last), began, progress, stop) => served?,
-                never = progress.remind() => never,
+                served = wait_until_serving(plan, cluster, &probe, (node, is_last), began, stop) => served?,
+                never = event::tick() => never,
             }
         }
         Ok::<_, Error>(())
@@ -100,17 +97,18 @@ pub async fn boot(
     while cluster.observer().leader().is_none() && waiting_since.elapsed() < OBSERVER_LIMIT {
         sleep(RETRY_PERIOD).await;
     }
-    let leader = leads(cluster.observer().leader(), cluster.system().has_terms());
-    progress.phase(
-        "boot",
-        &format!(
-            "{}/{} nodes serve after {:.1} s, {leader}",
-            nodes.len(),
-            plan.nodes,
-            began.elapsed().as_secs_f64()
-        ),
-    );
+    event::enter(Stage::Booted {
+        serving: nodes.len(),
+        nodes: plan.nodes.into(),
+        after: began.elapsed(),
+        leader: leader(cluster),
+    });
     Ok(())
+}
+
+pub(super) fn leader(cluster: &RunningCluster) -> Option<Leader> {
+    let (node, term) = cluster.observer().leader()?;
+    Some(Leader { node, term: cluster.system().has_terms().then_some(term) })
 }
 
 /// Without namespaces, the nodes share the ports of this machine. They would report a conflict later, and less clearly.
@@ -131,13 +129,12 @@ async fn wait_until_serving(
     probe: &Probe,
     (node, is_last): (NodeId, bool),
     began: Instant,
-    progress: &ProgressView,
     stop: &StopRequest,
 ) -> Result<()> {
     let system = cluster.system();
     let mut client = cluster.system().client(cluster.spec(node), plan.client_options());
     let (mut last_death, mut deaths) = (None::<Death>, BTreeMap::<NodeId, usize>::new());
-    progress.waiting("boot", &format!("waiting for {node}"));
+    event::enter(Stage::Booting { node, obstacle: None });
     for attempt in 1.. {
         let obstacle = match cluster.pending_step(node) {
             Some(step) => Err(format!("{step} (see {})", cluster.spec(node).steps_log().display())),
@@ -150,7 +147,9 @@ async fn wait_until_serving(
         else {
             break;
         };
-        progress.waiting("boot", &format!("waiting for {node}; {obstacle}"));
+        if began.elapsed() > USUAL_BOOT {
+            event::enter(Stage::Booting { node, obstacle: Some(obstacle.clone()) });
+        }
         for death in cluster.deaths_while_booting() {
             *deaths.entry(death.node).or_default() += 1;
             last_death = Some(death);

@@ -22,8 +22,8 @@ use crate::error::{ErrorOrigin, Result};
 use crate::os::pool::cores;
 use crate::plan::consent::Admitted;
 use crate::plan::{Calibration, Plan, Planner, Trial};
-use crate::report::print_progress;
 use crate::results::signature::problems;
+use crate::run::event::{self, RunEvent};
 use crate::spec::faults::machine;
 
 /// Stepping is too expensive if its calibration run takes longer. Most systems need a few seconds; a JVM with frequent timers
@@ -126,11 +126,9 @@ impl Calibrator<'_> {
         if (self.is_over)() {
             return (unfinished, false);
         }
-        print_progress(&format!(
-            "calibrating {} (once per program and description): does it work with {trial}?",
-            plan.system_label()
-        ));
+        event::emit(RunEvent::Calibrating { system: plan.system_label(), feature: trial.to_string() });
         let runner = Runner {
+            name: "calibration".to_owned(),
             keep_going: true,
             watches_programs: true,
             ..Runner::new(self.results.join("calibration"), None)

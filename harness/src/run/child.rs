@@ -4,17 +4,17 @@
 //! namespaces. A process can enter namespaces only once, and only before it starts threads. Separate processes also
 //! prevent an error in one run from affecting the next run.
 //!
+//! The child writes its [events](super::event) to standard output. The last one has its directory or its error.
+//!
 //! Runs share no state: each run has its own sandbox and run directory. A run waits most of the time, so several runs
 //! can proceed in parallel.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::mpsc::{self, RecvTimeoutError};
-
 use std::time::{Duration, Instant};
 
 use nix::sys::prctl::set_pdeathsig;
@@ -29,10 +29,10 @@ use crate::os::pool;
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
-use crate::report::print_if_silent;
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
 use crate::results::signature::Problem;
+use crate::run::event::{self, RunEvent, Stage};
 
 /// The time that a cancelled run gets to check what it has recorded, before a second signal ends it.
 const GRACE: Duration = Duration::from_secs(8);
@@ -54,6 +54,14 @@ pub(crate) struct RunResult {
 }
 
 impl RunResult {
+    /// The run that has ended with this error, if it has recorded a violation.
+    fn invalid_despite(error: &Error) -> Option<Self> {
+        let run = RunDir::open(error.run.as_ref()?).ok()?;
+        let found =
+            read_findings(run.path()).ok().filter(|found| found.verdict == checkers::Verdict::Invalid)?;
+        Some(Self { found, run, cpu_s: 0.0, is_cut_short: true })
+    }
+
     /// Removes the record, unless it has a failure.
     pub(crate) fn prune(self) -> Result<()> {
         if self.found.has_failure() { Ok(()) } else { self.run.remove() }
@@ -65,7 +73,8 @@ impl RunResult {
 pub(crate) struct Runner {
     /// The directory in which run directories are created.
     pub results: PathBuf,
-
+    /// What the live display calls the runs.
+    pub name: String,
     /// Whether a run continues until its time limit even after a violation, so that all runs have the same length.
     pub keep_going: bool,
     /// A violation that ends a run.
@@ -83,6 +92,7 @@ impl Runner {
     pub(crate) fn new(results: PathBuf, jobs: Option<u32>) -> Self {
         Self {
             results,
+            name: "run".to_owned(),
             keep_going: false,
             until: None,
             keep_files: false,
@@ -95,8 +105,7 @@ impl Runner {
     ///
     /// # Errors
     ///
-    /// Fails if the run is interrupted, or ends without a verdict. The help of the error then contains the last lines that
-    /// the run wrote to standard error.
+    /// Fails if the run is interrupted, or ends without a verdict.
     pub(crate) fn run(&self, plan: &Admitted<Plan>) -> Result<RunResult> {
         self.run_child(&ChildProcesses::new(), plan)
     }
@@ -148,11 +157,12 @@ impl Runner {
             let ran = match admitted.admit(plan).and_then(|plan| self.run_until(&plan, is_over)).transpose() {
                 Some(Ok(ran)) if ran.is_cut_short && !ran.found.has_failure() => return drop(ran.prune()),
                 // An interruption can cause unexpected exits and an unknown verdict, but not a violation, so that still counts.
-                Some(Ok(ran)) if checkers::verdict(&ran.found.findings) == checkers::Verdict::Invalid => {
-                    Ok(ran)
-                }
-                Some(ran) if !is_interrupted() => ran,
-                _ => return,
+                Some(Err(error)) if is_interrupted() => match RunResult::invalid_despite(&error) {
+                    Some(ran) => Ok(ran),
+                    None => return,
+                },
+                Some(ran) => ran,
+                None => return,
             };
             let (judge, result) = &mut *state.lock();
             if result.is_ok() {
@@ -184,71 +194,61 @@ impl Runner {
         [children, &ALL].iter().for_each(|group| group.add(pid));
         // If the child ends before it has read its plan, its exit status reports the error.
         let _ = child.stdin.take().map(|mut stdin| stdin.write_all(plan.to_json().as_bytes()));
-        let output = wait(child, plan.seed);
+        let waited = self.wait(child, plan.seed);
         [children, &ALL].iter().for_each(|group| group.remove(pid));
         let cpu_s = reaped_cpu_s();
-        let output = output.map_err(|error| Error::harness(format!("failed to wait for a run: {error}")))?;
-        if !matches!(output.status.code(), Some(0..=2)) {
-            let stderr = String::from_utf8_lossy(&output.stderr);
-            // An error begins with its cause, which excerpts of logs may follow.
-            let lines = stderr.lines().collect::<Vec<_>>();
-            let first = lines
-                .iter()
-                .position(|line| line.starts_with("error"))
-                .unwrap_or(lines.len().saturating_sub(12));
-            let cause = lines.get(first).and_then(|line| line.strip_prefix("error: "));
-            let rest = lines[first + usize::from(cause.is_some())..].iter().take(16);
-            let last = Vec::from_iter(rest.map(|line| line.trim_start_matches("  help: "))).join("\n");
-            let message = cause
-                .map_or_else(|| format!("the run ended without a verdict: {}", output.status), str::to_owned);
-            let printed: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-            let mut origin = serde_json::from_value(printed["error"].clone()).unwrap_or(ErrorOrigin::Machine);
+        let (ended, output) =
+            waited.map_err(|error| Error::harness(format!("failed to wait for a run: {error}")))?;
+        let ended = ended.unwrap_or_else(|| {
+            // The child has panicked, or was killed.
+            let error = Error::harness(format!("the run ended without a verdict: {}", output.status));
+            Err(error.help(String::from_utf8_lossy(&output.stderr).trim()))
+        });
+        let run = RunDir::open(&ended.map_err(|mut error| {
             // The kernel sends SIGKILL when it has no memory left. On a full disk, a run can fail in any way.
             if output.status.signal() == Some(libc::SIGKILL) || crate::os::is_disk_full(&self.results) {
-                origin = ErrorOrigin::Exhausted;
+                error.origin = ErrorOrigin::Exhausted;
             }
-            let run = printed["run"].as_str().map(PathBuf::from);
-            return Err(Error { origin, run, ..Error::harness(message) }.help(last));
-        }
-        let printed: serde_json::Value = serde_json::from_slice(&output.stdout).map_err(|error| {
-            Error::harness(format!("the run of seed {} printed no verdict: {error}", plan.seed))
-        })?;
-        let run = RunDir::open(Path::new(printed["run"].as_str().unwrap_or_default()))?;
+            error
+        })?)?;
         if is_interrupted() {
             // A job scheduler sends its signal to the nodes too, so their exits say nothing about the system. Violations still
-            // count: the series collects them from the directories of interrupted runs.
-            return Err(Error::harness("interrupted"));
+            // count: the callers collect them from the directories of interrupted runs.
+            return Err(Error { run: Some(run.path().to_owned()), ..Error::harness("interrupted") });
         }
         let found = read_findings(run.path())?;
         let is_cut_short = children.is_cancelled() && found.verdict != checkers::Verdict::Valid;
         Ok(RunResult { found, run, cpu_s, is_cut_short })
     }
+
+    /// Waits for a run, and passes its events on. Returns how it has ended, if it could still say so.
+    fn wait(&self, mut child: Child, seed: u64) -> io::Result<(Option<Result<PathBuf>>, Output)> {
+        let events = BufReader::new(child.stdout.take().expect("the stream is a pipe"));
+        let pid = child.id();
+        let show = |stage| event::emit(RunEvent::Child { pid, name: self.name.clone(), seed, stage });
+        std::thread::scope(|scope| {
+            let output = scope.spawn(|| child.wait_with_output());
+            let mut ended = None;
+            show(Some(Stage::Starting));
+            for line in events.split(b'\n').map_while(io::Result::ok) {
+                match serde_json::from_slice(&line) {
+                    Ok(RunEvent::Stage(stage)) => show(Some(stage)),
+                    Ok(RunEvent::Ended(result)) => ended = Some(result),
+                    Ok(other) => event::emit(other),
+                    // A child that is killed can leave half a line.
+                    Err(_) => {}
+                }
+            }
+            show(None);
+            Ok((ended, output.join().expect("waiting does not panic")?))
+        })
+    }
 }
 
-/// Waits for a run. If this process has printed nothing for a while, it shows the run's last line of progress.
-fn wait(mut child: Child, seed: u64) -> io::Result<Output> {
-    let stderr = BufReader::new(child.stderr.take().expect("the stream is a pipe"));
-    let began = Instant::now();
-    let (sender, receiver) = mpsc::channel();
-    std::thread::scope(|scope| {
-        scope.spawn(move || {
-            stderr.split(b'\n').map_while(io::Result::ok).try_for_each(|line| sender.send(line))
-        });
-        let output = scope.spawn(|| child.wait_with_output());
-        let mut lines = Vec::new();
-        loop {
-            match receiver.recv_timeout(Duration::from_secs(1)) {
-                Err(RecvTimeoutError::Disconnected) => break,
-                line => lines.extend(line),
-            }
-            print_if_silent(|| {
-                let last = String::from_utf8_lossy(lines.last().map_or(b"starting", Vec::as_slice));
-                let words = Vec::from_iter(last.split_whitespace());
-                format!("run with seed {seed}, after {} s: {}", began.elapsed().as_secs(), words.join(" "))
-            });
-        }
-        Ok(Output { stderr: lines.join(&b'\n'), ..output.join().expect("waiting does not panic")? })
-    })
+/// The listener of a child process. If its parent is gone, it gets a signal anyway.
+#[expect(clippy::needless_pass_by_value, reason = "all listeners have this type")]
+pub(crate) fn tell_parent(event: RunEvent) {
+    let _ = writeln!(io::stdout(), "{}", serde_json::json!(event));
 }
 
 /// A command that starts this build of the harness, even if its file has been replaced since.

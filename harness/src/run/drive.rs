@@ -36,8 +36,8 @@ use crate::error::{Error, Result};
 use crate::os::periodic::Periodic;
 use crate::os::stop::StopRequest;
 use crate::plan::{OPERATION_TIMEOUT_MS, Plan, RandomStream};
-use crate::report::ProgressView;
 use crate::run::cluster::RunningCluster;
+use crate::run::event::{self, DriveState, Stage};
 use crate::run::recorder::Recorder;
 use crate::workload::{ClientSlot, Generator, TimeoutPolicy, has_written};
 
@@ -84,7 +84,7 @@ pub(super) struct DriveOutcome {
 impl Driver {
     /// Runs the clients and the nemesis through all phases of a run. When this function returns, all faults are healed,
     /// even after an error.
-    pub(super) async fn drive(self: Arc<Self>, progress: &ProgressView) -> Result<DriveOutcome> {
+    pub(super) async fn drive(self: Arc<Self>) -> Result<DriveOutcome> {
         let Self { plan, recorder, stop, .. } = &*self;
         let end_of_clients = StopRequest::default();
         let workers = self.ready(self.workers()).await;
@@ -99,14 +99,12 @@ impl Driver {
             biased;
             healed = self.nemesis() => healed?,
             () = self.send_on_request(&mut clients) => unreachable!("`send_on_request` never returns"),
-            () = self.show_progress(progress) => unreachable!("`show_progress` never returns"),
+            () = self.show_progress() => unreachable!("`show_progress` never returns"),
         }
         let packets = self.packets_sent() - sent_before;
         let mut has_recovered = true;
         if !stop.requested() {
-            let healed =
-                if plan.schedule.injections().next().is_none() { "" } else { "all faults are healed; " };
-            progress.phase("recover", &format!("{healed}waiting until every node serves"));
+            event::enter(Stage::Recovering { had_faults: plan.schedule.injections().next().is_some() });
             let probes = self.ready(self.probes()).await;
             recorder.phase(Phase::Recovery);
             has_recovered = self.probe_all_nodes(probes).await;
@@ -129,11 +127,11 @@ impl Driver {
             stop.sleep(Duration::from_millis(bound_ms.min(plan.time_limit_ms.max(limit_ms)))).await;
         }
         self.wait_for_statuses(has_recovered).await;
-        progress.phase("read", "reading every key through every node");
+        event::enter(Stage::Reading);
         recorder.phase(Phase::FinalReads);
         let (unresponsive, have_caught_up) = tokio::join!(self.final_reads(), self.wait_for_laggards());
         for node in &unresponsive {
-            progress.warn(&format!(
+            event::warn(format!(
                 "{node} has not answered a read for {limit_ms} ms; its remaining final reads are skipped"
             ));
         }
@@ -492,20 +490,20 @@ impl Driver {
         readers.shutdown().await;
     }
 
-    /// Updates the progress line until the caller drops this future.
-    async fn show_progress(&self, progress: &ProgressView) {
+    /// Emits the state of the run until the caller drops this future.
+    async fn show_progress(&self) {
         let (began, observer) = (Instant::now(), self.cluster.observer());
         loop {
-            progress.drive(&crate::report::DriveState {
+            event::enter(Stage::Driving(DriveState {
                 elapsed: began.elapsed(),
                 time_limit: self.duration.max(began.elapsed()),
                 ok: self.recorder.ok_operations(),
-                leader: observer.leader(),
+                leader: super::boot::leader(&self.cluster),
                 has_terms: self.cluster.system().has_terms(),
                 leader_changes: observer.counts().get("leader_changes", None),
                 in_force: self.recorder.in_force(),
                 roles: self.cluster.node_ids().into_iter().map(|node| (node, observer.role(node))).collect(),
-            });
+            }));
             sleep(PROGRESS_PERIOD * if self.plan.stepped { 8 } else { 1 }).await;
         }
     }

@@ -1,4 +1,4 @@
-//! Executes one plan on real processes: boots the cluster, drives clients and faults, stops the nodes, and checks the result.
+//! Executes one plan on real processes: boots the cluster, drives clients and faults, stops the nodes, and reads the record.
 //!
 //! A run can end in many ways, such as a failed boot, a violation or Ctrl-C, and each of them may have left evidence of a bug.
 //! So the nodes are always stopped and the recorded events are checked. The checkers read the files of the run, and not the
@@ -9,6 +9,7 @@ pub(crate) mod calibrate;
 pub(crate) mod child;
 pub mod cluster;
 mod drive;
+pub(crate) mod event;
 mod step_controller;
 pub use drive::{PROBE_PERIOD, RETRY_DELAY};
 mod ledger;
@@ -23,9 +24,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use checkers::Consistency;
 use checkers::history::Header;
 use checkers::model::Object;
-use checkers::{Consistency, Verdict};
 use nemesis::capability::DEFECT_HELP;
 use nemesis::faults::Needs;
 use nemesis::net::{Network, NetworkOptions, Sandbox, Tcp};
@@ -35,17 +36,14 @@ use crate::os::clock::monotonic_ns;
 use crate::os::stop::StopRequest;
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, RandomStream};
-use crate::report::ProgressView;
-use crate::report::files::judge_record;
 use crate::results::evidence::{read_plan_and_history, with_traces};
-use crate::results::judgement::Judgement;
 use crate::results::record::Record;
 use crate::results::run_dir::RunDir;
 use crate::results::signature::Problem;
 use crate::results::steps::{self, ReplayMatch, StepRecord};
 use crate::run::boot::boot;
 use crate::run::cluster::{Intrusion, RunningCluster, SpinWatch};
-use crate::run::ledger::Ledger;
+use crate::run::event::Stage;
 use crate::run::recorder::Recorder;
 use crate::run::step_controller::StepController;
 use crate::spec::left_out::{LeftOut, Omitted};
@@ -53,29 +51,30 @@ use crate::spec::left_out::{LeftOut, Omitted};
 /// Options of a run that are not part of the plan.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RunOptions<'a> {
-    /// Whether the packet capture and long logs are kept even if the run is valid.
-    pub keep_pcap: bool,
     /// Whether the run continues until its time limit even if a violation has been found. Otherwise, the violation ends
     /// the run.
     pub keep_going: bool,
     /// A violation that ends the run as soon as a [watch] sees it.
     pub until: Option<&'a Problem>,
-    /// Whether a valid run gets a report page too.
-    pub always_reports: bool,
     /// For `replay --until`: the recorded steps after which time is frozen.
     pub until_step: Option<&'a [StepRecord]>,
 }
 
-/// Runs a plan in a sandbox and judges the run. Whatever ends it early, such as Ctrl-C or a failed boot, the events
-/// recorded so far are judged.
+/// A run that has ended.
+pub(crate) struct EndedRun {
+    pub record: Record,
+    /// What has gone wrong while it was booted, driven or stopped. The record may prove a violation nevertheless.
+    pub error: Option<Error>,
+}
+
+/// Runs a plan in a sandbox. Whatever ends it early, such as Ctrl-C or a failed boot, the events recorded so far are returned.
 pub(crate) async fn run(
     plan: &Admitted<Plan>,
     run: &RunDir,
     sandbox: &Sandbox,
     options: RunOptions<'_>,
-    progress: &ProgressView,
     stop: &StopRequest,
-) -> Result<Judgement> {
+) -> Result<EndedRun> {
     let real = plan.admit(plan.in_real_time())?;
     let header = Header {
         origin_ns: monotonic_ns(),
@@ -84,14 +83,14 @@ pub(crate) async fn run(
         seed: plan.seed,
     };
     let recorder = Arc::new(Recorder::create(&run.history(), &header, plan, stop.clone())?);
-    let context = RunContext { plan, run, sandbox, options, progress, stop, recorder };
+    let context = RunContext { plan, run, sandbox, options, stop, recorder };
     let cluster = RunningCluster::new(&real, run, network(&real, sandbox, Some(run.pcap()))?)?;
     let driven = match context.boot(&real, &cluster).await {
         Ok(()) if !cluster.cannot_be_stepped() => tokio::select! {
             biased;
             Err(error) = context.freeze_time(&cluster) => Err(error),
             driven = context.drive(&real, &cluster) => driven,
-            never = progress.remind() => never,
+            never = event::tick() => never,
         },
         booted => cluster.record_failed_boot(Arc::clone(&context.recorder)).and(booted),
     };
@@ -103,7 +102,7 @@ pub(crate) async fn run(
         )
         .help(format!("the cause may be in {}", run.log().display())));
     }
-    context.judge(driven.and(stopped))
+    Ok(EndedRun { record: context.read_record()?, error: driven.and(stopped).err() })
 }
 
 /// What the parts of a run (boot, drive, stop, check) share.
@@ -112,7 +111,6 @@ struct RunContext<'a> {
     run: &'a RunDir,
     sandbox: &'a Sandbox,
     options: RunOptions<'a>,
-    progress: &'a ProgressView,
     stop: &'a StopRequest,
     recorder: Arc<Recorder>,
 }
@@ -123,7 +121,7 @@ impl RunContext<'_> {
         let booted = tokio::select! {
             biased;
             () = cluster.await_obstacle_to_stepping(), if real.stepped => return Ok(()),
-            booted = boot(real, cluster, self.progress, self.stop) => booted,
+            booted = boot(real, cluster, self.stop) => booted,
         };
         if let Err(mut error) = booted {
             if real.stepped {
@@ -167,12 +165,12 @@ impl RunContext<'_> {
             stop: self.stop.clone(),
             last_acknowledged: Default::default(),
         };
-        let drive::DriveOutcome { packets, is_stuck } = Arc::new(driver).drive(self.progress).await?;
+        let drive::DriveOutcome { packets, is_stuck } = Arc::new(driver).drive().await?;
         drop(watch);
-        self.warn(self.run.write_traffic(packets, cluster.processor_time()));
+        warn(self.run.write_traffic(packets, cluster.processor_time()));
         cluster.record_states(!is_stuck && !self.stop.requested())?;
         cluster.record_real_time()?;
-        cluster.record_requests(self.progress)?;
+        cluster.record_requests()?;
         if cluster.system().file.has(systems::Action::Members) && !self.stop.requested() {
             cluster.record_configurations()?;
         }
@@ -180,12 +178,12 @@ impl RunContext<'_> {
         // A Go program exits when it dumps its stacks. Stop the supervisor first, so that this is not recorded as a crash.
         drop(supervisor);
         if is_stuck || !spinning.is_empty() {
-            self.warn(cluster.record_stacks(Intrusion::Abort, &spinning));
+            warn(cluster.record_stacks(Intrusion::Abort, &spinning));
         }
         Ok(())
     }
 
-    /// For `replay --until`: waits until time is frozen, and prints how to reach the nodes.
+    /// For `replay --until`: waits until time is frozen, and says how to reach the nodes.
     async fn freeze_time(&self, cluster: &RunningCluster) -> Result<()> {
         let (Some(recorded), Some(step_controller)) = (self.options.until_step, cluster.step_controller())
         else {
@@ -193,16 +191,13 @@ impl RunContext<'_> {
         };
         step_controller.freeze_after(recorded.len()).await;
         let own = steps::read(self.run)?;
-        self.progress.clear();
-        self.progress
-            .phase("frozen", &format!("after step {}; {}", own.len(), ReplayMatch::of(recorded, &own)));
         cluster.copy_disks_to_run_dir()?;
-        for (node, address) in cluster.publish(&self.sandbox.host_listeners)? {
-            self.progress.phase(&node.to_string(), &address);
-        }
-        self.progress.phase("files", &format!("logs and data are in {}/nodes", self.run.path().display()));
-        self.progress
-            .phase("stop", "Ctrl-C; until then, nodes get your requests, but no message of another node");
+        event::enter(Stage::Frozen {
+            step: own.len(),
+            agreement: ReplayMatch::of(recorded, &own).to_string(),
+            addresses: cluster.publish(&self.sandbox.host_listeners)?,
+            run: self.run.path().to_owned(),
+        });
         Ok(())
     }
 
@@ -217,47 +212,24 @@ impl RunContext<'_> {
         completed.left_out.set_features(&cluster.unsupported());
         completed.left_out.extend(&lacking(self.sandbox));
         if completed.left_out != self.plan.left_out {
-            self.warn(completed.write(&self.run.plan()));
+            warn(completed.write(&self.run.plan()));
         }
         let observed = cluster.observer().finish().and(steps_recorded);
-        self.warn(cluster.copy_disks_to_run_dir());
+        warn(cluster.copy_disks_to_run_dir());
         drop(cluster);
         for node in self.plan.node_ids() {
             // The mount point exists only if the plan contains disk faults.
             let _ = std::fs::remove_dir(self.run.mount_point(node));
         }
-        self.progress.clear();
         observed.map_err(|error| Error::harness(format!("failed to write the traces of the nodes: {error}")))
     }
 
-    /// Checks the files of the run. `ended` is the result of booting, driving and stopping it.
-    fn judge(&self, ended: Result<()>) -> Result<Judgement> {
-        if let Some(key) = self.recorder.violation() {
-            self.progress
-                .phase("stop", &format!("the run ends early: the operations on {key} are not linearizable"));
-        }
+    /// Reads the files of the run. If the history is damaged or differs from the ledger of the clients, the harness is at fault,
+    /// and the run must not be judged.
+    fn read_record(&self) -> Result<Record> {
+        event::enter(Stage::Checking { violated_key: self.recorder.violation() });
         // A history that could not be written completely is never valid, and comparing it with the ledger would be pointless.
-        let ledger = self.warn(self.recorder.finish()).and(Some(&self.recorder.ledger));
-        self.progress.phase("check", "reading and judging the run");
-        let judgement = self.judge_files(ledger)?;
-        if judgement.verdict == Verdict::Invalid {
-            // The recorded events prove a violation, whatever went wrong afterwards.
-            if let Err(Error { message, help, .. }) = ended {
-                self.progress.warn(&message);
-                help.iter().flat_map(|help| help.lines()).for_each(|line| self.progress.phase("", line));
-            }
-        } else {
-            ended?;
-        }
-        if judgement.verdict == Verdict::Valid {
-            self.warn(remove_unneeded_files(self.run, self.plan, self.options.keep_pcap));
-        }
-        Ok(judgement)
-    }
-
-    /// Like [`crate::report::files::judge_run`], for the run that this process has just recorded. If the history is damaged or differs
-    /// from the ledger of the clients, the harness is at fault, and the run is not judged.
-    fn judge_files(&self, ledger: Option<&Ledger>) -> Result<Judgement> {
+        let ledger = warn(self.recorder.finish()).and(Some(&self.recorder.ledger));
         let wrong = |error: Error| {
             Error::harness(format!("the harness recorded a wrong history: {}", error.message))
                 .help(DEFECT_HELP)
@@ -265,18 +237,15 @@ impl RunContext<'_> {
         let (plan, history, warnings) = read_plan_and_history(self.run).map_err(wrong)?;
         ledger.map_or(Ok(()), |ledger| ledger.compare(&history)).map_err(wrong)?;
         // If the user's checker program fails to run, its missing output makes the verdict unknown.
-        self.warn(own_checker::check(self.plan, Some(self.run), &history));
+        warn(own_checker::check(self.plan, Some(self.run), &history));
         let (evidence, warnings) = with_traces(self.run, &plan, history, warnings)?;
-        Ok(judge_record(
-            &Record::with_evidence(self.run, plan, evidence, warnings),
-            self.options.always_reports,
-        ))
+        Ok(Record::with_evidence(self.run, plan, evidence, warnings))
     }
+}
 
-    /// Turns an error into a warning. A full disk must not hide the verdict.
-    fn warn<T>(&self, result: Result<T>) -> Option<T> {
-        result.inspect_err(|error| self.progress.warn(&error.message)).ok()
-    }
+/// Turns an error into a warning. A full disk must not hide the verdict.
+pub(crate) fn warn<T>(result: Result<T>) -> Option<T> {
+    result.map_err(|error| event::warn(error.message)).ok()
 }
 
 /// What a sandbox without namespaces lacks, and how to get it.
@@ -311,7 +280,7 @@ const KEPT_LOG_BYTES_MAX: u64 = 1 << 20;
 
 /// Deletes files that are needed only to analyze a failure: the data and the long logs of the nodes, and the packet
 /// capture. With `keep_pcap`, deletes only the data.
-fn remove_unneeded_files(run: &RunDir, plan: &Plan, keep_pcap: bool) -> Result<()> {
+pub(crate) fn remove_unneeded_files(run: &RunDir, plan: &Plan, keep_pcap: bool) -> Result<()> {
     for node in plan.node_ids() {
         let data = run.data(node);
         std::fs::remove_dir_all(&data).map_err(|error| Error::io("remove", &data, &error))?;

@@ -12,9 +12,9 @@ use crate::error::{Error, Result};
 use crate::os::logs;
 use crate::os::record;
 use crate::plan::Plan;
-use crate::report::print_progress;
 use crate::results::evidence::read_evidence;
 use crate::results::run_dir::{RunDir, fresh_directory};
+use crate::run::event;
 
 /// What the observer saw of a node.
 enum Seen {
@@ -97,9 +97,7 @@ fn corrected(mut plan: Plan, system: &System) -> Result<Plan> {
     file.description.leader.clone_from(&system.leader);
     file.description.elections.clone_from(&system.elections);
     if file.description != system.file.description {
-        print_progress(
-            "warning  only `library`, [leader] and [elections] are applied; the other changes need a new run",
-        );
+        event::warn("only `library`, [leader] and [elections] are applied; the other changes need a new run");
     }
     let shown = systems::of(&plan.system, Some(file))?.evidence();
     plan.expectations.trace_coverage = shown.trace_coverage;

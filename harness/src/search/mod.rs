@@ -34,7 +34,7 @@ mod space;
 mod tests;
 
 pub use coverage::{Coverage, CoverageGoal};
-pub(crate) use grid::Grid;
+pub(crate) use grid::{Gap, Grid, Row};
 pub use queue::{Batch, Visit};
 pub(crate) use queue::{Queue, RunRequirements};
 pub(crate) use space::Combination;

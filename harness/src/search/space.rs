@@ -83,8 +83,6 @@ struct Family {
 struct Phase {
     name: String,
     about: String,
-    /// What a report says if the phase has never occurred.
-    missing: String,
     /// The targets of the fault. Successive visits rotate through these, and through `prefers` and `nodes`.
     victims: Vec<String>,
     #[serde(default)]
@@ -336,24 +334,6 @@ impl Combination {
     /// The counter that shows whether the load was high enough; `None` unless the template of the phase has a `LOAD` line.
     pub(crate) fn load_counter(&self) -> Option<&'static str> {
         self.phase().filter(|phase| phase.steps.lines().any(|line| line == "LOAD"))?.counter.as_deref()
-    }
-
-    /// Two texts for reports: one for a row that was never attempted, and one for a row that was attempted but never occurred.
-    pub(super) fn missing(&self) -> [String; 2] {
-        let row = &self.row;
-        match (self.kind(), self.phase()) {
-            (RowKind::Phase, Some(phase)) => {
-                [format!("no budget was left for the phase in which {}", phase.about), phase.missing.clone()]
-            }
-            (RowKind::Workload, _) => [
-                format!("the workload {row} did not run"),
-                format!("no fault took effect under the workload {row}"),
-            ],
-            _ => [
-                format!("the scenario {row} did not run"),
-                format!("the scenario {row} did not reach the situation that it tests"),
-            ],
-        }
     }
 
     /// Returns the key (row, family) of the group with which it shares its visits, and the visits of that group per round.

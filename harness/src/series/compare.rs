@@ -87,10 +87,9 @@ fn samples(tallies: &[Tally], end: u64) -> Vec<(&Sample, &Sample)> {
     a.samples.range(..end).filter_map(|(seed, a)| Some((a, b.samples.get(seed)?))).collect()
 }
 
-/// Returns the seed and the two runs of the first pair that has a result.
-pub(super) fn first_pair<'a>(a: &'a Tally, b: &'a Tally) -> Option<(u64, [&'a Sample; 2])> {
-    let mut pairs = a.samples.iter().filter_map(|(&seed, a)| Some((seed, [a, b.samples.get(&seed)?])));
-    pairs.find(|(_, [a, b])| is_judged(&(a, b)))
+/// Returns the two runs of the first pair that has a result.
+pub(super) fn first_pair(tallies: &[Tally]) -> Option<[&Sample; 2]> {
+    samples(tallies, u64::MAX).into_iter().find(is_judged).map(Into::into)
 }
 
 /// Whether both runs of a pair have a verdict other than unknown, and have exercised their scenario.
@@ -167,7 +166,10 @@ pub(super) fn answer(labels: [&str; 2], rows: &[CounterRow]) -> String {
         let (last, others) = amounts.split_last()?;
         let amounts =
             if others.is_empty() { last.clone() } else { format!("{} and {last}", others.join(", ")) };
-        Some(format!("{} avoided {amounts} in {pairs} of {all} pairs", labels[better]))
+        Some(format!(
+            "{} was better in {pairs} of {all} pairs of runs; per run, it avoided {amounts}",
+            labels[better]
+        ))
     };
     let sentences = [0, 1].into_iter().filter_map(sentence).collect::<Vec<_>>();
     if !sentences.is_empty() {
@@ -205,8 +207,14 @@ mod tests {
             });
             answer(["off", "on"], &rows(&entry, &tallies))
         };
-        assert_eq!(answer([2.0, 1.0], 9), "on avoided 1 leader change in 9 of 9 pairs");
-        assert_eq!(answer([0.0, 3.0], 10), "off avoided 3 leader changes in 10 of 10 pairs");
+        assert_eq!(
+            answer([2.0, 1.0], 9),
+            "on was better in 9 of 9 pairs of runs; per run, it avoided 1 leader change"
+        );
+        assert_eq!(
+            answer([0.0, 3.0], 10),
+            "off was better in 10 of 10 pairs of runs; per run, it avoided 3 leader changes"
+        );
         assert!(answer([10.0, 0.0], 3).starts_with("undecided after 3 pairs"));
         assert!(answer([1.0, 1.0], 20).starts_with("undecided after 20 pairs"));
     }

@@ -19,6 +19,8 @@ pub(super) enum Dimension {
     Counters,
     /// The runs with each violation, by the name of the known bug that it resembles, or else by its signature.
     Violations,
+    /// The runs of each system, by its name and version.
+    Systems,
     /// The runs with each number of nodes.
     Sizes,
     /// The runs of each workload.
@@ -34,15 +36,13 @@ pub(super) enum Dimension {
 pub(super) struct CoverageCounts(pub BTreeMap<Dimension, BTreeMap<String, u64>>);
 
 impl CoverageCounts {
+    pub(super) fn items(&self, kind: Dimension) -> impl Iterator<Item = (&str, u64)> {
+        self.0.get(&kind).into_iter().flatten().map(|(name, times)| (&**name, *times))
+    }
+
     /// The items whose count is 0.
     pub(super) fn never(&self, kind: Dimension) -> Vec<&str> {
-        self.0
-            .get(&kind)
-            .into_iter()
-            .flatten()
-            .filter(|(_, times)| **times == 0)
-            .map(|(name, _)| &**name)
-            .collect()
+        self.items(kind).filter(|(_, times)| *times == 0).map(|(name, _)| name).collect()
     }
 
     pub(super) fn add(&mut self, kind: Dimension, name: &str, times: u64) {

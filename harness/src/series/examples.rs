@@ -23,6 +23,11 @@ pub(super) fn has_run(place: &Path) -> bool {
     place.join("findings.json").exists()
 }
 
+/// The directory of an example within that of its series, if it has a run to which a report can link.
+pub(super) fn linked(series: &Path, name: &str) -> Option<String> {
+    has_run(&series.join(path(name))).then(|| path(name).display().to_string())
+}
+
 /// Writes the example of a failure into the directory of a series. It has no run if the failure has only occurred earlier.
 pub(super) fn write(shards: &[PathBuf], failure: &Failure, series: &Path) -> Result<()> {
     let place = series.join(path(&failure.name()));

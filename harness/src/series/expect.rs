@@ -6,8 +6,6 @@
 //! Most cases expect valid runs. A case for a planted or known bug expects a violation instead. Because different bugs have the
 //! same symptoms, it can add conditions, such as a preceding fault, without which the violation counts as another bug.
 
-use std::fmt;
-
 use checkers::finding::AnomalyKind;
 use checkers::history::{Event, FaultPhase, Outcome, Time};
 use checkers::{CHECKERS, Evidence, Finding};
@@ -58,6 +56,23 @@ pub(crate) struct Expect {
 }
 
 impl Expect {
+    /// Orders expectations from the one that allows no violation to the one that allows all.
+    pub(super) fn leniency(&self) -> (bool, usize) {
+        (self.allows_all(), self.allowed.len() + self.violations.len() + usize::from(self.finds.is_some()))
+    }
+
+    /// Says what makes a case pass.
+    pub(crate) fn to_text(&self) -> String {
+        let verb = if self.optional { "may" } else { "must" };
+        let mut signs = self.violations.clone();
+        signs.extend(self.higher.then(|| "higher counters than its control".to_owned()));
+        match (signs.is_empty(), self.allowed.is_empty()) {
+            (false, _) => format!("{verb} show {}", signs.join(" or ")),
+            (true, true) => "must be valid".to_owned(),
+            (true, false) => format!("may violate {}", self.allowed.join(" or ")),
+        }
+    }
+
     /// The expectation for a planted bug. It counts as found only by a violation of a kind that the bug lists in `breaks`.
     /// Other violations are allowed, but do not count as finding it.
     pub(super) fn of_bug(bug: &Bug) -> Self {
@@ -146,21 +161,6 @@ impl Expect {
             })
             && self.nodes.is_none_or(|nodes| nodes == evidence.expectations.nodes.len())
             && self.log.as_ref().is_none_or(has_logged)
-    }
-}
-
-impl fmt::Display for Expect {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let violations = self.violations.join(" or ");
-        match (self.violations.is_empty(), self.allowed.is_empty()) {
-            (false, _) => {
-                write!(f, "{}invalid by {violations}", if self.optional { "perhaps " } else { "" })?;
-            }
-            (true, true) => f.write_str("valid")?,
-            (true, false) => write!(f, "valid, or invalid by {}", self.allowed.join(" or "))?,
-        }
-
-        f.write_str(if self.higher { ", or higher than the control" } else { "" })
     }
 }
 

@@ -36,8 +36,7 @@
 //!    `observations`.
 //! 3. `triage` runs the regression scenarios, and replays and shrinks the open failures.
 //! 4. `summary` adds up the journals, evaluates `compare` and `rules`, and derives the verdict.
-//! 5. `report` writes the result through `wording`, `document`, `junit` and `picture`, copies the `examples`, and updates the
-//!    `nightly_state`.
+//! 5. `report` writes the result in the words of `wording`, copies the `examples`, and updates the `nightly_state`.
 //!
 //! The invariant: a report takes all results of its series from the journals, never from the memory of the runner. An
 //! uninterrupted series, a resumed one and merged shards are therefore all judged by the same code.
@@ -45,19 +44,15 @@
 mod case;
 mod compare;
 mod covered;
-mod discovery;
-mod document;
 mod encode;
 mod examples;
 mod expect;
 mod finds;
 mod journal;
-mod junit;
 mod log_sample;
 mod nightly_state;
 mod observations;
 mod options;
-mod picture;
 mod report;
 mod rules;
 mod runner;
@@ -196,7 +191,7 @@ fn start_night(journal: &SeriesJournal, saved: Saved, history: &NightlyState) ->
         occurrence
             .violations
             .iter()
-            .any(|own| saved.state(occurrence, own, false, &journal.header.label) == State::Open)
+            .any(|own| saved.state(occurrence, own, &journal.header.label) == State::Open)
     };
     for occurrence in history.occurrences.iter().filter(is_open) {
         journal.observe(Observation::Earlier(occurrence.clone().into()))?;

@@ -126,8 +126,10 @@ impl NightlyState {
 }
 
 /// Whether each commit that deals with one occurrence also deals with the other, unless it asks for a line in the log.
-fn implies(one: &Occurrence, other: &Occurrence) -> bool {
-    one.night >= other.night
+pub(super) fn implies(one: &Occurrence, other: &Occurrence) -> bool {
+    one.system == other.system
+        && one.night >= other.night
+        && one.despite.is_superset(&other.despite)
         && other.violations.iter().all(|its| {
             one.violations.iter().any(|own| own.key == its.key && own.faults.is_subset(&its.faults))
         })

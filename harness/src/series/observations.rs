@@ -53,7 +53,8 @@ impl Observations {
             Observation::Earlier(occurrence) => {
                 self.earlier.entry(occurrence.id.clone()).or_insert(*occurrence);
             }
-            Observation::Occurred(occurrence) => {
+            Observation::Occurred(mut occurrence) => {
+                occurrence.despite = self.saved.closures(&occurrence);
                 self.earlier.remove(&occurrence.id);
                 self.new.insert(occurrence.id.clone(), *occurrence);
             }

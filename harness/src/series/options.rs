@@ -40,9 +40,10 @@ impl HistoryOptions {
 
     /// Reads the history.
     pub(super) fn history(&self, results: &Path, suite: &str, tonight: &str) -> NightlyState {
-        NightlyState::read(
-            &self.history.clone().unwrap_or_else(|| results.join(suite).join("history")),
-            tonight,
-        )
+        NightlyState::read(&self.directory(results, suite), tonight)
+    }
+
+    pub(super) fn directory(&self, results: &Path, suite: &str) -> PathBuf {
+        self.history.clone().unwrap_or_else(|| results.join(suite).join("history"))
     }
 }

@@ -18,20 +18,19 @@ use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
-use checkers::text::count;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::case::PreparedCase;
+use super::compare;
 use super::covered::Dimension;
 use super::journal::{JournalLine, Record, SeriesEnd};
 use super::tally::Tally;
 use super::triage::Triage;
 use super::work::{RunJob, Worker};
-use super::{compare, print_progress};
 use crate::error::{Error, Result};
 use crate::os::pool::cores;
 use crate::plan::Plan;
-use crate::report::ProgressView;
+use crate::report::{Task, print_labelled};
 use crate::run::child::is_interrupted;
 use crate::search::{CoverageGoal, Queue};
 
@@ -136,10 +135,10 @@ impl<'a> SeriesRunner<'a> {
 
     /// Performs runs until no case needs another, or the budget is used up. Returns `None` if a program under test has changed.
     pub(super) fn run(&self, triage: &Triage<'_>) -> Result<Option<SeriesEnd>> {
-        let all_runs = (0..self.cases.len()).filter_map(|case| self.worker.entry(case).runs).sum::<u64>()
-            / self.worker.options.shard.of;
-        let progress_total = self.budget.map_or(all_runs, |budget| budget.as_secs());
-        let progress = ProgressView::new(&self.worker.journal.header.suite, progress_total);
+        let all_runs: Option<u64> = (0..self.cases.len()).map(|case| self.worker.entry(case).runs).sum();
+        let done = self.state().tallies.iter().map(|tally| tally.runs).sum();
+        let runs_left = all_runs.map(|all| all.div_ceil(self.worker.options.shard.of).saturating_sub(done));
+        let task = Task::begin(&self.worker.journal.header.suite, runs_left, self.left());
 
         let has_ended = Condvar::new();
         // The thread of one run. It must leave `running` and signal the loop below even after a panic, or that would wait
@@ -152,6 +151,7 @@ impl<'a> SeriesRunner<'a> {
                 } else {
                     let record = self.worker.perform(&job, plan, &|| self.is_over(job.case))?;
                     may_have_failed = !record.tally.failures.is_empty();
+                    task.count(record.tally.failures.len() > record.tally.doubts().count());
                     self.finish(&job, &planned, record)?;
                 }
                 self.state().is_triaged &= !may_have_failed;
@@ -163,11 +163,6 @@ impl<'a> SeriesRunner<'a> {
             state.running.retain(|(other, _)| *other != job);
             state.error = state.error.take().or(finished.err());
             self.decide(&mut state, self.cases[job.case].case.entry);
-            let runs: u64 = state.tallies.iter().map(|tally| tally.runs).sum();
-            progress.at(
-                if self.budget.is_some() { self.elapsed_s() as u64 } else { runs },
-                &count(runs as usize, "run"),
-            );
             has_ended.notify_one();
         };
         std::thread::scope(|scope| {
@@ -203,7 +198,6 @@ impl<'a> SeriesRunner<'a> {
                 has_ended.wait(&mut state);
             }
         });
-        progress.clear();
         let mut state = self.state();
         match state.error.take() {
             Some(error) => Err(error),
@@ -230,14 +224,10 @@ impl<'a> SeriesRunner<'a> {
             // repeated. The worker has already journaled its occurrences.
             return Ok(());
         }
-        let now_s = self.elapsed_s();
-        record.ended_s = now_s;
-        print_progress(&format!(
-            "after {now_s:.0} s · {} · seed {} · {}",
-            case.name,
-            record.seed,
-            result(&record.tally)
-        ));
+        record.ended_s = self.elapsed_s();
+        let (label, remark) = result(&record.tally);
+        let remark = remark.map(|text| format!(": {text}")).unwrap_or_default();
+        print_labelled(label, &format!("{}, seed {}{remark}", case.name, record.seed));
         self.worker.journal.append(&JournalLine::Work(record.clone().into()))?;
         if let (Some(number), None) = (job.number, record.unit) {
             // The run had a number but its record has none: it was stopped early, so its number is free again.
@@ -245,7 +235,16 @@ impl<'a> SeriesRunner<'a> {
             progress.started.remove(&number);
             progress.next = progress.next.min(number);
         }
+        let had_pair = compare::first_pair(&state.tallies).is_some();
         self.add(&mut state, planned, record);
+        // A significant difference takes minutes, but one pair already shows what happens.
+        if let Some(samples) = compare::first_pair(&state.tallies).filter(|_| !had_pair) {
+            for (side, sample) in
+                self.cases.iter().zip(samples).filter(|(_, sample)| !sample.story.is_empty())
+            {
+                print_labelled("story", &format!("{}: {}", side.case.label(), sample.story.join(" ")));
+            }
+        }
         Ok(())
     }
 
@@ -264,7 +263,8 @@ impl<'a> SeriesRunner<'a> {
                 if self.worker.entry(case).runs.is_some() || state.tallies[case].runs == 0 {
                     end.unfinished.insert(
                         case,
-                        "the budget ended before its last run; a higher --budget continues it".to_owned(),
+                        "the budget ended too early; the same command with a higher --budget continues"
+                            .to_owned(),
                     );
                 }
             }
@@ -440,22 +440,27 @@ fn next_replay(state: &RunnerState, triage: &Triage<'_>) -> Option<RunJob> {
     Some(RunJob { case: subject.case, number: None, seed: subject.plan.seed, replay: Some((index, nth)) })
 }
 
-/// Describes the result of one run for its line of progress.
-fn result(tally: &Tally) -> String {
+/// Returns the result of one run as a word, and what it has shown.
+fn result(tally: &Tally) -> (&'static str, Option<String>) {
     if let Some(error) = tally.errors.first() {
-        return error.lines().next().unwrap_or_default().to_owned();
+        return ("error", error.lines().next().map(str::to_owned));
     }
     if tally.cut_short > 0 {
-        return "stopped early; no failure until then".to_owned();
+        return ("stopped", Some("no failure until then".to_owned()));
     }
-    let (groups, remark) =
-        if tally.failures.is_empty() { (&tally.tolerated, " (allowed)") } else { (&tally.failures, "") };
+    let groups = if tally.failures.is_empty() { &tally.tolerated } else { &tally.failures };
     // Show the worst verdict, and among equal ones the kind that is declared first.
     let Some(worst) =
         groups.iter().max_by_key(|group| (group.verdict, std::cmp::Reverse(group.signature.problem.kind)))
     else {
-        return "valid".to_owned();
+        return ("valid", None);
+    };
+    let label = match (worst.is_violation(), tally.failures.is_empty()) {
+        (false, _) => "unknown",
+        (true, false) => "invalid",
+        (true, true) if tally.hits > 0 => "expected",
+        (true, true) => "allowed",
     };
     let more = if groups.len() > 1 { format!(", and {} more", groups.len() - 1) } else { String::new() };
-    format!("{}{remark}: {}{more}", worst.verdict, worst.signature)
+    (label, Some(worst.signature.problem.phrase() + &more))
 }

@@ -116,6 +116,11 @@ pub(crate) struct SuiteCase {
 }
 
 impl SuiteCase {
+    /// Its variation, such as `pre-vote=off`, or its name if it has none.
+    pub(super) fn label(&self) -> &str {
+        if self.variation.is_empty() { &self.name } else { &self.variation }
+    }
+
     /// Whether it looks for a planted bug, which can also keep a cluster from booting.
     pub(super) fn expects_planted_bug(&self) -> bool {
         self.spec.cluster.bug.is_some() && self.expect.is_violation_expected()

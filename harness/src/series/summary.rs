@@ -9,7 +9,7 @@
 //! - The `problems` of a series are errors of the harness. The `problem` of a signature is what a checker has reported.
 //! - A run is *inconclusive* if it could not have shown every violation. The *doubts* are the reasons for unknown verdicts.
 //! - A case is *unfinished* if it has not got all its runs, *untested* if too few have a result, and *missed* if none has shown
-//!   the expected violation. The last two make it *incomplete*. The word `INCOMPLETE` in a report means `problems` instead.
+//!   the expected violation. The last two make it *incomplete*. A headline calls a series incomplete if it has `problems`.
 //! - `history` is what earlier nights have left, and not the history of operations in a run.
 //!
 //! The tallies of each case are added up and compared with its expectation. [`failures::status`] then gives the verdict.
@@ -25,7 +25,6 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::compare::{self, PairCounts};
-use super::discovery::DiscoveryTimes;
 use super::journal::{self, JournalLine, SeriesHeader, Shard};
 use super::nightly_state::{Night, NightlyState};
 use super::observations::{Observation, Observations, regression_name};
@@ -102,8 +101,6 @@ pub(super) struct CaseResult {
     pub pairs: Option<PairCounts>,
     /// What its runs say about the rules of the protocol that its entry lists.
     pub rules: Vec<RuleResult>,
-    /// When its runs began and ended, and when they first showed each violation.
-    pub discovery_times: DiscoveryTimes,
     /// For a search: its possible combinations of phase and fault, and what earlier nights have covered.
     #[serde(skip)]
     pub grid: Option<(Grid, Coverage)>,
@@ -126,6 +123,7 @@ pub(super) struct SeriesSummary {
     pub header: SeriesHeader,
     /// What the harness could not do, and the shards that are missing.
     pub problems: Vec<String>,
+    pub is_interrupted: bool,
     pub cases: Vec<CaseResult>,
     #[serde(serialize_with = "without_logs")]
     pub failures: Vec<Failure>,
@@ -152,17 +150,17 @@ pub(super) struct SeriesSummary {
 #[derive(Default)]
 struct Journals {
     headers: Vec<SeriesHeader>,
+    is_interrupted: bool,
     problems: Vec<String>,
     observations: Observations,
     /// This map and the following ones are keyed by the index of the case.
     unfinished: BTreeMap<usize, String>,
     tallies: BTreeMap<usize, Tally>,
-    discovery_times: BTreeMap<usize, DiscoveryTimes>,
     grids: BTreeMap<usize, Grid>,
 }
 
 impl Journals {
-    fn add(&mut self, directory: &Path) -> Result<()> {
+    fn add(&mut self, directory: &Path, is_merged: bool) -> Result<()> {
         if !directory.join(journal::FILE).metadata().is_ok_and(|file| file.len() > 0) {
             self.problems.push(format!("{} contains no journal", directory.display()));
             return Ok(());
@@ -176,9 +174,7 @@ impl Journals {
                 self.problems.extend(end.problems.clone());
                 self.unfinished.extend(end.unfinished.clone());
             }
-            _ if header.shard == Shard::WHOLE => {
-                self.problems.push("the series was interrupted; the same command continues it".to_owned());
-            }
+            _ if header.shard == Shard::WHOLE || !is_merged => self.is_interrupted = true,
             _ => self.problems.push(format!(
                 "shard {} has not ended: it was interrupted or killed, or still runs",
                 header.shard
@@ -191,7 +187,6 @@ impl Journals {
                     for run in record.tally.samples.values_mut().flat_map(|sample| &mut sample.run) {
                         *run = directory.join(&run);
                     }
-                    self.discovery_times.entry(record.case).or_default().add(&record);
                     self.tallies.entry(record.case).or_default().add(record.tally);
                 }
                 JournalLine::Grid(case, grid) => {
@@ -228,7 +223,7 @@ impl SeriesSummary {
     ) -> Result<Self> {
         let mut journals = Journals::default();
         for directory in directories {
-            journals.add(directory)?;
+            journals.add(directory, is_merged)?;
         }
         let Journals {
             headers,
@@ -236,7 +231,7 @@ impl SeriesSummary {
             observations,
             unfinished,
             mut tallies,
-            mut discovery_times,
+            is_interrupted,
             mut grids,
         } = journals;
         let Some(mut header) = headers.first().cloned() else {
@@ -254,7 +249,10 @@ impl SeriesSummary {
         let mut tallies: Vec<_> =
             (0..cases.len()).map(|case| tallies.remove(&case).unwrap_or_default()).collect();
         history_options.check("for a series that is not nightly", header.night().is_some())?;
-        let mut history = NightlyState::default();
+        let mut history = NightlyState {
+            directory: history_options.directory(results, &header.suite),
+            ..NightlyState::default()
+        };
         if header.night().is_some() {
             history = history_options.history(results, &header.suite, &header.label);
             // Among hundreds of runs, some are noise. A night limits only their share.
@@ -269,6 +267,7 @@ impl SeriesSummary {
             status: 0,
             header,
             problems,
+            is_interrupted,
             cases: Vec::new(),
             failures: Vec::new(),
             acceptances: Vec::new(),
@@ -281,7 +280,6 @@ impl SeriesSummary {
         };
         summary.add_cases(cases, &tallies, unfinished);
         for (position, case) in summary.cases.iter_mut().enumerate() {
-            case.discovery_times = discovery_times.remove(&position).unwrap_or_default();
             if let Some(grid) = grids.remove(&position) {
                 case.combinations = Some(grid.count(&case.tally.search));
                 case.grid = Some((grid, summary.history.coverage(&case.name)));
@@ -348,7 +346,6 @@ impl SeriesSummary {
                 not_checked: tally.not_checked(),
                 pairs,
                 rules,
-                discovery_times: DiscoveryTimes::default(),
                 grid: None,
                 combinations: None,
                 failures: Vec::new(),
@@ -440,7 +437,7 @@ impl SeriesSummary {
                 .count(),
             untested_cases,
             noise: self.noise,
-            is_incomplete: !self.problems.is_empty(),
+            is_incomplete: self.is_interrupted || !self.problems.is_empty(),
         });
     }
 
@@ -450,7 +447,7 @@ impl SeriesSummary {
 }
 
 /// The number of runs from which some occurrences come.
-fn count_runs<'a>(occurrences: impl Iterator<Item = &'a Occurrence>) -> usize {
+pub(super) fn count_runs<'a>(occurrences: impl Iterator<Item = &'a Occurrence>) -> usize {
     BTreeSet::from_iter(occurrences.map(|occurrence| (&occurrence.case, occurrence.seed))).len()
 }
 

@@ -35,9 +35,6 @@ pub(super) struct Tally {
     pub inconclusive: u64,
     /// The number of runs that have shown the expected violation.
     pub hits: u64,
-    /// For a planted bug in a system that runs from a description: the number of hits that the clients' operations alone prove.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub client_hits: Option<u64>,
     /// The elapsed time and the CPU time, in seconds.
     pub seconds: f64,
     pub cpu_s: f64,
@@ -59,7 +56,7 @@ pub(super) struct Tally {
     pub tolerated: Vec<FailureGroup>,
     /// The counters of each run, by seed, if the entry is measured.
     pub samples: BTreeMap<u64, Sample>,
-    /// The number of runs that were stopped early without a failure. They are not among `runs`, but are included in `covered`.
+    /// The number of runs that were stopped early without a failure. They are not among `runs`, and cover nothing.
     pub cut_short: u64,
     /// The errors of the runs in which the harness itself failed.
     pub errors: BTreeSet<String>,
@@ -211,7 +208,6 @@ impl Tally {
         self.unknown += other.unknown;
         self.inconclusive += other.inconclusive;
         self.hits += other.hits;
-        self.client_hits = self.client_hits.into_iter().chain(other.client_hits).reduce(u64::saturating_add);
         self.seconds += other.seconds;
         self.cpu_s += other.cpu_s;
         self.nodes_cpu_s += other.nodes_cpu_s;

@@ -116,7 +116,8 @@ impl<'a> Triage<'a> {
     }
 
     /// Plans a scenario with the programs of the case that fits best. Entries and systems can be renamed and moved, so either
-    /// the options that select the programs or the name of the system must be the same.
+    /// the options that select the programs or the name of the system must be the same. The expectation of that case judges
+    /// the run, so among equal ones it is the strictest.
     fn plan(&self, system: &str, reproduction: &Reproduction) -> Result<(usize, Admitted<Plan>)> {
         let wanted = &reproduction.programs;
         let mut fitting = Vec::new();
@@ -124,14 +125,26 @@ impl<'a> Triage<'a> {
             let Some(programs) = prepared.config() else { continue };
             let own = programs_of(programs);
             let has_name = system_of(programs) == system;
-            let has_programs = own.cluster == wanted.cluster && wanted.cluster.system.is_some();
+            let has_programs = own.cluster == wanted.cluster && (has_name || wanted.cluster.system.is_some());
             if has_name || has_programs {
-                fitting.push(((!has_programs, own.other_version != wanted.other_version), case, programs));
+                let misfit = (
+                    !has_programs,
+                    own.other_version != wanted.other_version,
+                    prepared.case.expect.leniency(),
+                );
+                fitting.push((misfit, case, programs));
             }
         }
-        let best = fitting.into_iter().min_by_key(|(misfit, ..)| *misfit);
-        let (_, case, programs) =
+        let best = fitting.iter().min_by_key(|(misfit, ..)| *misfit);
+        let &((is_guess, ..), case, programs) =
             best.ok_or_else(|| Error::usage(format!("no entry of the suite runs the system {system}")))?;
+        if is_guess
+            && fitting.iter().any(|(.., other)| programs_of(other).cluster != programs_of(programs).cluster)
+        {
+            return Err(Error::usage(format!(
+                "the suite has several systems named {system}; rename one, or select one in `programs`"
+            )));
+        }
         Ok((case, scenario::plan(reproduction, programs)?))
     }
 

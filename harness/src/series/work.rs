@@ -9,6 +9,7 @@
 //! The invariant: a violation that a run has recorded is never lost, because a rare bug may not recur. Occurrences are
 //! journaled before their run counts as finished, and the directories of killed runs are checked afterwards.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,7 @@ use std::time::Instant;
 
 use checkers::explain::narrative;
 use checkers::history::Phase;
-use checkers::{Evidence, Expectations, Summary, TraceCoverage, UnknownReason, Verdict};
+use checkers::{Evidence, Summary, UnknownReason, Verdict};
 use journal::SeriesJournal;
 use nemesis::faults::{FAULTS, Fault};
 use parking_lot::Mutex;
@@ -26,16 +27,16 @@ use rand::seq::IteratorRandom;
 use super::covered::{CoverageCounts, Dimension};
 use super::finds::known_find;
 use super::journal::{self, JournalLine, Record};
+use super::nightly_state::{NightlyState, implies};
 use super::observations::Observation;
 use super::suite::PACKETS;
 use super::tally::{FailureGroup, Sample, Tally};
 use super::{PreparedCase, examples, log_sample};
 use crate::error::{Error, ErrorOrigin, Result};
-use crate::failures::{Occurrence, Saved, Source};
+use crate::failures::{Occurrence, Saved, Source, failures};
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, RandomStream};
 use crate::report::files::judge_run;
-use crate::report::print_progress;
 use crate::reproduce::failure::{RunFailure, of_error};
 use crate::reproduce::replay::Sought;
 use crate::reproduce::shrink::includes;
@@ -43,7 +44,7 @@ use crate::results::evidence::{read_evidence, read_plan_and_history};
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
 use crate::results::signature::{Problem, Signature, problems, system_of};
-use crate::run::{child, own_checker};
+use crate::run::{child, own_checker, warn};
 use crate::search::{Coverage, Queue};
 use crate::series::SeriesOptions;
 use crate::series::suite::SuiteEntry;
@@ -119,6 +120,7 @@ impl<'a> Worker<'a> {
     pub(super) fn runner(&self) -> child::Runner {
         let runner = child::Runner::new(self.journal.directory.join("runs"), None);
         child::Runner {
+            name: "replay".to_owned(),
             keep_going: true,
             keep_files: self.options.keeps_runs,
             watches_programs: true,
@@ -150,9 +152,7 @@ impl<'a> Worker<'a> {
             RunFailure::all(judged.run, &judged.found.findings, &counts)?
         {
             let group = groups.iter().find(|group| group.signature.problem == problem);
-            if let Some(find) = group.and_then(|group| group.signature.like.as_ref()) {
-                occurrence.violations[0].title += &format!(" (like {find})");
-            }
+            occurrence.violations[0].like = group.and_then(|group| group.signature.like.clone());
             occurrences.push(occurrence);
         }
         self.write(case, occurrences, Some(judged.run), source)
@@ -198,9 +198,25 @@ impl<'a> Worker<'a> {
             }
             let (night, case) = (self.options.night.clone(), self.cases[case].case.name.clone());
             let occurrence = Occurrence { night, case, source, run: place, log: log.clone(), ..found };
+            let id = occurrence.id.clone();
             self.journal.observe(Observation::Occurred(occurrence.into()))?;
+            self.store_early(&id);
         }
         Ok(())
+    }
+
+    /// Stores a new kind of open occurrence in the history at once. A night may be killed before its report, and the history may
+    /// be all that the next one gets.
+    fn store_early(&self, id: &str) {
+        let Some(tonight) = self.journal.header.night() else { return };
+        let observed = self.journal.observations();
+        let own = &observed.new[id];
+        if observed.new.values().all(|other| other.id == id || !implies(other, own)) {
+            let directory =
+                self.options.history_options.directory(&self.options.results, &self.journal.header.suite);
+            let failures = failures(&observed.saved, [].into_iter(), [own].into_iter(), tonight);
+            warn(NightlyState { directory, ..NightlyState::default() }.write_open(&failures));
+        }
     }
 
     /// The path of a run within the directory of the series.
@@ -216,7 +232,7 @@ impl<'a> Worker<'a> {
         is_over: &dyn Fn() -> bool,
     ) -> Result<Record> {
         let prepared = &self.cases[job.case];
-        let mut runner = self.runner();
+        let mut runner = child::Runner { name: prepared.case.name.clone(), ..self.runner() };
         // A run normally continues after a violation, so that a known or allowed one does not hide a later one. It may stop
         // only if every violation is allowed and no counters are measured.
         runner.keep_going = self.entry(job.case).is_measured() || !prepared.case.expect.allows_all();
@@ -369,10 +385,15 @@ impl<'a> Worker<'a> {
         let run = RunDir::open(path).ok()?;
         let (plan, history, _) = read_plan_and_history(&run).ok()?;
         // A run does not record its case, and the suite may have changed since. Take the case with the most similar options.
-        // The system matters most, then the planted bug, then the other options.
+        // The system matters most, then the planted bug, then the other options. In doubt, the case that allows least judges.
         let similarity = |case: &usize| {
             self.cases[*case].config().map(|own| {
-                (own.system == plan.system, own.settings.bug == plan.settings.bug, own.spec == plan.spec)
+                (
+                    own.system == plan.system,
+                    own.settings.bug == plan.settings.bug,
+                    own.spec == plan.spec,
+                    Reverse(self.cases[*case].case.expect.leniency()),
+                )
             })
         };
         let case = (0..self.cases.len()).max_by_key(similarity)?;
@@ -406,10 +427,6 @@ impl<'a> Worker<'a> {
             hits: is_hit.into(),
             leader_changes: summary.leader_changes,
             covered: covered(plan, &summary, &values),
-            client_hits: (plan.described.is_some()
-                && plan.settings.bug.is_some()
-                && expect.is_violation_expected())
-            .then(|| (is_hit && is_seen_by_clients(evidence)).into()),
             left_out: Some(plan.left_out.clone()),
             ..Tally::default()
         };
@@ -466,13 +483,6 @@ pub(super) fn omitted_faults(saved: &Saved, system: &str, tonight: &str, seed: u
     omitted
 }
 
-/// Prints an error and continues. A failure to copy or delete files must not discard the verdict of a run.
-fn warn(result: Result<()>) {
-    if let Err(error) = result {
-        print_progress(&format!("warning   {}", error.message));
-    }
-}
-
 /// Counts what one run has exercised. A fault counts only if there is evidence that it took effect.
 fn covered(plan: &Plan, summary: &Summary, values: &BTreeMap<String, f64>) -> CoverageCounts {
     let mut covered = CoverageCounts::default();
@@ -488,6 +498,7 @@ fn covered(plan: &Plan, summary: &Summary, values: &BTreeMap<String, f64>) -> Co
             covered.add(Dimension::Counters, counter.name, times as u64);
         }
     }
+    covered.add(Dimension::Systems, &plan.system_label(), 1);
     covered.add(Dimension::Sizes, &plan.nodes.to_string(), 1);
     covered.add(Dimension::Workloads, &plan.workload, 1);
     if plan.stepped {
@@ -514,14 +525,4 @@ fn counters(&FinishedRun { plan, evidence, run, .. }: &FinishedRun<'_>) -> BTree
         })
         .chain(packets)
         .collect()
-}
-
-/// Whether the operations of the clients alone prove a violation, without any trace, log or status of the nodes.
-fn is_seen_by_clients(evidence: &Evidence) -> bool {
-    let trace_coverage = TraceCoverage::Nothing;
-    let observables = Default::default();
-    let expectations = Expectations { trace_coverage, observables, ..evidence.expectations.clone() };
-    let blind = Evidence { traces: Vec::new(), expectations, ..evidence.clone() };
-    checkers::verdict(&checkers::check(checkers::CHECKERS, &blind, checkers::Budget::default()))
-        == Verdict::Invalid
 }

@@ -136,16 +136,13 @@ fn reference() -> String {
     text
 }
 
-fn require_generated(page: &str, generated: &str) {
+pub(crate) fn require_generated(page: &str, generated: &str) {
     let path = repository().join(page);
     if std::env::var_os("UPDATE_DOCS").is_some() {
         fs::write(&path, generated).expect("the documentation can be written");
     }
     let written = fs::read_to_string(&path).unwrap_or_default();
-    assert!(
-        written == generated,
-        "{page} is out of date: run `UPDATE_DOCS=1 cargo test --workspace --test runs docs`"
-    );
+    assert!(written == generated, "{page} is out of date: run `UPDATE_DOCS=1 cargo test --test runs`");
 }
 
 #[apply(case)]

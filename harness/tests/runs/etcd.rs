@@ -69,5 +69,5 @@ fn the_stale_read_of_etcd_is_found_through_grpc() {
     let system = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/etcd/grpc.toml");
     let args = ["test", "--system", system, "--scenario", "late-responses-to-old-leader", "--runs", "5"];
     let text = shown(&harness(scratch.path(), &args).output().expect("the harness starts"));
-    assert!(text.contains("stale read (like etcd-stale-read)"), "{text}");
+    assert!(text.contains("like the known bug etcd-stale-read"), "{text}");
 }

@@ -160,10 +160,11 @@ fn a_night_installs_partitions_kills_and_clock_skew_and_reports_them() {
             (&json!(installed), &json!(changes))
         );
 
-        let installed = installed.iter().map(|(fault, times)| format!("{fault} {times}")).collect::<Vec<_>>();
+        let installed =
+            installed.iter().map(|(fault, times)| format!("{fault} ×{times}")).collect::<Vec<_>>();
         for line in [
-            format!("Faults that took effect: {}", installed.join(", ")),
-            format!("leader_changes {changes}"),
+            format!("faults that took effect: {}", installed.join(" · ")),
+            format!("leader_changes ×{changes}"),
         ] {
             assert!(reports.iter().all(|report| report.contains(&line)), "{line}: {}", reports[0]);
         }

@@ -94,7 +94,7 @@ fn a_run_that_the_budget_cuts_short_counts_for_what_it_has_shown() {
         );
         let summary = run(&scratch.path().join("results"), &command, status);
         let case = &summary["cases"][0];
-        assert!(case["cut_short"] == cut_short && case["covered"]["faults"]["partition"] == 1, "{case}");
+        assert!(case["cut_short"] == cut_short && case["runs"] == 1 - cut_short, "{case}");
         assert_eq!(summary["failures"][0].is_null(), bug.is_empty(), "{summary}");
     }
 }

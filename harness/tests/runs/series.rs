@@ -139,9 +139,9 @@ fn interrupt_resume_shard_and_merge(place: &Place, command: &str, cases: usize) 
     let first = place.start(&shard(1));
     wait_for("a finished run", || !place.units().is_empty());
     kill(Pid::from_raw(first.id().cast_signed()), Signal::SIGINT).expect("it is our child");
-    ends(first, 255, "shard 1of2 has not ended");
+    ends(first, 255, "interrupted; so far no failure");
     let done = place.units();
-    place.ends(&shard(2), 0, "no failure");
+    place.ends(&shard(2), 0, "  VALID");
     let journals = place.find("journal.jsonl");
     let shards = journals
         .iter()
@@ -167,7 +167,7 @@ fn interrupt_resume_shard_and_merge(place: &Place, command: &str, cases: usize) 
         summary["label"].as_str().expect("a name")
     );
     for file in ["index.html", "junit.xml", "summary.md"] {
-        assert!(place.read(&format!("{merged}/{file}")).contains("leader_changes"), "{file}");
+        assert!(place.read(&format!("{merged}/{file}")).contains("runs by checker"), "{file}");
     }
     summary
 }
@@ -225,8 +225,8 @@ fn a_comparison_is_interrupted_resumed_sharded_and_merged_and_its_runs_are_clean
     );
     assert!(
         place
-            .read(&format!("merged/compare/{}/leaders.svg", summary["label"].as_str().expect("a name")))
-            .contains("pre-vote=off")
+            .read(&format!("merged/compare/{}/index.html", summary["label"].as_str().expect("a name")))
+            .contains("pre-vote=off: a typical run")
     );
     place.ends("clean --keep 1", 0, "7 runs deleted");
 }
@@ -237,10 +237,10 @@ fn a_comparison_ends_when_it_has_its_answer_and_its_report_fits_the_terminal() {
     require(Needs::Steps);
     let place = Place::new("answer");
     place.write("away.toml", "[away]\nnodes = [3]\nsteps = '''partition follower\nwait 3'''");
-    let command = "compare --mode stepped --a pre-vote=off --b pre-vote=on --scenario away.toml --heartbeat 250ms --rate 20 --jobs 1";
+    let command = "compare --mode stepped --a pre-vote=off --b pre-vote=on --scenario away.toml --heartbeat 250ms --rate 20 --jobs 1 --verbose";
     let words = format!("COLUMNS=80 {} {command}", env!("CARGO_BIN_EXE_harness"));
     let text =
-        String::from_utf8(ends(place.start_as("env".as_ref(), &words), 0, "pre-vote=on avoided").stdout)
+        String::from_utf8(ends(place.start_as("env".as_ref(), &words), 0, "pre-vote=on was better").stdout)
             .expect("text");
     assert_eq!(place.units().len(), 2 * 9, "{text}");
     assert!(
@@ -315,7 +315,7 @@ fn shards_have_the_result_of_the_whole_night_and_the_next_night_knows_its_failur
         1,
         "has recurred",
     );
-    place.ends("nightly --night 2026-12-06 --runs 1 --shrink-budget 0", 1, "INVALID  1 open");
+    place.ends("nightly --night 2026-12-06 --runs 1 --shrink-budget 0", 1, "open since 2026-12-05");
     // Neither a night without any run nor the repetition of a date forgets it.
     place.ends("nightly --night 2026-12-06 --budget 0", 1, "no time left");
 }
@@ -410,8 +410,8 @@ fn agreements_false_alarms_and_misses_are_distinguished() {
         column(&summary, "outcome"),
         json!(["as-expected", "violated", "as-expected", "violated", "missed"])
     );
-    place.ends("suite mine.toml calm found", 0, "1 of 1 expected violation found");
-    place.ends("suite mine.toml missed", 2, "MISSED");
+    place.ends("suite mine.toml calm found", 0, "self-test passed");
+    place.ends("suite mine.toml missed", 2, "did not show in 2 runs");
 }
 
 /// An isolated follower of Raft has no majority. With the Bully algorithm, it considers all others dead and becomes leader.
@@ -428,8 +428,8 @@ fn only_bully_has_two_leaders_at_once() {
     assert!(value(0, "packets_per_s") > 10.0 && value(1, "packets_per_s") > 10.0, "{summary}");
     assert!(value(0, "two_leaders_ms") == 0.0 && value(1, "two_leaders_ms") > 500.0, "{summary}");
     assert_eq!(column(&summary, "invalid"), json!([0, 1]));
-    let picture = fs::read_to_string(&place.find("leaders.svg")[0]).expect("it was drawn");
-    assert!(picture.contains(">bully</text>") && picture.contains("class=\"fail\""), "{picture}");
+    let page = fs::read_to_string(&place.find("index.html")[0]).expect("it was written");
+    assert!(page.contains("system=bully: a typical run"));
 }
 
 const FOREIGN: &str = "name = 'foreign'\nabout = ''\n[node]\ncommand = ['/bin/sh', '{here}/marker.sh']\nboot_limit_s = 1\n[client.http-kv]\nport = 47001\n";

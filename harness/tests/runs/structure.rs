@@ -48,6 +48,7 @@ fn each_crate_has_at_most_twelve_modules_and_no_import_cycle() {
         assert!(imports.len() <= 12, "{member} has the modules {:?}", imports.keys());
         refuse_cycles(member, imports);
     }
+    assert!(!imports(&source("harness"), "crate")["run"].contains("report"), "a run only emits events");
     // The rule also holds among the files of these large modules.
     for (member, module) in [("harness", "series"), ("cluster-under-test/systems", "description")] {
         refuse_cycles(module, imports(&source(member).join(module), &format!("(?:super|crate::{module})")));

@@ -30,7 +30,7 @@ pub(super) fn fact(evidence: &Evidence, fault: &Disturbance, role: Roles<'_>, en
         predicate += &format!(" ({settings})");
     }
     if !fault.shown {
-        predicate += ", but no evidence confirms that";
+        predicate += ", or at least the harness tried that";
     }
     Fact::of_cluster(fault.began, FactKind::Fault, &subject, predicate)
 }

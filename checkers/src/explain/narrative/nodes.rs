@@ -398,11 +398,14 @@ impl<'a> Nodes<'a> {
         if shows_timeouts && is_overdue && !idle.is_empty() {
             predicate += &format!(", and {} never tried to be elected", listed(&idle));
         }
-        Some(fact(
-            FactKind::Outage,
-            &format!("for the last {}, the cluster", super::tenths(until - lost_at)),
-            predicate,
-        ))
+        // A shorter time would read as "0.0 s".
+        (until - lost_at >= 100_000_000).then(|| {
+            fact(
+                FactKind::Outage,
+                &format!("for the last {}, the cluster", super::tenths(until - lost_at)),
+                predicate,
+            )
+        })
     }
 }
 

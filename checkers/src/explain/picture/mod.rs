@@ -10,16 +10,12 @@
 //! A picture depends only on evidence and finding, contains no scripts, and has at most [`BYTES_MAX`] bytes for any
 //! history.
 
-mod leadership;
 mod scale;
 mod scene;
-mod strips;
 mod svg;
-mod time_axis;
 
 use std::collections::BTreeMap;
 
-pub use self::leadership::{Panel, leadership};
 use evidence::Evidence;
 use evidence::disturbance::disturbances;
 use evidence::history::{Completion, NodeId, Operation, ProcessId, Time};
@@ -28,7 +24,6 @@ use evidence::timeline::leadership_intervals;
 
 use self::scale::Scale;
 use self::scene::{arrows, concurrent};
-pub use self::strips::{Group, Strip, strips};
 use self::svg::{Svg, width_of};
 use crate::explain::counterexample::Counterexample;
 use crate::finding::{Anomaly, Finding};
@@ -72,30 +67,10 @@ pub fn draw(evidence: &Evidence, finding: &Finding) -> Option<String> {
 struct Picture<'a> {
     evidence: &'a Evidence,
     core: Counterexample,
-    culprit: Option<Culprit>,
     scale: Scale,
     svg: Svg,
     /// The top of the next row.
     y: f64,
-}
-
-/// What completes the violation, by its position in the counterexample.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Culprit {
-    Event(usize),
-    Operation(usize),
-}
-
-impl Culprit {
-    /// Returns the last to complete. A timeout proves nothing, so such an operation counts from its invocation.
-    fn of(core: &Counterexample) -> Option<Self> {
-        let events = core.trace.iter().enumerate().map(|(index, event)| (event.time_ns, Self::Event(index)));
-        let operations = core.operations.iter().enumerate().map(|(index, operation)| {
-            let returned = operation.completed_ns.filter(|_| !never_returned(operation.completion.as_ref()));
-            (returned.unwrap_or(operation.invoked_ns), Self::Operation(index))
-        });
-        events.chain(operations).max().map(|(_, culprit)| culprit)
-    }
 }
 
 impl<'a> Picture<'a> {
@@ -112,7 +87,7 @@ impl<'a> Picture<'a> {
         others.extend(known.iter().filter_map(|known| known.ended));
         others.extend(intervals.iter().flat_map(|interval| [interval.from, interval.until]));
         let scale = Scale::new(&important, &others, LEFT, RIGHT);
-        Picture { evidence, culprit: Culprit::of(&core), core, scale, svg: Svg::default(), y: 30.0 }
+        Picture { evidence, core, scale, svg: Svg::default(), y: 30.0 }
     }
 
     fn draw(mut self, finding: &Finding, anomaly: &Anomaly) -> String {
@@ -224,7 +199,8 @@ impl<'a> Picture<'a> {
             let label = fitted(left, right, &bar.label);
             let (start, end, anchor, at) = label_position(left, right, &label);
             let y = self.y + lanes.take(start, end) as f64 * ROW;
-            let class = if self.culprit == Some(Culprit::Operation(index)) { "violation" } else { bar.class };
+            let is_guilty = self.core.guilty_operation() == self.core.operations.get(index);
+            let class = if is_guilty { "violation" } else { bar.class };
             self.svg.rect_with_tooltip(class, (left, y), (width, BAR), &bar.label);
             self.svg.text("", (at, y + 13.5), anchor, &label);
             spots[index] = Spot { left, right: left + width, middle: y + BAR / 2.0 };
@@ -256,7 +232,8 @@ impl<'a> Picture<'a> {
     fn nodes(&mut self) {
         let mut rows: BTreeMap<NodeId, Vec<(f64, &str, String)>> = BTreeMap::new();
         for (index, event) in self.core.trace.iter().enumerate() {
-            let class = if self.culprit == Some(Culprit::Event(index)) { "violation" } else { "mark" };
+            let is_guilty = index + 1 == self.core.trace.len() && self.core.guilty_operation().is_none();
+            let class = if is_guilty { "violation" } else { "mark" };
             let place = self.scale.place(event.time_ns);
             rows.entry(event.node).or_default().push((place, class, clipped(&event.event)));
         }

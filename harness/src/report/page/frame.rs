@@ -1,4 +1,5 @@
-//! What all web pages have in common: the head, and a content security policy that allows only their own style and script.
+//! What the web pages have in common: the head, with a content security policy that allows only their own styles and script;
+//! commands to copy; and the timeline.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -6,39 +7,67 @@ use checkers::plain::one_line;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use sha2::{Digest, Sha256};
 
-pub(super) const STYLE: &str = include_str!("page.css");
+use super::chart::Chart;
 
-/// A complete page. `style` is added to the common style.
-pub(crate) fn page(title: &str, style: &str, script: &str, body: &Markup) -> String {
-    let style = format!("{STYLE}{style}");
+const STYLE: &str = include_str!("page.css");
+
+/// A complete page. `styles` are the contents of the style elements in its body.
+pub(crate) fn page(title: &str, styles: &[&str], script: &str, body: &Markup) -> String {
+    let hash = |text: &str| format!("'sha256-{}'", BASE64_STANDARD.encode(Sha256::digest(text)));
+    let styles = Vec::from_iter([STYLE].iter().chain(styles).map(|style| hash(style))).join(" ");
+    let policy = format!(
+        "default-src 'none'; script-src {}; style-src {styles}; base-uri 'none'; form-action 'none'",
+        hash(script)
+    );
     let page = html! {
         (DOCTYPE)
         html lang="en" {
             head {
                 meta charset="utf-8";
-                meta http-equiv="Content-Security-Policy" content={ (content_security_policy(script, &[&style])) "; img-src 'self' file:" };
+                meta http-equiv="Content-Security-Policy" content=(policy);
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
                 title { (one_line(title)) }
-                style { (PreEscaped(&style)) }
+                style { (PreEscaped(STYLE)) }
             }
-            body { (body) @if !script.is_empty() { script { (PreEscaped(script)) } } }
+            body { (body) script { (PreEscaped(script)) } }
         }
     };
     page.into_string()
 }
 
+/// The script of a page about a run or a series.
+pub(crate) fn script(has_timeline: bool) -> String {
+    let timeline = concat!(include_str!("timeline.js"), include_str!("input.js"));
+    [include_str!("page.js"), if has_timeline { timeline } else { "" }].concat()
+}
+
+/// The section in which the script paints these runs on one time axis.
+pub(crate) fn timeline(charts: &[Chart]) -> Markup {
+    // The data must not be able to end the script element that contains it.
+    let data = serde_json::json!(charts).to_string().replace('<', "\\u003c");
+    html! {
+        noscript { p.note { "The timeline needs JavaScript. Everything else is on this page." } }
+        section #timeline hidden { (PreEscaped(include_str!("timeline.html"))) }
+        script #charts type="application/json" { (PreEscaped(data)) }
+    }
+}
+
+/// Commands, each given with the word that the terminal puts before it. The script adds the buttons that copy them.
+pub(crate) fn commands(commands: &[(&str, String)]) -> Markup {
+    let purpose = |word| match word {
+        "explain" => "Explain it",
+        "replay" | "run" => "Run it again",
+        "shrink" => "Test which faults it needs",
+        "check" => "Check it again",
+        "accept" => "Let nights pass despite it",
+        "close" => "Close it as fixed",
+        other => other,
+    };
+    html! { dl.commands { @for (word, command) in commands { dt { (purpose(*word)) } dd { code { (one_line(command)) } } } } }
+}
+
 /// The head of a table.
 pub(crate) fn table_head(columns: &[impl AsRef<str>]) -> Markup {
     html! { thead { tr { @for column in columns { th scope="col" { (one_line(column.as_ref())) } } } } }
-}
-
-/// Allows only this script and these styles.
-pub(super) fn content_security_policy(script: &str, styles: &[&str]) -> String {
-    let hash = |text: &str| format!("'sha256-{}'", BASE64_STANDARD.encode(Sha256::digest(text)));
-    let styles = styles.iter().map(|style| hash(style)).collect::<Vec<_>>().join(" ");
-    format!(
-        "default-src 'none'; script-src {}; style-src {styles}; base-uri 'none'; form-action 'none'",
-        hash(script)
-    )
 }

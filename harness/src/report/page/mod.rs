@@ -1,32 +1,32 @@
 //! The HTML report of a run: one file that opens from disk, without a network.
 //!
+//! The first screen of a laptop has the verdict, the story and the timeline; everything else follows below.
+//!
 //! The summary, the counterexample and the tables are static HTML. The timeline needs the script. All text from the run is escaped by
 //! maud, or is data that the script shows as text; a content security policy blocks every other script.
 
+pub(crate) mod chart;
 pub(crate) mod frame;
 mod nodes;
 mod sequence;
 mod stacks;
 
-use checkers::chart::{ShownFault, ShownFinding, period};
-use checkers::plain::{lines, one_line};
-use checkers::text::count;
-use checkers::{Chart, Diagnosis, Evidence, Finding, Verdict};
-use maud::{Markup, html};
+use checkers::plain::one_line;
+use checkers::text::{count, joined};
+use checkers::{Diagnosis, Evidence, Finding, Verdict};
+use maud::{Markup, PreEscaped, html};
 use nemesis::script::Injection;
 use nemesis::target::Target;
 use serde_json::Value as Json;
 use systems::shell::quoted;
 
-use self::frame::{STYLE, content_security_policy, table_head};
+use self::chart::{Chart, ShownFault, Span};
+use self::frame::table_head;
 use self::nodes::NodeSections;
 use crate::plan::Plan;
 use crate::results::judgement::Judgement;
 use crate::results::record::Record;
 use crate::results::run_dir::date_of;
-
-const PAGE: &str = include_str!("page.html");
-const SCRIPT: &str = include_str!("page.js");
 
 /// The maximum size of a report, in bytes.
 const BYTES_MAX: usize = 1_000_000;
@@ -42,6 +42,7 @@ pub(crate) struct RunPage<'a> {
     /// The symptom at which the page opens.
     diagnosis: Option<&'a Diagnosis>,
     picture: Option<&'a str>,
+    narrative: &'a [String],
     /// The model of another tool's history.
     judged_as: Option<&'a str>,
 }
@@ -54,6 +55,7 @@ impl<'a> RunPage<'a> {
             findings: &judgement.findings,
             failures: &judgement.failures,
             diagnosis: judgement.diagnosis(),
+            narrative: &judgement.narrative,
             picture: judgement.picture.as_deref(),
             judged_as: judgement.judged_as.as_ref().map(|(model, _)| model.as_str()),
         }
@@ -61,13 +63,27 @@ impl<'a> RunPage<'a> {
 
     /// The report as HTML.
     pub(crate) fn to_html(&self) -> String {
-        let mut page = String::new();
-        let chart =
-            Chart::new(self.evidence, self.findings, self.failures, self.diagnosis, OPERATIONS_MAX[3]);
+        let mut chart = Chart::new(self.evidence, self.failures, self.diagnosis);
         let nodes = self.record.run.as_ref().map(|run| NodeSections::new(self, run, &chart));
-        let steps = self.steps(&chart).into_string();
+        chart.logs = nodes.as_ref().map(NodeSections::timeline_lines).unwrap_or_default();
+        let summary = self.summary(&nodes.as_ref().map(NodeSections::hints).unwrap_or_default());
+        let below = html! {
+            @if let Some(picture) = self.picture {
+                figure #counterexample tabindex="0" role="group" aria-label="Picture of the counterexample" { (PreEscaped(picture)) }
+            }
+            (self.findings(&chart))
+            @if let Some(nodes) = &nodes { (nodes.to_html()) }
+            (self.steps(&chart))
+            (self.faults_and_plan(&chart))
+        };
+        let title = format!("{}: {}", checkers::verdict(self.findings), self.title());
+        let style =
+            self.picture.and_then(|picture| Some(picture.split_once("<style>")?.1.split_once("</style>")?.0));
+        let mut page = String::new();
         for limit in OPERATIONS_MAX {
-            page = self.with_operations(limit, &steps, nodes.as_ref());
+            chart.list_operations(self.evidence, limit);
+            let body = html! { (summary) (frame::timeline(std::slice::from_ref(&chart))) (below) };
+            page = frame::page(&title, style.as_slice(), &frame::script(true), &body);
             if page.len() <= BYTES_MAX {
                 break;
             }
@@ -93,37 +109,6 @@ impl<'a> RunPage<'a> {
         sequence::draw(&steps, plan.nodes.into(), origin_ns, until_ns)
     }
 
-    fn with_operations(&self, limit: usize, steps: &str, nodes: Option<&NodeSections<'_>>) -> String {
-        let timeline = Chart::new(self.evidence, self.findings, self.failures, self.diagnosis, limit);
-
-        let mut data = serde_json::to_value(&timeline).expect("a timeline has string keys only");
-        data["logs"] = nodes.map_or_else(|| serde_json::json!({}), NodeSections::timeline_lines);
-        // The data must not be able to end the script element that contains it.
-        let escape = |text: String, character: char| {
-            text.replace(character, &format!("\\u{:04x}", u32::from(character)))
-        };
-        let data = ['<', '>', '&', '\u{2028}', '\u{2029}'].into_iter().fold(data.to_string(), escape);
-        let title = format!("{}: {}", checkers::verdict(self.findings), self.title());
-        let picture = self.picture.unwrap_or_default();
-        let of_picture = picture.split_once("<style>").and_then(|(_, rest)| rest.split_once("</style>"));
-        let styles =
-            [Some(STYLE), of_picture.map(|(style, _)| style)].into_iter().flatten().collect::<Vec<_>>();
-        fill(&[
-            ("title", &html!((one_line(&title))).into_string()),
-            ("csp", &content_security_policy(SCRIPT, &styles)),
-            ("css", STYLE),
-            (
-                "summary",
-                &self.summary(&timeline, &nodes.map(NodeSections::hints).unwrap_or_default()).into_string(),
-            ),
-            ("counterexample", picture),
-            ("steps", steps),
-            ("nodes", &nodes.map(NodeSections::to_html).unwrap_or_default().into_string()),
-            ("data", &data),
-            ("js", SCRIPT),
-        ])
-    }
-
     /// What happened, in one line.
     fn title(&self) -> String {
         if let Some(diagnosis) = self.diagnosis {
@@ -135,7 +120,7 @@ impl<'a> RunPage<'a> {
         }
     }
 
-    fn summary(&self, timeline: &Chart, hints: &Markup) -> Markup {
+    fn summary(&self, hints: &Markup) -> Markup {
         let verdict = checkers::verdict(self.findings);
         let plan = self.record.plan.as_ref();
         let header = self.evidence.history.header();
@@ -146,68 +131,83 @@ impl<'a> RunPage<'a> {
         about.push(date_of(&self.record.path));
         about.extend(plan.map(|plan| format!("harness {}", plan.harness)));
         let about = about.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" · ");
-        let causes = self.diagnosis.map(Diagnosis::sentences);
         let not_checked = checkers::finding::not_checked(self.findings);
-        let (passed, failed): (Vec<_>, Vec<_>) =
-            timeline.findings.iter().enumerate().partition(|(_, finding)| finding.verdict == Verdict::Valid);
+        let others =
+            self.failures.iter().flatten().enumerate().filter(|(_, own)| Some(*own) != self.diagnosis);
         html! {
-            header id="summary" class=(verdict.to_string()) {
+            header #summary class=(verdict) {
                 p.run { (one_line(&about)) }
                 h1 { span.verdict { (verdict) } " " (one_line(&self.title())) }
-                @for cause in causes.into_iter().flatten() {
-                    p.cause { (one_line(cause)) }
-                }
-                (hints)
-                @if self.failures.iter().flatten().count() > 1 {
-                    @for (number, (position, symptom)) in self.failures.iter().flat_map(|failure| failure.iter().enumerate()).enumerate() {
-                        p.note.follows[position > 0] {
-                            (if position > 0 { "then " } else { "Failure: " })
-                            a href=(format!("#finding={number}")) { (one_line(&symptom.heading())) }
+                div {
+                    div.story tabindex="0" {
+                        @if let Some(shown) = self.diagnosis { p { (one_line(&shown.observed)) } }
+                        (hints)
+                        @for sentence in self.diagnosis.iter().flat_map(|shown| &shown.story) { p { (one_line(sentence)) } }
+                        @for (number, symptom) in others {
+                            p { "Also: " a href={ "#finding=" (number) } { (one_line(&symptom.heading())) } }
                         }
+                        @if verdict == Verdict::Valid && !not_checked.is_empty() {
+                            p { "Not checked: " (Vec::from_iter(not_checked.iter().map(|item| &*item.promise)).join(", ")) "." }
+                        }
+                        @if self.evidence.expectations.lacks_logs { p { "Logs: " (super::WITHOUT_LOGS) } }
                     }
+                    (frame::commands(&self.commands(verdict)))
                 }
-                @if self.evidence.expectations.lacks_logs { p.note { "Logs: " (super::WITHOUT_LOGS) } }
-                @for line in plan.iter().flat_map(|plan| plan.left_out.lines()) { p.note { "Left out: " (line) } }
-                @if let Some(excused) = super::terminal::excused(self.findings) { p.note { "Ignored: " (excused) } }
-                @if verdict == Verdict::Valid && !not_checked.is_empty() {
-                    p.cause { "Not checked: " (not_checked.iter().map(|item| item.promise.as_str()).collect::<Vec<_>>().join(", ")) "." }
-                }
-                dl.commands {
-                    @for (label, command) in self.commands(verdict) {
-                        dt { (label) } dd { code { (one_line(&command)) } }
-                    }
+                div #story .story tabindex="0" {
+                    @if !self.narrative.is_empty() { h2 { "What happened" } }
+                    @for paragraph in self.narrative { p { (one_line(paragraph)) } }
                 }
             }
+        }
+    }
+
+    fn findings(&self, chart: &Chart) -> Markup {
+        let not_checked = checkers::finding::not_checked(self.findings);
+        let has_no_symptom =
+            |finding: &&Finding| finding.anomalies.iter().all(|anomaly| !anomaly.kind.is_symptom());
+        let (passed, undecided): (Vec<_>, Vec<_>) = self
+            .findings
+            .iter()
+            .filter(has_no_symptom)
+            .partition(|finding| finding.verdict() == Verdict::Valid);
+        let symptoms = self.failures.iter().flatten().zip(chart.findings.iter().enumerate());
+        html! {
             section #findings {
                 h2 { "Findings" }
-                @if !failed.is_empty() {
-                    table {
-                        (table_head(&["Verdict", "Checker", "Finding", "Time"]))
-                        tbody { @for (number, finding) in failed { (finding_row(number, finding)) } }
-                    }
-                }
+                table { tbody {
+                    @for (symptom, place) in symptoms { (finding_row(&symptom.finding, Some(place))) }
+                    @for finding in undecided { (finding_row(finding, None)) }
+                } }
                 details {
                     summary { (count(passed.len(), "checker")) " found no violation; " (count(not_checked.len(), "promise")) " not checked" }
                     table { tbody {
-                        @for (number, finding) in passed { (finding_row(number, finding)) }
+                        @for finding in passed { (finding_row(finding, None)) }
                         @for item in &not_checked {
                             tr { td { "not checked" } th scope="row" { (item.checker) } td.text { p { (item.promise) ": " (item.missing) } } td {} }
                         }
                     } }
                 }
+                @for line in self.record.plan.iter().flat_map(|plan| plan.left_out.lines()) { p.note { "Left out: " (line) } }
+                @if let Some(excused) = super::terminal::excused(self.findings) { p.note { "Ignored: " (excused) } }
             }
-            @if !timeline.faults.is_empty() {
+        }
+    }
+
+    fn faults_and_plan(&self, chart: &Chart) -> Markup {
+        let verdict = checkers::verdict(self.findings);
+        html! {
+            @if !chart.faults.is_empty() {
                 section #faults {
                     h2 { "Faults" }
                     table {
                         (table_head(&["Fault", "Nodes", "Time", "Outcome", "Evidence"]))
-                        tbody { @for (number, fault) in timeline.faults.iter().enumerate().filter(|(_, fault)| is_listed(fault, verdict)) { (fault_row(number, fault)) } }
+                        tbody { @for (number, fault) in chart.faults.iter().enumerate().filter(|(_, fault)| is_listed(fault, verdict)) { (fault_row(number, fault)) } }
                     }
-                    @let unlisted = timeline.faults.iter().filter(|fault| fault.text.is_empty()).count();
+                    @let unlisted = chart.faults.iter().filter(|fault| fault.span.text.is_empty()).count();
                     @if unlisted > 0 { p.note { (unlisted) " more faults are in the timeline; history.jsonl contains their evidence." } }
                 }
             }
-            @if let Some(plan) = plan {
+            @if let Some(plan) = &self.record.plan {
                 section #plan {
                     h2 { "Plan" }
                     div.tables { @for (caption, rows) in Self::tables(plan) { (table(caption, &rows)) } }
@@ -219,15 +219,11 @@ impl<'a> RunPage<'a> {
     fn commands(&self, verdict: Verdict) -> Vec<(&'static str, String)> {
         let run = quoted(self.record.path.display().to_string());
         let commands: &[_] = match verdict {
-            Verdict::Invalid if self.record.plan.is_none() => &[("Explain this history", "explain")],
-            Verdict::Invalid => &[
-                ("Explain this run", "explain"),
-                ("Run it again", "replay"),
-                ("Test which faults it needs", "shrink"),
-            ],
-            Verdict::Valid | Verdict::Unknown => &[("Check this run again", "check")],
+            Verdict::Invalid if self.record.plan.is_none() => &["explain"],
+            Verdict::Invalid => &["explain", "replay", "shrink"],
+            Verdict::Valid | Verdict::Unknown => &["check"],
         };
-        commands.iter().map(|(label, command)| (*label, format!("harness {command} {run}"))).collect()
+        commands.iter().map(|&command| (command, format!("harness {command} {run}"))).collect()
     }
 
     fn tables(plan: &Plan) -> [(&'static str, Vec<(String, String)>); 3] {
@@ -273,13 +269,19 @@ impl<'a> RunPage<'a> {
     }
 }
 
-fn finding_row(number: usize, finding: &ShownFinding) -> Markup {
+/// `place` is the number of a symptom, and what the timeline has of it.
+fn finding_row(finding: &Finding, place: Option<(usize, &Span)>) -> Markup {
     html! {
-        tr class=(finding.verdict.to_string()) {
-            td { @if finding.follows { span.follows { "then" } } @else { span.verdict { (finding.verdict) } } }
+        tr class=(finding.verdict()) {
+            td { span.verdict { (finding.verdict()) } }
             th scope="row" { (finding.checker) }
-            td.text { p { (one_line(&finding.title)) } @if !finding.text.is_empty() { pre { (lines(&finding.text)) } } }
-            td.time { @if let (Some(from), Some(until)) = (finding.from, finding.until) { a href=(format!("#finding={number}")) { (period(from, until)) } } }
+            @match place {
+                Some((number, span)) => {
+                    td.text { p { (span.title) } pre { (span.text) } }
+                    td.time { a href={ "#finding=" (number) } { (span.period()) } }
+                },
+                None => { td.text { (chart::short(&finding.summary)) } td {} },
+            }
         }
     }
 }
@@ -287,23 +289,17 @@ fn finding_row(number: usize, finding: &ShownFinding) -> Markup {
 /// Whether the table contains the fault. It omits faults without evidence, of which a long run has many. A violation ends the
 /// run, so an invalid run also omits the injections that never selected their nodes.
 fn is_listed(fault: &ShownFault, verdict: Verdict) -> bool {
-    !fault.text.is_empty() && (verdict != Verdict::Invalid || !fault.nodes.is_empty())
+    !fault.span.text.is_empty() && (verdict != Verdict::Invalid || !fault.span.nodes.is_empty())
 }
 
-fn fault_row(number: usize, fault: &ShownFault) -> Markup {
-    let evidence = lines(&fault.text);
+fn fault_row(number: usize, ShownFault { span, outcome, .. }: &ShownFault) -> Markup {
     html! {
         tr {
-            th scope="row" { (one_line(&fault.name)) }
-            td { (fault.nodes.join(", ")) }
-            td.time { a href=(format!("#fault={number}")) { (period(fault.from, fault.until)) } }
-            td { (fault.outcome) }
-            td.text {
-                @match evidence.split_once('\n') {
-                    Some((first, rest)) => details { summary { (first) ", and " (rest.lines().count()) " more" } pre { (rest) } },
-                    None => (evidence),
-                }
-            }
+            th scope="row" { (span.title) }
+            td { (joined(&span.nodes, ", ")) }
+            td.time { a href={ "#fault=" (number) } { (span.period()) } }
+            td { (outcome) }
+            td.text { details { summary { (count(span.text.lines().count(), "observation")) } pre { (span.text) } } }
         }
     }
 }
@@ -315,19 +311,4 @@ fn table(caption: &str, rows: &[(String, String)]) -> Markup {
             tbody { @for (name, value) in rows { tr { th scope="row" { (one_line(name)) } td { (one_line(value)) } } } }
         }
     }
-}
-
-/// Replaces each `{{name}}` of the page once, so that a text with `{{js}}` stays a text.
-fn fill(parts: &[(&str, &str)]) -> String {
-    let mut page =
-        String::with_capacity(parts.iter().map(|(_, text)| text.len()).sum::<usize>() + PAGE.len());
-    let mut pieces = PAGE.split("{{");
-    page.push_str(pieces.next().unwrap_or_default());
-    for piece in pieces {
-        let (name, rest) = piece.split_once("}}").expect("every placeholder of the page is closed");
-        let (_, text) = parts.iter().find(|(known, _)| *known == name).expect("every placeholder has a text");
-        page.push_str(text);
-        page.push_str(rest);
-    }
-    page
 }

@@ -10,11 +10,11 @@ use checkers::history::{NodeId, Time};
 use checkers::log_lines::{is_logged_error, printable, readable};
 use checkers::plain::one_line;
 use checkers::text::{count, identity, seconds};
-use checkers::{Chart, Diagnosis, Finding, Verdict};
+use checkers::{Diagnosis, Finding, Verdict};
 use maud::{Markup, html};
-use serde_json::{Value as Json, json};
 
 use super::RunPage;
+use super::chart::{Chart, Span, ns};
 use super::stacks::{self, Code, StackGroup};
 use crate::os::logs;
 use crate::os::record;
@@ -59,7 +59,7 @@ impl<'a> NodeSections<'a> {
         let stall =
             shown.chain(findings.iter().flat_map(Finding::violations)).find_map(|anomaly| anomaly.stall);
         let is_valid = checkers::verdict(findings) == Verdict::Valid;
-        let time = |ms: f64| (ms * 1e6) as Time;
+        let involved = page.diagnosis.map_or(&[][..], |shown| &shown.nodes);
         let mut nodes = Vec::new();
         for id in record.plan.iter().flat_map(Plan::node_ids) {
             let stacks = stacks::group(&record::read_text(run.path(), &run.stacks(id)).unwrap_or_default());
@@ -69,26 +69,27 @@ impl<'a> NodeSections<'a> {
                 *at = at.saturating_sub(evidence.history.header().origin_ns);
             }
             // The last dump follows the end of the run.
-            lines.retain(|(at, line)| {
-                !line.trim().is_empty() && (stacks.is_empty() || *at <= time(chart.span.1))
-            });
+            lines.retain(|(at, line)| !line.trim().is_empty() && (stacks.is_empty() || *at <= ns(chart.end)));
             lines.sort_by_key(|(at, _)| *at);
-            let is_involved = chart.involved.contains(&id) || (chart.involved.is_empty() && !is_valid);
+            let is_involved = involved.contains(&id) || (involved.is_empty() && !is_valid);
             let repeated = stall.and_then(|stall| most_repeated(&lines, stall));
             nodes.push(NodeSection { id, is_involved, lines, repeated, stacks });
         }
         nodes.sort_by_key(|node| !node.is_involved);
-        Self { page, run, nodes, stall, onset: time(chart.onset()) }
+        Self { page, run, nodes, stall, onset: ns(chart.onset) }
     }
 
-    /// The lines that the script links with the timeline, by node.
-    pub(super) fn timeline_lines(&self) -> Json {
-        let of_node = |node: &NodeSection| {
-            let lines = node.around(self.onset, TIMELINE_LINES).iter();
-            let lines = lines.map(|(at, line)| json!([(at / 1000) as f64 / 1000.0, shown(line)]));
-            (node.id.to_string(), Json::from_iter(lines))
-        };
-        self.nodes.iter().map(of_node).collect()
+    /// The lines that the script links with the timeline.
+    pub(super) fn timeline_lines(&self) -> Vec<Span> {
+        let mut spans = Vec::new();
+        for node in &self.nodes {
+            spans.extend(
+                node.around(self.onset, TIMELINE_LINES)
+                    .iter()
+                    .map(|(at, line)| Span::at(*at, [node.id], &shown(line))),
+            );
+        }
+        spans
     }
 
     /// For the top of the page: where threads wait for a lock or compute, and what the nodes kept logging.
@@ -99,10 +100,10 @@ impl<'a> NodeSections<'a> {
         let repeated = repeated.filter(|(is_involved, (_, line), _)| *is_involved || is_logged_error(line));
         html! {
             @for (node, group) in groups.filter(|(_, group)| self.stall.is_some() && group.is_suspect()).take(OPEN_STACKS) {
-                p.cause { "While the cluster was stuck, " (node) " had " (headline(group)) }
+                p { "While the cluster was stuck, " (node) " had " (headline(group)) }
             }
             @if let Some((_, (times, line), node)) = repeated.max() {
-                p.cause { "Meanwhile, " (node) " logged " (times) " lines like this one: " code { (shown(line)) } }
+                p { "Meanwhile, " (node) " logged " (times) " lines like this one: " code { (shown(line)) } }
             }
         }
     }
@@ -110,7 +111,7 @@ impl<'a> NodeSections<'a> {
     pub(super) fn to_html(&self) -> Markup {
         let run = self.run;
         html! {
-            section #nodes {
+            section #nodes .folded {
                 h2 { "Nodes" }
                 (self.links([run.history(), run.pcap(), run.log()]))
                 @for node in &self.nodes {

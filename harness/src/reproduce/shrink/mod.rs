@@ -34,7 +34,7 @@ use crate::failures::{FaultNames, Occurrence, Rate, Reproduction, Shrunk, Violat
 use crate::os::pool::cores;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
-use crate::report::print_progress;
+use crate::report::{Task, print_progress};
 use crate::results::run_dir::RunDir;
 use crate::run::child::{RunResult, is_interrupted};
 
@@ -110,6 +110,7 @@ struct ShrinkState {
 
 struct Shrinker<'a> {
     task: &'a ShrinkOptions<'a>,
+    progress: Task,
     file: PathBuf,
     began: Instant,
     /// When the current stage ends.
@@ -123,6 +124,7 @@ impl ShrinkOptions<'_> {
         let began = Instant::now();
         let mut shrinker = Shrinker {
             task: self,
+            progress: Task::begin("shrink", None, Some(self.budget)),
             file: self.directory.join("shrink.json"),
             began,
             deadline: began + self.budget,
@@ -197,6 +199,7 @@ impl Shrinker<'_> {
             self.state.accepted.first().and_then(Trial::hit_time).filter(|_| question == Question::First);
         let round = Round {
             task: self.task,
+            progress: &self.progress,
             question,
             jobs: self.jobs(smallest.last_hit.as_ref()),
             deadline: self.deadline,

@@ -14,7 +14,7 @@ use super::{JOBS_PER_CPU_MAX, ShrinkOptions};
 use crate::error::Result;
 use crate::failures::{FaultNames, Rate};
 use crate::os::pool;
-use crate::report::print_progress;
+use crate::report::{Task, print_progress};
 use crate::reproduce::failure::RunFailure;
 use crate::reproduce::replay::varied;
 use crate::results::signature::problems;
@@ -68,6 +68,7 @@ pub(super) enum Question {
 /// The limits of one round.
 pub(super) struct Round<'a> {
     pub task: &'a ShrinkOptions<'a>,
+    pub progress: &'a Task,
     pub question: Question,
     pub jobs: u32,
     pub deadline: Instant,
@@ -170,6 +171,7 @@ impl Round<'_> {
         // An `assert` is about the whole run, and may seem violated before its end.
         let is_watched = !failure.ends_early && !sought.is_assertion();
         Runner {
+            name: "a smaller scenario".to_owned(),
             keep_going: !failure.ends_early,
             until: is_watched.then(|| sought.clone()),
             ..Runner::new(self.task.directory.join("runs"), None)
@@ -196,6 +198,7 @@ impl Round<'_> {
             }
         };
         trial.attempts += 1;
+        self.progress.count(ran.found.has_failure());
         if ran.found.has_failure() {
             (self.task.on_failure)(&ran)?;
         }

@@ -11,7 +11,7 @@ use nemesis::cluster::Processes;
 use super::RunningCluster;
 use crate::error::{Error, Result};
 use crate::os::clock::monotonic_ns;
-use crate::report::ProgressView;
+use crate::run::event;
 
 impl RunningCluster {
     /// Keeps the second responses that a client of this node received, until the end of the run.
@@ -21,7 +21,7 @@ impl RunningCluster {
 
     /// Writes the second responses and the logged operations to the traces. A log that cannot be read causes only a
     /// warning, because faults can damage it.
-    pub(crate) fn record_requests(&self, progress: &ProgressView) -> Result<()> {
+    pub(crate) fn record_requests(&self) -> Result<()> {
         let responses = std::mem::take(&mut self.states().second_responses);
         for (node, response) in responses {
             self.append_to_trace(node, [TraceEvent::SecondResponse(Box::new(response))])?;
@@ -34,7 +34,7 @@ impl RunningCluster {
                     self.append_to_trace(node, events)?;
                 }
                 Err(reason) => {
-                    progress.warn(&format!("the log of {node} is not checked: {reason}"));
+                    event::warn(format!("the log of {node} is not checked: {reason}"));
                 }
             }
         }

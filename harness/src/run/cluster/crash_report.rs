@@ -317,7 +317,16 @@ impl CrashReport {
                 // A later traceback replaces a plain one, but the exception of a thread is reported only once.
                 let has_ended =
                     self.severity() == Severity::Traceback || AFTER_EXCEPTION.is_match(&self.lines);
-                (own_frames(&self.lines, frame).pop(), has_ended)
+                let mut place = own_frames(&self.lines, frame).pop();
+                // Line numbers change with the build, so only its condition tells an `assert` without a message from the next one.
+                let condition = self
+                    .lines
+                    .lines()
+                    .rfind(|line| line.starts_with("    ") && line.contains(char::is_alphanumeric));
+                if let (Some(place), Some(condition), "AssertionError") = (&mut place, condition, message) {
+                    *place += &format!(": {}", condition.trim());
+                }
+                (place, has_ended)
             }
             StackKind::Race => {
                 let mut places = Vec::from_iter(self.lines.splitn(2, "Previous ").filter_map(first));

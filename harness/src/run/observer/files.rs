@@ -15,8 +15,8 @@ use systems::{NodeSpec, System};
 use crate::os::append_to;
 use crate::os::clock::monotonic_ns;
 use crate::os::logs::BoundedLog;
-use crate::report::print_progress;
 use crate::results::run_dir::RunDir;
+use crate::run::event;
 
 /// The number of bytes before the read position that are compared to detect a rewritten file.
 const KNOWN_BYTES: usize = 256;
@@ -72,7 +72,7 @@ impl NodeLogs {
 
     pub(super) fn finish(&mut self) {
         if let Some(path) = self.further.paths.first().filter(|_| !self.further.has_found) {
-            print_progress(&format!("warning  node.logs: there was no file {}", path.display()));
+            event::warn(format!("node.logs: there was no file {}", path.display()));
         }
         self.bounded.drain(..).for_each(BoundedLog::finish);
     }

@@ -227,7 +227,7 @@ fn require(status: u8, (finished, directory): &(SeriesOutput, PathBuf), context:
         "{context}: {word}"
     );
     assert!(markdown.starts_with(&format!("# {word}")), "{context}");
-    assert!(page.contains(&format!("<h1 class=\"{}\"", word.to_lowercase())), "{context}");
+    assert!(page.contains(&format!("<header class=\"{}\"", word.to_lowercase())), "{context}");
     assert!(
         json.contains(&format!("\"verdict\":\"{}\",\"status\":{status}", word.to_lowercase())),
         "{context}"

@@ -94,7 +94,7 @@ fn a_spin_that_the_budget_cuts_short_is_not_green_and_keeps_its_record() {
     let checkout = at_start("cut-spin", 2, "spin()");
     let text =
         checkout.run(2, &format!("{RESTART} --mode stepped --recovery-limit 600 --runs 1 --budget 60s"));
-    assert!(text.contains("possible spin") && text.contains("examples/crashes"), "{text}");
+    assert!(text.contains("possible spin") && text.contains("examples/possible-spin"), "{text}");
 }
 
 /// Like [`at_start`] for the second start, which these scenario lines and a second kill follow.

@@ -1,10 +1,14 @@
 //! The life of a failure: it is found, shrunk, accepted, closed, and returns. All runs are stepped, so that load changes nothing.
 
+use std::process::Stdio;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::{Value as Json, json};
 use test_runner::{Needs, require};
 
 use super::Checkout;
-use crate::common::object;
+use crate::common::{object, shown, wait_for};
 
 const TEST: &str = "test --system ./journal.toml --scenario ./faults.toml";
 const ONE_RUN: &str = "--runs 1 --shrink-budget 0";
@@ -90,6 +94,71 @@ fn a_failure_is_red_until_a_commit_accepts_or_closes_it_and_again_when_it_return
     checkout.nightly(4, "loss-at-restart", "--budget 0", 1, &["open", "closed"]);
     checkout.reports(4, "has closed it up to 2027-01-02, and it has occurred again");
     checkout.run(1, &format!("replay {regression} --jobs 1"));
+}
+
+#[apply(case)]
+fn a_failure_that_recurs_on_the_day_of_its_fix_stays_open() {
+    let checkout = with_faults("same-day", "kill n1");
+    checkout.nightly(1, "loss-at-restart", ONE_RUN, 1, &["open"]);
+    let (file, _) = checkout.commit(1, "--close");
+    checkout.nightly(1, "loss-at-restart", "--budget 0", 1, &["open", "closed"]);
+    checkout.edit(&file, "issue-1", "another reason");
+    checkout.nightly(2, "", "--budget 0", 1, &["open", "closed"]);
+    checkout.commit(2, "--close");
+    checkout.nightly(3, "", ONE_RUN, 0, &["closed"]);
+}
+
+#[apply(case)]
+fn the_history_alone_has_the_failure_of_a_killed_night_and_never_stops_a_night() {
+    let checkout = with_faults("killed", "kill n1");
+    checkout.write("build", "loss-at-restart");
+    let mut night =
+        checkout.command("nightly --night 2027-01-01 --jobs 1 --allow-programs").spawn().expect("it starts");
+    let journal = checkout.path("results/nightly/2027-01-01-1of1/journal.jsonl");
+    wait_for("the first run", || {
+        std::fs::read_to_string(&journal).is_ok_and(|text| text.contains("{\"work\""))
+    });
+    night.kill().and_then(|()| night.wait()).expect("it is our child");
+    std::fs::remove_file(journal).expect("our own file");
+    checkout.nightly(2, "", "--budget 0", 1, &["open"]);
+    checkout.nightly(3, "", "--runs 1 --history journal.py", 0, &[]);
+    checkout.reports(3, "part of the history is lost");
+}
+
+#[apply(case)]
+fn an_accepted_crash_does_not_pass_the_regression_scenario_that_it_ends() {
+    let checkout = with_faults("masked", "kill n1");
+    checkout.nightly(1, "loss-at-restart", ONE_RUN, 1, &["open"]);
+    checkout.commit(1, "--close");
+    checkout.edit("journal.py", "is_unlucky = ", "if journal.tell(): raise KeyError('known')\nis_unlucky = ");
+    checkout.nightly(2, "", "--budget 0", 1, &["open", "closed"]);
+    checkout.commit(2, "--accept");
+    checkout.nightly(3, "loss-at-restart", "--budget 0", 2, &["accepted", "closed"]);
+    checkout.reports(3, "another failure has ended its test");
+}
+
+#[apply(case)]
+fn ctrl_c_says_interrupted_unless_a_violation_is_already_recorded() {
+    let checkout = with_faults("ctrl-c", "kill n1; heal; wait 3; pause n1; heal; wait 60000");
+    let interrupt = |bugs: &str, command: &str, results: &str, status: i32| {
+        checkout.write("build", bugs);
+        let child = checkout
+            .command(&format!("{command} --keep-going"))
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("it starts");
+        let history = checkout.path(&format!("{results}/latest/history.jsonl"));
+        wait_for("the pause", || {
+            std::fs::read_to_string(&history).is_ok_and(|text| text.contains(r#""fault":"pause""#))
+        });
+        kill(Pid::from_raw(child.id().cast_signed()), Signal::SIGINT).expect("it is our child");
+        let output = child.wait_with_output().expect("it is our child");
+        assert_eq!(output.status.code(), Some(status), "{}", shown(&output));
+        shown(&output)
+    };
+    let text = interrupt("", &format!("{TEST} --workload register --seed 1"), "results", 2);
+    assert!(text.contains("UNKNOWN  interrupted; no violation so far\n  story"), "{text}");
+    interrupt("loss-at-restart", "replay", "results/replay", 1);
 }
 
 #[apply(case)]

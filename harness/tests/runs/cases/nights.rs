@@ -15,7 +15,7 @@ impl Checkout {
         self.write("flaws", flaws);
         let text = self.run(
             status,
-            &format!("nightly night.toml --night 2027-01-0{day} --runs {runs} --jobs 3 --shrink-budget 0 --allow-programs"),
+            &format!("nightly night.toml --night 2027-01-0{day} --runs {runs} --jobs 3 --shrink-budget 0 --allow-programs --verbose"),
         );
         let junit = self.read(&format!("results/night/2027-01-0{day}-1of1/junit.xml"));
         assert_eq!(junit.contains("<failure") || junit.contains("<error"), status != 0, "{junit}");
@@ -38,7 +38,7 @@ fn has(text: &str, parts: &[&str]) {
 fn another_assertion_is_a_new_failure() {
     let checkout = Checkout::new("assertions");
     checkout.night(1, "assert-metrics", 1, 1);
-    has(&checkout.night(2, "assert-commit", 1, 1), &["2 open", "commit <= last_index"]);
+    has(&checkout.night(2, "assert-commit", 1, 1), &["and 1 more failure", "commit <= last_index"]);
 }
 
 #[apply(case)]
@@ -47,9 +47,9 @@ fn a_panic_of_go_is_the_same_with_other_numbers_and_new_with_another_message() {
     let checkout = Checkout::new("panics");
     let store = checkout.read("store.py");
     for (day, message, status, headline) in [
-        (1, "removed all 3 voters", 1, "1 open"),
-        (2, "removed all 15 voters", 1, "INVALID  1 open"),
-        (3, "the log is corrupt", 1, "2 open"),
+        (1, "removed all 3 voters", 1, "seen in 1 of 1 run\n"),
+        (2, "removed all 15 voters", 1, "seen in 1 of 1 run · open since"),
+        (3, "the log is corrupt", 1, "and 1 more failure"),
     ] {
         checkout.write(
             "store.py",
@@ -67,7 +67,7 @@ fn a_panic_of_go_is_the_same_with_other_numbers_and_new_with_another_message() {
 fn lost_writes_beside_an_open_crash_are_new() {
     let checkout = Checkout::new("beside");
     checkout.night(1, "assert-metrics", 1, 1);
-    has(&checkout.night(2, "assert-metrics lose-data", 1, 1), &["2 open", "lost-writes · lost write"]);
+    has(&checkout.night(2, "assert-metrics lose-data", 1, 1), &["and 1 more failure", "failure  lost write"]);
 }
 
 #[apply(case)]
@@ -75,7 +75,7 @@ fn lost_writes_beside_an_open_crash_are_new() {
 fn a_death_for_another_reason_is_new() {
     let checkout = Checkout::new("deaths");
     has(&checkout.night(1, "port-sometimes", 1, 2), &["unexpected exit (cannot bind the port for metrics)"]);
-    has(&checkout.night(2, "fatal-mostly", 2, 1), &["2 open", "a committed entry is missing"]);
+    has(&checkout.night(2, "fatal-mostly", 2, 1), &["and 1 more failure", "a committed entry is missing"]);
 }
 
 #[apply(case)]
@@ -105,7 +105,10 @@ fn the_failure_of_a_killed_night_survives_another_build_and_another_date() {
         night.kill().and_then(|()| night.wait()).expect("it is our child");
 
         checkout.write("store.py", &(checkout.read("store.py") + "# another build\n"));
-        has(&checkout.night(day, "none", 1, 1), &["lost write", "found by an earlier attempt", "example: "]);
+        has(
+            &checkout.night(day, "none", 1, 1),
+            &["lost write", "found by an earlier attempt", "  example  "],
+        );
         has(&checkout.night(3, "none", 1, 1), &["lost write"]);
     }
 }
@@ -177,7 +180,7 @@ fn the_crash_of_the_run_in_progress_survives_the_end_of_its_night() {
         });
         killpg(nix::unistd::Pid::from_raw(night.id().cast_signed()), signal).expect("it is our child");
         night.wait().expect("it is our child");
-        has(&checkout.night(day, "none", 1, 1), &["commit <= last_index", "example: "]);
+        has(&checkout.night(day, "none", 1, 1), &["commit <= last_index", "  example  "]);
     }
 }
 
@@ -190,5 +193,5 @@ fn a_complete_run_counts_although_its_night_was_killed_before_recording_it() {
         1,
         "test --system store.toml --scenario one-kill.toml --results results/night/2027-01-01-1of1/runs",
     );
-    has(&checkout.night(1, "none", 1, 1), &["commit <= last_index", "example: "]);
+    has(&checkout.night(1, "none", 1, 1), &["commit <= last_index", "  example  "]);
 }

@@ -116,15 +116,12 @@ fn a_search_skips_a_size_that_a_system_refuses_but_not_one_at_which_it_crashes()
     );
     let search = || {
         crate::common::shown(
-            &checkout.command("suite suite.toml --allow-programs").output().expect("it starts"),
+            &checkout.command("suite suite.toml --allow-programs --verbose").output().expect("it starts"),
         )
     };
     for is_first in [true, false] {
         let text = search();
-        assert!(
-            text.contains("Left out: 1 node") && text.contains("Cluster size: 3 nodes in 2 runs"),
-            "{text}"
-        );
+        assert!(text.contains("left out 1 node") && text.contains("runs by number of nodes: 3 ×2"), "{text}");
         assert_eq!(text.contains("does it work with 1 node"), is_first, "{text}");
     }
     checkout.edit("mine.py", "sys.exit('give at least one peer')", "os.abort()");
@@ -134,8 +131,8 @@ fn a_search_skips_a_size_that_a_system_refuses_but_not_one_at_which_it_crashes()
 
 #[apply(case)]
 #[ignore = "second tier"]
-fn a_slow_boot_shows_progress_and_the_end_of_a_search_abandons_it() {
+fn the_end_of_a_search_abandons_a_slow_boot() {
     let checkout = with_toy("slow-boot", "node.boot_limit_s = 3600", "time.sleep(100000)");
     let text = checkout.run(2, "test --system mine.toml --budget 15s --jobs 1 --speed 1");
-    assert!(text.contains("run with seed") && text.contains("NOT RUN"), "{text}");
+    assert!(text.contains("the budget ended too early"), "{text}");
 }

@@ -21,7 +21,8 @@ def take_lock():
 toy.refuses = take_lock";
     let checkout = with_toy("deadlock", "actions.stacks.command = ['sh', '-c', 'kill -USR1 {pid}']", script);
     let text = checkout.run(1, &format!("test --system mine.toml {ONE_NODE} --recovery-limit 6s --runs 1"));
-    let example = text.lines().find_map(|line| line.trim().strip_prefix("example: ")).expect(&text);
+    let example =
+        text.lines().find_map(|line| line.trim().strip_prefix("replay   harness replay ")).expect(&text);
     let page = checkout.read(&format!("{example}/report.html"));
     for part in [
         "threads in <code>File",
@@ -33,12 +34,15 @@ toy.refuses = take_lock";
         assert!(page.contains(part), "{part}");
     }
     assert!(!page.contains("Last error"));
-    let data =
-        page.split("id=\"run\">").nth(1).and_then(|rest| rest.split("</script>").next()).expect("the data");
+    let data = page
+        .split("application/json\">")
+        .nth(1)
+        .and_then(|rest| rest.split("</script>").next())
+        .expect("the data");
     let data: Json = serde_json::from_str(data).expect("JSON");
     // The stall of the only node is also an outage of the cluster, which leads the failure.
-    assert_eq!(data["marks"][0]["text"], "the outage begins");
-    let times = ["/focus/0", "/marks/0/at", "/phases/1/1", "/span/1"]
+    assert_eq!(data[0]["marks"][0]["title"], "the outage begins");
+    let times = ["/0/focus/0", "/0/marks/0/from", "/0/focus/1"]
         .map(|pointer| data.pointer(pointer).and_then(Json::as_f64));
     assert!(times.is_sorted(), "{times:?}");
 }
@@ -62,7 +66,7 @@ fn a_missing_fsync_is_one_failure_of_which_each_symptom_can_be_shown() {
     assert_eq!(checkout.run(1, "explain results/latest"), selected);
     checkout.command("report results/latest").output().expect("the harness starts");
     let page = checkout.read("results/latest/report.html");
-    assert!(page.lines().any(|line| line.starts_with("<title>") && line.contains("check: lost-writes)")));
+    assert!(page.contains("check: lost-writes)</title>"));
 }
 
 /// In the second run, each node has a process in Go beside its server, which would not survive a request for its stacks.

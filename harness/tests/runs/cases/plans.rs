@@ -159,7 +159,7 @@ fn all_rules_are_decided_before_a_failure_is_shrunk() {
     let output = checkout.command(&format!("suite pre-vote split-vote asked-leader {options}")).output();
     let progress = String::from_utf8(output.expect("the harness starts").stderr).expect("text");
     let position = |text| progress.find(text).unwrap_or_else(|| panic!("{text}: {progress}"));
-    assert!(position("asked-leader · seed 1") < position("shrink"), "{progress}");
+    assert!(position("asked-leader, seed 1") < position("shrink"), "{progress}");
 }
 
 #[apply(case)]

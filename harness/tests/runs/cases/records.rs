@@ -51,7 +51,8 @@ fn an_incomplete_copy_keeps_its_violations() {
     let before = files();
     fs::remove_dir_all(checkout.path("results/latest/nodes")).expect("our own files");
     let history = checkout.read("results/latest/history.jsonl");
-    for length in [history.len(), history.len() / 10] {
+    let header = history.find('\n').expect("a header");
+    for length in [history.len(), header + (history.len() - header) / 10] {
         checkout.write("results/latest/history.jsonl", &history[..length]);
         let text = checkout.run(1, "check results/latest --verbose");
         assert!(

@@ -33,15 +33,13 @@ fn a_combination_is_covered_only_if_its_phase_and_its_fault_have_occurred() {
     for name in ["voting+disk-crash", "truncating+pause"] {
         assert!(visits(name, "attempts") > 0 && visits(name, "covered") == 0, "{case}");
     }
-    for report in ["summary.md", "junit.xml", "coverage.svg"] {
+    for report in ["summary.md", "junit.xml", "index.html"] {
         let text = checkout.read(&format!("results/search/2027-01-01-1of1/{report}"));
-        assert!(text.contains("1 of 3 combinations covered, no log was truncated"), "{text}");
+        assert!(
+            text.contains("1 of 3 combinations") && text.contains("to show 1 situation: truncating"),
+            "{text}"
+        );
     }
-    assert!(
-        checkout
-            .read("results/search/2027-01-01-1of1/summary.md")
-            .contains("truncating: the description needs")
-    );
 }
 
 #[apply(case)]
@@ -71,7 +69,9 @@ fn an_action_that_a_healthy_cluster_always_refuses_is_reported() {
     let text = checkout.run(2, "nightly search.toml --allow-programs --runs 2");
     assert!(text.contains("defragment failed in all") && text.contains("no such table"), "{text}");
     checkout.edit("mine.toml", "exit 1", "exit 0");
-    assert!(checkout.run(0, "nightly search.toml --allow-programs --runs 1").contains("defragment 2"));
+    assert!(
+        checkout.run(0, "nightly search.toml --allow-programs --runs 1 --verbose").contains("defragment ×2")
+    );
 }
 
 #[apply(case)]

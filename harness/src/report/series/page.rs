@@ -1,0 +1,122 @@
+//! The page of a series: the failures, the timelines of a comparison, the grid of each search, and folded details.
+
+use checkers::plain::{lines, one_line};
+use maud::{Markup, html};
+
+use super::{Item, SearchGrid, SeriesReport, Table};
+use crate::report::page::chart::Chart;
+use crate::report::page::frame::{self, commands, table_head};
+use crate::search::{Row, RowKind};
+
+/// The states of a cell of the grid, each with its class.
+const COVERED: (&str, &str) = ("covered", "tested, with or without a failure");
+const EARLIER: (&str, &str) = ("earlier", "tested in an earlier night");
+const MISSED: (&str, &str) = ("missed", "tried, but the fault or the situation did not occur");
+const WAITING: (&str, &str) = ("waiting", "not tried yet");
+
+impl SeriesReport<'_> {
+    pub(crate) fn to_page(&self) -> String {
+        let charts =
+            Vec::from_iter(self.timelines.iter().map(|run| Chart::of_side(&run.title, &run.evidence)));
+        let body = html! {
+            header class=(self.verdict) {
+                p.run { (one_line(self.suite)) " " (one_line(&self.part)) }
+                h1 { span.verdict { (self.verdict) } " " (one_line(&self.headline)) }
+            }
+            @for item in &self.failures { (item.to_html()) }
+            div.beside {
+                @if let Some(table) = &self.medians { div { (table.to_html()) } }
+                dl #facts { @for (label, text) in self.notices.iter().chain(&self.facts) { dt { (label) } dd { (one_line(text)) } } }
+            }
+            @if !charts.is_empty() { (frame::timeline(&charts)) }
+            @for grid in &self.grids { (grid.to_html()) }
+            section.folded { h2 { "Details" } @for section in &self.details {
+                details {
+                    summary { (one_line(&section.title)) }
+                    @if let Some(table) = &section.table { (table.to_html()) }
+                    @for item in &section.items { (item.to_html()) }
+                }
+            } }
+        };
+        frame::page(
+            &format!("{}: {}", self.verdict, self.headline),
+            &[],
+            &frame::script(!charts.is_empty()),
+            &body,
+        )
+    }
+}
+
+impl Item {
+    fn to_html(&self) -> Markup {
+        html! { article class=[self.verdict] {
+            div {
+                h2 { @if self.verdict.is_some() { span.verdict { (self.label()) } " " } (one_line(&self.title)) }
+                @for line in &self.lines { p { (one_line(line)) } }
+                @if let Some(path) = &self.example { p { a href={ (path) "/report.html" } { "Timeline and logs of one run" } } }
+                @if !self.nights.is_empty() {
+                    ol.nights aria-label="Occurrences in the last nights" { @for (night, occurred) in &self.nights {
+                        li.occurred[occurred.is_some()] { span { (one_line(night)) } (occurred.as_deref().unwrap_or("not seen")) }
+                    } }
+                }
+                @if !self.more.is_empty() {
+                    details { summary { "More evidence" } @for line in &self.more { p { (one_line(line)) } } }
+                }
+            }
+            @if let Some((caption, scenario)) = &self.scenario {
+                div { h3 { (caption) } pre tabindex="0" { (lines(scenario)) } }
+            }
+            (commands(&self.commands))
+        } }
+    }
+}
+
+impl Table {
+    fn to_html(&self) -> Markup {
+        html! {
+            div.wide { table {
+                (table_head(&self.head))
+                tbody { @for (verdict, row) in &self.rows { tr class=[verdict] {
+                    @for (column, cell) in row.iter().enumerate() { td.verdict[column == 1 && verdict.is_some()] { (one_line(cell)) } }
+                } } }
+            } }
+            @if let Some(note) = self.note { p.note { (note) } }
+        }
+    }
+}
+
+impl SearchGrid<'_> {
+    fn to_html(&self) -> Markup {
+        let columns = self.grid.columns();
+        let (scenarios, rows): (Vec<&Row>, _) =
+            self.grid.rows.iter().partition(|row| row.kind == RowKind::Scenario);
+        html! { section.grid {
+            h2 { (one_line(&self.title)) }
+            p.note { "Each square is one fault (column) in one situation (row). Where there is none, the search has no such test." }
+            ul.legend { @for (class, state) in [COVERED, EARLIER, MISSED, WAITING] { li { i class=(class) {} (state) } } }
+            div.wide { table {
+                (table_head(&[&[""], &columns[..]].concat()))
+                tbody { @for row in rows { tr {
+                    th scope="row" { (one_line(&row.name)) }
+                    @for fault in &columns { td { @if let Some(name) = row.combination(fault) { (self.cell(&name)) } } }
+                    td.note { (one_line(&row.about())) @if row.lacks.is_some() { " (the logs cannot show it)" } }
+                } } }
+            } }
+            @if !scenarios.is_empty() {
+                h3 { "Scenarios" }
+                ul.legend { @for row in scenarios { li { (self.cell(&row.name)) (one_line(&row.name)) } } }
+            }
+        } }
+    }
+
+    fn cell(&self, name: &str) -> Markup {
+        let visits = self.covered.visits(name);
+        let (class, state) = match visits {
+            _ if visits.covered > 0 => COVERED,
+            _ if self.earlier.is_covered(name) => EARLIER,
+            _ if visits.attempts > 0 => MISSED,
+            _ => WAITING,
+        };
+        html! { i class=(class) role="img" title={ (one_line(name)) ": " (state) " (" (visits.covered) " of " (visits.attempts) " attempts)" } {} }
+    }
+}

@@ -1,0 +1,139 @@
+//! The report of a series for the terminal, and as Markdown for the summary of a CI job.
+
+use std::io::stdout;
+
+use checkers::plain::one_line;
+
+use super::{Item, Labelled, SeriesReport, Table};
+use crate::os::wrap;
+
+/// Without `--verbose`, a failure has this many commands, and the report this many notices.
+const COMMANDS_SHOWN: usize = 2;
+const NOTICES_SHOWN: usize = 12;
+
+impl SeriesReport<'_> {
+    /// The text for the terminal. `directory` has the files of the report.
+    pub(crate) fn to_text(&self, directory: &str, verbose: bool) -> String {
+        let mut text = String::new();
+        // The end of the output is what stays on the screen, so here the details come first.
+        for section in self.details.iter().filter(|_| verbose) {
+            text += &wrap::for_stream(&format!("\n  {}\n", one_line(&section.title)), stdout());
+            text.extend(section.table.iter().map(Table::to_text));
+            text.extend(section.items.iter().map(|item| item.to_text(directory, true)));
+        }
+        text += &format!("\n{}", line(&self.verdict.to_string().to_uppercase(), &self.headline));
+        text.extend(self.failures.iter().map(|item| format!("\n{}", item.to_text(directory, verbose))));
+        text.extend(self.medians.iter().map(|table| format!("\n{}", table.to_text())));
+        text.push('\n');
+        let shown = if verbose { self.notices.len() } else { self.notices.len().min(NOTICES_SHOWN) };
+        text.extend(self.notices[..shown].iter().map(|(label, rest)| line(label, rest)));
+        if shown < self.notices.len() {
+            text += &line("", &format!("… and {} more in the report", self.notices.len() - shown));
+        }
+        text.extend(self.facts.iter().map(|(label, rest)| line(label, rest)));
+        text + &unwrapped("report", &format!("{directory}/index.html"))
+    }
+
+    pub(crate) fn to_markdown(&self) -> String {
+        let labelled = |(label, rest): &Labelled| match *label {
+            "" => format!("  - {}\n", escaped(rest)),
+            _ => format!("- **{label}** {}\n", escaped(rest)),
+        };
+        let mut blocks =
+            vec![format!("# {}: {}\n", self.verdict.to_string().to_uppercase(), escaped(&self.headline))];
+        blocks.extend(self.failures.iter().map(Item::to_markdown));
+        blocks.extend(self.medians.iter().map(Table::to_markdown));
+        blocks.push(self.notices.iter().chain(&self.facts).map(labelled).collect());
+        blocks.push("<details><summary>Details</summary>\n".to_owned());
+        for section in &self.details {
+            blocks.push(format!("## {}\n", escaped(&section.title)));
+            blocks.extend(section.table.iter().map(Table::to_markdown));
+            blocks.extend(section.items.iter().map(Item::to_markdown));
+        }
+        blocks.join("\n") + "\n</details>\n"
+    }
+}
+
+impl Item {
+    fn to_text(&self, directory: &str, verbose: bool) -> String {
+        let mut text = match self.label() {
+            "" => wrap::for_stream(&format!("    {}\n", one_line(&self.title)), stdout()),
+            label => line(label, &self.title),
+        };
+        text.extend(self.lines.iter().chain(self.more.iter().filter(|_| verbose)).map(|rest| line("", rest)));
+        for (purpose, command) in self.commands.iter().take(if verbose { usize::MAX } else { COMMANDS_SHOWN })
+        {
+            text += &unwrapped(purpose, command);
+        }
+        text.extend(
+            self.example
+                .iter()
+                .filter(|_| verbose)
+                .map(|path| unwrapped("example", &format!("{directory}/{path}"))),
+        );
+        text
+    }
+
+    fn to_markdown(&self) -> String {
+        let label = self.verdict.map(|_| format!("{}: ", self.label())).unwrap_or_default();
+        let mut text = format!("**{label}{}**\n\n", escaped(&self.title));
+        text.extend(self.lines.iter().chain(&self.more).map(|line| format!("- {}\n", escaped(line))));
+        for (_, command) in &self.commands {
+            text += &format!("\n```sh\n{}\n```\n", one_line(command));
+        }
+        text
+    }
+}
+
+impl Table {
+    fn all_rows(&self) -> impl Iterator<Item = &Vec<String>> {
+        [&self.head].into_iter().chain(self.rows.iter().map(|(_, row)| row))
+    }
+
+    /// Columns that do not fit the terminal follow as a further table, which repeats the first column.
+    fn to_text(&self) -> String {
+        let space = wrap::width(stdout()).map_or(usize::MAX, |width| width - 2);
+        let column = |nth: usize| -> Vec<String> {
+            let width = self.all_rows().map(|row| row[nth].chars().count()).max().unwrap_or(0);
+            self.all_rows().map(|row| format!("  {:<width$}", row[nth])).collect()
+        };
+        let mut lines = Vec::new();
+        let mut part = column(0);
+        for nth in 1..self.head.len() {
+            let cells = column(nth);
+            if nth > 1 && part[0].chars().count() + cells[0].chars().count() > space {
+                lines.extend(std::mem::replace(&mut part, column(0)));
+                lines.push(String::new());
+            }
+            for (line, cell) in part.iter_mut().zip(cells) {
+                *line += &cell;
+            }
+        }
+        lines.extend(part.into_iter().chain(self.note.map(|note| format!("  {note}"))));
+        let lines = lines.iter().map(|line| format!("  {}", one_line(line)).trim_end().to_owned() + "\n");
+        wrap::for_stream(&String::from_iter(lines), stdout())
+    }
+
+    fn to_markdown(&self) -> String {
+        let line = |row: &Vec<String>| {
+            format!("| {} |\n", Vec::from_iter(row.iter().map(|cell| escaped(cell))).join(" | "))
+        };
+        let mut lines = Vec::from_iter(self.all_rows().map(line));
+        lines.insert(1, format!("|{}\n", "---|".repeat(self.head.len())));
+        lines.extend(self.note.map(|note| format!("\n{note}\n")));
+        lines.concat()
+    }
+}
+
+fn line(label: &str, rest: &str) -> String {
+    wrap::for_stream(&unwrapped(label, rest), stdout())
+}
+
+/// A command or a path stays one line, so that it can be copied.
+fn unwrapped(label: &str, rest: &str) -> String {
+    format!("  {label:<8} {}\n", one_line(rest))
+}
+
+fn escaped(text: &str) -> String {
+    one_line(text).replace('|', "\\|").replace('<', "&lt;").replace('[', "\\[")
+}

@@ -1,0 +1,121 @@
+//! What a run tells about itself while it proceeds. Events are data; the command decides what becomes of them.
+//!
+//! A process has one listener, as it has one subscriber for `tracing`. In a command that a person has started, the listener is
+//! the live display. In a [child process](super::child), it writes each event to the parent as a line of JSON.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use checkers::history::NodeId;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::error::Result;
+
+static LISTENER: Mutex<fn(RunEvent)> = Mutex::new(drop);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum RunEvent {
+    Stage(Stage),
+    /// Something has gone wrong that does not prevent a verdict.
+    Warning(String),
+    /// A calibration run begins, which tests whether the system works with this feature.
+    Calibrating {
+        system: String,
+        feature: String,
+    },
+    /// A run in a child process is at this stage. `None`: it has ended.
+    Child {
+        pid: u32,
+        name: String,
+        seed: u64,
+        stage: Option<Stage>,
+    },
+    /// About a second has passed. The display cannot have a thread of its own, because a process with threads cannot enter
+    /// namespaces.
+    Tick,
+    /// The last event of a child process, with the directory of its judged run.
+    Ended(Result<PathBuf>),
+}
+
+/// What a run is doing, in the usual order.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Stage {
+    Starting,
+    /// `obstacle` says why the node does not count as serving yet.
+    Booting {
+        node: NodeId,
+        obstacle: Option<String>,
+    },
+    Booted {
+        serving: usize,
+        nodes: usize,
+        after: Duration,
+        leader: Option<Leader>,
+    },
+    Driving(DriveState),
+    /// `replay --until` has stopped time. `agreement` compares the steps so far with the recorded ones.
+    Frozen {
+        step: usize,
+        agreement: String,
+        addresses: Vec<(NodeId, String)>,
+        run: PathBuf,
+    },
+    Recovering {
+        had_faults: bool,
+    },
+    Reading,
+    /// `violated_key` is the key whose operations have ended the run early.
+    Checking {
+        violated_key: Option<String>,
+    },
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Leader {
+    pub node: NodeId,
+    /// `None` if the system has no terms.
+    pub term: Option<u64>,
+}
+
+/// The state of a run while its clients and its nemesis work.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct DriveState {
+    pub elapsed: Duration,
+    pub time_limit: Duration,
+    /// The number of operations that have succeeded.
+    pub ok: u64,
+    pub leader: Option<Leader>,
+    pub has_terms: bool,
+    pub leader_changes: u64,
+    /// The faults in force, each with its nodes.
+    pub in_force: Vec<(String, Vec<NodeId>)>,
+    /// The role and the term of each node. `None` if the node is down or its role is unknown.
+    pub roles: Vec<(NodeId, Option<(String, u64)>)>,
+}
+
+/// Replaces the listener of this process. At first, events are dropped.
+pub(crate) fn listen(listener: fn(RunEvent)) {
+    *LISTENER.lock() = listener;
+}
+
+pub(crate) fn emit(event: RunEvent) {
+    let listener = *LISTENER.lock();
+    listener(event);
+}
+
+pub(super) fn enter(stage: Stage) {
+    emit(RunEvent::Stage(stage));
+}
+
+pub(crate) fn warn(text: impl Into<String>) {
+    emit(RunEvent::Warning(text.into()));
+}
+
+/// Emits ticks, and never returns.
+pub(super) async fn tick<T>() -> T {
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        emit(RunEvent::Tick);
+    }
+}

@@ -1,0 +1,256 @@
+//! The tables of a report, and the sections that only `--verbose` and the files have.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use checkers::text::count;
+
+use crate::failures::SeriesVerdict;
+use crate::report::series::{Item, Section, Table, TypicalRun};
+use crate::report::statistics::{Estimate, median};
+use crate::results::evidence::read_evidence;
+use crate::results::run_dir::RunDir;
+use crate::series::compare::{CounterRow, DECISIVE, number};
+use crate::series::examples;
+use crate::series::rules::RuleState;
+use crate::series::summary::{AcceptanceResult, CaseOutcome, CaseResult, SeriesSummary};
+use crate::series::tally::{FailureGroup, Sample, Tally};
+
+/// With more cases than this, allowed violations appear only in the table of cases and in `summary.json`.
+const TOLERATED_CASES_MAX: usize = 100;
+const NIGHTS_MAX: usize = 30;
+/// The page has the timeline of the cases that measure this counter. Its median makes a run typical.
+const TIMELINE_COUNTER: &str = "leaderless_ms";
+const MEDIANS: &str = "Counters are medians, with their 95 % confidence interval, or their range in fewer than 6 runs; see `harness list counters`.";
+
+impl SeriesSummary {
+    pub(super) fn details(&self, directory: &Path) -> Vec<Section> {
+        let table = |title: &str, table| Section { title: title.to_owned(), table, items: Vec::new() };
+        let list = |title: &str, items| Section { title: title.to_owned(), table: None, items };
+        let mut sections = vec![
+            table("Rules", self.rule_table()),
+            table("Known bugs", self.find_table()),
+            table("Cases", self.case_table()),
+        ];
+        for (position, entry) in self.header.entries.iter().enumerate() {
+            let Some(answer) = self.answer(position) else { continue };
+            let story = |case: &CaseResult| {
+                let (seed, sample) = self.typical(case)?;
+                Some(Item::new(format!("{}, seed {seed}", case.case.label()), sample.story.clone()))
+            };
+            sections.push(Section {
+                title: format!("{}: {answer}", entry.name),
+                table: comparison_table(self.labels(position), &self.comparisons[&entry.name]),
+                items: self.cases_of(position).into_iter().filter_map(story).collect(),
+            });
+        }
+        let groups = self.cases.iter().flat_map(|case| {
+            case.tally
+                .doubts()
+                .chain(case.tally.tolerated.iter().filter(|_| self.cases.len() <= TOLERATED_CASES_MAX))
+        });
+        let (allowed, doubts): (Vec<_>, Vec<_>) = groups.partition(|group| group.is_violation());
+        for (title, groups) in
+            [("Inconclusive runs", doubts), ("Violations that the suite expects or allows", allowed)]
+        {
+            sections
+                .push(list(title, groups.iter().map(|group| self.group_item(directory, group)).collect()));
+        }
+        sections.push(list("Committed files", self.committed_items()));
+        let tested = self.cases.iter().map(|case| match self.header.inapplicable.get(&case.name) {
+            Some(reason) => Item::new(&case.name, vec![format!("does not apply: {reason}")]),
+            None => Item::new(&case.name, case.details()),
+        });
+        sections
+            .extend([list("What was tested, and all gaps", tested.collect()), table("Nights", self.trend())]);
+        sections.retain(|section| section.table.is_some() || !section.items.is_empty());
+        sections
+    }
+
+    /// The table for the first screen: the tested counters of a single comparison, or all counters of a suite that only measures.
+    pub(super) fn medians(&self) -> Option<Table> {
+        let entries = &self.header.entries;
+        let Some(rows) = self.comparisons.get(&entries[0].name).filter(|_| entries.len() == 1) else {
+            return self.case_table().filter(|_| entries.iter().all(|entry| !entry.counters.is_empty()));
+        };
+        let mut head = vec!["median per run".to_owned()];
+        let mut sides = self.labels(0).map(|label| (None, vec![label.to_owned()]));
+        for row in rows.iter().filter(|row| row.differs.is_some()) {
+            let is_time = row.counter.ends_with("_ms");
+            head.push(match DECISIVE.iter().find(|(name, _)| *name == row.counter) {
+                Some((_, phrase)) => format!("{phrase}{}", if is_time { "" } else { "s" }),
+                None => row.counter.clone(),
+            });
+            for ((_, cells), value) in sides.iter_mut().zip([row.a.value, row.b.value]) {
+                cells.push(if is_time { format!("{:.1} s", value / 1000.0) } else { number(value) });
+            }
+        }
+        let note = Some("Times omit outages that the faults force, as by cutting off all clients.");
+        (head.len() > 1).then(|| Table { head, rows: sides.into(), note })
+    }
+
+    /// The typical run of a case, with its seed. Both sides of a comparison have the seed of the first.
+    fn typical<'a>(&'a self, case: &'a CaseResult) -> Option<(u64, &'a Sample)> {
+        let entry = case.case.entry;
+        let sides =
+            if self.header.entries[entry].compare.is_empty() { vec![case] } else { self.cases_of(entry) };
+        let is_usable =
+            |seed| sides.iter().all(|side| side.tally.samples.get(seed).is_some_and(|own| own.is_usable));
+        let mut samples = Vec::from_iter(sides[0].tally.samples.iter().filter(|(seed, _)| is_usable(*seed)));
+        samples.sort_by_key(|(_, sample)| sample.values.get(TIMELINE_COUNTER).map(|&ms| ms as u64));
+        let (&seed, _) = *samples.get(samples.len() / 2)?;
+        Some((seed, &case.tally.samples[&seed]))
+    }
+
+    /// A shard that was copied from another machine may lack its runs.
+    pub(super) fn typical_runs(&self) -> Vec<TypicalRun> {
+        let has_timeline = |case: &&CaseResult| {
+            self.header.entries[case.case.entry].counters.iter().any(|name| name == TIMELINE_COUNTER)
+        };
+        let run = |case| {
+            let (seed, sample) = self.typical(case)?;
+            let (evidence, _) = read_evidence(&RunDir::open(sample.run.as_ref()?).ok()?).ok()?;
+            let name = if self.header.entries.len() == 1 { case.case.label() } else { &case.name };
+            Some(TypicalRun { title: format!("{name}: a typical run (seed {seed})"), evidence })
+        };
+        self.cases.iter().filter(has_timeline).filter_map(run).collect()
+    }
+
+    /// The matches of each rule, and the result of each regression scenario.
+    fn committed_items(&self) -> Vec<Item> {
+        let mut items = Vec::new();
+        for AcceptanceResult { file, rule, matches } in &self.acceptances {
+            let result = match rule.expired(&self.night.night) {
+                Some(date) => format!("expired on {date}"),
+                None => format!("matched in {}", count(*matches, "run")),
+            };
+            items.push(Item::new(
+                format!("{file}: {}", rule.reason),
+                vec![format!("{}: {result}", rule.kinds.join(", "))],
+            ));
+        }
+        for (file, replays) in &self.regressions {
+            items.push(Item::new(format!("{file}: regression scenario"), replays.lines()));
+        }
+        items
+    }
+
+    /// Describes a problem that is no failure: an allowed one, or noise.
+    fn group_item(&self, directory: &Path, group: &FailureGroup) -> Item {
+        let mut item = Item::new(group.signature.to_string(), vec![group.summary.clone()]);
+        item.example = examples::linked(directory, &group.signature.directory_name());
+        if let Some((name, seed)) = group.seeds.first() {
+            let runs = count(group.cases.values().sum::<u64>() as usize, "run");
+            item.lines.push(format!("in {runs} of {name}, such as seed {seed}"));
+            let case = self.cases.iter().find(|result| result.name == *name && !result.case.is_guided);
+            item.commands
+                .extend(case.map(|case| ("run", format!("harness test {} --seed {seed}", case.options))));
+        }
+        item
+    }
+
+    fn rule_table(&self) -> Option<Table> {
+        let mut rows = Vec::new();
+        for rule in self.cases.iter().flat_map(|case| &case.rules) {
+            let verdict = match rule.state {
+                RuleState::Held => Some(SeriesVerdict::Valid),
+                RuleState::Broken => Some(SeriesVerdict::Invalid),
+                RuleState::NotChecked => Some(SeriesVerdict::Unknown),
+                RuleState::DoesNotApply => None,
+            };
+            let cells = [&rule.about, &rule.state.to_string(), &rule.evidence, &rule.source];
+            rows.push((verdict, cells.map(String::clone).into()));
+        }
+        Table::new(&["rule", "result", "evidence", "source"], rows)
+    }
+
+    fn find_table(&self) -> Option<Table> {
+        let mut rows = Vec::new();
+        for case in &self.cases {
+            for (find, runs) in case.finds() {
+                rows.push((
+                    None,
+                    vec![find.clone(), format!("{runs} of {}", case.tally.runs), case.name.clone()],
+                ));
+            }
+        }
+        Table::new(&["known bug", "runs with it", "case"], rows)
+    }
+
+    /// One row per case, with the medians of the counters that no comparison shows.
+    fn case_table(&self) -> Option<Table> {
+        let mut counters = Vec::<&str>::new();
+        let uncompared = self.header.entries.iter().filter(|entry| entry.compare.is_empty());
+        for counter in uncompared.flat_map(|entry| &entry.counters).map(String::as_str) {
+            if !counters.contains(&counter) {
+                counters.push(counter);
+            }
+        }
+        let row = |case: &CaseResult| {
+            let Tally { runs, invalid, unknown, samples, failures, tolerated, .. } = &case.tally;
+            let mut cells = vec![case.name.clone(), result(case)];
+            cells.extend(
+                [runs, &runs.saturating_sub(invalid + unknown), invalid, unknown].map(u64::to_string),
+            );
+            for &counter in &counters {
+                let values = samples.values().filter_map(|sample| sample.values.get(counter).copied());
+                cells.push(median(&values.collect::<Vec<_>>()).map_or("–".to_owned(), interval));
+            }
+            let violations = failures.iter().chain(tolerated).filter(|group| group.is_violation());
+            let checkers = BTreeSet::from_iter(violations.map(|group| &*group.signature.problem.checker));
+            cells.push(Vec::from_iter(checkers).join(", "));
+            (case.has_verdict().then(|| case.outcome.verdict()), cells)
+        };
+        let head =
+            [&["case", "result", "runs", "valid", "invalid", "unknown"], &*counters, &["violated"]].concat();
+        let table = Table::new(&head, self.cases.iter().map(row).collect())?;
+        Some(Table { note: (!counters.is_empty()).then_some(MEDIANS), ..table })
+    }
+
+    fn trend(&self) -> Option<Table> {
+        let nights = [&self.night].into_iter().chain(self.history.nights.iter().rev()).take(NIGHTS_MAX);
+        let rows = nights.map(|night| {
+            let runs: u64 = night.runs.values().sum();
+            (None, vec![night.night.clone(), runs.to_string(), night.failures.len().to_string()])
+        });
+        Table::new(&["night", "runs", "open failures"], rows.collect()).filter(|table| table.rows.len() > 1)
+    }
+}
+
+/// The outcome of a case in a few words.
+fn result(case: &CaseResult) -> String {
+    let Tally { hits, runs, .. } = case.tally;
+    let words = match case.outcome {
+        CaseOutcome::AsExpected if hits > 0 => return format!("passed: found in {hits} of {runs}"),
+        CaseOutcome::AsExpected => "passed",
+        CaseOutcome::Known => "accepted failures",
+        CaseOutcome::Violated => "failed",
+        CaseOutcome::Unknown => "unknown",
+        CaseOutcome::Missed => "expected, but not found",
+        CaseOutcome::Untested if runs == 0 => "not run",
+        CaseOutcome::Untested => "too few results",
+        CaseOutcome::Undecided if runs == 0 => "in other shards",
+        CaseOutcome::Undecided => "not found",
+        CaseOutcome::DoesNotApply => "does not apply",
+    };
+    words.to_owned()
+}
+
+fn comparison_table([a, b]: [&str; 2], rows: &[CounterRow]) -> Option<Table> {
+    let row = |row: &CounterRow| {
+        let mut cells = vec![row.counter.clone(), interval(row.a), interval(row.b), interval(row.difference)];
+        cells.extend(row.higher.map(|pairs| format!("{pairs}/{}", row.pairs)));
+        cells.push(
+            row.differs.map_or("", |differs| if differs { "significant" } else { "undecided" }).to_owned(),
+        );
+        (None, cells)
+    };
+    let head =
+        ["counter", a, b, "second − first, within pairs", "first higher", "second higher", "sign test"];
+    Some(Table { note: Some(MEDIANS), ..Table::new(&head, rows.iter().map(row).collect())? })
+}
+
+/// Formats a median with its interval, as in `5 [3, 8]`.
+fn interval(Estimate { value, low, high }: Estimate) -> String {
+    if low == high { number(value) } else { format!("{} [{}, {}]", number(value), number(low), number(high)) }
+}

@@ -1,0 +1,187 @@
+//! What a report says about one failure: what happened, why, how often, and what a person can do next.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use checkers::Verdict;
+use checkers::text::{count, joined};
+use systems::shell::quoted;
+
+use crate::failures::{self, Failure, Mismatch, SeriesVerdict, Source, State};
+use crate::report::series::{Item, Labelled};
+use crate::series::examples;
+use crate::series::summary::{SeriesSummary, count_runs, hits};
+
+/// The number of nights for which the page shows whether a failure has occurred.
+const NIGHTS_SHOWN: usize = 10;
+
+impl SeriesSummary {
+    pub(super) fn failure_item(&self, failure: &Failure, directory: &Path, results: &Path) -> Item {
+        let (example, lead) = (&failure.example, failure.example.lead());
+        let on =
+            if lead.nodes.is_empty() { String::new() } else { format!(" on {}", joined(&lead.nodes, ", ")) };
+        let like = lead.like.as_ref().map(|find| format!(", like the known bug {find}")).unwrap_or_default();
+        let seen = match hits(failure) {
+            0 if failure.new.is_empty() => format!("last seen on {}", example.night),
+            0 if example.source == Source::Calibration => "seen in a calibration run".to_owned(),
+            0 => "seen only in replays, shrinking or stopped runs".to_owned(),
+            hits => format!("seen in {hits} of {}", self.runs()),
+        };
+        let cause = if example.is_shrunk() || lead.is_doubt || !example.needed().is_empty() {
+            example.cause()
+        } else {
+            "not shrunk".to_owned()
+        };
+        let mut others = example.harms();
+        others.retain(|title| *title != lead.key.title());
+        let also = match &others[..] {
+            [] => String::new(),
+            [only] => format!(", and {only}"),
+            [worst, rest @ ..] => format!(", {worst}, and {}", count(rest.len(), "more violation")),
+        };
+        let caption =
+            if example.is_shrunk() { "Smallest scenario" } else { "All steps that may have led to it" };
+        let mut item = Item {
+            verdict: Some(match (failure.state, example.verdict()) {
+                (State::Open, Verdict::Invalid) => SeriesVerdict::Invalid,
+                (State::Open, _) => SeriesVerdict::Unknown,
+                _ => SeriesVerdict::Known,
+            }),
+            title: format!("{}{on}{like}{also} · {cause} · {seen}", lead.key.title()),
+            lines: [&lead.summary].into_iter().chain(lead.story.first()).cloned().collect(),
+            more: lead.story.iter().skip(1).cloned().collect(),
+            commands: self.commands(failure, directory, results),
+            scenario: Some((caption, example.reproduction.scenario.clone()))
+                .filter(|(_, text)| !text.is_empty()),
+            nights: Vec::new(),
+            example: examples::linked(directory, &failure.name()),
+        };
+        if self.systems() != example.system {
+            item.title.insert_str(0, &format!("{}: ", example.system));
+        }
+        item.more
+            .extend(example.violations[1..].iter().map(|violation| format!("also: {}", violation.title)));
+        item.more.push(format!("key: {}", lead.key));
+        item.more.push(format!("seed {} of {}", example.seed, example.case));
+        item.more.extend(
+            example.reproduction.rate.map(|rate| format!("its smallest scenario has failed in {rate} runs")),
+        );
+        item.more
+            .extend(failure.occurrences().filter_map(|own| self.observations.remarks.get(&own.id)).cloned());
+        if self.header.night().is_some() && failure.state == State::Open {
+            self.add_history(failure, &mut item);
+        }
+        item
+    }
+
+    /// Adds since when a failure is open, and why it still is.
+    fn add_history(&self, failure: &Failure, item: &mut Item) {
+        let first = failure.occurrences().map(|own| &own.night).min().unwrap_or(&self.night.night);
+        if *first != self.night.night {
+            item.title += &format!(" · open since {first}");
+        } else if !self.history.nights.is_empty() {
+            item.title += " · new tonight";
+        }
+        // Shrinking may have given the failure another example since its replays.
+        let replays =
+            failure.earlier.iter().flat_map(|own| self.observations.replays_of(&own.name()).lines());
+        let replays = Vec::from_iter(replays.map(|line| format!("replay {line}")));
+        if failure.new.is_empty() {
+            let without_replay =
+                "not replayed: there was no time left, or another shard replays it".to_owned();
+            item.lines.push(self.passes(failure).or(replays.last().cloned()).unwrap_or(without_replay));
+        }
+        item.more.extend(replays.into_iter().filter(|line| !item.lines.contains(line)));
+        item.lines.extend(self.near_misses(failure));
+        if let others @ 1.. = failure.beyond_draft() {
+            let others = count(others, "occurrence");
+            item.lines.push(format!("{others} had other faults, and perhaps another cause: --accept does not cover them, but --close does"));
+        }
+        let mut nights =
+            BTreeSet::from_iter(self.history.nights.iter().chain([&self.night]).map(|own| &own.night));
+        nights.extend(failure.occurrences().map(|own| &own.night));
+        for &night in nights.iter().skip(nights.len().saturating_sub(NIGHTS_SHOWN)) {
+            let then = || failure.occurrences().filter(|own| own.night == *night);
+            let occurred = match count_runs(then().filter(|own| own.source == Source::Ordinary)) {
+                0 => then().next().map(|_| "seen".to_owned()),
+                runs => Some(count(runs, "run")),
+            };
+            item.nights.push((night.clone(), occurred));
+        }
+    }
+
+    /// Says how many replays have passed since the last occurrence, if any have.
+    fn passes(&self, failure: &Failure) -> Option<String> {
+        let last = &failure.example.night;
+        let since = self.history.nights.iter().filter(|night| night.night > *last).chain([&self.night]);
+        let passes: u32 = since.filter_map(|night| night.passes.get(&failure.name())).sum();
+        let caveat = if failure.example.reproduction.rate.is_none() {
+            ", but its failure rate was never measured"
+        } else {
+            ""
+        };
+        let replays = count(passes as usize, "replay");
+        (passes > 0).then(|| format!("passed {replays} since {last}{caveat}; if you have fixed it, close it"))
+    }
+
+    /// In a night, the second command is the one that makes the next night pass.
+    fn commands(&self, failure: &Failure, directory: &Path, results: &Path) -> Vec<Labelled> {
+        let name = failure.name();
+        let example = quoted(directory.join(examples::path(&name)));
+        let plain = |command| (command, format!("harness {command} {example}"));
+        let mut commands = vec![plain("replay")];
+        if self.header.night().is_some() {
+            let saved = self.header.saved.clone().unwrap_or(results.join(failures::DIRECTORY));
+            let save = |option, state| {
+                let file = quoted(saved.join(format!("{state}-{name}.toml")));
+                (option, format!("harness report {example} --save {file} --{option} REASON"))
+            };
+            let (accept, close) = (save("accept", "accepted"), save("close", "closed"));
+            commands.extend(match failure.state {
+                State::Open if failure.new.is_empty() => vec![close, accept],
+                State::Open => vec![accept, close],
+                State::Accepted | State::Closed => vec![close],
+            });
+        }
+        commands.extend(
+            (!failure.example.is_shrunk() && !failure.example.lead().is_doubt).then(|| plain("shrink")),
+        );
+        commands.extend(examples::linked(directory, &name).map(|_| plain("explain")));
+        commands
+    }
+
+    /// Says why the committed files that nearly apply to an open failure do not.
+    fn near_misses(&self, failure: &Failure) -> BTreeSet<String> {
+        let saved = &self.observations.saved;
+        let mut lines = BTreeSet::new();
+        for occurrence in failure.occurrences() {
+            for violation in &occurrence.violations {
+                let key = &violation.key;
+                for (file, regression) in saved.regressions_of(occurrence, violation) {
+                    lines.insert(format!(
+                        "{file} has closed it up to {}, and it has occurred again",
+                        regression.closed.0
+                    ));
+                }
+                for (file, rule) in &saved.rules {
+                    let reason = match &rule.mismatches(occurrence, violation, &self.night.night)[..] {
+                        [Mismatch::System] => format!("it names the system {}", rule.system),
+                        [Mismatch::Kind] => format!("it does not list the kind {}", key.kind),
+                        [] | [Mismatch::System | Mismatch::Kind, ..] => continue,
+                        [Mismatch::Message, ..] => {
+                            format!("the message of {} is `{}`", key.kind, key.message)
+                        }
+                        [Mismatch::Log, ..] => "no kept line of the logs has its pattern".to_owned(),
+                        [Mismatch::Faults(missing), ..] => format!(
+                            "{} had not taken effect before",
+                            joined(&Vec::from_iter(missing), " and ")
+                        ),
+                        [Mismatch::Expired(date), ..] => format!("it expired on {date}"),
+                    };
+                    lines.insert(format!("the rule in {file} does not match: {reason}"));
+                }
+            }
+        }
+        lines
+    }
+}

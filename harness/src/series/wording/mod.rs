@@ -1,0 +1,287 @@
+//! Says what a series has found: turns its summary into a [`SeriesReport`], which `report::series` lays out.
+//!
+//! The [parent module](super) defines the terms, and [`super::summary`] contrasts the kinds of results.
+//!
+//! A fact has one place. The headline has the system and the result. Whatever makes the exit status nonzero is a failure or a
+//! notice. What limits the worth of a pass is a gap. Everything else is a detail. Do not add clauses to the headline.
+
+mod details;
+mod failure;
+mod tested;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+use checkers::text::{count, joined};
+
+use super::compare;
+use super::covered::Dimension;
+use super::journal::Shard;
+use super::rules::RuleState;
+use super::summary::{CaseOutcome, CaseResult, SeriesSummary};
+use crate::failures::{Failure, SeriesVerdict, State, is_too_noisy};
+use crate::report::series::{Labelled, SeriesReport, TestCase};
+use crate::results::run_dir::start_of_day;
+
+/// More systems than this are only counted.
+const SYSTEMS_NAMED: usize = 3;
+
+impl SeriesSummary {
+    /// `directory` has the examples, and `results` by default the committed files.
+    pub(super) fn to_report(&self, directory: &Path, results: &Path) -> SeriesReport<'_> {
+        let header = &self.header;
+        let shard = (header.shard != Shard::WHOLE).then(|| format!("shard {}", header.shard));
+        SeriesReport {
+            suite: &header.suite,
+            part: Vec::from_iter(header.night().map(|_| header.label.clone()).into_iter().chain(shard))
+                .join(", "),
+            verdict: self.verdict,
+            headline: format!("{}: {}", self.systems(), self.result()),
+            // Closed failures come last, so the others keep their positions.
+            failures: self
+                .failures
+                .iter()
+                .filter(|failure| failure.state != State::Closed)
+                .map(|failure| self.failure_item(failure, directory, results))
+                .collect(),
+            notices: self.notices(),
+            medians: self.medians(),
+            facts: self.facts(),
+            timelines: self.typical_runs(),
+            grids: self.grids(),
+            details: self.details(directory),
+            tests: self.tests(),
+        }
+    }
+
+    fn with_state(&self, state: State) -> Vec<&Failure> {
+        self.failures.iter().filter(|failure| failure.state == state).collect()
+    }
+
+    fn runs(&self) -> String {
+        count(self.subjects().iter().map(|case| case.tally.runs as usize).sum(), "run")
+    }
+
+    /// The systems with an open failure, or else all that were tested.
+    fn systems(&self) -> String {
+        let mut names =
+            BTreeSet::from_iter(self.with_state(State::Open).iter().map(|failure| &*failure.example.system));
+        if names.is_empty() {
+            let cases = self.subjects();
+            names.extend(
+                cases
+                    .iter()
+                    .flat_map(|case| case.tally.covered.items(Dimension::Systems))
+                    .map(|(name, _)| name),
+            );
+        }
+        match names.len() {
+            0 => self.header.suite.clone(),
+            1..=SYSTEMS_NAMED => Vec::from_iter(names).join(", "),
+            number => count(number, "system"),
+        }
+    }
+
+    /// The cases that test the user's systems. A planted bug beside them tests only the harness.
+    fn subjects(&self) -> Vec<&CaseResult> {
+        let (self_tests, others): (Vec<_>, Vec<_>) =
+            self.cases.iter().partition(|case| case.case.expects_planted_bug() && case.failures.is_empty());
+        if others.is_empty() { self_tests } else { others }
+    }
+
+    fn result(&self) -> String {
+        let runs = self.runs();
+        let answer = self.answer(0).filter(|_| self.header.entries.len() == 1);
+        let has_allowed =
+            |case: &&CaseResult| case.tally.tolerated.iter().any(super::tally::FailureGroup::is_violation);
+        let found = match (&self.with_state(State::Open)[..], self.with_state(State::Accepted).len()) {
+            ([only], _) => only.example.harms().swap_remove(0),
+            ([first, others @ ..], _) => {
+                format!("{}, and {}", first.example.harms()[0], count(others.len(), "more failure"))
+            }
+            ([], 0) if self.subjects().iter().any(has_allowed) => format!("no unexpected failure in {runs}"),
+            ([], 0) => format!("no failure in {runs}"),
+            ([], accepted) => format!("{} and no other in {runs}", count(accepted, "accepted failure")),
+        };
+        match self.verdict {
+            _ if self.is_interrupted => format!("interrupted; so far {found}"),
+            _ if !self.problems.is_empty() => format!("incomplete; so far {found}"),
+            SeriesVerdict::Unknown if self.with_state(State::Open).is_empty() => {
+                format!("{found}, but too little evidence to pass")
+            }
+            SeriesVerdict::Valid => answer.unwrap_or(found),
+            _ => found,
+        }
+    }
+
+    /// The sentence that says which side is better; `None` if the entry is no comparison.
+    fn answer(&self, entry: usize) -> Option<String> {
+        let rows = self.comparisons.get(&self.header.entries[entry].name)?;
+        let mut text = compare::answer(self.labels(entry), rows);
+        let pairs = self.cases_of(entry)[0].pairs.unwrap_or_default();
+        if pairs.replaced > 0 {
+            text += &format!("; {} with an unknown run replaced", count(pairs.replaced as usize, "pair"));
+        }
+        if pairs.unequal > 0 {
+            text += &format!("; the sides had different faults in {}", count(pairs.unequal as usize, "pair"));
+        }
+        Some(text)
+    }
+
+    /// The names of the two cases of a comparison.
+    fn labels(&self, entry: usize) -> [&str; 2] {
+        [0, 1].map(|side| self.cases_of(entry)[side].case.label())
+    }
+
+    fn notices(&self) -> Vec<Labelled> {
+        let mut notices = Vec::new();
+        let rules = self.cases.iter().flat_map(|case| &case.rules);
+        for rule in rules.filter(|rule| rule.state == RuleState::Broken) {
+            notices.push(("broken", format!("{} ({})", rule.about, rule.evidence)));
+        }
+        notices.extend(self.warnings().into_iter().map(|line| ("warning", line)));
+        for problem in &self.problems {
+            let labels = std::iter::once("error").chain(std::iter::repeat(""));
+            notices.extend(labels.zip(problem.lines().map(str::to_owned)));
+        }
+        if self.is_interrupted {
+            notices.push(("next", "the same command continues where it has stopped".to_owned()));
+            return notices;
+        }
+        notices.extend(self.untested().into_iter().map(|line| ("unknown", line)));
+        let mut cases_by_reason = BTreeMap::<_, Vec<&str>>::new();
+        for case in &self.cases {
+            for reason in case.reasons() {
+                cases_by_reason.entry(reason).or_default().push(&case.name);
+            }
+        }
+        notices.extend(
+            cases_by_reason
+                .iter()
+                .map(|(reason, cases)| ("unknown", format!("{}: {reason}", cases.join(" · ")))),
+        );
+        notices
+    }
+
+    /// The reasons, apart from its failures and its cases, why a night cannot be green.
+    fn untested(&self) -> Vec<String> {
+        let mut gaps = Vec::new();
+        for (file, replays) in self.regressions.iter().filter(|(_, replays)| !replays.is_conclusive()) {
+            let reason = replays.lines().into_iter().next().unwrap_or("it has not run".to_owned());
+            gaps.push(format!("the regression scenario {file} has tested nothing ({reason}); edit it, or replace it by a rule"));
+        }
+        match self.noise.filter(|noise| is_too_noisy(*noise)) {
+            Some((_, 0)) => gaps.push("no run has ended; raise --budget, or shorten the runs".to_owned()),
+            Some((inconclusive, runs)) => gaps
+                .push(format!("{inconclusive} of {runs} runs were inconclusive, and a night allows a third")),
+            None => {}
+        }
+        gaps
+    }
+
+    /// What a reader of a night must know, although it does not change the status.
+    fn warnings(&self) -> Vec<String> {
+        let mut lines = Vec::from_iter(
+            self.history.losses.iter().map(|loss| format!("part of the history is lost: {loss}")),
+        );
+        let header = &self.header;
+        if header.night().is_none()
+            && (header.suite == "nightly" || header.saved.is_some() || self.history.directory.exists())
+        {
+            lines.push("fixed seeds or options that change the suite make this no night: it has ignored open failures, rules and regression scenarios".to_owned());
+        }
+        if let Some(last) = self.history.nights.last()
+            && start_of_day(&last.night).map(|day| day + Duration::from_hours(24))
+                < start_of_day(&self.night.night)
+        {
+            lines.push(format!(
+                "the history ends on {}; it lacks the failures of any night since",
+                last.night
+            ));
+        }
+        if !self.lost_faults.is_empty() {
+            let faults = joined(&Vec::from_iter(&self.lost_faults), ", ");
+            lines.push(format!(
+                "earlier nights could inject {faults}; `harness doctor` says why this machine cannot"
+            ));
+        }
+        for (file, rule) in &self.observations.saved.rules {
+            lines.extend(
+                rule.unknown_names().iter().map(|name| format!("{file}: there is no kind or fault `{name}`")),
+            );
+        }
+        lines
+    }
+
+    /// One test per case, under the same name every night, so that CI servers can show a trend; and one per error of the series.
+    fn tests(&self) -> Vec<TestCase> {
+        let mut tests = Vec::new();
+        for case in self.cases.iter().filter(|case| case.has_verdict()) {
+            tests.push(TestCase {
+                name: case.name.clone(),
+                verdict: case.outcome.verdict(),
+                seconds: case.tally.seconds,
+                failures: case.failures.clone(),
+                reasons: case.reasons(),
+                tested: case.details(),
+            });
+        }
+        let interruption = self.is_interrupted.then(|| "the series was interrupted".to_owned());
+        for (nth, error) in
+            interruption.into_iter().chain(self.problems.clone()).chain(self.untested()).enumerate()
+        {
+            tests.push(TestCase {
+                name: format!("error {}", nth + 1),
+                verdict: SeriesVerdict::Unknown,
+                seconds: 0.0,
+                failures: Vec::new(),
+                reasons: vec![error],
+                tested: Vec::new(),
+            });
+        }
+        tests
+    }
+}
+
+impl CaseResult {
+    /// A case has none if it does not apply, is left to other shards, or has not shown an optional violation.
+    fn has_verdict(&self) -> bool {
+        !matches!(self.outcome, CaseOutcome::Undecided | CaseOutcome::DoesNotApply)
+    }
+
+    /// Why it has not passed, apart from its failures.
+    fn reasons(&self) -> Vec<String> {
+        let tally = &self.tally;
+        let mut lines = Vec::from_iter(
+            tally.doubts().map(|group| format!("{}: {}", group.signature.problem.phrase(), group.summary)),
+        );
+        for line in tally.search.broken_actions() {
+            lines.push(format!("{line}; either the system or this action in its description is broken"));
+        }
+        // Beside a violation, it does not matter that there were few results.
+        if !self.is_incomplete || self.outcome == CaseOutcome::Violated {
+            return lines;
+        }
+        let (expect, runs) = (&self.case.expect, count(tally.runs as usize, "run"));
+        let unchecked = self.rules.iter().filter(|rule| rule.state == RuleState::NotChecked);
+        lines.extend(unchecked.map(|rule| format!("not checked: {} ({})", rule.about, rule.evidence)));
+        lines.extend(self.unfinished.clone());
+        if tally.runs > 0 && expect.is_violation_expected() && !expect.optional {
+            let sought = match &self.case.spec.cluster.bug {
+                Some(bug) => format!("the planted bug {bug}"),
+                None if expect.violations.is_empty() => "the expected difference".to_owned(),
+                None => format!("the expected violation ({})", expect.violations.join(" or ")),
+            };
+            lines.push(format!("{sought} did not show in {runs}; more --runs or --budget may find it"));
+        }
+        if lines.is_empty() {
+            let doubt = tally.tolerated.iter().find(|group| !group.is_violation());
+            let reason = doubt.map(|group| format!(" ({})", group.summary)).unwrap_or_default();
+            lines.push(format!("too few results: {} of {runs} inconclusive{reason}", tally.inconclusive));
+        }
+        // A planted bug can keep a cluster from booting, so the errors of such a case are no errors of the series.
+        lines.extend(tally.errors.first().filter(|_| self.case.spec.cluster.bug.is_some()).cloned());
+        lines
+    }
+}

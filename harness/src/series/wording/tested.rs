@@ -1,0 +1,282 @@
+//! What a series has tested, and what it has not. A pass is worth only as much as these lines say.
+
+use std::collections::BTreeSet;
+
+use checkers::Exception;
+use checkers::text::count;
+use checkers::timeline::Counter;
+
+use crate::failures::SeriesVerdict;
+use crate::report::series::{Labelled, SearchGrid};
+use crate::search::Gap;
+use crate::series::covered::Dimension;
+use crate::series::rules::RuleState;
+use crate::series::summary::{CaseOutcome, CaseResult, SeriesSummary};
+use crate::series::tally::Tally;
+use crate::spec::left_out::LeftOut;
+
+/// More kinds of faults than this are only counted.
+const KINDS_NAMED: usize = 3;
+
+impl SeriesSummary {
+    /// The last lines of the report.
+    pub(super) fn facts(&self) -> Vec<Labelled> {
+        let mut facts = Vec::from_iter(self.rule_counts().map(|text| ("rules", text)));
+        for (position, entry) in self.header.entries.iter().enumerate() {
+            // The answer of a single valid comparison is its headline.
+            let answer = self
+                .answer(position)
+                .filter(|_| self.header.entries.len() > 1 || self.verdict != SeriesVerdict::Valid);
+            facts.extend(answer.map(|answer| ("compared", format!("{}: {answer}", entry.name))));
+        }
+        facts.extend(self.expected().into_iter().map(|text| ("found", text)));
+        let mut sum = Tally::default();
+        for case in self.subjects() {
+            sum.add(case.tally.clone());
+        }
+        facts.push(("tested", self.amount(&sum)));
+        if let Some((largest, others)) = self.gaps(&sum).split_first().filter(|_| !self.is_interrupted) {
+            let more = if others.is_empty() {
+                String::new()
+            } else {
+                " (more in the details of the report)".to_owned()
+            };
+            facts.push(("gap", format!("{largest}{more}")));
+        }
+        if self.header.night().is_some() && self.history.nights.is_empty() {
+            facts.push((
+                "nights",
+                format!(
+                    "no history in {}: this is the first night, or the earlier ones are lost",
+                    self.history.directory.display()
+                ),
+            ));
+        }
+        facts
+    }
+
+    fn rule_counts(&self) -> Option<String> {
+        let mut parts = Vec::new();
+        for state in [RuleState::Broken, RuleState::Held, RuleState::NotChecked, RuleState::DoesNotApply] {
+            // Several entries may show that the same promise is broken.
+            let rules = self.cases.iter().flat_map(|case| &case.rules).filter(|rule| rule.state == state);
+            match (BTreeSet::from_iter(rules.map(|rule| &rule.about)).len(), state) {
+                (0, _) => {}
+                (number @ 2.., RuleState::DoesNotApply) => parts.push(format!("{number} rules do not apply")),
+                (number, _) => parts.push(format!("{} {state}", count(number, "rule"))),
+            }
+        }
+        (!parts.is_empty()).then(|| parts.join(" · ") + " (listed in the details of the report)")
+    }
+
+    /// The violations that are no failures, because the suite expects or allows them.
+    fn expected(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        let is_expecting =
+            |case: &&CaseResult| case.case.expect.is_violation_expected() && !case.case.expect.higher;
+        let expecting =
+            Vec::from_iter(self.cases.iter().filter(is_expecting).filter(|case| case.has_verdict()));
+        // An expected violation counts as found even if another run makes the outcome of its case unknown.
+        let found = expecting
+            .iter()
+            .filter(|case| case.outcome == CaseOutcome::AsExpected || case.tally.hits > 0)
+            .count();
+        let bug = expecting.first().and_then(|case| case.case.spec.cluster.bug.as_ref());
+        match (found, expecting.len(), bug) {
+            (0, ..) => {}
+            (_, 1, Some(bug)) => {
+                lines.push(format!("the bug {bug}, planted in separate runs: the self-test passed"));
+            }
+            (_, all, _) => {
+                lines.push(format!("{found} of {} that the suite expects", count(all, "violation")));
+            }
+        }
+        let finds = Vec::from_iter(self.cases.iter().flat_map(CaseResult::finds));
+        if !finds.is_empty() {
+            let shown = finds.iter().filter(|(_, runs)| *runs > 0).count();
+            lines.push(format!("{shown} of {}", count(finds.len(), "known bug")));
+        }
+        let allowed =
+            self.cases.iter().filter(|case| !is_expecting(case)).flat_map(|case| &case.tally.tolerated);
+        let allowed = BTreeSet::from_iter(
+            allowed.filter(|group| group.is_violation()).map(|group| group.signature.problem.phrase()),
+        );
+        lines.extend(allowed.first().map(|first| {
+            format!("{} of violation that the suite allows, such as {first}", count(allowed.len(), "kind"))
+        }));
+        lines
+    }
+
+    /// How much the runs have done, without those of self-tests.
+    fn amount(&self, sum: &Tally) -> String {
+        let faults = Vec::from_iter(sum.covered.items(Dimension::Faults).filter(|(_, times)| *times > 0));
+        let mut parts = vec![count(sum.runs as usize, "run")];
+        parts[0].extend((sum.inconclusive > 0).then(|| format!(" ({} inconclusive)", sum.inconclusive)));
+        let kinds = match faults.len() {
+            1..=KINDS_NAMED => {
+                format!("({})", Vec::from_iter(faults.iter().map(|(name, _)| *name)).join(", "))
+            }
+            kinds => format!("of {}", count(kinds, "kind")),
+        };
+        parts.push(match faults.iter().map(|(_, times)| *times as usize).sum() {
+            0 => "no fault".to_owned(),
+            all => format!("{} {kinds}", count(all, "fault")),
+        });
+        // Without logs, the leaders are unknown.
+        parts.extend((sum.leader_changes > 0).then(|| count(sum.leader_changes as usize, "leader change")));
+        parts.extend(
+            (!self.regressions.is_empty()).then(|| count(self.regressions.len(), "regression scenario")),
+        );
+        parts.extend(coverage(&self.searches()));
+        parts.join(" · ")
+    }
+
+    /// What the runs have not tested, the largest gap first.
+    fn gaps(&self, sum: &Tally) -> Vec<String> {
+        let mut gaps = Vec::from_iter(self.searches().iter().flat_map(|case| case.search_gaps(false)));
+        gaps.extend(sum.gaps());
+        gaps.extend(
+            self.header.inapplicable.iter().map(|(case, reason)| format!("{case} does not apply: {reason}")),
+        );
+        gaps
+    }
+
+    /// The cases that have searched for unknown bugs. A search for an expected violation stops when it finds it, so its
+    /// coverage means nothing.
+    fn searches(&self) -> Vec<&CaseResult> {
+        self.cases
+            .iter()
+            .filter(|case| case.grid.is_some() && !case.case.expect.is_violation_expected())
+            .collect()
+    }
+
+    pub(super) fn grids(&self) -> Vec<SearchGrid<'_>> {
+        let mut grids = Vec::new();
+        for case in self.searches() {
+            let name = if self.searches().len() > 1 { format!(" by {}", case.name) } else { String::new() };
+            let title = format!("Tested{name}: {}", coverage(&[case]).unwrap_or_default());
+            grids.extend(case.grid.as_ref().map(|(grid, earlier)| SearchGrid {
+                title,
+                grid,
+                covered: &case.tally.search,
+                earlier,
+            }));
+        }
+        grids
+    }
+}
+
+/// Says how many combinations these cases have covered; `None` if none is a search.
+fn coverage(cases: &[&CaseResult]) -> Option<String> {
+    let (mut covered, mut ever, mut all) = (0, 0, 0);
+    for case in cases {
+        let (grid, mut with_earlier) = case.grid.clone()?;
+        with_earlier.add(&case.tally.search);
+        let (own, possible) = grid.count(&case.tally.search);
+        covered += own;
+        all += possible;
+        ever += grid.count(&with_earlier).0;
+    }
+    let earlier = if ever > covered { format!(" ({ever} in all nights)") } else { String::new() };
+    (all > 0).then(|| {
+        format!("{covered} of {} of fault and situation{earlier}", count(all as usize, "combination"))
+    })
+}
+
+impl CaseResult {
+    /// The known bugs that the case lists, each with the number of runs that have shown it.
+    pub(super) fn finds(&self) -> impl Iterator<Item = (&String, u64)> {
+        self.case
+            .expect
+            .finds
+            .iter()
+            .flatten()
+            .map(|find| (find, self.tally.covered.times(Dimension::Violations, find)))
+    }
+
+    /// Names the rows of its grid that are empty: all of them, or one example for each reason.
+    ///
+    /// These sentences speak of the scripts of the search. The same situation may well have occurred by chance during another.
+    fn search_gaps(&self, names_all: bool) -> Vec<String> {
+        let mut gaps = Vec::new();
+        for (reason, rows) in self.grid.iter().flat_map(|(grid, _)| grid.gaps(&self.tally.search)) {
+            let number = count(rows.len(), "situation");
+            let sentence = match reason {
+                Gap::Untried => {
+                    format!("a higher --budget would test {}", count(rows.len(), "more situation"))
+                }
+                Gap::Missed => format!("the search has no proof that its faults hit {number}"),
+                Gap::Invisible(fields) => format!("the description needs {fields} to show {number}"),
+            };
+            gaps.push(if names_all {
+                format!("{sentence}: {}", Vec::from_iter(rows.iter().map(|row| &*row.name)).join(", "))
+            } else {
+                format!("{sentence}, such as “{}”", rows[0].about())
+            });
+        }
+        gaps
+    }
+
+    /// All that its runs have tested, and all their gaps.
+    pub(super) fn details(&self) -> Vec<String> {
+        let tally = &self.tally;
+        let counts = |kind, phrase: &dyn Fn(&str) -> Option<String>| {
+            let items = tally.covered.items(kind).filter(|(_, times)| *times > 0);
+            Vec::from_iter(items.filter_map(|(name, times)| Some(format!("{} ×{times}", phrase(name)?))))
+                .join(" · ")
+        };
+        let named = |kind| counts(kind, &|name| Some(name.to_owned()));
+        let event = |name: &str| Counter::find(name)?.phrase.map(str::to_owned);
+        let exception =
+            |name: &str| Some(Exception::ALL.iter().find(|own| own.to_string() == name)?.phrase().to_owned());
+        let never = tally.covered.never(Dimension::Counters).into_iter().filter_map(event);
+        let checkers = tally.checkers.iter().filter(|(_, checker)| checker.runs > 0);
+        let first_error = tally.errors.first().and_then(|error| error.lines().next());
+        let lines = [
+            ("options", self.options.clone()),
+            ("search", coverage(&[self]).unwrap_or_default()),
+            ("faults that took effect", named(Dimension::Faults)),
+            ("counters", named(Dimension::Counters)),
+            ("observed", counts(Dimension::Counters, &event)),
+            ("never observed", Vec::from_iter(never).join(" · ")),
+            ("runs by number of nodes", named(Dimension::Sizes)),
+            ("runs by speed of the clocks", named(Dimension::Speeds)),
+            ("runs by workload", named(Dimension::Workloads)),
+            (
+                "runs by checker",
+                Vec::from_iter(checkers.map(|(name, checker)| format!("{name} ×{}", checker.runs)))
+                    .join(" · "),
+            ),
+            ("ignored", counts(Dimension::Exceptions, &exception)),
+            (
+                "runs stopped early, without a failure until then",
+                if tally.cut_short > 0 { tally.cut_short.to_string() } else { String::new() },
+            ),
+            (
+                "runs that ended with an error",
+                first_error
+                    .map(|first| format!("{}, such as {first}", tally.errors.len()))
+                    .unwrap_or_default(),
+            ),
+        ];
+        let lines = lines
+            .into_iter()
+            .filter(|(_, text)| !text.is_empty())
+            .map(|(label, text)| format!("{label}: {text}"));
+        lines.chain(self.search_gaps(true)).chain(tally.gaps()).collect()
+    }
+}
+
+impl Tally {
+    fn gaps(&self) -> Vec<String> {
+        let mut gaps = Vec::new();
+        if let faults @ [_, ..] = &self.covered.never(Dimension::Faults)[..] {
+            gaps.push(format!("planned, but never took effect: {}", faults.join(", ")));
+        }
+        gaps.extend(
+            self.not_checked().iter().map(|promise| format!("no run had the evidence to check “{promise}”")),
+        );
+        gaps.extend(self.left_out.iter().flat_map(LeftOut::lines).map(|line| format!("left out {line}")));
+        gaps
+    }
+}
