@@ -158,7 +158,11 @@ jobs:
           for bug in $(target/release/harness list bugs | awk '/^  [a-z]/ { print $1 }'); do
             target/release/self-test simulate --bug "$bug" --runs 30 || [ $? -le 2 ]
           done
-          python3 harness/tests/browser/report.py results/saved/*/report.html results/simulated/*/report.html
+          for series in harness/tests/series/*/; do
+            target/release/harness report "$series" --results "results/$(basename "$series")" || [ $? -le 2 ]
+          done
+          target/release/harness compare --a pre-vote=off --b pre-vote=on --scenario isolated-follower-returns --runs 1
+          python3 harness/tests/browser/report.py results/{saved,simulated}/*/report.html results/{compare,*/*}/*/index.html
 
   checkers:
     runs-on: ubuntu-24.04

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Drives the HTML reports of runs in headless Chromium, as a user does, and fails if one does not work.
+"""Drives the pages of runs and of series in headless Chromium, as a user does, and fails if one does not work.
 
-    report.py [--screenshots DIR] [--load-ms-max 1000] report.html…
+    report.py [--screenshots DIR] [--load-ms-max 1000] RUN/report.html… SERIES/index.html…
 
 It needs Python 3.9 and `chromium`, nothing else: it speaks the DevTools protocol over a pipe. A report of hostile strings
 must pass the same checks as any other, because these assert that the text of a run is never markup.
@@ -23,7 +23,7 @@ KEYS = {"Tab": 9, "Enter": 13, "Escape": 27, "ArrowRight": 39, "ArrowDown": 40}
 # The elements that the summary consists of. Any other one came from the text of a run.
 SUMMARY_TAGS = (
     "header section h1 h2 h3 p span a dl dt dd code button div pre details summary "
-    "table caption thead tbody tr th td"
+    "table caption thead tbody tr th td article ol ul li i"
 ).split()
 
 
@@ -116,7 +116,7 @@ class Browser:
             time.sleep(0.05)
         return False
 
-    def open(self, path, width=1440, height=900, scheme="light", fragment=""):
+    def open(self, path, width=1366, height=768, scheme="light", fragment=""):
         self.call(
             "Emulation.setDeviceMetricsOverride",
             width=width,
@@ -144,21 +144,8 @@ class Browser:
         self.call("Input.dispatchKeyEvent", type="keyDown", key=key, windowsVirtualKeyCode=code, **text)
         self.call("Input.dispatchKeyEvent", type="keyUp", key=key, windowsVirtualKeyCode=code)
 
-    def screenshot(self, path, whole_page=False):
-        clip = {}
-        if whole_page:
-            size = self.call("Page.getLayoutMetrics")["cssContentSize"]
-            clip = {
-                "clip": {
-                    "x": 0,
-                    "y": 0,
-                    "width": size["width"],
-                    "height": min(size["height"], 8000),
-                    "scale": 1,
-                },
-                "captureBeyondViewport": True,
-            }
-        path.write_bytes(base64.b64decode(self.call("Page.captureScreenshot", **clip)["data"]))
+    def screenshot(self, path):
+        path.write_bytes(base64.b64decode(self.call("Page.captureScreenshot")["data"]))
 
     def close(self):
         try:
@@ -180,22 +167,28 @@ def check(browser, path, load_ms_max):
     yield "first paint", paint_ms <= load_ms_max, f"{paint_ms:.0f} ms, allowed {load_ms_max} ms"
 
     foreign = browser.evaluate(
-        f"""[...document.querySelectorAll('#summary *, #findings *, #faults *, #plan *, #nodes *, #details *')]
+        f"""[...document.querySelectorAll('body > :not(figure, noscript, #timeline, #steps) *, #details *')]
         .map(e => e.localName).filter(name => !{json.dumps(SUMMARY_TAGS)}.includes(name))"""
     )
+    has_timeline = browser.evaluate("Boolean(document.getElementById('timeline'))")
     scripts = browser.evaluate("document.scripts.length")
-    yield "text is not markup", not foreign and scripts == 2, f"{scripts} scripts, foreign elements: {foreign[:5]}"
+    is_plain = not foreign and scripts == 1 + has_timeline
+    yield "text is not markup", is_plain, f"{scripts} scripts, foreign elements: {foreign[:5]}"
     overflow = browser.evaluate("document.documentElement.scrollWidth - innerWidth")
     yield "no sideways scrolling", overflow <= 0, f"{overflow} px too wide"
+    links = browser.evaluate("[...document.links].map(a => a.getAttribute('href')).filter(link => link[0] != '#')")
+    dead = [link for link in links if not (path.parent / link).is_file()]
+    yield "links lead to files", not dead, dead or len(links)
 
-    if browser.evaluate("document.getElementById('timeline').hidden"):
-        yield check_console(browser)
-        return  # a run without events has no timeline
-
-    yield from check_opening(browser, path)
-    yield from check_links(browser)
-    yield from check_keyboard(browser)
-    yield from check_search(browser)
+    is_run = browser.evaluate("Boolean(document.getElementById('summary'))")
+    yield from check_run(browser, links) if is_run else check_series(browser, has_timeline)
+    if has_timeline:
+        yield from check_links(browser)
+        yield from check_keyboard(browser)
+        yield from check_search(browser)
+    for scheme in ["light", "dark"]:
+        browser.open(path, scheme=scheme)
+        yield from check_colours(browser, scheme, has_timeline)
 
     browser.open(path, width=360, height=740)
     overflow = browser.evaluate("document.documentElement.scrollWidth - 360")
@@ -208,24 +201,81 @@ def check_console(browser):
     return "no console errors", not errors, f"{len(errors)} {errors[:3]}" if errors else "none"
 
 
-def check_opening(browser, path):
+def bottom(browser, selector):
+    return browser.evaluate(f"Math.round(document.querySelector({selector!r}).getBoundingClientRect().bottom)")
+
+
+def tab_to(browser, selector):
+    """Presses Tab until such an element has the focus. Returns whether it got it."""
+    for _ in range(300):
+        browser.press("Tab")
+        if browser.evaluate(f"document.activeElement.matches({selector!r})"):
+            return True
+    return False
+
+
+def check_run(browser, links):
+    # The first group has the marks, and the last one the whole cluster.
+    end = browser.evaluate("$('rows').getBoundingClientRect().top + groups.slice(1, -1).slice(0, 5).at(-1).bottom")
+    yield "the story and five nodes are on the first screen", end <= 768, f"they end at {end:.0f} px"
     start, end, last = browser.evaluate("[view.from, view.until, runEnd]")
     yield "opens within the run", 0 <= start < min(end, last), f"{start:.0f} to {end:.0f} of {last:.0f} ms"
-    if browser.evaluate("marks.some(mark => !mark.cause)"):
+    if browser.evaluate("Boolean(selected)"):
         yield "opens at the failure", browser.evaluate("isVisible(selected)"), browser.evaluate("selected.title")
+        before = browser.evaluate(
+            "main.faults.filter(f => f.outcome == 'took effect' && f.from < selected.from).map(isVisible)"
+        )
+        yield "and at the fault before it", not before or any(before), f"{sum(before)} of {len(before)} faults"
     shown = browser.evaluate("[...document.querySelectorAll('#findings tr.valid')].filter(e => e.checkVisibility()).length")
     yield "checks that passed are folded", not shown, f"{shown} are shown"
-    links = browser.evaluate("[...document.querySelectorAll('#nodes a')].map(a => a.getAttribute('href'))")
-    yield "links to files", links and all((path.parent / link).is_file() for link in links), len(links)
     if any(link.endswith("stderr.log") for link in links):
         excerpts = browser.evaluate("document.querySelectorAll('#nodes pre').length")
         yield "has log lines", excerpts > 0, f"{excerpts} excerpts"
+    folded = browser.evaluate("$('rows').height")
+    tab_to(browser, "#tracks button:last-child")
+    browser.press("Enter")
+    browser.settle()
+    unfolded = browser.evaluate("$('rows').height")
+    yield "the keyboard unfolds tracks", unfolded > folded, f"{folded} px, then {unfolded} px"
+
+
+def check_series(browser, has_timeline):
+    if browser.evaluate("Boolean(document.querySelector('header + article'))"):
+        end = bottom(browser, "header + article .commands")
+        yield "a failure and its commands are on the first screen", end <= 768, f"they end at {end} px"
+        tab_to(browser, ".commands button")
+        browser.press("Enter")
+        is_copied = browser.wait("document.activeElement.textContent != 'Copy'")
+        yield "the keyboard copies a command", is_copied, browser.evaluate("document.activeElement.textContent")
+    elif not has_timeline or browser.evaluate("runs.length == 2"):
+        end = bottom(browser, "#rows" if has_timeline else "#facts")
+        yield "the result is on the first screen", end <= 768, f"it ends at {end} px"
+    opened = "document.querySelectorAll('details[open]').length"
+    before = browser.evaluate(opened)
+    tab_to(browser, ".folded summary")
+    browser.press("Enter")
+    after = browser.evaluate(opened)
+    yield "details are folded, and the keyboard opens them", (before, after) == (0, 1), f"{before}, then {after}"
+
+
+def check_colours(browser, scheme, has_timeline):
+    page, ink = browser.evaluate(
+        "['backgroundColor', 'color'].map(name => Number(getComputedStyle(document.body)[name].match(/\\d+/)))"
+    )
+    yield f"is {scheme}", (page - ink if scheme == "light" else ink - page) > 150, f"{ink} on {page} of 255"
+    if has_timeline:
+        red = browser.evaluate(
+            """$('rows').getContext('2d').getImageData(0, 0, $('rows').width, $('rows').height).data
+            .filter((red, i, all) => i % 4 == 0 && red > 180 && all[i + 1] < 100 && all[i + 2] < 100 && all[i + 3] > 99).length"""
+        )
+        is_violated = browser.evaluate("main.marks.some(mark => mark.tint == 'violation')")
+        yield "red means a violation", bool(red) == is_violated, f"{red} red pixels"
 
 
 def check_links(browser):
     selected = "document.getElementById('selected').textContent"
     link = browser.evaluate(
-        "(document.querySelector('.cause a') ?? document.querySelector('#faults a, #findings a'))?.getAttribute('href')"
+        "(document.querySelector('#summary a') ?? document.querySelector('#faults a, #findings a'))?.getAttribute('href')"
     )
     if not link:
         return
@@ -245,12 +295,7 @@ def check_links(browser):
 
 
 def check_keyboard(browser):
-    browser.evaluate("document.activeElement.blur(); scrollTo(0, 0)")
-    presses, focused = 0, None
-    while focused != "rows" and presses < 200:
-        browser.press("Tab")
-        presses, focused = presses + 1, browser.evaluate("document.activeElement.id")
-    yield "Tab reaches the timeline", focused == "rows", f"{presses} presses"
+    yield "Tab reaches the timeline", tab_to(browser, "#rows"), browser.evaluate("document.activeElement.id")
 
     selected, length = "document.getElementById('selected').textContent", "view.until - view.from"
     browser.press("0")
@@ -260,7 +305,7 @@ def check_keyboard(browser):
     zoomed = browser.evaluate(length)
     yield "zoom", abs(zoomed * 4 - whole) < whole / 100, f"{whole:.1f} ms, then {zoomed:.1f} ms"
     left, top = browser.evaluate(
-        "(({left, top}) => [left + 200, top + 30])(document.getElementById('rows').getBoundingClientRect())"
+        "(({left, top}) => [left + 200, Math.max(top, 40) + 30])(document.getElementById('rows').getBoundingClientRect())"
     )
     wheel = {"type": "mouseWheel", "deltaX": 0, "deltaY": -200, "modifiers": 2}  # 2: Ctrl
     browser.call("Input.dispatchMouseEvent", x=left, y=top, **wheel)
@@ -280,20 +325,20 @@ def check_keyboard(browser):
 
 def check_search(browser):
     browser.press("/")
-    word = browser.evaluate("nodes[0].split(/\\s/)[0]")
+    word = browser.evaluate("main.chart.nodes[0]")
     browser.call("Input.insertText", text=word)
     browser.press("Enter")
     browser.settle()
     hits = browser.evaluate("document.getElementById('hits').textContent")
     yield "search", " of " in hits, f"{word}: {hits}"
-    browser.evaluate("document.getElementById('query').value = ''; search('')")
+    browser.evaluate("document.getElementById('query').value = ''; search()")
 
 
 def take_screenshots(browser, path, directory):
     looks = {"light": {}, "dark": {"scheme": "dark"}, "phone": {"width": 360, "height": 740}}
     for name, options in looks.items():
         browser.open(path, **options)
-        browser.screenshot(directory / f"{path.stem}-{name}.png", whole_page=True)
+        browser.screenshot(directory / f"{path.resolve().parent.name}-{name}.png")
 
 
 def main():
@@ -303,7 +348,7 @@ def main():
         "--screenshots",
         type=pathlib.Path,
         metavar="DIR",
-        help="write a light, a dark and a phone-sized picture of each report",
+        help="write a light, a dark and a phone-sized picture of the first screen of each page",
     )
     parser.add_argument(
         "--load-ms-max", type=int, default=1000, help="limit for the first paint (default: %(default)s)"

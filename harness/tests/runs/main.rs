@@ -29,6 +29,7 @@ mod processes;
 mod redis;
 mod releases;
 mod replication;
+mod reports;
 mod run;
 mod runner;
 mod saved;

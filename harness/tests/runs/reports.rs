@@ -1,0 +1,62 @@
+//! Compares the whole reports of recorded series with the files beside their journals, in `tests/series/`.
+//!
+//! The journals come from real series, without the logs and the paths of their runs.
+//!
+//! After a change of the wording, `UPDATE_DOCS=1` rewrites these files. Read their difference as a new user would.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use crate::common::{Scratch, shown};
+use crate::docs::require_generated;
+
+/// Requires the exit status, the text for the terminal, and these further files.
+fn require_reports(name: &str, status: i32, files: &[&str]) {
+    let scratch = Scratch::new(&format!("report-{name}"));
+    let output = Command::new(env!("CARGO_BIN_EXE_harness"))
+        .arg("report")
+        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/series").join(name))
+        .current_dir(scratch.path())
+        .env_clear()
+        .output()
+        .expect("the harness starts");
+    assert_eq!(output.status.code(), Some(status), "{}", shown(&output));
+    let text = String::from_utf8(output.stdout).expect("text");
+    require_generated(&format!("harness/tests/series/{name}/terminal.txt"), &text);
+    let page = scratch.path().join(text.split_whitespace().next_back().expect("the path of the page"));
+    for file in files {
+        let written = fs::read_to_string(page.with_file_name(file)).expect(file);
+        require_generated(&format!("harness/tests/series/{name}/{file}"), &written);
+    }
+}
+
+#[apply(case)]
+fn a_green_night() {
+    require_reports("green-night", 0, &["summary.md", "junit.xml"]);
+}
+
+#[apply(case)]
+fn a_red_night() {
+    require_reports("red-night", 1, &["summary.md", "junit.xml"]);
+}
+
+#[apply(case)]
+fn a_search() {
+    require_reports("search", 1, &["summary.md"]);
+}
+
+#[apply(case)]
+fn a_comparison() {
+    require_reports("comparison", 0, &["summary.md"]);
+}
+
+#[apply(case)]
+fn the_pre_vote_suite() {
+    require_reports("pre-vote", 0, &["summary.md"]);
+}
+
+#[apply(case)]
+fn an_interrupted_night() {
+    require_reports("interrupted", 255, &[]);
+}
