@@ -233,7 +233,13 @@ impl NodeStory<'_> {
             .filter(|fault| !fault.is_death() && fault.effect.down.contains(&node))
             .map(|fault| fault.began);
         let started = boots.chain(kills).filter(|at| *at <= proven).max().unwrap_or(0);
+        // A node has served despite its warnings before the first fault, such as those about the settings of the kernel.
+        let first_fault =
+            self.case.faults.iter().find(|fault| !fault.is_death()).map_or(0, |fault| fault.began);
         let errors = evidence.history.incidents().iter().filter_map(|(_, event)| match event {
+            Event::NodeError { time, panic: false, text, .. } if *time < first_fault && is_warning(text) => {
+                None
+            }
             Event::NodeError { time, node: of, panic, text }
                 if *of == node && (*panic || is_logged_error(text)) =>
             {
