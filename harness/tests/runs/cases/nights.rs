@@ -58,7 +58,7 @@ fn a_panic_of_go_is_the_same_with_other_numbers_and_new_with_another_message() {
                 &format!("if starts == 2:\n    log('panic: {message}\\n'); sys.exit(2)"),
             ),
         );
-        has(&checkout.night(day, "none", 1, status), &[headline, message]);
+        has(&checkout.night(day, "none", 1, status), &[headline, &checkers::text::identity(message)]);
     }
 }
 
