@@ -63,6 +63,9 @@ impl SeriesSummary {
             .extend(example.violations[1..].iter().map(|violation| format!("also: {}", violation.title)));
         item.more.push(format!("key: {}", lead.key));
         item.more.push(format!("seed {} of {}", example.seed, example.case));
+        let calibration = failure.new.iter().find(|own| own.source == Source::Calibration);
+        item.more
+            .extend(calibration.map(|own| format!("it has occurred in a calibration run of {}", own.case)));
         item.more.extend(
             example.reproduction.rate.map(|rate| format!("its smallest scenario has failed in {rate} runs")),
         );
