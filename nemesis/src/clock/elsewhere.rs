@@ -73,7 +73,7 @@ impl NodeClock {
 }
 
 /// No run is stepped on this machine.
-#[allow(missing_docs, reason = "documented in `node/stepped/mod.rs`")]
+#[allow(missing_docs, reason = "documented in `stepped/mod.rs`")]
 pub mod stepped {
     pub fn enter(_nodes: usize, _seed: u64, _date: u64, _has_disks: bool) -> std::io::Result<()> {
         Err(std::io::Error::other(crate::clock::probe::UNSUPPORTED))

@@ -53,7 +53,7 @@
 //! | what a fault does to a clock | `node/mod.rs`, then `node/page.rs` and `mapping.rs` |
 //! | how a process gets the hook | `node/launch.rs`, then `inject.rs` (with `vdso.rs`, `tracee.rs`) and `hook.rs` |
 //! | how timeouts are adjusted | `node/tracer.rs`, then `filter.rs` and `waits.rs` |
-//! | how a stepped run controls all clocks | `node/stepped/mod.rs`, then `stepper.rs` and `idle.rs` |
+//! | how a stepped run controls all clocks | `stepped/mod.rs`, then `stepper.rs` and `idle.rs` |
 //! | how it is verified | `probe.rs`; for real programs `nemesis/tests/sandbox/clock/` |
 
 use std::fmt;
@@ -65,9 +65,13 @@ mod child;
 #[cfg_attr(not(target_arch = "x86_64"), path = "elsewhere.rs")]
 mod node;
 pub mod probe;
+#[cfg(target_arch = "x86_64")]
+pub mod stepped;
 
 pub use child::Child;
-pub use node::{NodeClock, stepped};
+pub use node::NodeClock;
+#[cfg(not(target_arch = "x86_64"))]
+pub use node::stepped;
 pub use probe::test;
 
 /// A clock that processes read. Each value includes all variants of the clock, for instance the coarse clock.

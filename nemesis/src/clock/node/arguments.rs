@@ -5,26 +5,26 @@
 
 use super::tracee::Tracee;
 
-pub(super) type Registers = libc::user_regs_struct;
+pub(crate) type Registers = libc::user_regs_struct;
 
-pub(super) const SECOND_NS: i64 = 1_000_000_000;
+pub(crate) const SECOND_NS: i64 = 1_000_000_000;
 
 /// The first five arguments of a system call. The tracer never needs the sixth.
-pub(super) type Arguments = [u64; 5];
+pub(crate) type Arguments = [u64; 5];
 
 /// The system call at which a thread is stopped. A call that the kernel restarts is equal to the interrupted one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct SystemCall {
+pub(crate) struct SystemCall {
     /// One of `libc::SYS_*`.
-    pub(super) number: i64,
-    pub(super) arguments: Arguments,
+    pub(crate) number: i64,
+    pub(crate) arguments: Arguments,
     return_address: u64,
     stack_pointer: u64,
 }
 
 impl SystemCall {
     /// Decodes the registers by the calling convention of x86-64: see syscall(2).
-    pub(super) fn of(registers: &Registers) -> Self {
+    pub(crate) fn of(registers: &Registers) -> Self {
         let &Registers { orig_rax, rdi, rsi, rdx, r10, r8, rip, rsp, .. } = registers;
         Self {
             number: orig_rax as i64,
@@ -35,14 +35,14 @@ impl SystemCall {
     }
 
     /// Returns the registers with the arguments of this call.
-    pub(super) fn with_arguments(&self, registers: Registers) -> Registers {
+    pub(crate) fn with_arguments(&self, registers: Registers) -> Registers {
         let [rdi, rsi, rdx, r10, r8] = self.arguments;
         Registers { rdi, rsi, rdx, r10, r8, ..registers }
     }
 
     /// Returns the address of 128 unused bytes for new arguments. They lie below the red zone of the ABI, which is the 128 bytes
     /// below the stack pointer that the program may use.
-    pub(super) fn scratch(&self) -> u64 {
+    pub(crate) fn scratch(&self) -> u64 {
         (self.stack_pointer - 256) & !15
     }
 }
@@ -55,12 +55,12 @@ fn read_pair(tracee: Tracee, address: u64) -> Option<[i64; 2]> {
 }
 
 /// Reads a `timespec` and returns its value in nanoseconds, or `None` if the kernel would reject the `timespec`.
-pub(super) fn read_timespec(tracee: Tracee, address: u64) -> Option<i64> {
+pub(crate) fn read_timespec(tracee: Tracee, address: u64) -> Option<i64> {
     let [seconds, ns] = read_pair(tracee, address)?;
     if ns >= SECOND_NS { None } else { in_ns(seconds, ns) }
 }
 
-pub(super) fn read_timeval(tracee: Tracee, address: u64) -> Option<i64> {
+pub(crate) fn read_timeval(tracee: Tracee, address: u64) -> Option<i64> {
     let [seconds, microseconds] = read_pair(tracee, address)?;
     in_ns(seconds, microseconds.saturating_mul(1_000))
 }
@@ -69,12 +69,12 @@ fn in_ns(seconds: i64, ns: i64) -> Option<i64> {
     (seconds >= 0 && ns >= 0).then(|| seconds.saturating_mul(SECOND_NS).saturating_add(ns))
 }
 
-pub(super) fn timespec(ns: i64) -> [u8; 16] {
+pub(crate) fn timespec(ns: i64) -> [u8; 16] {
     pair(ns / SECOND_NS, ns % SECOND_NS)
 }
 
 /// Rounds up, because a wait must not end early.
-pub(super) fn timeval(ns: i64) -> [u8; 16] {
+pub(crate) fn timeval(ns: i64) -> [u8; 16] {
     let microseconds = ns.saturating_add(999) / 1_000;
     pair(microseconds / 1_000_000, microseconds % 1_000_000)
 }

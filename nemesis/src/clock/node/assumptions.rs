@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// What can wake a thread that is blocked in the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum WokenBy {
+pub(crate) enum WokenBy {
     /// Only its timeout, a signal, or another thread of the same node. We assume that nodes share no futexes.
     OwnMachine,
     /// Any process of the run, for instance by a write to a socket.
@@ -44,7 +44,7 @@ const WAIT_FUNCTIONS: [(&str, WokenBy); 10] = [
 ];
 
 /// Classifies the content of `/proc/PID/wchan`. Returns `None` for an unknown function, and for a thread that is not blocked.
-pub(super) fn woken_by(wchan: &str) -> Option<WokenBy> {
+pub(crate) fn woken_by(wchan: &str) -> Option<WokenBy> {
     WAIT_FUNCTIONS.iter().find(|(name, _)| wchan.contains(name)).map(|&(_, cause)| cause)
 }
 
@@ -52,13 +52,13 @@ pub(super) fn woken_by(wchan: &str) -> Option<WokenBy> {
 /// The stepper usually skips these threads when it checks for idleness, so a wrong name costs only speed.
 ///
 /// Test: `a_slow_sync_shows_the_names_that_the_stepper_assumes` in `tests/sandbox/disk/mounted.rs`.
-pub(super) const DISK_THREADS: [&str; 4] = ["fuser-", "disk-requests", "disk-replies", "disk-delay"];
+pub(crate) const DISK_THREADS: [&str; 4] = ["fuser-", "disk-requests", "disk-replies", "disk-delay"];
 
 /// The unit of the times in `/proc/stat`, which is `1 / USER_HZ` seconds. With another unit, a run would misjudge which CPUs are
 /// idle.
 ///
 /// Test: `proc_stat_counts_hundredths_of_a_second` below.
-pub(super) const PROC_STAT_UNIT: Duration = Duration::from_millis(10);
+pub(crate) const PROC_STAT_UNIT: Duration = Duration::from_millis(10);
 
 // The next three values are results of interrupted system calls, from the kernel's internal `include/linux/errno.h`. A tracer sees
 // them in `rax`, but the kernel replaces them before the program continues. With a wrong value, a wait would keep its old
@@ -68,22 +68,22 @@ pub(super) const PROC_STAT_UNIT: Duration = Duration::from_millis(10);
 // `tests/sandbox/clock/hooked.rs`; for stepped time, `probes_see_the_same_natively_and_stepped_on_any_date` in the harness.
 
 /// The highest of the results that make the kernel restart a system call. All errors that programs can see lie above it.
-pub(super) const ERESTARTSYS: i64 = -512;
+pub(crate) const ERESTARTSYS: i64 = -512;
 /// The kernel will repeat the call with the arguments in the registers, unless a signal handler runs first.
-pub(super) const ERESTARTNOHAND: i64 = -514;
+pub(crate) const ERESTARTNOHAND: i64 = -514;
 /// The kernel will continue the call with restart_syscall(2), until the deadline that it has saved.
-pub(super) const ERESTART_RESTARTBLOCK: i64 = -516;
+pub(crate) const ERESTART_RESTARTBLOCK: i64 = -516;
 
 /// The system call and the duration in nanoseconds with which Go's `sysmon` thread sleeps after the runtime has woken it: see
 /// `sysmon` in `runtime/proc.go`. The stepper postpones these sleeps while the runtime is idle. If Go changes them, stepped runs of
 /// Go programs only become slower.
 ///
 /// Test, in the second tier: `an_idle_go_program_makes_the_expected_calls` below.
-pub(super) const GO_SYSMON_SLEEP: (i64, i64) = (libc::SYS_nanosleep, 20_000);
+pub(crate) const GO_SYSMON_SLEEP: (i64, i64) = (libc::SYS_nanosleep, 20_000);
 
 /// The system call in which Go's scheduler waits for the network and for its next timer when it has no goroutine to run. It has
 /// the same purpose and the same test as [`GO_SYSMON_SLEEP`].
-pub(super) const GO_IDLE_CALL: i64 = libc::SYS_epoll_pwait;
+pub(crate) const GO_IDLE_CALL: i64 = libc::SYS_epoll_pwait;
 
 #[cfg(test)]
 mod tests {

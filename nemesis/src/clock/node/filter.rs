@@ -19,7 +19,7 @@ use super::waits;
 
 /// The condition under which a system call is a wait with a timeout.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Timed {
+pub(crate) enum Timed {
     Always,
     /// The system call has a timeout if the argument with this index is not a null pointer.
     IfPointer(u32),
@@ -60,7 +60,7 @@ fn jump(code: u16, k: u32, then: u8, otherwise: u8) -> libc::sock_filter {
 }
 
 /// Assembles the filter as a BPF program. It also stops the `further` calls, which a stepped run needs.
-pub(super) fn program(further: &[(i64, Timed)]) -> Vec<libc::sock_filter> {
+pub(crate) fn program(further: &[(i64, Timed)]) -> Vec<libc::sock_filter> {
     let mut program = vec![
         op(LOAD, ARCHITECTURE),
         jump(IF_EQUAL, ARCHITECTURE_X86_64, 1, 0),
@@ -118,7 +118,7 @@ fn if_pointer(nth: u32) -> Vec<libc::sock_filter> {
 
 /// Installs the filter for this process and for every program that it executes. This function is called between fork
 /// and exec, so it must not allocate memory.
-pub(super) fn install(program: &mut [libc::sock_filter]) -> io::Result<()> {
+pub(crate) fn install(program: &mut [libc::sock_filter]) -> io::Result<()> {
     let length = program.len() as libc::c_ushort;
     let program = libc::sock_fprog { len: length, filter: program.as_mut_ptr() };
     nix::sys::prctl::set_no_new_privs()?;

@@ -26,9 +26,9 @@ use crate::os::Pidfd;
 
 /// The functions of the original vDSO that the hook calls.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Originals {
-    pub(super) clock_gettime: u64,
-    pub(super) gettimeofday: u64,
+pub(crate) struct Originals {
+    pub(crate) clock_gettime: u64,
+    pub(crate) gettimeofday: u64,
 }
 
 /// The size of a thunk: the instruction `jmp [rip]`, the target address, and two unused bytes.
@@ -43,7 +43,7 @@ const WORDS_MAX: u64 = 1 << 20;
 /// Hooks a process that is stopped at its first instruction. It has inherited the descriptor of the control
 /// page. If `once` is set, the descriptor is closed, because programs that the process executes later are
 /// not hooked.
-pub(super) fn hook(tracee: Tracee, page: &Page, once: bool) -> io::Result<()> {
+pub(crate) fn hook(tracee: Tracee, page: &Page, once: bool) -> io::Result<()> {
     let descriptor = page.descriptor().as_raw_fd();
     if !tracee.is_64_bit()? {
         return Err(io::Error::other("clock faults do not support 32-bit programs"));
@@ -62,7 +62,7 @@ pub(super) fn hook(tracee: Tracee, page: &Page, once: bool) -> io::Result<()> {
 }
 
 /// Finds an entry of the auxiliary vector on the initial stack. Returns the position of its value, and the value.
-pub(super) fn find_auxiliary(tracee: Tracee, kind: u64) -> io::Result<(u64, u64)> {
+pub(crate) fn find_auxiliary(tracee: Tracee, kind: u64) -> io::Result<(u64, u64)> {
     let mut at = tracee.registers()?.rsp;
     let limit = at + 8 * WORDS_MAX;
     let arguments = tracee.read_u64(at).context("read the stack of the process")?;
@@ -83,7 +83,7 @@ pub(super) fn find_auxiliary(tracee: Tracee, kind: u64) -> io::Result<(u64, u64)
     Err(io::Error::other("the process has no vDSO; boot the kernel without vdso=0"))
 }
 
-pub(super) fn read_vdso(tracee: Tracee, address: u64) -> io::Result<Vdso> {
+pub(crate) fn read_vdso(tracee: Tracee, address: u64) -> io::Result<Vdso> {
     let damaged = |what| io::Error::other(format!("failed to parse the kernel's vDSO: {what}"));
     let mut header = vec![0; HEADER_BYTES];
     tracee.read(address, &mut header).context("read the vDSO of the process")?;

@@ -30,7 +30,7 @@ use crate::os::Pidfd;
 /// Starts a program whose clocks are controlled by the control page `page`.
 pub(super) fn launch(mut command: Command, level: ClockLevel, page: &Arc<Page>) -> io::Result<Child> {
     match level {
-        _ if page.is_stepped() => super::stepped::spawn(&mut command, page),
+        _ if page.is_stepped() => crate::clock::stepped::spawn(&mut command, page),
         ClockLevel::Reads => start(&mut command, level, page).map(Child::untraced),
         ClockLevel::Waits => traced(command, page),
     }

@@ -7,36 +7,36 @@
 
 /// The normal rate of a clock. Rates are signed 32.32 fixed-point numbers, so that the hook can convert a time by a
 /// multiplication and a shift.
-pub(super) const RATE_ONE: i64 = 1 << 32;
+pub(crate) const RATE_ONE: i64 = 1 << 32;
 
 /// The timeout for waits that never end on a stopped clock: about 30 years. A longer timeout could overflow the
 /// kernel's time values.
-pub(super) const FOREVER_NS: i64 = 1_000_000_000_000_000_000;
+pub(crate) const FOREVER_NS: i64 = 1_000_000_000_000_000_000;
 
 /// Converts a rate from percent to fixed point.
-pub(super) fn rate_of_percent(percent: i64) -> i64 {
+pub(crate) fn rate_of_percent(percent: i64) -> i64 {
     let fixed = i128::from(RATE_ONE) * i128::from(percent) / 100;
     i64::try_from(fixed).expect("rates are far below 2^31")
 }
 
 /// A linear function from real time to fake time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct TimeMapping {
-    pub(super) base_real_ns: i64,
-    pub(super) base_fake_ns: i64,
+pub(crate) struct TimeMapping {
+    pub(crate) base_real_ns: i64,
+    pub(crate) base_fake_ns: i64,
     /// The rate as a 32.32 fixed-point number. The rate is never negative.
-    pub(super) rate: i64,
+    pub(crate) rate: i64,
 }
 
 impl TimeMapping {
     /// The mapping of a clock that is not skewed.
-    pub(super) fn identity(real_ns: i64) -> Self {
+    pub(crate) fn identity(real_ns: i64) -> Self {
         Self { base_real_ns: real_ns, base_fake_ns: real_ns, rate: RATE_ONE }
     }
 
     /// The time that the program reads at this real time, rounded down. The clock hook must compute exactly the same
     /// value.
-    pub(super) fn fake_ns(self, real_ns: i64) -> i64 {
+    pub(crate) fn fake_ns(self, real_ns: i64) -> i64 {
         let run = i128::from(real_ns - self.base_real_ns) * i128::from(self.rate);
         self.base_fake_ns.wrapping_add((run >> 32) as i64)
     }
@@ -44,7 +44,7 @@ impl TimeMapping {
     /// The first real time at which the program reads at least `fake_ns`. At this time, a wait with the deadline
     /// `fake_ns` must end. If the clock is stopped and never reaches `fake_ns`, the result is [`FOREVER_NS`] after the
     /// last change of the clock.
-    pub(super) fn real_ns(self, fake_ns: i64) -> i64 {
+    pub(crate) fn real_ns(self, fake_ns: i64) -> i64 {
         let ahead = i128::from(fake_ns) - i128::from(self.base_fake_ns);
         if self.rate == 0 {
             return if ahead <= 0 { self.base_real_ns } else { FOREVER_NS.saturating_add(self.base_real_ns) };
@@ -56,7 +56,7 @@ impl TimeMapping {
     }
 
     /// Converts the duration of a wait from fake time to real time.
-    pub(super) fn real_duration_ns(self, fake_ns: i64) -> i64 {
+    pub(crate) fn real_duration_ns(self, fake_ns: i64) -> i64 {
         if self.rate == 0 {
             return if fake_ns <= 0 { 0 } else { FOREVER_NS };
         }
@@ -65,7 +65,7 @@ impl TimeMapping {
     }
 
     /// The new mapping if the clock steps by `step_ns` and gets a new rate at this real time.
-    pub(super) fn changed(self, real_ns: i64, step_ns: i64, rate: i64) -> Self {
+    pub(crate) fn changed(self, real_ns: i64, step_ns: i64, rate: i64) -> Self {
         Self { base_real_ns: real_ns, base_fake_ns: self.fake_ns(real_ns).wrapping_add(step_ns), rate }
     }
 }

@@ -6,22 +6,21 @@
 //! returns to normal, but the running process keeps the accumulated offset. The next process of the node starts without
 //! this offset.
 
-mod arguments;
-mod assumptions;
-mod filter;
+pub(super) mod arguments;
+pub(super) mod assumptions;
+pub(super) mod filter;
 mod fixed_timers;
 mod hook;
-mod inject;
+pub(super) mod inject;
 mod launch;
 mod mapping;
-mod page;
-pub mod stepped;
-mod timers;
-mod tracee;
-mod tracer;
-mod unhooked;
+pub(super) mod page;
+pub(super) mod timers;
+pub(super) mod tracee;
+pub(super) mod tracer;
+pub(super) mod unhooked;
 mod vdso;
-mod waits;
+pub(super) mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -34,7 +33,7 @@ use std::time::Duration;
 use nix::unistd::Pid;
 
 use super::child::{Child, WaitRestarter};
-use super::{Clock, ClockChange, ClockLevel, ClusterTime, Notice};
+use super::{Clock, ClockChange, ClockLevel, ClusterTime, Notice, stepped};
 use crate::os::proc;
 use launch::launch;
 use mapping::{RATE_ONE, rate_of_percent};

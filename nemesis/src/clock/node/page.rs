@@ -37,13 +37,13 @@ use crate::clock::{Clock, ClusterTime, Notice, now_ns};
 
 const CLOCKS: usize = 16;
 /// The size of the control page in bytes: one memory page of x86-64.
-pub(super) const PAGE_BYTES: usize = 4096;
+pub(crate) const PAGE_BYTES: usize = 4096;
 /// Stepped time passes in whole milliseconds.
-pub(super) const TICK_NS: i64 = 1_000_000;
+pub(crate) const TICK_NS: i64 = 1_000_000;
 /// Within a tick, each reading advances the clocks of its machine, because programs use the time as a unique name, and divide by
 /// durations. The first readings, up to this number, add a microsecond each, which `gettimeofday` can show. Later ones add a
 /// nanosecond, so that no clock gets a whole tick ahead of the others.
-pub(super) const COARSE_READINGS: i64 = 500;
+pub(crate) const COARSE_READINGS: i64 = 500;
 
 #[repr(C)]
 struct PageEntry {
@@ -76,12 +76,12 @@ const _: () = {
 
 /// A control page in shared memory.
 #[derive(Debug)]
-pub(super) struct Page {
+pub(crate) struct Page {
     file: File,
     layout: NonNull<Layout>,
     writing: Mutex<()>,
-    pub(super) time: ClusterTime,
-    pub(super) unhooked: UnhookedClocks,
+    pub(crate) time: ClusterTime,
+    pub(crate) unhooked: UnhookedClocks,
     /// The sender and the receiver of notices. They are sockets, because the tracer of a stepped run is another process.
     notices: (UnixDatagram, UnixDatagram),
 }
@@ -93,7 +93,7 @@ unsafe impl Sync for Page {}
 
 impl Page {
     /// Creates a page on which no clock is skewed.
-    pub(super) fn new(time: ClusterTime) -> io::Result<Self> {
+    pub(crate) fn new(time: ClusterTime) -> io::Result<Self> {
         let file = File::from(memfd_create("clock", MFdFlags::MFD_CLOEXEC)?);
         file.set_len(PAGE_BYTES as u64)?;
         let length = NonZeroUsize::new(PAGE_BYTES).expect("a page is not empty");
@@ -116,17 +116,17 @@ impl Page {
     }
 
     /// The file descriptor of the shared memory, which other processes inherit.
-    pub(super) fn descriptor(&self) -> BorrowedFd<'_> {
+    pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
         self.file.as_fd()
     }
 
     /// The inode by which the kernel identifies the memory in `/proc/PID/maps`.
-    pub(super) fn inode(&self) -> io::Result<u64> {
+    pub(crate) fn inode(&self) -> io::Result<u64> {
         self.file.metadata().map(|metadata| metadata.ino())
     }
 
     /// Returns the mapping from real time to fake time of the clock with this id, or `None` if the clock is not skewed.
-    pub(super) fn mapping(&self, id: i32) -> Option<TimeMapping> {
+    pub(crate) fn mapping(&self, id: i32) -> Option<TimeMapping> {
         let layout = self.layout();
         let entry = layout.entries.get(usize::try_from(id).ok()?)?;
         loop {
@@ -143,28 +143,28 @@ impl Page {
 
     /// Reports to the harness what a tracer has seen. A notice is dropped if the queue is full. That takes hundreds of earlier notices, which
     /// already decide the verdict.
-    pub(super) fn notify(&self, notice: &Notice) {
+    pub(crate) fn notify(&self, notice: &Notice) {
         let _is_full =
             self.notices.0.send(&postcard::to_stdvec(notice).expect("a notice encodes into memory"));
     }
 
-    pub(super) fn next_notice(&self) -> Option<Notice> {
+    pub(crate) fn next_notice(&self) -> Option<Notice> {
         let mut bytes = [0; 4096];
         self.notices.1.recv(&mut bytes).ok()?;
         postcard::from_bytes(&bytes).ok()
     }
 
     /// In a stepped run, the CPU time that the machine has used since it was last idle.
-    pub(super) fn busy(&self) -> Duration {
+    pub(crate) fn busy(&self) -> Duration {
         Duration::from_nanos(self.layout().busy_ns.load(Ordering::Relaxed))
     }
 
-    pub(super) fn set_busy(&self, time: Duration) {
+    pub(crate) fn set_busy(&self, time: Duration) {
         self.layout().busy_ns.store(time.as_nanos() as u64, Ordering::Relaxed);
     }
 
     /// The beginning of the current tick of a stepped run on the clock with this id, before any skew.
-    pub(super) fn stepped_ns(&self, id: i32) -> Option<i64> {
+    pub(crate) fn stepped_ns(&self, id: i32) -> Option<i64> {
         let origin_ns =
             self.layout().entries.get(usize::try_from(id).ok()?)?.origin_ns.load(Ordering::Relaxed);
         let ticks = self.layout().steps.load(Ordering::Relaxed) >> 32;
@@ -172,34 +172,34 @@ impl Page {
     }
 
     /// How often programs have read a clock in the current tick.
-    pub(super) fn readings(&self) -> i64 {
+    pub(crate) fn readings(&self) -> i64 {
         (self.layout().steps.load(Ordering::Relaxed) as u32).into()
     }
 
     /// Like [`stepped_ns`](Self::stepped_ns), plus the time that the readings in this tick have added: see [`COARSE_READINGS`].
     /// The hook must compute exactly the same value.
-    pub(super) fn reading_ns(&self, id: i32) -> Option<i64> {
+    pub(crate) fn reading_ns(&self, id: i32) -> Option<i64> {
         let readings = self.readings();
         Some(self.stepped_ns(id)? + (readings.min(COARSE_READINGS) * 1000 + readings).min(TICK_NS - 1))
     }
 
-    pub(super) fn is_stepped(&self) -> bool {
+    pub(crate) fn is_stepped(&self) -> bool {
         self.stepped_ns(libc::CLOCK_MONOTONIC).is_some()
     }
 
-    pub(super) fn set_origin(&self, clock: Clock, ns: i64) {
+    pub(crate) fn set_origin(&self, clock: Clock, ns: i64) {
         for &id in clock.ids() {
             self.layout().entries[id as usize].origin_ns.store(ns, Ordering::Relaxed);
         }
     }
 
     /// Sets the stepped time, and resets the number of readings.
-    pub(super) fn set_ticks(&self, ticks: i64) {
+    pub(crate) fn set_ticks(&self, ticks: i64) {
         self.layout().steps.store((ticks as u64) << 32, Ordering::Relaxed);
     }
 
     /// Returns the stepped time on MONOTONIC, plus the nanoseconds that make it later than all earlier results.
-    pub(super) fn stamp_ns(&self) -> i64 {
+    pub(crate) fn stamp_ns(&self) -> i64 {
         let last = &self.layout().last_stamp_ns;
         last.fetch_max(self.stepped_ns(libc::CLOCK_MONOTONIC).unwrap_or(0), Ordering::Relaxed);
         last.fetch_add(1, Ordering::Relaxed)
@@ -209,7 +209,7 @@ impl Page {
     ///
     /// In a stepped run, it is a stopped clock that has shown the node's current reading for one real second. So a deadline that
     /// has passed ends its wait at once, and the kernel never ends any other wait: the stepper does that.
-    pub(super) fn mapping_of_timers(&self, id: i32) -> Option<TimeMapping> {
+    pub(crate) fn mapping_of_timers(&self, id: i32) -> Option<TimeMapping> {
         // The harness reads only whole ticks. Its client programs share its page, and their readings must not lengthen its waits.
         let now = if self.time.machine == 0 { self.stepped_ns(id) } else { self.reading_ns(id) };
         let Some(stepped_ns) = now else { return self.mapping(id) };
@@ -218,14 +218,14 @@ impl Page {
     }
 
     /// Moves MONOTONIC as if this time had passed at its current rate.
-    pub(super) fn run_ahead(&self, time_ns: i64) {
+    pub(crate) fn run_ahead(&self, time_ns: i64) {
         let Some(now) = self.stepped_ns(libc::CLOCK_MONOTONIC) else { return };
         let mapping = self.mapping(libc::CLOCK_MONOTONIC).unwrap_or(TimeMapping::identity(now));
         self.change(Clock::Monotonic, mapping.fake_ns(now + time_ns) - mapping.fake_ns(now), mapping.rate);
     }
 
     /// Adds a step to the current time of a clock, and sets its rate.
-    pub(super) fn change(&self, clock: Clock, step_ns: i64, rate: i64) {
+    pub(crate) fn change(&self, clock: Clock, step_ns: i64, rate: i64) {
         self.write(|layout| {
             let mut mask = layout.mask.load(Ordering::Relaxed);
             for &id in clock.ids() {
@@ -243,7 +243,7 @@ impl Page {
     }
 
     /// Makes a clock show the correct time again, without the offset of earlier steps.
-    pub(super) fn clear(&self, clock: Clock) {
+    pub(crate) fn clear(&self, clock: Clock) {
         self.write(|layout| {
             let bits = clock.ids().iter().fold(0, |bits, id| bits | 1 << id);
             if self.time.speed == 1 {
@@ -260,7 +260,7 @@ impl Page {
     }
 
     /// Restores the normal rate of a clock and keeps its accumulated offset.
-    pub(super) fn keep_offset(&self, clock: Clock) {
+    pub(crate) fn keep_offset(&self, clock: Clock) {
         self.change(clock, 0, RATE_ONE);
     }
 

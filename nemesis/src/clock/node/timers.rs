@@ -20,10 +20,10 @@ use crate::clock::now_ns;
 use crate::os::Pidfd;
 
 /// A process, and the descriptor of a timer in this process.
-pub(super) type TimerId = (Pid, RawFd);
+pub(crate) type TimerId = (Pid, RawFd);
 
 /// Whether this process may copy descriptors. The default seccomp profile of containers forbids that.
-pub(super) fn can_be_adjusted() -> bool {
+pub(crate) fn can_be_adjusted() -> bool {
     static IS_ALLOWED: LazyLock<bool> = LazyLock::new(|| {
         Pidfd::open(Pid::this()).and_then(|own| own.copy_descriptor(own.as_raw_fd())).is_ok()
     });
@@ -32,37 +32,37 @@ pub(super) fn can_be_adjusted() -> bool {
 
 /// The setting of a timer, in fake time.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Timer {
-    pub(super) clock: i32,
+pub(crate) struct Timer {
+    pub(crate) clock: i32,
     /// The first expiration.
-    pub(super) deadline_ns: i64,
+    pub(crate) deadline_ns: i64,
     /// The time between expirations; 0 if the timer expires only once.
-    pub(super) interval_ns: i64,
+    pub(crate) interval_ns: i64,
     /// The state of the clock when the timer was last set; `None` if the clock was not skewed.
-    pub(super) mapping: Option<TimeMapping>,
+    pub(crate) mapping: Option<TimeMapping>,
 }
 
 /// The timers that the processes of a node have set.
 #[derive(Debug, Default)]
-pub(super) struct Timers(HashMap<TimerId, Timer>);
+pub(crate) struct Timers(HashMap<TimerId, Timer>);
 
 impl Timers {
-    pub(super) fn insert(&mut self, id: TimerId, timer: Timer) {
+    pub(crate) fn insert(&mut self, id: TimerId, timer: Timer) {
         self.0.insert(id, timer);
     }
 
-    pub(super) fn remove(&mut self, id: TimerId) {
+    pub(crate) fn remove(&mut self, id: TimerId) {
         self.0.remove(&id);
     }
 
     /// The timers with their clocks and next expirations.
-    pub(super) fn due(&self) -> impl Iterator<Item = (TimerId, (i32, i64))> {
+    pub(crate) fn due(&self) -> impl Iterator<Item = (TimerId, (i32, i64))> {
         self.0.iter().map(|(&id, timer)| (id, (timer.clock, timer.deadline_ns)))
     }
 
     /// Makes a timer of a stepped run expire, by setting its count of expirations with `TFD_IOC_SET_TICKS`: see timerfd_create(2).
     /// That wakes its readers. The kernel's timer stays set to the far future.
-    pub(super) fn expire(&mut self, id: TimerId) -> io::Result<()> {
+    pub(crate) fn expire(&mut self, id: TimerId) -> io::Result<()> {
         nix::ioctl_write_ptr!(set_ticks, b'T', 0, u64);
         let Some(timer) = self.0.remove(&id) else { return Ok(()) };
         // The process may have ended, closed the descriptor, or reused it for another file.
@@ -79,7 +79,7 @@ impl Timers {
     }
 
     /// Sets each timer again whose clock has changed. Makes no system call if no clock has changed.
-    pub(super) fn adjust(&mut self, page: &Page) {
+    pub(crate) fn adjust(&mut self, page: &Page) {
         // The stepper fires these timers itself, and converts their deadlines each time.
         if page.is_stepped() {
             return;

@@ -19,40 +19,40 @@ const CODE_SEGMENT_64: u64 = 0x33;
 
 /// A stopped thread.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Tracee(pub(super) Pid);
+pub(crate) struct Tracee(pub(crate) Pid);
 
 impl Tracee {
-    pub(super) fn read(self, address: u64, bytes: &mut [u8]) -> io::Result<()> {
+    pub(crate) fn read(self, address: u64, bytes: &mut [u8]) -> io::Result<()> {
         let remote = RemoteIoVec { base: address as usize, len: bytes.len() };
         complete(process_vm_readv(self.0, &mut [IoSliceMut::new(bytes)], &[remote])?, remote.len)
     }
 
     /// Writes to memory that the process itself can write.
-    pub(super) fn write(self, address: u64, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn write(self, address: u64, bytes: &[u8]) -> io::Result<()> {
         let remote = RemoteIoVec { base: address as usize, len: bytes.len() };
         complete(process_vm_writev(self.0, &[IoSlice::new(bytes)], &[remote])?, remote.len)
     }
 
-    pub(super) fn read_u64(self, address: u64) -> io::Result<u64> {
+    pub(crate) fn read_u64(self, address: u64) -> io::Result<u64> {
         let mut bytes = [0; 8];
         self.read(address, &mut bytes)?;
         Ok(u64::from_le_bytes(bytes))
     }
 
-    pub(super) fn registers(self) -> io::Result<libc::user_regs_struct> {
+    pub(crate) fn registers(self) -> io::Result<libc::user_regs_struct> {
         Ok(ptrace::getregs(self.0)?)
     }
 
-    pub(super) fn set_registers(self, registers: libc::user_regs_struct) -> io::Result<()> {
+    pub(crate) fn set_registers(self, registers: libc::user_regs_struct) -> io::Result<()> {
         Ok(ptrace::setregs(self.0, registers)?)
     }
 
-    pub(super) fn is_64_bit(self) -> io::Result<bool> {
+    pub(crate) fn is_64_bit(self) -> io::Result<bool> {
         Ok(self.registers()?.cs == CODE_SEGMENT_64)
     }
 
     /// Makes the process execute a system call. `instruction` is the address of a `syscall` instruction in the process.
-    pub(super) fn system_call(self, instruction: u64, number: i64, arguments: [u64; 6]) -> io::Result<u64> {
+    pub(crate) fn system_call(self, instruction: u64, number: i64, arguments: [u64; 6]) -> io::Result<u64> {
         let before = self.registers()?;
         let mut registers = before;
         registers.rip = instruction;
@@ -89,7 +89,7 @@ impl Tracee {
     }
 
     /// Waits for the next stop of the process.
-    pub(super) fn wait(self) -> io::Result<WaitStatus> {
+    pub(crate) fn wait(self) -> io::Result<WaitStatus> {
         loop {
             match waitpid(self.0, Some(WaitPidFlag::__WALL)) {
                 Err(Errno::EINTR) => {}

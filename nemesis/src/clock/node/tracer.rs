@@ -36,13 +36,13 @@ use crate::clock::Notice;
 use crate::clock::child::{SharedExitStatus, WaitRestarter};
 
 /// Takes a hooked process that is stopped at its first instruction, traces it with PTRACE_SEIZE, and continues it.
-pub(super) fn seize(pid: Pid) -> io::Result<()> {
+pub(crate) fn seize(pid: Pid) -> io::Result<()> {
     ptrace::detach(pid, Signal::SIGSTOP)?;
     seize_stopped(pid)
 }
 
 /// Traces a child that stops itself or has been stopped, and continues it.
-pub(super) fn seize_stopped(pid: Pid) -> io::Result<()> {
+pub(crate) fn seize_stopped(pid: Pid) -> io::Result<()> {
     // `waitpid` also reports the stop of a process that is not traced, because this thread is the parent of the
     // process.
     match waitpid(pid, Some(WaitPidFlag::WUNTRACED))? {
@@ -61,7 +61,7 @@ pub(super) fn seize_stopped(pid: Pid) -> io::Result<()> {
 }
 
 /// The state of all traced threads of a node.
-pub(super) struct Tracer {
+pub(crate) struct Tracer {
     pub page: Arc<Page>,
     pub threads: HashMap<Pid, TracedThread>,
     pub timers: Timers,
@@ -69,7 +69,7 @@ pub(super) struct Tracer {
 
 /// The state of a traced thread.
 #[derive(Debug, Default)]
-pub(super) struct TracedThread {
+pub(crate) struct TracedThread {
     /// The process of the thread, if it was already determined.
     process: Option<Pid>,
     /// The current wait of the thread, or its last wait.
@@ -89,7 +89,7 @@ impl TracedThread {
 }
 
 /// Traces a process and its descendants until all of them have ended.
-pub(super) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus, restarter: &WaitRestarter) {
+pub(crate) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus, restarter: &WaitRestarter) {
     let mut tracer = Tracer::new(page);
     tracer.threads.insert(leader, TracedThread::default());
     // The newest threads come first, so that a child is known when its parent ends.
@@ -113,13 +113,13 @@ pub(super) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus
 }
 
 impl Tracer {
-    pub(super) fn new(page: Arc<Page>) -> Self {
+    pub(crate) fn new(page: Arc<Page>) -> Self {
         Self { page, threads: HashMap::new(), timers: Timers::default() }
     }
 
     /// Forgets a thread that has ended with this wait status. A fatal signal ends all threads of a process, so only the main thread
     /// causes a notice.
-    pub(super) fn ended(&mut self, pid: Pid, status: i32) {
+    pub(crate) fn ended(&mut self, pid: Pid, status: i32) {
         if let Some(TracedThread { program: Some(program), .. }) = self.threads.remove(&pid)
             && let Some(signal) = ExitStatus::from_raw(status).signal()
             && signal != libc::SIGKILL
@@ -130,7 +130,7 @@ impl Tracer {
 
     /// Handles a stop of a thread, and lets the thread continue. `event` is one of `PTRACE_EVENT_*`, or 0 for the return of a system
     /// call and for a signal: see "Stopped states" in ptrace(2).
-    pub(super) fn stopped(&mut self, pid: Pid, signal: i32, event: i32) -> io::Result<()> {
+    pub(crate) fn stopped(&mut self, pid: Pid, signal: i32, event: i32) -> io::Result<()> {
         const SYSTEM_CALL_STOP: i32 = libc::SIGTRAP | 0x80;
         let tracee = Tracee(pid);
 
@@ -200,7 +200,7 @@ impl Tracer {
     }
 
     /// Lets a stopped thread continue, with this signal or with 0.
-    pub(super) fn resume(&self, pid: Pid, deliver: i32) -> io::Result<()> {
+    pub(crate) fn resume(&self, pid: Pid, deliver: i32) -> io::Result<()> {
         let stops_at_exit = self.threads.get(&pid).is_some_and(TracedThread::must_stop_at_syscall_exit);
         request(if stops_at_exit { libc::PTRACE_SYSCALL } else { libc::PTRACE_CONT }, pid, deliver)
     }
@@ -232,7 +232,7 @@ impl Tracer {
 /// `None` means that no traced process is left.
 ///
 /// `waitpid` always prefers the same threads. If each event were handled at once, busy threads could starve the others.
-pub(super) fn pending_events(blocks: bool) -> Option<BTreeMap<Pid, i32>> {
+pub(crate) fn pending_events(blocks: bool) -> Option<BTreeMap<Pid, i32>> {
     let (mut events, mut status) = (BTreeMap::new(), 0);
     loop {
         let flags =

@@ -20,7 +20,7 @@ const RING_TIMEOUTS: [u8; 2] = [11, 15];
 
 /// What the tracers of a node have noticed.
 #[derive(Debug, Default)]
-pub(super) struct UnhookedClocks {
+pub(crate) struct UnhookedClocks {
     /// Descriptions of the programs and timers that have run in real time, including those of processes that have ended.
     real_time: Mutex<BTreeSet<String>>,
     /// The processes that have set a [fixed timer](super::fixed_timers), each with the name of the call.
@@ -29,7 +29,7 @@ pub(super) struct UnhookedClocks {
 
 impl UnhookedClocks {
     /// Records a failure of the tracer, unless the cause is that the thread was killed meanwhile.
-    pub(super) fn add(&self, thread: Tracee, process: Pid, what: &str) {
+    pub(crate) fn add(&self, thread: Tracee, process: Pid, what: &str) {
         if thread.registers().is_ok() {
             self.real_time
                 .lock()
@@ -38,12 +38,12 @@ impl UnhookedClocks {
         }
     }
 
-    pub(super) fn add_fixed_timer(&self, process: Pid, call: &'static str) {
+    pub(crate) fn add_fixed_timer(&self, process: Pid, call: &'static str) {
         self.fixed_timers.lock().unwrap_or_else(PoisonError::into_inner).insert((process, call));
     }
 
     /// Describes what does not follow the speed of the cluster. `processes` are those of the node.
-    pub(super) fn by_speed(&self, processes: &[Pid]) -> BTreeSet<String> {
+    pub(crate) fn by_speed(&self, processes: &[Pid]) -> BTreeSet<String> {
         let mut found = self.real_time.lock().unwrap_or_else(PoisonError::into_inner);
         for &process in processes {
             if has_ring_timeouts(process) {
@@ -54,7 +54,7 @@ impl UnhookedClocks {
     }
 
     /// Describes what does not follow a clock fault or stepped time: the same, and the fixed timers of running processes.
-    pub(super) fn by_faults(&self, processes: &[Pid]) -> BTreeSet<String> {
+    pub(crate) fn by_faults(&self, processes: &[Pid]) -> BTreeSet<String> {
         let mut found = self.by_speed(processes);
         for (process, call) in self.fixed_timers.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             if processes.contains(process) {
@@ -66,7 +66,7 @@ impl UnhookedClocks {
 }
 
 /// The name of a process for messages, in backticks.
-pub(super) fn name(process: Pid) -> String {
+pub(crate) fn name(process: Pid) -> String {
     format!("`{}`", proc::text(process, "comm").ok().flatten().unwrap_or_default().trim())
 }
 

@@ -20,28 +20,28 @@ const SYMBOLS_MAX: usize = 1024;
 
 /// The image of the vDSO and its symbols.
 #[derive(Debug)]
-pub(super) struct Vdso {
-    pub(super) image: Vec<u8>,
-    pub(super) symbols: Vec<Symbol>,
+pub(crate) struct Vdso {
+    pub(crate) image: Vec<u8>,
+    pub(crate) symbols: Vec<Symbol>,
     /// The difference between an address in the ELF headers and the corresponding offset in the image.
     bias: u64,
 }
 
 /// A function of the vDSO.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Symbol {
+pub(crate) struct Symbol {
     /// The name without the prefix `__vdso_`. Most functions have two symbols: one with this prefix and one without a
     /// prefix.
-    pub(super) name: String,
+    pub(crate) name: String,
     /// The offset of the function in the image.
-    pub(super) offset: u64,
+    pub(crate) offset: u64,
     /// The offset in the image at which the value of the symbol is stored.
     value_at: usize,
 }
 
 /// Why an image cannot be used as a vDSO.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-pub(super) enum InvalidImage {
+pub(crate) enum InvalidImage {
     #[error("it is not a library for x86-64")]
     OtherMachine,
     #[error("it ends too early")]
@@ -51,17 +51,17 @@ pub(super) enum InvalidImage {
 }
 
 /// The number of bytes that [`length`] needs from the beginning of the image.
-pub(super) const HEADER_BYTES: usize = 1024;
+pub(crate) const HEADER_BYTES: usize = 1024;
 
 /// The length in bytes of the image that begins with `header`.
-pub(super) fn length(header: &[u8]) -> Result<usize, InvalidImage> {
+pub(crate) fn length(header: &[u8]) -> Result<usize, InvalidImage> {
     let loads = headers(header)?.filter(|load| load.kind == PT_LOAD);
     let end = loads.map(|load| load.offset + load.length).max().ok_or(InvalidImage::Missing("PT_LOAD"))?;
     Ok(end.next_multiple_of(4096))
 }
 
 impl Vdso {
-    pub(super) fn parse(image: Vec<u8>) -> Result<Self, InvalidImage> {
+    pub(crate) fn parse(image: Vec<u8>) -> Result<Self, InvalidImage> {
         let short = InvalidImage::Truncated;
         let load =
             headers(&image)?.find(|header| header.kind == PT_LOAD).ok_or(InvalidImage::Missing("PT_LOAD"))?;
@@ -100,17 +100,17 @@ impl Vdso {
     }
 
     /// The offset of a function in the image.
-    pub(super) fn find(&self, name: &str) -> Option<u64> {
+    pub(crate) fn find(&self, name: &str) -> Option<u64> {
         self.symbols.iter().find(|symbol| symbol.name == name).map(|symbol| symbol.offset)
     }
 
     /// The offset of a `syscall` instruction in the image.
-    pub(super) fn syscall_instruction(&self) -> Option<u64> {
+    pub(crate) fn syscall_instruction(&self) -> Option<u64> {
         self.image.windows(2).position(|bytes| bytes == [0x0f, 0x05]).map(|at| at as u64)
     }
 
     /// Makes the symbol of a copy refer to the address `distance` bytes after the beginning of this copy.
-    pub(super) fn redirect(&self, image: &mut [u8], symbol: &Symbol, distance: u64) {
+    pub(crate) fn redirect(&self, image: &mut [u8], symbol: &Symbol, distance: u64) {
         let value = distance.wrapping_add(self.bias).to_le_bytes();
         image[symbol.value_at..symbol.value_at + 8].copy_from_slice(&value);
     }

@@ -31,7 +31,7 @@ use crate::os::proc;
 
 /// The traced system calls, each with the condition under which it is traced. `futex` is also traced, but is not in
 /// this list, because only some of its commands wait.
-pub(super) const TRACED: &[(i64, Timed)] = &[
+pub(crate) const TRACED: &[(i64, Timed)] = &[
     (libc::SYS_epoll_wait, Timed::IfPositive(3)),
     (libc::SYS_epoll_pwait, Timed::IfPositive(3)),
     (libc::SYS_epoll_pwait2, Timed::IfPointer(3)),
@@ -56,9 +56,9 @@ pub(super) const TRACED: &[(i64, Timed)] = &[
 ];
 
 /// The bits of a futex operation that contain the command. The other bits are flags.
-pub(super) const FUTEX_COMMAND_MASK: u32 = 0x7f;
+pub(crate) const FUTEX_COMMAND_MASK: u32 = 0x7f;
 /// The futex commands that wait: WAIT, WAIT_BITSET, WAIT_REQUEUE_PI.
-pub(super) const FUTEX_WAITS: [u32; 3] = [0, 9, 11];
+pub(crate) const FUTEX_WAITS: [u32; 3] = [0, 9, 11];
 const FUTEX_CLOCK_REALTIME: u64 = 256;
 
 /// Flags of io_uring_enter(2): its fifth argument points to a struct with a timeout; this timeout is a deadline.
@@ -74,31 +74,31 @@ const MILLISECOND_NS: i64 = 1_000_000;
 
 /// A traced system call of one thread.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Wait {
+pub(crate) struct Wait {
     /// The call with the arguments that the program passed.
     original: SystemCall,
     /// The deadline of a relative wait, in fake time; `None` for other waits.
     deadline_fake_ns: Option<i64>,
     /// The clock and the fake time at which any kind of wait ends, while it is in progress.
-    pub(super) due: Option<(i32, i64)>,
+    pub(crate) due: Option<(i32, i64)>,
     /// Whether it is the short sleep of Go's `sysmon` thread: see [`GO_SYSMON_SLEEP`].
-    pub(super) is_sysmon_sleep: bool,
+    pub(crate) is_sysmon_sleep: bool,
     /// Whether the stepper has interrupted the wait because its time has come.
-    pub(super) is_expired: bool,
+    pub(crate) is_expired: bool,
     /// Whether the wait was interrupted and the kernel will restart it.
     is_interrupted: bool,
     /// Whether the process was stopped during the wait. Some waits then fail with EINTR, also without a tracer.
-    pub(super) was_stopped: bool,
+    pub(crate) was_stopped: bool,
     /// Whether the arguments of the wait were replaced.
-    pub(super) is_rewritten: bool,
+    pub(crate) is_rewritten: bool,
     /// The timer that the system call sets or disarms, until the call has returned.
-    pub(super) timer: Option<(TimerId, Timer)>,
+    pub(crate) timer: Option<(TimerId, Timer)>,
 }
 
 impl Wait {
     /// Called when a thread begins a wait. Replaces the timeout if the clock is skewed. `last` is the previous wait of
     /// the same thread, which belongs to `process`.
-    pub(super) fn begin(tracee: Tracee, process: Pid, page: &Page, last: Option<&Self>) -> io::Result<Self> {
+    pub(crate) fn begin(tracee: Tracee, process: Pid, page: &Page, last: Option<&Self>) -> io::Result<Self> {
         let registers = tracee.registers()?;
         let original = SystemCall::of(&registers);
         // The kernel restarts an interrupted call with its full timeout. Such a call must keep the deadline that it had.
@@ -180,7 +180,7 @@ impl Wait {
     }
 
     /// Called when a wait with replaced arguments ends. Restores the arguments that the program passed.
-    pub(super) fn end(&mut self, tracee: Tracee, page: &Page) -> io::Result<()> {
+    pub(crate) fn end(&mut self, tracee: Tracee, page: &Page) -> io::Result<()> {
         // The program relies on the kernel to preserve these registers, and a restart of the call reads them again.
         let mut registers = self.original.with_arguments(tracee.registers()?);
         self.is_rewritten = false;
@@ -198,7 +198,7 @@ impl Wait {
     /// Called when the thread stops for a reason other than the start or end of a wait. If a wait was interrupted,
     /// makes the kernel restart the system call. The kernel would otherwise continue the wait until the old deadline in
     /// real time.
-    pub(super) fn interrupt(&mut self, tracee: Tracee) -> io::Result<()> {
+    pub(crate) fn interrupt(&mut self, tracee: Tracee) -> io::Result<()> {
         let mut registers = tracee.registers()?;
         if SystemCall::of(&registers) == self.original {
             // Calls such as `epoll_wait` are never restarted, but fail with EINTR: see signal(7). Without a tracer, neither
@@ -214,7 +214,7 @@ impl Wait {
 
     /// Called when a signal is delivered to the program. After a handler, the kernel does not restart the interrupted
     /// wait, so the next wait is a new one. Without a handler, as is usual for SIGCHLD, the wait keeps its deadline.
-    pub(super) fn deliver(&mut self, tracee: Tracee, process: Pid, signal: i32) -> io::Result<()> {
+    pub(crate) fn deliver(&mut self, tracee: Tracee, process: Pid, signal: i32) -> io::Result<()> {
         self.interrupt(tracee)?;
         if self.is_interrupted && has_handler(process, signal) {
             self.is_interrupted = false;
@@ -223,7 +223,7 @@ impl Wait {
     }
 
     /// Whether the wait is in progress, and is the call in which an idle Go program blocks.
-    pub(super) fn is_go_idle_call(&self) -> bool {
+    pub(crate) fn is_go_idle_call(&self) -> bool {
         self.due.is_some() && self.original.number == GO_IDLE_CALL
     }
 

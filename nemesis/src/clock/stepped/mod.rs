@@ -49,11 +49,11 @@ use nix::sys::personality::{self, Persona};
 use nix::sys::signal::{Signal, raise};
 use nix::unistd::{ForkResult, Pid, fork};
 
-use super::arguments::SECOND_NS;
-use super::filter::{self, Timed};
-use super::inject::read_vdso;
-use super::page::Page;
-use super::tracee::Tracee;
+use crate::clock::node::arguments::SECOND_NS;
+use crate::clock::node::filter::{self, Timed};
+use crate::clock::node::inject::read_vdso;
+use crate::clock::node::page::Page;
+use crate::clock::node::tracee::Tracee;
 use crate::clock::{Child, Clock, ClusterTime};
 use crate::os::thread_count;
 pub use breakpoints::{ThreadCommand, ThreadReport};

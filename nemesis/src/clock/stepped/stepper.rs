@@ -30,14 +30,6 @@ use nix::unistd::Pid;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
-use super::super::arguments::{Registers, SECOND_NS, SystemCall, timespec};
-use super::super::inject::find_auxiliary;
-use super::super::page::{Page, TICK_NS};
-use super::super::timers::TimerId;
-use super::super::tracee::Tracee;
-use super::super::tracer::{Tracer, pending_events, seize_stopped};
-use super::super::unhooked::name;
-use super::super::waits::Wait;
 use super::breakpoints::{self, Breakpoints, SymbolCache};
 use super::file_times::{self, FileTimes};
 use super::idle::{BusyTime, ThreadTable};
@@ -45,6 +37,14 @@ use super::processor::Processor;
 use super::request::StepperRequest;
 use super::{HARNESS, ThreadMessage};
 use crate::Rng;
+use crate::clock::node::arguments::{Registers, SECOND_NS, SystemCall, timespec};
+use crate::clock::node::inject::find_auxiliary;
+use crate::clock::node::page::{Page, TICK_NS};
+use crate::clock::node::timers::TimerId;
+use crate::clock::node::tracee::Tracee;
+use crate::clock::node::tracer::{Tracer, pending_events, seize_stopped};
+use crate::clock::node::unhooked::name;
+use crate::clock::node::waits::Wait;
 use crate::clock::{Clock, FREE_COMPUTING, Notice};
 
 /// While the clock of a single node is advanced, it moves by at least this number of ticks at once, because a JVM has timers that

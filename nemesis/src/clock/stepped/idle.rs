@@ -24,8 +24,8 @@ use std::time::{Duration, Instant};
 use nix::time::ClockId;
 use nix::unistd::Pid;
 
-use super::super::assumptions::{DISK_THREADS, WokenBy, woken_by};
 use super::HARNESS;
+use crate::clock::node::assumptions::{DISK_THREADS, WokenBy, woken_by};
 
 /// A thread in uninterruptible sleep usually waits for a real disk, so the run is not idle. After this real time, it probably waits
 /// for something in the run that needs stepped time to pass, so it counts as blocked.

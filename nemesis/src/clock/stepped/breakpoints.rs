@@ -25,8 +25,8 @@ use nix::sys::ptrace;
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
-use super::super::tracee::Tracee;
 use super::symbols::{BREAKPOINT, Symbols};
+use crate::clock::node::tracee::Tracee;
 
 /// The system calls before which a program without symbols can be paused. In a run that pauses threads, all nodes stop at each.
 pub(super) const CALLS: [(i64, &str); 7] = [

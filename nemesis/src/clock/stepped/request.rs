@@ -10,7 +10,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::super::arguments::Arguments;
+use crate::clock::node::arguments::Arguments;
 
 /// The first argument of a request: "STEP" in ASCII.
 pub(super) const MARK: i32 = 0x5354_4550;

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-use super::super::assumptions::PROC_STAT_UNIT;
+use crate::clock::node::assumptions::PROC_STAT_UNIT;
 
 /// The least real time over which a CPU must have been mostly idle before a run moves to it.
 const SAMPLE: Duration = Duration::from_millis(300);

@@ -11,9 +11,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::mem::offset_of;
 
-use super::super::arguments::{SystemCall, read_timespec, timespec};
-use super::super::tracee::Tracee;
 use crate::clock::Clock;
+use crate::clock::node::arguments::{SystemCall, read_timespec, timespec};
+use crate::clock::node::tracee::Tracee;
 
 /// The system calls that read or set the times of a file.
 pub(super) const CALLS: [i64; 6] = [
