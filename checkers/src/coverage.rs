@@ -7,7 +7,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use evidence::history::Source;
-use evidence::history::{Event, FaultPhase, History, NodeId, Outcome, Phase, Time, is_update};
+use evidence::history::{Event, FaultPhase, History, NodeId, Outcome, Phase, Time, is_update, is_write};
 use evidence::summary::{FaultCounts, OperationCounts, Summary};
 use evidence::text::log_lines::printable;
 use evidence::text::{count, joined, names, seconds};
@@ -122,6 +122,21 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     finding.doubting(doubts)
 }
 
+/// Describes the further workloads that wrote nothing for the faults to damage. The operations of the main one would hide that.
+fn idle_workloads(history: &History) -> Vec<String> {
+    let header = history.header();
+    let healed = history.phase_start(Phase::Recovery).unwrap_or(history.last_time());
+    let mut idle = Vec::new();
+    for (position, name) in header.workloads().enumerate().skip(1) {
+        let mut own =
+            history.operations().iter().filter(|operation| header.workload_of(operation.process) == position);
+        if !own.any(|operation| operation.invoked_at < healed && is_write(operation)) {
+            idle.push(format!("no write of the workload {name} succeeded before the last heal"));
+        }
+    }
+    idle
+}
+
 /// Describes what the run was meant to exercise, but did not.
 fn unexercised_parts(evidence: &Evidence, summary: &Summary) -> Vec<String> {
     let expected = &evidence.expectations;
@@ -136,6 +151,9 @@ fn unexercised_parts(evidence: &Evidence, summary: &Summary) -> Vec<String> {
         {
             missing_items.push(format!("no {kind} succeeded"));
         }
+    }
+    if !expected.operation_kinds.is_empty() {
+        missing_items.extend(idle_workloads(history));
     }
     if summary.operations.ok < expected.ok_operations_min {
         missing_items.push(format!(
@@ -161,7 +179,7 @@ fn unexercised_parts(evidence: &Evidence, summary: &Summary) -> Vec<String> {
     }
     let installed = summary.faults.iter().map(|fault| fault.installed as usize).sum::<usize>();
     let others = not_installed(summary);
-    // A dense schedule expects no fault: it draws more faults than can apply, without regard to each other.
+    // Random step commands expect no fault, because many of theirs cannot apply.
     if missing_items.is_empty()
         && !expected.faults.is_empty()
         && installed < others

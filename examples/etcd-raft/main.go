@@ -26,6 +26,7 @@ type options struct {
 	heartbeat       time.Duration
 	snapshotEntries uint64
 	batch           uint64
+	inflight        int
 	preVote         bool
 	join            bool
 	restore         string
@@ -69,6 +70,7 @@ func parseOptions() options {
 	heartbeat := flag.Uint("heartbeat-ms", 100, "heartbeat interval")
 	flag.Uint64Var(&o.snapshotEntries, "snapshot-entries", 1000, "log entries between two snapshots")
 	flag.Uint64Var(&o.batch, "batch", 1048576, "maximum number of bytes in one append")
+	flag.IntVar(&o.inflight, "inflight", 256, "maximum number of unanswered appends to one follower")
 	flag.BoolVar(&o.preVote, "pre-vote", true, "run a PreVote before each election")
 	flag.BoolVar(&o.join, "join", false, "with an empty disk, wait to be added instead of bootstrapping")
 	flag.StringVar(&o.restore, "restore", "", "create the data directory from this backup, then exit")

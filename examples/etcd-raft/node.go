@@ -57,7 +57,7 @@ func startNode(o options) (*node, error) {
 		Storage:                   n.disk.memory,
 		Applied:                   n.applied,
 		MaxSizePerMsg:             o.batch,
-		MaxInflightMsgs:           256,
+		MaxInflightMsgs:           o.inflight,
 		MaxUncommittedEntriesSize: 1 << 26,
 		PreVote:                   o.preVote,
 		CheckQuorum:               true,

@@ -45,6 +45,7 @@ struct Options {
     election_ms: u64,
     heartbeat_ms: u64,
     snapshot_entries: u64,
+    batch: u64,
     pre_vote: bool,
     join: bool,
     restore: Option<PathBuf>,
@@ -114,6 +115,7 @@ impl Options {
             election_ms: take("--election-ms").map_or(Ok(1000), |value| value.parse())?,
             heartbeat_ms: take("--heartbeat-ms").map_or(Ok(100), |value| value.parse())?,
             snapshot_entries: take("--snapshot-entries").map_or(Ok(1000), |value| value.parse())?,
+            batch: take("--batch").map_or(Ok(300), |value| value.parse())?,
             pre_vote: take("--pre-vote").map_or(Ok(true), |value| value.parse())?,
             join: take("--join").map_or(Ok(false), |value| value.parse())?,
             restore: take("--restore").ok().map(PathBuf::from),
@@ -140,6 +142,7 @@ impl Options {
             enable_leader_restore: Some(false),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_entries),
             max_in_snapshot_log_to_keep: self.snapshot_entries / 10,
+            max_payload_entries: self.batch,
             install_snapshot_timeout: 5000,
             ..Config::default()
         };

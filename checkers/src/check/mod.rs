@@ -8,7 +8,8 @@ use evidence::{Evidence, NO_LOGS};
 
 use crate::explain::{cause, diagnosis};
 use crate::finding::{
-    Budget, Checker, Clusters, Doubt, Finding, UnknownReason, Verdict, ViolationForm, exceptions,
+    Anomaly, Budget, Checker, Clusters, Doubt, Finding, UnknownReason, Verdict, ViolationForm, Workloads,
+    exceptions,
 };
 
 use crate::{client, coverage, linearizable, liveness, raft};
@@ -78,15 +79,25 @@ const EITHER_FIRST: [[&Checker; 2]; 4] = [
 /// The last finding, which is that of `coverage` for a run, lists its promise as not checked, and its exceptions.
 pub fn check(checkers: &[&Checker], evidence: &Evidence, budget: Budget) -> Vec<Finding> {
     let restorations = restorations(&evidence.history);
+    let workloads = evidence.by_workload();
     let all = checkers.iter().filter_map(|&checker| {
+        let parts = match checker.workloads {
+            Workloads::Together => std::slice::from_ref(evidence),
+            Workloads::Each => &workloads[..],
+        };
         let check = || {
-            let finding = (checker.applies)(evidence)
-                .then(|| check_clusters(checker, evidence, &restorations, budget))?;
-            Some(if checker.needs_reads {
-                client::unless_unobserved(&evidence.history, finding)
-            } else {
-                finding
-            })
+            let mut findings = Vec::new();
+            for part in parts.iter().filter(|part| (checker.applies)(part)) {
+                let mut finding = check_clusters(checker, part, &restorations, budget);
+                if checker.needs_reads {
+                    finding = client::unless_unobserved(&part.history, finding);
+                }
+                if parts.len() > 1 {
+                    name_workload(&mut finding, &part.history.header().workload);
+                }
+                findings.push(finding);
+            }
+            findings.into_iter().reduce(sum)
         };
         survive(checker.name, &check).unwrap_or_else(|finding| Some(*finding))
     });
@@ -98,6 +109,42 @@ pub fn check(checkers: &[&Checker], evidence: &Evidence, budget: Budget) -> Vec<
         last.not_checked.extend(skipped.into_iter().flat_map(|finding| finding.not_checked));
     }
     completed(evidence, findings)
+}
+
+/// Makes the texts of a finding say which workload they are about.
+fn name_workload(finding: &mut Finding, workload: &str) {
+    for text in finding.doubts.iter_mut().map(|doubt| &mut doubt.text).chain([&mut finding.summary]) {
+        text.insert_str(0, &format!("{workload}: "));
+    }
+    for anomaly in &mut finding.anomalies {
+        anomaly.text.push(format!("in the workload {workload}"));
+    }
+    finding.summarize();
+}
+
+/// Adds the finding of one checker for a further workload.
+fn sum(mut all: Finding, mut further: Finding) -> Finding {
+    // A node that does not serve fails every workload, but that is one violation.
+    let stalled = |anomaly: &Anomaly| anomaly.stall.map(|stall| (anomaly.kind, stall.node));
+    let known = Vec::from_iter(all.anomalies.iter().filter_map(stalled));
+    let is_known = |anomaly: &mut Anomaly| stalled(anomaly).is_some_and(|own| known.contains(&own));
+    all.total += further.total.saturating_sub(further.anomalies.extract_if(.., is_known).count());
+    all.anomalies.extend(further.anomalies);
+
+    all.summary += &format!("; {}", further.summary);
+    all.not_checked.extend(further.not_checked);
+    all.not_checked.dedup();
+    // Each workload has its own results. The other checkers count nodes, which are the same for all.
+    if all.violation_form == ViolationForm::WrongResult {
+        all.opportunities += further.opportunities;
+        for (what, count) in further.checked {
+            *all.checked.entry(what).or_default() += count;
+        }
+    }
+    for (exception, times) in further.exceptions {
+        all = all.excusing(exception, times);
+    }
+    all.doubting(further.doubts)
 }
 
 /// Runs a check. If it panics, returns an unknown finding of `checker`, so that the other checkers can still report.
@@ -144,9 +191,7 @@ fn check_clusters(
         _ => return checker.check(evidence, budget),
     };
     let findings = (first..=restorations.len()).map(|number| {
-        let history = view(&evidence.history, restorations, number);
-        let (traces, expectations) = (evidence.traces.clone(), evidence.expectations.clone());
-        checker.check(&Evidence { history, traces, expectations, checker_output: None }, budget)
+        checker.check(&evidence.with_history(view(&evidence.history, restorations, number)), budget)
     });
     let mut findings = findings.collect::<Vec<_>>();
     findings.sort_by_key(Finding::verdict);

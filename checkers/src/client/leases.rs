@@ -9,13 +9,14 @@ use evidence::history::{Completion, Object, Recorded, Reply};
 use evidence::text::{count, seconds};
 use evidence::{Evidence, Exception};
 
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, Workloads};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "leases",
     about: "a lease that was renewed does not end before its time to live has passed",
     applies: |evidence| evidence.history.object() == Object::Lease,
     needs_plan: false,
+    workloads: Workloads::Each,
     ..Checker::new(check)
 };
 

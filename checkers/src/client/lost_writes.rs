@@ -25,7 +25,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, Opportunities, UnknownReason,
+    Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, Opportunities, UnknownReason, Workloads,
 };
 use evidence::history::{NodeId, Object, Op, Operation, Phase, Reply, Time, Value, by_key};
 use evidence::text::{count, seconds};
@@ -44,6 +44,7 @@ pub(crate) const CHECKER: Checker = Checker {
             && evidence.history.operations().iter().any(|operation| written(operation).is_some())
     },
     clusters: Clusters::Last,
+    workloads: Workloads::Each,
     ..Checker::new(check)
 };
 

@@ -12,12 +12,15 @@ use evidence::restorations::{Restored, restorations, view};
 use evidence::text::{count, seconds};
 
 use crate::client::lost_writes::{Shown, written};
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
+use crate::finding::{
+    Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason, Workloads,
+};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "restoration",
     about: "a restored cluster has every write that was acknowledged before its backup began; later updates are counted as lost",
     applies: |evidence| !restorations(&evidence.history).is_empty(),
+    workloads: Workloads::Each,
     ..Checker::new(check)
 };
 

@@ -28,6 +28,7 @@ pub struct Checker {
     /// The field of `[settings]` that a system without a trace must state.
     pub(crate) setting: Option<StatedSetting>,
     pub(crate) clusters: Clusters,
+    pub(crate) workloads: Workloads,
     pub(crate) violation_form: ViolationForm,
     pub(crate) judge: fn(&Evidence, Budget) -> Finding,
 }
@@ -43,6 +44,14 @@ pub(crate) enum Clusters {
     Each,
     /// Only the last cluster, which answers the final reads.
     Last,
+}
+
+/// What a checker judges in a run with several workloads.
+pub(crate) enum Workloads {
+    /// The whole history.
+    Together,
+    /// The operations of each workload, as if it had run alone.
+    Each,
 }
 
 /// What a violation looks like.
@@ -84,6 +93,7 @@ impl Checker {
             needs_reads: false,
             setting: None,
             clusters: Clusters::Together,
+            workloads: Workloads::Together,
             violation_form: ViolationForm::WrongResult,
             judge,
         }

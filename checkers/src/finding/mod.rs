@@ -23,8 +23,8 @@ use evidence::text::plain::message;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use builder::FindingBuilder;
-pub(crate) use checker::Clusters;
 pub use checker::{Checker, ViolationForm};
+pub(crate) use checker::{Clusters, Workloads};
 pub(crate) use failure::DamageKind;
 pub use failure::{Extent, Symptom, failures};
 pub use harm::Harm;

@@ -47,6 +47,7 @@ use evidence::{Consistency, Evidence};
 
 use crate::finding::{
     Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, FindingBuilder, Opportunities, UnknownReason,
+    Workloads,
 };
 use crate::model::{Election, List, Lock, Register};
 
@@ -65,6 +66,7 @@ pub const CHECKER: Checker = Checker {
     clusters: Clusters::Each,
     needs_plan: false,
     needs_reads: true,
+    workloads: Workloads::Each,
     ..Checker::new(check)
 };
 

@@ -28,6 +28,7 @@ pub(crate) const CHECKER: Checker = Checker {
     about: "a connected majority serves clients within a few election timeouts, whatever happens to the other nodes",
     promise: Some("a connected majority serves clients"),
     violation_form: ViolationForm::Outage,
+
     ..Checker::new(check)
 };
 
@@ -42,7 +43,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         MajorityService::NotJudged(reason) => Err(reason.as_str()),
         MajorityService::Required(times) => Ok(&times.limit),
     };
-    let mut service = Service::of(evidence);
+    // Only the main workload has enough clients to show how long an outage lasted. A dropped request counts in any.
+    let main = &evidence.by_workload()[0];
+    let mut service = Service::of(main);
     let periods = limit.map_or(0, |limit| service.judge_majority(limit));
     // The planned limit is a sum: the time for a failover, and allowances such as a second election without PreVote.
     let limit = limit.map(TimeLimit::total);
@@ -68,7 +71,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let failovers = failovers(&evidence.history);
     let (opportunities, missing) = match limit {
         Err(reason) => (0, reason.to_owned()),
-        Ok(_) if !evidence.history.operations().iter().any(is_update) => {
+        Ok(_) if !main.history.operations().iter().any(is_update) => {
             (0, "the workload has no updates that must succeed".to_owned())
         }
         Ok(limit) => {

@@ -31,8 +31,9 @@ pub(crate) const CHECKER: Checker = Checker {
 pub fn counters(evidence: &Evidence) -> BTreeMap<String, u64> {
     let mut counted = Timeline::of(evidence).totals(evidence);
     // The timeline cannot count lost writes: that needs a comparison of the acknowledged writes with the final reads.
-    if (lost_writes::CHECKER.applies)(evidence) {
-        let checked = lost_writes::CHECKER.check(evidence, Budget::default()).checked;
+    let main = &evidence.by_workload()[0];
+    if (lost_writes::CHECKER.applies)(main) {
+        let checked = lost_writes::CHECKER.check(main, Budget::default()).checked;
         for (counter, kind) in [("checked_writes", "acknowledged writes"), ("lost_writes", "lost writes")] {
             counted.extend(checked.get(kind).map(|&value| (counter.to_owned(), value)));
         }

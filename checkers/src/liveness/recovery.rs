@@ -18,12 +18,14 @@ use evidence::{Evidence, Exception};
 
 use crate::finding::{
     Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, Stall, UnknownReason, ViolationForm,
+    Workloads,
 };
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "recovery",
     about: "within a time limit after the heal, every node acknowledges a write and answers a read",
     violation_form: ViolationForm::NoRecovery,
+    workloads: Workloads::Each,
     ..Checker::new(check)
 };
 

@@ -44,8 +44,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     for (_, event) in evidence.events() {
         if let TraceEvent::IncomparableStates { positions } = event {
             let text = format!(
-                "the digests were still not comparable after the cluster had settled ({positions}); \
-                 a node is behind or has other data, unless `actions.digest` saves a value that differs between correct nodes"
+                "the nodes gave no comparable digests after the cluster had settled ({positions}); \
+                 either `actions.digest` is wrong, or a node is stuck, is behind or has other data"
             );
             finding = finding.doubting([Doubt::new(UnknownReason::ContraryEvidence, text)]);
         }

@@ -31,6 +31,9 @@ fn every_story_has_its_expected_result() {
     for (path, text, expected) in stories() {
         let story = Story::read(&path.to_string_lossy(), &text);
         let actual = match CHECKERS.iter().find(|checker| checker.name == story.subject) {
+            Some(checker) if story.evidence.by_workload().len() > 1 => {
+                render(&history_checker::check(&[checker], &story.evidence, story.budget)[0])
+            }
             Some(checker) => render(&checker.check(&story.evidence, story.budget)),
             None if story.subject == "narrative" => narratives(&story),
             None if story.subject.contains(' ') => failures(&story),

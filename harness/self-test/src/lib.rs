@@ -11,7 +11,6 @@
 //! # Ok::<(), harness::error::Error>(())
 //! ```
 
-mod dense;
 pub mod matrix;
 mod simulation;
 mod simulator;

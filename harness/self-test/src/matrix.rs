@@ -23,7 +23,7 @@ const COMPARED: [&str; 3] = ["leader_changes", "term_rise", "packets_per_s"];
 pub enum Search {
     /// The faults are chosen for the bug, and the checkers get the trace. Every bug must be found
     Exposing,
-    /// The faults are random, without knowledge of the bug, and the checkers get the trace
+    /// The faults are drawn without knowledge of the bug, and the checkers get the trace
     AllFaults,
     /// The default search of any described system, with only the log and the status. Any violation counts
     BlackBox,

@@ -2,52 +2,33 @@
 
 use harness::error::{Error, Result};
 use harness::plan::consent::Admitted;
-use harness::plan::context::ScheduleContext;
-use harness::plan::{Plan, Planner};
+
+use harness::plan::Planner;
 use harness::search::Batch;
-use harness::spec::{Mode, RunSpec, Span};
+use harness::spec::{Mode, RunSpec};
 use nemesis::faults::{BEFORE, Fault, Params};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
-use crate::dense;
 use crate::simulation::{Environment, Simulation};
 
 /// The bundled description of raft-kv without its trace. The checkers then get only its log and its status.
 pub(crate) const BLACK_BOX: &str = "black-box";
 
-/// The length of a run with dense faults, in election timeouts.
-const DENSE_TIMEOUTS: u64 = 20;
-
-/// One in this number of such runs has scenarios instead. Independent faults almost never hit a short-lived state.
-const SEEDS_PER_SCENARIO: u64 = 4;
-
+/// The requests per second of a search. A real one has as many per election timeout, with its fast clocks.
+const SEARCH_RATE: u32 = 35;
 /// The seeds from 1 on get the visits of the first runs of a search. After this number, they get the same visits with new draws.
 const SEARCH_RUNS: usize = 300;
 
 /// Draws the simulations for one set of options.
 pub struct Simulator {
-    spec: RunSpec,
     planner: Planner,
-    faults: Faults,
-    /// The visits of the runs of a search.
+    /// The visits of the runs of a search; empty if the options name the faults.
     batches: Vec<Batch>,
 }
 
-/// From where the faults come.
-#[derive(Clone, Copy, PartialEq)]
-enum Faults {
-    /// From `--faults` or `--scenario`.
-    Given,
-    /// From the default search, as for any described system.
-    Search,
-    /// From [`dense`].
-    Dense,
-}
-
 impl Simulator {
-    /// Takes the options of `harness test`. If they name no faults, raft-kv gets many overlapping ones, and the system `black-box`
-    /// gets the default search.
+    /// Takes the options of `harness test`. If they name no faults, the runs are those of the default search.
     ///
     /// # Errors
     ///
@@ -62,6 +43,7 @@ impl Simulator {
         for (option, is_set) in [
             ("--mode", given.mode.is_some()),
             ("--speed", given.speed.is_some()),
+            ("a list of workloads", given.workload.as_ref().is_some_and(|list| list.contains('+'))),
             ("--tcp", given.tcp.is_some()),
             ("--binary", given.cluster.binary.is_some()),
         ] {
@@ -69,19 +51,13 @@ impl Simulator {
                 return Err(Error::usage(format!("{option} cannot be simulated")).help("remove it"));
             }
         }
-        let faults = match (&given.faults, &given.scenario) {
-            (None, None) if system == BLACK_BOX => Faults::Search,
-            (None, None) => Faults::Dense,
-            _ => Faults::Given,
-        };
+        let is_search = given.faults.is_none() && given.scenario.is_none();
         // Virtual time takes the place of real time. Neither a scenario nor the search may ask for steps or for fast clocks.
         let mut spec = RunSpec { mode: Some(Mode::RealTime), speed: Some(1), ..given.clone() };
-        if faults == Faults::Dense {
-            spec.faults = Some("none".to_owned());
-        }
-        let planner = planner(spec.clone(), faults)?;
-        let batches = if faults == Faults::Search { planner.first_batches(SEARCH_RUNS)? } else { Vec::new() };
-        Ok(Self { planner, spec, faults, batches })
+        spec.rate = spec.rate.or(is_search.then_some(SEARCH_RATE));
+        let planner = Planner::with_support(&Admitted::spec(spec, false)?, is_search, check_fault)?;
+        let batches = if is_search { planner.first_batches(SEARCH_RUNS, 1)? } else { Vec::new() };
+        Ok(Self { planner, batches })
     }
 
     /// Like [`new`](Self::new), for options such as `--nodes 3 --bug stale-read`.
@@ -101,13 +77,14 @@ impl Simulator {
     pub fn draw(&self, seed: u64) -> Result<Simulation> {
         let rng = &mut Pcg64Mcg::seed_from_u64(seed);
         let environment = self.environment(rng);
-        let mut plan = match self.faults {
-            Faults::Given => self.planner.plan(seed)?,
-            Faults::Search => {
-                self.planner.plan_batch(&self.batches[seed.wrapping_sub(1) as usize % SEARCH_RUNS], seed)?
-            }
-            Faults::Dense => self.dense_plan(seed, rng)?,
+        let mut plan = match self.batches.get(seed.wrapping_sub(1) as usize % SEARCH_RUNS) {
+            Some(batch) => self.planner.plan_batch(batch, seed)?,
+            None => self.planner.plan(seed)?,
         };
+        // Only the main workload has simulated clients.
+        let main = plan.main_workload();
+        plan.workload = main.name.to_owned();
+        plan.expectations.operation_kinds.retain(|kind| main.operation_kinds.contains(kind));
         // A simulation has no time of day, and its files depend only on its seed.
         plan.date = 0;
         let expected = &mut plan.expectations;
@@ -122,10 +99,11 @@ impl Simulator {
 
     /// Slow links and disks keep a cluster for longer in the states between two messages.
     fn environment(&self, rng: &mut Pcg64Mcg) -> Environment {
-        let per_mille = match self.faults {
-            Faults::Search => return Environment::default(),
-            Faults::Dense => 40,
-            Faults::Given => 2,
+        let per_mille = match (self.batches.is_empty(), self.planner.base.system == BLACK_BOX) {
+            (true, _) => 2,
+            // The black box measures the search, which gets no such help on a real machine.
+            (false, true) => return Environment::default(),
+            (false, false) => 40,
         };
         let slowest_us = self.planner.base.settings.election_ms as u32 * per_mille;
         let mut time_us = || slowest_us / [1, 1, 4, 20][rng.random_range(0..4)];
@@ -136,27 +114,6 @@ impl Simulator {
             datagrams: rng.random(),
         }
     }
-
-    fn dense_plan(&self, seed: u64, rng: &mut Pcg64Mcg) -> Result<Plan> {
-        let time_limit = Some(Span(DENSE_TIMEOUTS * self.planner.base.settings.election_ms));
-        let given = self.spec.over(&RunSpec { time_limit, ..RunSpec::default() });
-        let drawn = RunSpec::from_settings(&dense::draw_options(rng).join(","))?;
-        // The drawn options may not suit the given ones, as a long heartbeat does not suit a short election timeout.
-        let planner = planner(given.over(&drawn), self.faults).or_else(|_| planner(given, self.faults))?;
-        let mut plan = planner.plan(seed)?;
-        let mut context = ScheduleContext::new(std::slice::from_ref(&plan), check_fault);
-        let schedule = if seed.is_multiple_of(SEEDS_PER_SCENARIO) && plan.nodes >= 3 {
-            context.sample_all()?
-        } else {
-            dense::schedule(&mut context)
-        };
-        dense::apply(&mut plan, schedule);
-        Ok(plan)
-    }
-}
-
-fn planner(spec: RunSpec, faults: Faults) -> Result<Planner> {
-    Planner::with_support(&Admitted::spec(spec, false)?, faults == Faults::Search, check_fault)
 }
 
 /// Refuses the faults and settings for which the simulation has no model.

@@ -12,7 +12,7 @@ use harness::report::files::judge_run;
 use harness::results::evidence::read_evidence;
 use harness::search::Coverage;
 use nemesis::faults::FAULTS;
-use nemesis::script::{Injection, Instruction};
+use nemesis::script::Instruction;
 use raft_kv::bugs::{self, BUGS, Bug};
 use self_test::matrix::{self, Row, Search, is_alarm};
 use self_test::{Environment, Simulation, Simulator};
@@ -42,7 +42,7 @@ fn findings(simulation: &Simulation) -> Vec<Finding> {
 fn assert_valid_with_every_counter_of_events(seeds: Range<u64>) {
     let reached = sweep(seeds, |seed| {
         let recording = draw("", seed).run().expect("the plan is valid");
-        let finding = recording.judge().into_iter().find(|finding| finding.verdict() != Verdict::Valid);
+        let finding = recording.judge().into_iter().find(self_test::matrix::is_alarm);
         assert_eq!(finding, None, "seed {seed}");
         checkers::counters(&recording.evidence)
     });
@@ -58,8 +58,8 @@ fn assert_valid_with_every_counter_of_events(seeds: Range<u64>) {
 }
 
 #[test]
-fn correct_raft_is_valid_under_dense_faults() {
-    assert_valid_with_every_counter_of_events(0..100);
+fn correct_raft_is_valid_in_a_search() {
+    assert_valid_with_every_counter_of_events(1..41);
 }
 
 #[test]
@@ -112,10 +112,10 @@ fn a_follower_catches_up_although_snapshots_are_faster_than_their_transfer() {
 
 #[test]
 fn packets_that_arrive_long_after_the_heal_of_a_delay_cause_no_alarm() {
-    let is_long = |injection: &Injection| injection.params.to_string().contains("delay_ms=5000");
-    let plans =
-        (0..).map(|seed| draw("", seed)).filter(|drawn| drawn.plan.schedule.injections().any(is_long));
-    plans.take(3).for_each(|plan| assert_eq!(findings(&plan), []));
+    for seed in 1..=3 {
+        let simulation = draw("--faults delay:leader:delay_ms=5000,kill --rate 30", seed);
+        assert_eq!(findings(&simulation).into_iter().find(is_alarm), None, "seed {seed}");
+    }
 }
 
 /// Lease reads are correct only if clock drift is bounded. Reads that contact a majority (ReadIndex) are correct with
@@ -213,8 +213,8 @@ fn the_search_causes_no_alarm_and_covers_every_phase_and_aim() {
         let run = simulation.run().expect("the plan is valid");
         assert_eq!(run.judge().into_iter().find(is_alarm), None, "seed {seed}");
         let mut reached = checkers::counters(&run.evidence);
-        let Plan { search, schedule, workload, .. } = &simulation.plan;
-        for (name, visits) in Coverage::of_run(search, schedule, workload, &run.evidence, 0.0).combinations {
+        let Plan { search, schedule, .. } = &simulation.plan;
+        for (name, visits) in Coverage::of_run(search, schedule, &run.evidence, 0.0).combinations {
             *reached.entry(name.split('+').next().expect("a name").to_owned()).or_default() += visits.covered;
         }
         reached

@@ -206,6 +206,12 @@ fn show(judged: &Judged, path: &Path, args: &Args) -> Result<()> {
         (_, None) => {}
     }
     if let Some(out) = &args.export_edn {
+        if record.evidence.history.header().workloads().count() > 1 {
+            return Err(Error::usage(
+                "--export-edn: this run has several workloads, but Jepsen checks one model",
+            )
+            .help("record a run with a single --workload"));
+        }
         let edn = history_import::to_edn(&record.evidence.history);
         write_named("--export-edn", out, &edn, |_| false)?;
     }

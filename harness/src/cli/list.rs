@@ -154,8 +154,10 @@ fn items(kind: ListKind, system: &System) -> Vec<(String, String)> {
         ListKind::Parameters => system
             .parameters
             .iter()
-            .map(|(name, Parameter { about, values, default })| {
-                item(name, &format!("{about} ({values}; default: {})", default.0))
+            .map(|(name, Parameter { about, values, default, tries })| {
+                let tried = Vec::from_iter(tries.iter().map(|value| &*value.0)).join(", ");
+                let tried = if tried.is_empty() { tried } else { format!("; a search tries {tried}") };
+                item(name, &format!("{about} ({values}; default: {}{tried})", default.0))
             })
             .collect(),
         ListKind::Workloads => WORKLOADS.iter().map(|workload| item(workload.name, workload.about)).collect(),

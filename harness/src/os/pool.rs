@@ -1,9 +1,11 @@
-//! The pool of threads on which all runs are performed.
+//! Work in parallel, and the CPUs that there are for it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::thread;
+use std::time::{Duration, Instant};
 
+use nemesis::os::cpus;
 use parking_lot::Mutex;
 
 /// Calls `work` for each item, on `jobs` threads. Items are started in order. The iterator may wait before it returns one.
@@ -23,6 +25,19 @@ pub(crate) fn work_on<T>(items: impl Iterator<Item = T> + Send, jobs: usize, wor
 /// The number of CPUs that this process may use.
 pub(crate) fn cores() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// Returns a function that tells how many of these CPUs have been idle since this call, on average. Under the quota of a
+/// container, all work of the host counts against them.
+pub(crate) fn measure_idle_cores() -> impl FnOnce() -> f64 {
+    let allowed = cpus::allowed();
+    let beyond_quota = allowed.len().saturating_sub(cores());
+    let idle_time = move || {
+        let times = cpus::idle_times();
+        allowed.iter().filter_map(|cpu| times.get(cpu)).sum::<Duration>()
+    };
+    let (began, before) = (Instant::now(), idle_time());
+    move || idle_time().saturating_sub(before).div_duration_f64(began.elapsed()) - beyond_quota as f64
 }
 
 /// Runs each seed once, on all CPUs, and returns the results by seed.

@@ -2,7 +2,7 @@
 //!
 //! The search knows nothing about the system under test. This module answers its three questions:
 //!
-//! 1. Which combinations are possible? [`Planner::space`] tries to plan the first visit of each, and records why the others are
+//! 1. Which combinations are possible? [`Planner::space`] tries to plan the plain visit of each, and records why the others are
 //!    left out. It uses the code that plans real runs, so there is no second list of rules that could disagree.
 //! 2. Which visits can share a run? Booting a cluster is expensive, so a run executes several scripts. They must agree on the
 //!    size of the cluster, the mode and the other options, which together are their [`Setup`].
@@ -17,6 +17,7 @@ use checkers::timeline::Counter;
 use nemesis::faults::Needs;
 use nemesis::script::{Instruction, Schedule, Script, StepCommand};
 use parking_lot::Mutex;
+use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
@@ -26,16 +27,15 @@ use super::planner::SEARCH_TIMEOUTS;
 use super::{Plan, Planner};
 use crate::error::{Error, Result};
 use crate::search::{
-    self, Batch, Combination, Coverage, CoverageGoal, Grid, Queue, RunRequirements, Visit, options,
+    Batch, Combination, Coverage, CoverageGoal, Grid, Queue, RunRequirements, Visit, options,
 };
 use crate::spec::left_out::{LeftOut, Omitted};
 use crate::spec::scenario::Scenario;
 use crate::spec::{Mode, RunSpec};
+use crate::workload;
 
-/// Of the runs that could be stepped, one in this many uses real time. That costs two to four times as much, but exposes races
-/// between threads and the behaviour of TCP.
-const REAL_TIME_PERIOD: u64 = 7;
-
+/// The share of the runs that get faulty disks although no visit needs them, for slow syncs and for their endings.
+const FURTHER_DISKS: f64 = 0.25;
 /// With `--time-limit`, a run takes visits from up to this many rounds of the queue, so that a few scenarios can fill it too.
 const ROUNDS_MAX: f64 = 100.0;
 
@@ -70,8 +70,8 @@ pub(super) struct Cache {
     requirements: Mutex<BTreeMap<VisitKey, Option<RunRequirements<Setup>>>>,
 }
 
-/// The name of the combination, the number of the visit, its load level, and whether it is one of the basics.
-type VisitKey = (String, u64, Option<usize>, bool);
+/// The name of the combination, the seed of the visit, its load level, and whether it is one of the basics.
+type VisitKey = (String, Option<u64>, Option<usize>, bool);
 
 /// The plans, still without faults, that one set of preferred options permits.
 struct Candidates {
@@ -88,44 +88,36 @@ impl Planner {
     pub(crate) fn space(&self) -> Result<&Space> {
         let space = self.space.get_or_init(|| self.explore());
         if space.possible.is_empty() {
-            let help = "\nchoose other scenarios or --nodes; `defaults.tolerates` in a description allows an opt-in fault";
-            return Err(Error::usage("--scenario: no scenario is possible")
-                .help(space.left_out.lines().join("\n") + help));
+            return Err(nothing_possible(space.left_out.lines()));
         }
         Ok(space)
     }
 
     /// Whether its plans come from a queue.
     pub(crate) fn is_search(&self) -> bool {
-        self.is_search && matches!(self.source, FaultSource::Drawn(_))
+        self.is_search && self.source.is_open()
     }
 
-    /// Finds the possible combinations by planning the first visit of each.
+    /// Finds the possible combinations by planning the plain visit of each.
     fn explore(&self) -> Space {
         let FaultSource::Drawn(combinations) = &self.source else { return Space::default() };
         let mut space = Space::default();
         let mut refused = Vec::new();
-        // If the user has fixed the workload or its consistency level, the rows of workloads do not apply.
-        let chooses_workload = self.given.workload.is_none() && self.given.consistency.is_none();
-        for combination in combinations.iter().filter(|own| chooses_workload || own.workload().is_none()) {
+        for combination in combinations {
             if space.possible.iter().any(|(known, _)| known.name == combination.name) {
                 continue;
             }
-            let visit =
-                Visit { combination: combination.clone(), number: 0, load_level: None, is_basic: false };
+            let visit = Visit::of(combination, None);
             let requirements = self.requirements(&visit).inspect_err(|error| {
                 tracing::trace!(combination = %combination.name, reason = %error.message, "left out of the search");
             });
-            match (requirements, combination.workload()) {
-                (Ok(_), _) => space.possible.push((combination.clone(), self.lacks(combination))),
-                (Err(error), None) => refused.push((combination, error)),
-                (Err(_), Some(_)) => {}
+            match requirements {
+                Ok(_) => space.possible.push((combination.clone(), self.lacks(combination))),
+                Err(error) => refused.push((combination, error)),
             }
         }
         // A workload that the clients do not support needs no mention. One that only lacks a declaration gets a hint.
-        for workload in search::workloads()
-            .filter(|_| chooses_workload && combinations.iter().any(|own| own.workload().is_some()))
-        {
+        for workload in options::workloads().filter(|_| self.chooses_workloads()) {
             let option = RunSpec::with(|spec| spec.workload = Some(workload.name.to_owned()));
             if !self.is_promised(&option) && self.try_options(&option).is_ok() {
                 let reason = "if the system supports such a workload, add `workload=NAME` to `defaults.vary` in its description";
@@ -154,6 +146,11 @@ impl Planner {
         space
     }
 
+    /// Whether the user has fixed neither the workload nor its consistency level.
+    fn chooses_workloads(&self) -> bool {
+        self.given.workload.is_none() && self.given.consistency.is_none()
+    }
+
     /// The fields that the description must add before a run can show the phase of a combination; `None` if nothing is missing.
     fn lacks(&self, combination: &Combination) -> Option<String> {
         let mut counters = combination.counters();
@@ -167,17 +164,17 @@ impl Planner {
     }
 
     /// Creates the queue of a search that continues the `earlier` nights. `shard` counts from 0.
-    pub(crate) fn queue(&self, earlier: &Coverage, shard: usize, shards: usize) -> Result<Queue> {
+    pub(crate) fn queue(&self, earlier: &Coverage, shard: usize, shards: usize, seed: u64) -> Result<Queue> {
         let possible =
             self.space()?.possible.iter().map(|(combination, lacks)| (combination.clone(), lacks.is_none()));
         let all = if let FaultSource::Drawn(all) = &self.source { &all[..] } else { &[] };
-        Ok(Queue::new(all, &Vec::from_iter(possible), earlier, shard, shards))
+        Ok(Queue::new(all, &Vec::from_iter(possible), earlier, shard, shards, seed))
     }
 
     /// Returns the visits of the next run of a queue.
     pub(crate) fn next_batch(&self, queue: &Queue) -> Batch {
         let requirements = |visit: &Visit| {
-            let key = (visit.combination.name.clone(), visit.number, visit.load_level, visit.is_basic);
+            let key = (visit.combination.name.clone(), visit.seed, visit.load_level, visit.is_basic);
             self.cache.requirements.lock().entry(key).or_insert_with(|| self.requirements(visit).ok()).clone()
         };
         queue.next(if self.given.time_limit.is_some() { ROUNDS_MAX } else { 1.0 }, &requirements)
@@ -189,11 +186,13 @@ impl Planner {
     /// # Errors
     ///
     /// Fails if no combination is possible.
-    pub fn first_batches(&self, runs: usize) -> Result<Vec<Batch>> {
-        let mut queue = self.queue(&Coverage::default(), 0, 1)?;
+    pub fn first_batches(&self, runs: usize, seed: u64) -> Result<Vec<Batch>> {
+        let mut queue = self.queue(&Coverage::default(), 0, 1, seed)?;
         let next = |_| {
             let batch = self.next_batch(&queue);
-            queue.start(&Vec::from_iter(batch.0.iter().map(|visit| self.goal_of(visit, &Script::default()))));
+            queue.start(&Vec::from_iter(
+                batch.visits.iter().map(|visit| self.goal_of(visit, &Script::default())),
+            ));
             batch
         };
         Ok((0..runs).map(next).collect())
@@ -202,21 +201,24 @@ impl Planner {
     /// Returns what a visit needs of its run, or why it is not possible.
     fn requirements(&self, visit: &Visit) -> Result<RunRequirements<Setup>> {
         let scenario = visit.scenario();
-        // Successive visits rotate through the sizes of the scenario. If one is not possible, the next is tried.
-        let mut sizes = Vec::from_iter(scenario.nodes.iter().copied().map(Some));
+        let preferred = scenario.as_ref().map(|own| own.prefers.clone()).unwrap_or_default();
+        // The visit draws one of the sizes of its scenario. If that is not possible, the next is tried.
+        let mut sizes = Vec::from_iter(scenario.iter().flat_map(|own| &own.nodes).copied().map(Some));
         if sizes.is_empty() || self.given.cluster.nodes.is_some() {
             sizes = vec![self.given.cluster.nodes];
         }
-        let first = visit.combination.repetition(visit.number) as usize % sizes.len();
-        sizes.rotate_left(first);
+        if let Some(seed) = visit.seed {
+            sizes.shuffle(&mut Pcg64Mcg::seed_from_u64(seed));
+        }
         // With PreVote or CheckQuorum off, or with lease reads, a correct system may not tolerate the fault (see `risk` in
         // `context.rs`). The visit then falls back to the system's default Raft settings.
-        let mut usual = scenario.prefers.clone();
+        let mut usual = preferred.clone();
         (usual.cluster.pre_vote, usual.cluster.check_quorum, usual.cluster.reads) = (None, None, None);
         let mut result = Err(Error::usage("no cluster size suits it"));
         for nodes in sizes {
-            for prefers in [&scenario.prefers, &usual] {
-                result = result.or_else(|_| self.requirements_with(visit, &scenario, prefers, nodes));
+            for prefers in [&preferred, &usual] {
+                result =
+                    result.or_else(|_| self.requirements_with(visit, scenario.as_deref(), prefers, nodes));
             }
         }
         result
@@ -226,7 +228,7 @@ impl Planner {
     fn requirements_with(
         &self,
         visit: &Visit,
-        scenario: &Scenario,
+        scenario: Option<&Scenario>,
         prefers: &RunSpec,
         nodes: Option<u16>,
     ) -> Result<RunRequirements<Setup>> {
@@ -238,18 +240,14 @@ impl Planner {
                 .map_or(Ok(()), |reason| Err(Error::usage(reason)))?;
         }
         let candidates = self.candidates(prefers, nodes.unwrap_or(3));
-        // Most preferences may be dropped. But the row of a workload, or that of large values, would test nothing without its
-        // option.
+        // Most preferences may be dropped. But the row of large values would test nothing without its option.
         let Candidates { wanted, plans, refusal } = &*candidates;
-        let is_missing = |plan: &Plan| {
-            visit.combination.workload().is_some_and(|workload| workload.name != plan.workload)
-                || plan.value_bytes < prefers.value_bytes
-        };
+        let is_missing = |plan: &Plan| plan.value_bytes < prefers.value_bytes;
         // Draw the script in each mode. The scripts are discarded: they only show which modes work, and what the run needs.
         let mut drawn = Vec::new();
         let mut error = Error::usage(refusal.as_deref().unwrap_or("the options do not allow it"));
         for plan in plans.iter().filter(|plan| !is_missing(plan)) {
-            match self.draw_visit(&mut self.context(plan), visit, scenario) {
+            match self.context(plan).visit(visit, scenario) {
                 Ok(script) => drawn.push((plan.stepped, script)),
                 Err(reason) => error = reason,
             }
@@ -263,14 +261,18 @@ impl Planner {
         if is_burst && self.base.system().client.is_program() {
             return Err(Error::usage("each write of a burst would need its own client program"));
         }
-        let needs = |needs: &Needs| script.injections().any(|injection| injection.fault.needs == *needs);
+
         // Faulty disks separate runs only among the many scripts with default options. Scripts with other options are too few
         // to fill two kinds of runs, and the basics should need few boots.
         let is_usual = *wanted == RunSpec::default() && !visit.is_basic;
-        let costly =
-            [Needs::Threads, Needs::Steps].into_iter().chain(is_usual.then_some(Needs::Disks)).filter(needs);
+        let costly = [Needs::Threads, Needs::Steps]
+            .into_iter()
+            .chain(is_usual.then_some(Needs::Disks))
+            .filter(|&costly| needs(script, costly));
         // A change of version restricts all later faults, assertions are about a whole run, and a raised load takes long.
-        let is_alone = needs(&Needs::Versions) || scenario.has_assertions() || visit.load_level > Some(0);
+        let is_alone = needs(script, Needs::Versions)
+            || scenario.is_some_and(Scenario::has_assertions)
+            || visit.load_level > Some(0);
         let run_ms = self
             .given
             .time_limit
@@ -325,30 +327,21 @@ impl Planner {
         context
     }
 
-    fn draw_visit(
-        &self,
-        context: &mut ScheduleContext<'_>,
-        visit: &Visit,
-        scenario: &Scenario,
-    ) -> Result<Script> {
-        let script = context.script(scenario, ChosenBy::Seed, visit.combination.repetition(visit.number))?;
-        context.check_alone(script)
-    }
-
     /// Draws the plan of a run of the search. The same options, calibration, date, visits and seed give the same plan.
     ///
     /// # Errors
     ///
     /// Fails if the batch is empty, or if it comes from another planner and is not possible.
-    pub fn plan_batch(&self, Batch(visits): &Batch, seed: u64) -> Result<Plan> {
+    pub fn plan_batch(&self, batch: &Batch, seed: u64) -> Result<Plan> {
+        let visits = &batch.visits;
         let first = visits.first().ok_or_else(|| Error::usage("no scenario is possible in this shard"))?;
         let scenarios = Vec::from_iter(visits.iter().map(Visit::scenario));
-        if scenarios[0].has_assertions() {
+        if let Some(scenario) = scenarios[0].clone().filter(|own| own.has_assertions()) {
             // Such a scenario is alone in its batch, and runs as if the user had named it. `--time-limit` and `--other-version`
             // are meant for the other runs of the search, and could make this plan invalid.
             let given = RunSpec { time_limit: None, other_version: None, ..self.given.clone() };
             let mut plan =
-                Self::with_programs(&self.base, &given, FaultSource::Named(scenarios))?.plan(seed)?;
+                Self::with_programs(&self.base, &given, FaultSource::Named(vec![scenario]))?.plan(seed)?;
             plan.search = plan.schedule.0.iter().map(|script| self.goal_of(first, script)).collect();
             return Ok(plan);
         }
@@ -356,40 +349,35 @@ impl Planner {
             visits
                 .iter()
                 .zip(&scenarios)
-                .map(|(visit, scenario)| self.draw_visit(context, visit, scenario))
+                .map(|(visit, scenario)| context.visit(visit, scenario.as_deref()))
                 .collect()
         };
         let can_draw = |plan: &Plan| draw_all(&mut self.context(plan)).map(drop);
         // First fix the options. A random option is kept only if all scripts of the batch can still be drawn with it.
-        let (needed, drawn) = self.draw_search_options(first, &self.requirements(first)?.setup, seed);
-        let (chosen, refused) = self.allowed(needed, &drawn, &can_draw);
-        tracing::debug!(seed, options = ?chosen.to_settings(), refused = ?refused.lines(), "options of the batch");
+        let chosen = self.draw_options(first, seed, &can_draw)?;
+        tracing::debug!(seed, options = ?chosen.to_settings(), "options of the batch");
         let mut plan = self.try_options(&chosen)?.with_raft_settings();
         plan.seed = seed;
 
         let without_faults = plan.clone();
         let mut context = self.context(&without_faults);
         let mut scripts = Vec::from_iter(visits.iter().zip(draw_all(&mut context)?));
-        // A script that needs a fresh cluster comes first. Those that remove members come last, because some properties cannot
-        // be checked after a membership change.
-        let changes_members =
-            |script: &Script| script.injections().any(|injection| injection.fault.removes_members());
-        scripts.sort_by_key(|(visit, script)| (!visit.combination.is_first(), changes_members(script)));
+        scripts.sort_by_key(|(visit, script)| place_in_run(visit, script));
+        let mut faults = self.space()?.possible.iter().filter_map(|(combination, _)| combination.fault());
+        let may_add_disks = !first.is_basic && faults.any(|fault| fault.needs == Needs::Disks);
+        let has_disks = scripts.iter().any(|(_, script)| needs(script, Needs::Disks))
+            || (may_add_disks && context.rng.random_bool(FURTHER_DISKS));
         let mut schedule = Schedule::default();
         for (visit, mut script) in scripts {
-            plan.search.push(self.goal_of(visit, &script));
-            context.end_with_bare_majority(
-                &mut script,
-                visit.combination.repetition(visit.number).is_multiple_of(2),
-            );
+            let mut goal = self.goal_of(visit, &script);
+            let added = context.complete_visit(visit, &mut script, has_disks);
+            goal.injections.iter_mut().for_each(|nth| *nth += added);
+            plan.search.push(goal);
             schedule.0.push(script);
         }
-        // The two endings of a run alternate by seed, because both together would take a third of its time.
-        let ending = if seed.is_multiple_of(2) {
-            context.each_node_leads()
-        } else {
-            context.final_crash(schedule.needs(Needs::Disks))
-        };
+        // A run has only one of the two endings, because both together would take a third of its time.
+        let ending =
+            if batch.ends_with_crash { context.final_crash(has_disks) } else { context.each_node_leads() };
         schedule.0.extend(Some(ending).filter(|script| script.injections().next().is_some()));
         context.left_out.extend(&self.space()?.left_out);
         for name in &self.omitted {
@@ -413,55 +401,171 @@ impl Planner {
             combination: combination.name.clone(),
             visit: visit.number,
             effort: visit.load_level,
-            fault: combination.fault().map(|fault| fault.name.to_owned()),
+
             injections: injections.map(|(nth, _)| nth).collect(),
             is_provable: self.lacks(combination).is_none(),
             counters,
         }
     }
 
-    /// Returns the options that a run must have, and a list of random ones, in which later elements override earlier ones.
-    fn draw_search_options(&self, first: &Visit, setup: &Setup, seed: u64) -> (RunSpec, Vec<RunSpec>) {
+    /// Draws the options of the run that begins with this visit. Each is kept only if `can_draw` accepts it.
+    fn draw_options(
+        &self,
+        first: &Visit,
+        seed: u64,
+        can_draw: &dyn Fn(&Plan) -> Result<()>,
+    ) -> Result<RunSpec> {
         let rng = &mut Pcg64Mcg::seed_from_u64(seed);
-        let is_stepped = setup.is_stepped.unwrap_or(first.is_basic || !seed.is_multiple_of(REAL_TIME_PERIOD));
-        let mut needed = setup.wanted.clone();
-        needed.cluster.nodes = setup.nodes.or(Some(3));
-        needed.mode = is_stepped.then_some(Mode::Stepped);
+        let system = self.base.system();
+        let Setup { nodes, mut wanted, is_stepped, .. } = self.requirements(first)?.setup;
+        wanted.cluster.nodes = nodes;
+        let is_stepped = is_stepped.unwrap_or(first.is_basic || !rng.random_bool(options::REAL_TIME));
+        wanted.mode = is_stepped.then_some(Mode::Stepped);
 
-        let mut drawn = RunSpec::default();
-        // Five nodes cost more than twice as much as three, so they wait until a combination is visited again.
-        let size = setup.nodes.unwrap_or_else(|| if first.number == 0 { 3 } else { options::draw_size(rng) });
-        drawn.cluster.nodes = Some(size);
-        if is_stepped {
-            drawn.cluster.heartbeat = self.stepping().cluster.heartbeat;
-        } else if self.given.cluster.nodes.is_none() {
-            // The speed was calibrated with three nodes. More nodes need more CPU, so they get a proportionally lower speed.
-            drawn.speed = Some((self.base.speed() * 3 / u32::from(size.max(3))).max(1));
+        // Later options override earlier ones. The basics keep the usual cluster and one workload, so that an obvious bug shows soon.
+        let mut drawn = options::draw_limits(system, rng);
+        if wanted.rate.is_some() || wanted.value_bytes.or(self.given.value_bytes).is_some() {
+            // Tiny limits suit only a tiny load. A correct node needs minutes for megabytes in chunks of a kilobyte.
+            drawn.retain(|option| option.cluster.param.is_none());
         }
-        let mut options = drawn.split();
-        options.extend(options::draw(rng));
-        // The user's own workload gets at least half of the runs. The others may use a built-in workload that the client
-        // supports.
-        if self.base.system().workload.is_some() && rng.random() {
-            options.push(RunSpec::with(|spec| spec.workload = Some(crate::workload::CUSTOM.name.to_owned())));
+        if !first.is_basic {
+            drawn.extend(options::draw_cluster(system, rng));
         }
+        drawn.extend(is_stepped.then(|| self.stepping()));
+        drawn.extend(options::draw_main_workload(rng));
         for option in &self.variations {
-            // Each variation of the description applies to half of the runs, with two exceptions. Lease reads would hide the
-            // bugs of the default reads, so only phases that prefer them get them. Special workloads have their own rows, and
-            // reveal less about the Raft log.
-            let is_special = option.workload.as_deref().is_some_and(search::is_special);
-            if rng.random() && option.cluster.reads.is_none() && !is_special {
-                options.push(option.clone());
+            // Lease reads would hide the bugs of the default reads, so only phases that prefer them get them.
+            if rng.random() && option.cluster.reads.is_none() && !is_further_workload(option) {
+                drawn.push(option.clone());
             }
         }
-        options.retain(|option| self.is_promised(option));
-        options.push(setup.wanted.clone());
-        (needed, options)
+        drawn.retain(|option| *option != RunSpec::default() && self.is_promised(option));
+        let drawn = Vec::from_iter(drawn.iter().map(|option| wanted.over(option)));
+        let needed = wanted.over(&RunSpec::with(|spec| spec.cluster.nodes = Some(3)));
+        let (mut chosen, _) = self.allowed(needed, &drawn, can_draw);
+
+        // A scenario that sets the load depends on it.
+        let has_own_load = wanted.workload.is_some() || wanted.rate.is_some();
+        if self.chooses_workloads() && !first.is_basic && !has_own_load && chosen.consistency.is_none() {
+            for name in options::draw_further_workloads(rng) {
+                if self.is_promised(&RunSpec::with(|spec| spec.workload = Some(name.to_owned()))) {
+                    let list = format!("{}+{name}", self.try_options(&chosen)?.workload);
+                    (chosen, _) =
+                        self.allowed(chosen, &[RunSpec::with(|spec| spec.workload = Some(list))], can_draw);
+                }
+            }
+        }
+        if !is_stepped && self.given.cluster.nodes.is_none() {
+            // The speed was calibrated with three nodes. More nodes need more CPU, so they get a proportionally lower speed.
+            let plan = self.try_options(&chosen)?;
+            chosen.speed = Some((plan.speed() * 3 / u32::from(plan.nodes.max(3))).max(1));
+        }
+        Ok(chosen)
     }
 }
 
+/// Whether an element of `defaults.vary` only names a special workload, which runs beside the main one and not in its place.
+fn is_further_workload(option: &RunSpec) -> bool {
+    let Some(name) = &option.workload else { return false };
+    option.split().len() == 1
+        && options::is_special(name)
+        && workload::find(name).is_ok_and(workload::Workload::can_share_a_run)
+}
+
+fn needs(script: &Script, needs: Needs) -> bool {
+    script.injections().any(|injection| injection.fault.needs == needs)
+}
+
+/// Orders the scripts of a run. One that needs a fresh cluster comes first. Those that remove members come late, because some
+/// properties cannot be checked afterwards. Changes of version come last, because no member can be replaced after one.
+fn place_in_run(visit: &Visit, script: &Script) -> (bool, bool, bool) {
+    let removes_members = script.injections().any(|injection| injection.fault.removes_members());
+    (!visit.combination.is_first(), needs(script, Needs::Versions), removes_members)
+}
+
+impl ScheduleContext<'_> {
+    /// Draws the script of a visit, whose scenario the caller has generated.
+    fn visit(&mut self, visit: &Visit, scenario: Option<&Scenario>) -> Result<Script> {
+        let script = match scenario {
+            Some(scenario) => self.script(scenario, ChosenBy::Seed, visit.seed.unwrap_or(0))?,
+            None => self.overlapping(visit.combination.choices().unwrap_or_default())?,
+        };
+        self.check_alone(script)
+    }
+
+    /// Adds the background and the ending to the script of a visit. Returns the number of faults that now precede its own.
+    fn complete_visit(&mut self, visit: &Visit, script: &mut Script, has_disks: bool) -> usize {
+        let own = script.injections().count();
+        // The phases that begin a run are about a cluster that nothing has disturbed.
+        if visit.combination.fault().is_some() && !visit.combination.is_first() && !visit.is_basic {
+            self.add_background(script, has_disks);
+        }
+        let added = script.injections().count() - own;
+        self.end_with_bare_majority(script, has_disks);
+        added
+    }
+
+    /// Fills the time limit of a single run, which has no queue, with visits that the seed draws. The user's own scenarios come
+    /// first, then one of the basics. The first script need not fit.
+    pub(super) fn drawn_visits(&mut self, combinations: &[Combination]) -> Result<Schedule> {
+        let mut order = Vec::from_iter(combinations);
+        order.shuffle(&mut self.rng);
+        let basic =
+            order.iter().find(|own| own.basic_rank().is_some() && !own.is_first()).map(|own| &own.name);
+        order.sort_by_key(|own| (own.is_built_in(), Some(&own.name) != basic));
+
+        let mut scripts = Vec::new();
+        let mut length_ms = 0;
+        let mut refusal = None;
+        for combination in order {
+            let visit = Visit::of(combination, Some(self.rng.random()));
+            let scenario = visit.scenario();
+            match self.visit(&visit, scenario.as_deref()) {
+                Ok(_) if combination.is_first() && !scripts.is_empty() => {}
+                Ok(_) if scenario.is_some_and(|own| own.has_assertions()) => {
+                    self.left_out.add(
+                        Omitted::Scenario,
+                        &combination.name,
+                        "its assertions need a run of their own, as in a search",
+                    );
+                }
+                Ok(mut script) => {
+                    let has_disks = needs(&script, Needs::Disks);
+                    self.complete_visit(&visit, &mut script, has_disks);
+                    length_ms += script.length_ms(self.plan.settings.election_ms);
+                    if length_ms > self.plan.time_limit_ms && !scripts.is_empty() {
+                        break;
+                    }
+                    scripts.push((visit, script));
+                }
+                Err(error) if combination.is_built_in() => refusal = Some(error.message),
+                Err(error) => self.left_out.add(Omitted::Scenario, &combination.name, error.message),
+            }
+        }
+        if scripts.is_empty() {
+            return Err(nothing_possible(self.left_out.lines().into_iter().chain(refusal)));
+        }
+        scripts.sort_by_key(|(visit, script)| place_in_run(visit, script));
+        Ok(Schedule(scripts.into_iter().map(|(_, script)| script).collect()))
+    }
+}
+
+fn nothing_possible(reasons: impl IntoIterator<Item = String>) -> Error {
+    let mut help = Vec::from_iter(reasons);
+    help.push(
+        "choose other scenarios or --nodes; `defaults.tolerates` in a description allows an opt-in fault"
+            .to_owned(),
+    );
+    Error::usage("--scenario: no scenario is possible").help(help.join("\n"))
+}
+
 impl Visit {
-    fn scenario(&self) -> Arc<Scenario> {
-        self.combination.scenario(self.number, self.load_level.unwrap_or(0))
+    /// A visit outside of any queue.
+    fn of(combination: &Combination, seed: Option<u64>) -> Self {
+        Self { combination: combination.clone(), number: 0, seed, load_level: None, is_basic: false }
+    }
+
+    fn scenario(&self) -> Option<Arc<Scenario>> {
+        self.combination.scenario(self.seed, self.load_level.unwrap_or(0))
     }
 }

@@ -7,7 +7,7 @@
 
 use checkers::TraceCoverage;
 use nemesis::faults::{Fault, Needs, Params};
-use nemesis::script::{Injection, Instruction, Script};
+use nemesis::script::{Injection, Instruction, alternatives};
 use nemesis::target::Target;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -26,9 +26,9 @@ pub type FaultSupport = fn(&Fault, &Params) -> Result<()>;
 
 /// The state for drawing one schedule. It serves the plan of a single run, or the plans of all sides of a comparison, which
 /// must get the same faults.
-pub struct ScheduleContext<'a> {
+pub(super) struct ScheduleContext<'a> {
     /// The first plan gives the number of nodes and the times.
-    pub plan: &'a Plan,
+    pub(super) plan: &'a Plan,
     sides: Vec<(&'a Plan, &'static System)>,
     support: FaultSupport,
     /// The names of faults that this schedule must do without.
@@ -36,7 +36,7 @@ pub struct ScheduleContext<'a> {
     /// Whether the systems of all sides report their leader.
     pub(super) shows_leader: bool,
     /// The random numbers of the schedule.
-    pub rng: nemesis::Rng,
+    pub(super) rng: nemesis::Rng,
     /// How many passes over the named scenarios count as done. It begins at the seed minus 1, so that runs with successive
     /// seeds continue the rotation through alternatives and crash points instead of repeating its start.
     pub(super) turn: u64,
@@ -47,7 +47,7 @@ pub struct ScheduleContext<'a> {
 /// Who has chosen a fault. The less specific the user's request, the more certain it must be that a correct system tolerates
 /// it.
 #[derive(Clone, Copy, PartialEq)]
-pub enum ChosenBy {
+pub(super) enum ChosenBy {
     /// The user has named the fault, or a scenario that contains it.
     Name,
     /// The user has named a group, such as `disk`.
@@ -58,7 +58,7 @@ pub enum ChosenBy {
 
 impl<'a> ScheduleContext<'a> {
     /// Begins to draw a schedule for these plans, of which there must be at least one.
-    pub fn new(plans: &'a [Plan], support: FaultSupport) -> Self {
+    pub(super) fn new(plans: &'a [Plan], support: FaultSupport) -> Self {
         let sides: Vec<_> = plans.iter().map(|plan| (plan, plan.system())).collect();
         Self {
             plan: &plans[0],
@@ -73,7 +73,7 @@ impl<'a> ScheduleContext<'a> {
     }
 
     /// Fails with the reason why some side does not allow the fault.
-    pub fn allows(&self, fault: &Fault, params: &Params, chosen: ChosenBy) -> Result<()> {
+    pub(super) fn allows(&self, fault: &Fault, params: &Params, chosen: ChosenBy) -> Result<()> {
         if self.omitted.contains(&fault.name) {
             return Err(Error::usage(OMITTED));
         }
@@ -102,7 +102,7 @@ impl<'a> ScheduleContext<'a> {
     }
 
     /// Returns the useful targets of a fault that are possible, beginning with the one that exposes the most bugs.
-    pub fn targets(&self, fault: &Fault) -> Vec<Target> {
+    pub(super) fn targets(&self, fault: &Fault) -> Vec<Target> {
         let is_possible = |target: &&Target| {
             target.check(self.plan.nodes.into()).is_ok() && (self.shows_leader || !target.needs_leader())
         };
@@ -110,17 +110,20 @@ impl<'a> ScheduleContext<'a> {
     }
 
     /// Returns the instruction that injects a fault, with random values for the settings that `params` lacks.
-    pub fn inject(&mut self, fault: &'static Fault, params: &Params, target: Target) -> Instruction {
+    pub(super) fn inject(&mut self, fault: &'static Fault, params: &Params, target: Target) -> Instruction {
         Instruction::Inject(Injection { fault, params: params.complete(fault.params, &mut self.rng), target })
     }
 
-    /// Parses a script line that the planner has generated. Returns `None` for a fault that the harness may not choose for
+    /// Draws from a scenario line that the planner has generated. Returns `None` for a fault that the harness may not choose for
     /// these plans.
     pub(super) fn step(&mut self, line: &str) -> Option<Instruction> {
-        match line.parse().expect("the planner writes only valid lines") {
+        let line = self.pick(&alternatives(line).expect("the planner writes only valid lines"));
+        match line.draw(self.plan.settings.election_ms, &mut self.rng)? {
             Instruction::Inject(Injection { fault, params, target }) => {
                 self.allows(fault, &params, ChosenBy::Seed).ok()?;
-                target.check(self.plan.nodes.into()).ok()?;
+                if !matches!(target, Target::Role(_)) {
+                    target.check(self.plan.nodes.into()).ok()?;
+                }
                 Some(self.inject(fault, &params, target))
             }
             step => Some(step),
@@ -128,12 +131,12 @@ impl<'a> ScheduleContext<'a> {
     }
 
     /// Draws one of the values, of which there must be at least one.
-    pub fn pick<T: Clone>(&mut self, values: &[T]) -> T {
+    pub(super) fn pick<T: Clone>(&mut self, values: &[T]) -> T {
         values.choose(&mut self.rng).expect("the list is not empty").clone()
     }
 
     /// Draws a time between two numbers of election timeouts, in milliseconds.
-    pub fn timeouts(&mut self, min: f64, max: f64) -> u64 {
+    pub(super) fn timeouts(&mut self, min: f64, max: f64) -> u64 {
         (self.rng.random_range(min..=max) * self.plan.settings.election_ms as f64) as u64
     }
 }
@@ -180,19 +183,4 @@ fn risk(
     // A `disk-crash` that keeps unsynced data is only a kill at a chosen moment, so it needs no more tolerance than `kill`.
     let is_kill = chosen == ChosenBy::Seed && params.has_word("unsynced", "kept");
     opt_in_reason(if is_kill { nemesis::faults::find("kill").expect("it is a fault") } else { fault }, system)
-}
-
-/// Gives the target of the last injection a role, so that a further fault can hit the same nodes. Returns that role.
-pub fn same_nodes(script: &mut Script) -> Option<Target> {
-    let Instruction::Inject(last) =
-        script.steps.iter_mut().rfind(|step| matches!(step, Instruction::Inject(_)))?
-    else {
-        return None;
-    };
-    if !matches!(last.target, Target::Role(_)) {
-        let name = format!("hit{}", script.roles.len() + 1);
-        let definition = std::mem::replace(&mut last.target, Target::Role(name.clone()));
-        script.roles.insert(name, definition);
-    }
-    Some(last.target.clone())
 }

@@ -5,6 +5,7 @@
 //!
 //! - Its vote and its log: after each script, the healthiest nodes are cut off. That leaves a *bare majority*, which can serve
 //!   only if every node in it works, including the victim of the fault.
+//! - Its files: some scripts restart the victim at once, before a snapshot replaces what the fault has damaged.
 //! - Its state machine: at the end of a run, each node becomes the leader and answers clients.
 //! - Its disk: alternatively, all nodes crash at the end of a run, and the final reads see only what was stored.
 //!
@@ -12,11 +13,15 @@
 
 use nemesis::script::{Condition, Instruction, Script};
 use nemesis::target::Target;
+use rand::RngExt;
 
 use super::context::ScheduleContext;
 
 /// The limit of a wait, in election timeouts. `until served` uses the system's limit for a failover instead, if it has one.
 const WAIT_TIMEOUTS: u64 = 12;
+
+/// The share of the scripts that restart their victim. A restart also repairs damage in memory, so most do not.
+const RESTARTED: f64 = 0.3;
 
 impl ScheduleContext<'_> {
     /// Cuts off the healthiest minority, then heals all earlier faults, and waits for a write of the remaining bare majority.
@@ -29,10 +34,12 @@ impl ScheduleContext<'_> {
         script.steps.push(self.until(Condition::Served).optional());
     }
 
-    /// Ends a script with a bare majority that includes its victim. With `is_early`, the healthy nodes are cut off before the
+    /// Ends a script with a bare majority that includes its victim. Sometimes, the healthy nodes are cut off before the
     /// fault is healed, so that no leader can repair the victim first. But many phases test the moment of an ordinary heal, so
-    /// only every second visit does this.
-    pub(super) fn end_with_bare_majority(&mut self, script: &mut Script, is_early: bool) {
+    /// only half of the visits do this. A run that `has_disks` restarts a victim by a power loss.
+    pub(super) fn end_with_bare_majority(&mut self, script: &mut Script, has_disks: bool) {
+        let is_restarted = self.rng.random_bool(RESTARTED) && script.roles.contains_key("victim");
+        let is_early = self.rng.random() && !is_restarted;
         // If the last fault takes down all nodes, none is healthier. If the script ends with `until served`, it has its own
         // ending.
         let hits_all = script
@@ -58,7 +65,22 @@ impl ScheduleContext<'_> {
             // Drop the script's own final heal and wait, during which the leader would repair the victim.
             script.steps.truncate(script.steps.len() - 2);
         }
+        if is_restarted && let Some(crash) = self.crash("@victim", has_disks) {
+            // The bare majority heals the crash, so the victim must serve from what it has stored.
+            script.steps.extend([
+                self.until(Condition::Healed).optional(),
+                crash,
+                self.until(Condition::Injected).optional(),
+            ]);
+        }
         self.leave_bare_majority(script);
+    }
+
+    /// A power loss needs faulty disks, which slow down the whole run, so it is used only if the run `has_disks` anyway.
+    fn crash(&mut self, target: &str, has_disks: bool) -> Option<Instruction> {
+        self.step(&format!("power-loss {target}"))
+            .filter(|_| has_disks)
+            .or_else(|| self.step(&format!("kill {target}")))
     }
 
     /// Makes each node the leader in turn, and waits until it serves. Uses the step command `elect` if possible, or else a
@@ -90,10 +112,9 @@ impl ScheduleContext<'_> {
         script
     }
 
-    /// Crashes all nodes, so that the final reads see only what they have stored. A power loss needs faulty disks, which slow
-    /// down the whole run, so it is used only if the run `has_disks` anyway.
+    /// Crashes all nodes, so that the final reads see only what they have stored.
     pub(super) fn final_crash(&mut self, has_disks: bool) -> Script {
-        let crash = self.step("power-loss all").filter(|_| has_disks).or_else(|| self.step("kill all"));
+        let crash = self.crash("all", has_disks);
         let steps = crash.into_iter().chain([self.until(Condition::Injected)]).collect();
         Script { name: "final-crash".to_owned(), steps, ..Script::default() }
     }

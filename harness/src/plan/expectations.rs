@@ -52,17 +52,17 @@ impl Plan {
                     self.expectations.ok_operations_min = 1;
                 }
             }
-            FaultSource::Drawn(_) if self.schedule.0.first().is_some_and(elects) => {
-                self.expect_drawn_scripts();
-                self.expect_elections();
-            }
-            FaultSource::Drawn(_) => self.expect_drawn_scripts(),
-            FaultSource::Random(_) => {
+            FaultSource::Drawn(_) if !source.is_open() => {
                 self.deadline_ms = Some(2 * self.time_limit_ms);
                 self.expect_faults(|_, _| 1);
                 self.expectations.successor = true;
                 self.expectations.ok_operations_min = self.ok_operations_min();
             }
+            FaultSource::Drawn(_) if self.schedule.0.first().is_some_and(elects) => {
+                self.expect_drawn_scripts();
+                self.expect_elections();
+            }
+            FaultSource::Drawn(_) => self.expect_drawn_scripts(),
         }
         self.expect_service(!matches!(source, FaultSource::Named(_)));
     }
@@ -170,6 +170,7 @@ impl Plan {
     pub(crate) fn expect_service(&mut self, is_drawn: bool) {
         let system = self.system();
         let has_leases = self.client_options().lease.is_some();
+        let write_timeout_ms = self.write_timeout_ms();
         let Self { settings, expectations: expected, .. } = self;
         expected.exceptions.extend(system.quirks());
         // Without PreVote or CheckQuorum, even correct Raft can be unavailable in a partial partition. A named scenario is
@@ -182,7 +183,7 @@ impl Plan {
         let is_disrupted = is_weakened && settings.pre_vote == Some(false);
         let planned = system
             .failover_ms(settings.election_ms)
-            .map(|ms| TimeLimit::planned(ms, is_disrupted, self.operation_timeout_ms));
+            .map(|ms| TimeLimit::planned(ms, is_disrupted, write_timeout_ms));
         let reason = match expected.unavailable_max_ms.map(TimeLimit::stated).or(planned) {
             _ if has_leases => {
                 format!("updates of {} fail without a lease, also in a healthy cluster", self.workload)

@@ -96,14 +96,15 @@ fn check_restoration(config: &Plan, schedule: &Schedule) -> Result<()> {
             "inject the two faults in separate runs",
         );
     }
-    let workload::Workload { name, object, lease, .. } = workload::find(&config.workload)?;
-    if matches!(object, Object::Lock | Object::Election | Object::Lease) || lease.is_some() {
-        return refuse(
-            format!("a backup of the workload {name} contains locks that no client would release"),
-            "choose another workload, such as --workload set",
-        );
+    for workload::Workload { name, object, lease, .. } in config.workloads() {
+        if matches!(object, Object::Lock | Object::Election | Object::Lease) || lease.is_some() {
+            return refuse(
+                format!("a backup of the workload {name} contains locks that no client would release"),
+                "choose another workload, such as --workload set",
+            );
+        }
     }
-    if *object == Object::Custom {
+    if config.main_workload().object == Object::Custom {
         return refuse(
             "`workload.check` would take the writes that a restoration discards for lost ones".to_owned(),
             "choose a built-in workload",

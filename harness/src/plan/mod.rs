@@ -6,25 +6,28 @@
 //!
 //! ```text
 //! options ─ consent ─▶ Planner ─ seed ─▶ options: layers of defaults, and those that a search draws
-//!        calibration, date ─┘            schedule: scenarios, visits of a search, or random faults ─▶ Plan
+//!        calibration, date ─┘            schedule: named scenarios, or visits of the search ─▶ Plan
 //!                                        expectations of the checkers
 //! ```
 //!
 //! A *scenario* is a template with ranges and alternatives. Drawing it, that is, choosing these at random, gives a *script*,
-//! and the scripts of a run are its *schedule*. They come from named scenarios (`scenarios.rs`), from a search (`batch.rs`), or
-//! from a list of faults (`random.rs`).
+//! and the scripts of a run are its *schedule*. They come from named scenarios (`scenarios.rs`), or from the
+//! combinations of the search (`batch.rs`). Overlapping random faults (`random.rs`) are one of these, which `--faults` selects.
 //!
 //! Users may edit a plan, so one that is read from a file passes the same checks as the command line (`validate.rs`).
 
+mod background;
 mod batch;
 mod calibration;
 pub mod consent;
-pub mod context;
+mod context;
 mod endings;
 mod expectations;
 mod machine;
 mod maintenance;
 mod options;
+#[cfg(test)]
+mod pairs;
 mod planner;
 mod random;
 mod rounds;
@@ -42,6 +45,7 @@ use checkers::history::NodeId;
 use checkers::model::Object;
 use checkers::text::count;
 use checkers::{Expectations, MajorityService, RaftSettings};
+pub use context::FaultSupport;
 pub(crate) use options::{FaultSource, OPERATION_TIMEOUT_MS};
 pub use planner::Planner;
 use rand::{Rng, SeedableRng};
@@ -58,7 +62,7 @@ use crate::error::{Error, Result};
 use crate::search::CoverageGoal;
 use crate::spec::left_out::LeftOut;
 use crate::spec::{Mode, RunSpec};
-use crate::workload::{self};
+use crate::workload::{self, TimeoutPolicy, Workload};
 
 /// The version of the format of plans.
 pub(crate) const FORMAT: u32 = 2;
@@ -100,16 +104,16 @@ pub struct Plan {
     pub calibration: Calibration,
     /// Number of nodes.
     pub nodes: u16,
-    /// Name of the workload.
+    /// The names of the workloads, joined by `+`, beginning with the main one.
     pub workload: String,
     /// The scenarios that the user has named; `None` if the seed has drawn the faults.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scenario: Option<String>,
     /// The settings of the nodes.
     pub settings: Settings,
-    /// Number of clients.
+    /// Number of clients of the main workload.
     pub concurrency: u32,
-    /// Operations per second, of all clients together.
+    /// Operations per second, of all these clients together.
     pub rate: u32,
     /// The size of the large values of registers, if there are any.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -321,8 +325,15 @@ impl Plan {
         // that limit for delays and for a booting node, and the last request proves nothing until it has timed out.
         let limit = 2 * Duration::from_nanos(times.limit.total())
             + boot
-            + Duration::from_millis(self.operation_timeout_ms);
+            + Duration::from_millis(self.write_timeout_ms());
         Some(Failover { election: Duration::from_millis(times.answer_ms), limit })
+    }
+
+    /// The time after which some client sends a new write if none is answered.
+    fn write_timeout_ms(&self) -> u64 {
+        self.short_timeout_ms
+            .filter(|_| TimeoutPolicy::are_all_used(self.concurrency, self.nodes))
+            .unwrap_or(self.operation_timeout_ms)
     }
 
     /// Minimum number of successful operations: a tenth of the planned requests. With fewer successful operations, the
@@ -336,23 +347,38 @@ impl Plan {
         (1..=self.nodes).map(NodeId).collect()
     }
 
+    /// All workloads, beginning with the main one.
+    pub(crate) fn workloads(&self) -> Vec<&'static Workload> {
+        workload::find_all(&self.workload).expect("the plan has been checked")
+    }
+
+    /// The workload that shows whether the cluster serves.
+    pub fn main_workload(&self) -> &'static Workload {
+        self.workloads()[0]
+    }
+
     /// Returns the generator of the operations. For a user's workload, that starts a program.
-    pub(crate) fn start_generator(&self) -> Result<Box<dyn workload::Generator>> {
-        let mut generator = (workload::find(&self.workload)?.generator)();
+    pub(crate) fn start_generator(&self, workload: &Workload) -> Result<Box<dyn workload::Generator>> {
+        let mut generator = (workload.generator)();
         generator.start(self.system(), self.program.as_ref(), self.seed_of(RandomStream::Operations))?;
         Ok(generator)
     }
 
-    /// The options of the clients.
+    /// The options of the clients of the main workload.
     pub fn client_options(&self) -> ClientOptions {
-        let workload = workload::find(&self.workload).expect("the plan has been checked");
+        self.client_options_for(self.main_workload())
+    }
+
+    /// The options of the clients of a workload.
+    pub(crate) fn client_options_for(&self, workload: &Workload) -> ClientOptions {
+        let value_bytes = self.value_bytes.filter(|_| workload.name == self.main_workload().name);
         ClientOptions {
             timeout: Duration::from_millis(self.operation_timeout_ms),
             reads: self.settings.reads,
             object: workload.object,
             guard: workload.guard,
             lease: workload.lease,
-            padding: self.value_bytes.map_or_else(Padding::default, |bytes| Padding {
+            padding: value_bytes.map_or_else(Padding::default, |bytes| Padding {
                 bytes: bytes as usize,
                 // Pad only as many values as the byte rate allows, given that about half of the operations are writes.
                 one_in: (u64::from(bytes) * u64::from(self.rate) / (2 * LARGE_BYTES_PER_S))

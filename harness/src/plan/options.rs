@@ -5,7 +5,7 @@
 //! 3. `prefers` and `nodes` of the named scenarios, as far as the layers above and the system allow;
 //! 4. `[defaults]` and `[settings]` of the description;
 //! 5. the workload;
-//! 6. the general defaults in this file, which depend on the source of the faults.
+//! 6. the general defaults in this file. Those of the clients do not depend on the faults.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::search::{self, Combination};
 use crate::spec::scenario::Scenario;
 use crate::spec::syntax::plain;
 use crate::spec::{ClientTimeouts, ClusterSpec, Mode, OnOff, RunSpec, SYSTEM, Span, refuse_unused};
-use crate::workload::{self, Workload};
+use crate::workload::{self, TimeoutPolicy, Workload};
 use nemesis::faults::BASIC_FAULTS;
 use nemesis::faults::selection::{self, Choice};
 use nemesis::net::Tcp;
@@ -28,7 +28,9 @@ use systems::parameters::{Assignments, Value};
 /// The scenario of plain `harness test`.
 const TOUR: &str = "tour";
 const WORKLOAD: &str = "register";
-const RATE: u32 = 300;
+/// The range of the requests per second of a run in real time. Client programs always get the minimum.
+const RATE_MIN: u64 = 100;
+const RATE_MAX: u64 = 300;
 const CONCURRENCY_MIN: u32 = 10;
 pub(crate) const OPERATION_TIMEOUT_MS: u64 = 2000;
 const RECOVERY_LIMIT_S: u64 = 20;
@@ -37,7 +39,7 @@ const TIME_LIMIT: u64 = 30;
 /// If the harness chooses the scenarios, it accelerates the clocks until an election timeout takes this much real time.
 const FAST_ELECTION_MS: u64 = 200;
 const DEFAULT_SPEED_MAX: u64 = 10;
-/// The requests per election timeout if the harness chooses the scenarios.
+/// The requests per election timeout.
 pub(super) const RATE_PER_ELECTION: u64 = 35;
 const STEPPED_RATE_PER_ELECTION: u64 = 20;
 
@@ -48,21 +50,43 @@ pub(crate) enum FaultSource {
     Named(Vec<Arc<Scenario>>),
     /// The seed or the queue of a search chooses among these combinations.
     Drawn(Vec<Combination>),
-    /// These faults, one or two at a time.
-    Random(Vec<Choice>),
 }
 
 impl FaultSource {
+    /// Only the row of random faults, with these choices.
+    pub(crate) fn random(choices: Vec<Choice>) -> Self {
+        Self::Drawn(vec![Combination::overlapping(choices)])
+    }
+
+    /// The faults, if that row is the only one. The user has then asked for each of them, so each must take effect.
+    pub(super) fn choices(&self) -> Option<&[Choice]> {
+        match self {
+            Self::Drawn(combinations) if combinations.len() == 1 => combinations[0].choices(),
+            _ => None,
+        }
+    }
+
+    /// Whether the user has left the choice of the faults to the harness.
+    pub(super) fn is_open(&self) -> bool {
+        matches!(self, Self::Drawn(_)) && self.choices().is_none()
+    }
+
     pub(super) fn of(spec: &RunSpec, system: &System, is_search: bool) -> Result<Self> {
-        let random = |list: &str| selection::parse(list).map(Self::Random).map_err(Error::usage);
+        let random = |list: &str| selection::parse(list).map(Self::random).map_err(Error::usage);
         match (&spec.faults, &spec.scenario) {
             (Some(_), Some(_)) => Err(Error::usage("--scenario cannot be used with --faults")),
             (Some(list), None) => random(list),
-            (None, Some(list)) if !is_search && !spec.draws_scenarios(system) => Ok(Self::Named(
-                search::select(list, system)?.iter().map(|named| named.scenario(0, 0)).collect(),
-            )),
-            (None, Some(list)) => search::select(list, system).map(Self::Drawn),
-            (None, None) if is_search || (!system.is_built_in && spec.draws_scenarios(system)) => {
+            (None, Some(list)) => {
+                let selected = search::select(list, system)?;
+                if !is_search
+                    && !spec.draws_scenarios()
+                    && let Some(scenarios) = selected.iter().map(|named| named.scenario(None, 0)).collect()
+                {
+                    return Ok(Self::Named(scenarios));
+                }
+                Ok(Self::Drawn(selected))
+            }
+            (None, None) if is_search || !system.is_built_in => {
                 search::select("all", system).map(Self::Drawn)
             }
             (None, None) => random(&BASIC_FAULTS.join(",")),
@@ -84,23 +108,22 @@ impl RunSpec {
         self
     }
 
-    /// Whether the harness chooses the scenarios: with `--scenario all`, or by default if no faults are named and the workload
-    /// is plain.
-    pub(crate) fn draws_scenarios(&self, system: &System) -> bool {
+    /// Whether the harness chooses the scenarios: with `--scenario all`, or by default if no faults are named.
+    pub(crate) fn draws_scenarios(&self) -> bool {
         if let Some(list) = &self.scenario {
             return list.split(',').any(|name| name.trim() == "all");
         }
-        self.faults.is_none() && self.workload_on(system).is_ok_and(Workload::is_plain)
+        self.faults.is_none()
     }
 
-    fn workload_on(&self, system: &System) -> Result<&'static Workload> {
+    fn workloads_on<'a>(&'a self, system: &'a System) -> &'a str {
         let first = if system.workload.is_some() {
             Some(&workload::CUSTOM)
         } else {
             workload::known_to(system).next()
         };
         let usual = first.map_or(WORKLOAD, |workload| workload.name);
-        workload::find(self.workload.as_deref().or(system.defaults.workload.as_deref()).unwrap_or(usual))
+        self.workload.as_deref().or(system.defaults.workload.as_deref()).unwrap_or(usual)
     }
 }
 
@@ -114,7 +137,8 @@ pub(super) fn resolve(
 ) -> Result<Plan> {
     let system = programs.system();
     let spec = given.over(chosen);
-    let workload = spec.workload_on(system)?;
+    let workloads = spec.workloads_on(system);
+    let workload = workload::find_all(workloads)?[0];
     let consistency = match &spec.consistency {
         Some(text) => {
             text.parse().map_err(|reason| Error::usage(format!("--consistency {text}: {reason}")))?
@@ -134,7 +158,7 @@ pub(super) fn resolve(
         date: programs.date,
         nodes: spec.cluster.nodes(),
         settings: spec.cluster.settings(system),
-        workload: workload.name.to_owned(),
+        workload: workloads.to_owned(),
         value_bytes: spec.value_bytes,
         recovery_limit_ms: spec.recovery_limit.map_or(recovery_s.saturating_mul(1000), |time| time.0),
         tcp: tcp(&spec.tcp.clone().unwrap_or_default())?,
@@ -148,7 +172,7 @@ pub(super) fn resolve(
     };
     plan.settings.check()?;
     plan.expectations.speed = Some(speed(&plan, &spec, source)?).filter(|speed| *speed != 1);
-    set_clients(&mut plan, &spec, workload, source);
+    set_clients(&mut plan, &spec, workload);
     let election_ms = plan.settings.election_ms;
     let stated_s = system.defaults.time_limit_s.or(workload.load.map(|load| load.time_limit_s));
     // A time limit is real time, unless the user has chosen the speed too.
@@ -173,9 +197,7 @@ fn speed(plan: &Plan, spec: &RunSpec, source: &FaultSource) -> Result<u32> {
     if let Some(speed) = spec.speed {
         return Ok(speed);
     }
-    let may_be_fast = matches!(source, FaultSource::Drawn(_))
-        && spec.recovery_limit.is_none()
-        && plan.needs_real_time().is_none();
+    let may_be_fast = source.is_open() && spec.recovery_limit.is_none() && plan.needs_real_time().is_none();
     Ok(if may_be_fast {
         wanted_speed(plan.system(), plan.settings.election_ms).min(plan.calibration.speed_max.unwrap_or(1))
     } else {
@@ -189,7 +211,7 @@ pub(super) fn wanted_speed(system: &System, election_ms: u64) -> u32 {
 }
 
 /// Sets the number of the clients, their rate and their timeouts.
-fn set_clients(plan: &mut Plan, spec: &RunSpec, workload: &Workload, source: &FaultSource) {
+fn set_clients(plan: &mut Plan, spec: &RunSpec, workload: &Workload) {
     let system = plan.system();
     let election_ms = plan.settings.election_ms;
     let speed = u64::from(plan.speed());
@@ -200,35 +222,23 @@ fn set_clients(plan: &mut Plan, spec: &RunSpec, workload: &Workload, source: &Fa
     } else {
         (election_ms * 7 / 10).max(100 * speed)
     };
-    let short_ms = workload.is_plain().then_some(short_ms);
-    // At each node, one client sends all kinds of requests, and another one only reads.
-    let mut per_node = 2;
-    let mut rate = RATE;
-    let mut timeouts = ClientTimeouts(OPERATION_TIMEOUT_MS, None);
-    match source {
-        FaultSource::Drawn(_) => {
-            let rate_max = if system.client.is_program() { 100 } else { RATE };
-            per_node = if system.client.is_program() { 3 } else { 5 };
-            rate = (RATE_PER_ELECTION * speed * 1000 / election_ms).clamp(RATE_PER_ELECTION, rate_max.into())
-                as u32;
-            // Clients with the long timeout wait long enough to see what a node answers after its own internal timeout.
-            timeouts = ClientTimeouts((8 * election_ms).min(systems::TIMEOUT_MAX_MS), short_ms);
-        }
-        FaultSource::Random(_)
-            if !system.is_built_in && spec.operation_timeout.is_none() && short_ms.is_some() =>
-        {
-            per_node = 3;
-            timeouts.1 = short_ms;
-        }
-        _ => {}
-    }
+    let (per_node, rate_max) = if system.client.is_program() { (3, RATE_MIN) } else { (5, RATE_MAX) };
     // Requests are expensive in a stepped run, and a high rate is not needed to hit short windows of time.
-    if plan.stepped {
-        rate = (STEPPED_RATE_PER_ELECTION * 1000).div_ceil(election_ms) as u32;
-    }
+    let rate = if plan.stepped {
+        (STEPPED_RATE_PER_ELECTION * 1000).div_ceil(election_ms)
+    } else {
+        (RATE_PER_ELECTION * speed * 1000 / election_ms).clamp(RATE_MIN, rate_max)
+    } as u32;
     let concurrency = (u32::from(plan.nodes) * per_node).max(CONCURRENCY_MIN);
     plan.concurrency = spec.concurrency.or(workload.load.map(|load| load.concurrency)).unwrap_or(concurrency);
     plan.rate = spec.rate.or(workload.load.map(|load| load.rate)).unwrap_or(rate);
+    // The other clients wait long enough to see what a node answers after its own internal timeout. That needs some who keep
+    // writing meanwhile, and a client with a lock or a watch cannot move to another node.
+    let timeouts = if workload.is_plain() && TimeoutPolicy::are_all_used(plan.concurrency, plan.nodes) {
+        ClientTimeouts((8 * election_ms).clamp(OPERATION_TIMEOUT_MS, systems::TIMEOUT_MAX_MS), Some(short_ms))
+    } else {
+        ClientTimeouts(OPERATION_TIMEOUT_MS, None)
+    };
     ClientTimeouts(plan.operation_timeout_ms, plan.short_timeout_ms) =
         spec.operation_timeout.unwrap_or(timeouts);
 }

@@ -114,7 +114,7 @@ impl Planner {
         Self::of(programs, given, source, false, this_machine)
     }
 
-    fn of(
+    pub(super) fn of(
         programs: &Admitted<Plan>,
         given: &RunSpec,
         source: FaultSource,
@@ -191,7 +191,7 @@ impl Planner {
                     && combinations.iter().any(|combination| combination.sizes().contains(&nodes))
             }
         };
-        Trial::ALL.into_iter().filter(is_open).collect()
+        Trial::ALL.into_iter().filter(|trial| self.source.is_open() && is_open(trial)).collect()
     }
 
     /// Returns the plan of a calibration run, or why it is not possible. It uses the defaults of the description, so that one
@@ -237,7 +237,7 @@ impl Planner {
             }
             Trial::OneNode | Trial::TwoNodes => self.check_small_cluster()?,
         }
-        let source = FaultSource::Random(Vec::new());
+        let source = FaultSource::random(Vec::new());
         let mut plan = resolve(&self.base, &spec, &RunSpec::default(), &source)?.with_raft_settings();
         plan.set_schedule(Schedule::default(), &source);
         // The question is whether the system serves at all, and the recovery phase shows that.
@@ -284,6 +284,7 @@ impl Planner {
         let inputs = |Self { given, source, .. }: &Self| {
             (
                 std::mem::discriminant(source),
+                source.is_open(),
                 given.faults.clone(),
                 given.scenario.clone(),
                 given.cluster.nodes,
@@ -303,8 +304,10 @@ impl Planner {
         let mut context = ScheduleContext::new(&plans, self.support);
         let schedule = match &self.source {
             FaultSource::Named(scenarios) => context.in_order(scenarios)?,
-            FaultSource::Drawn(combinations) => context.sample(combinations)?,
-            FaultSource::Random(choices) => context.random(choices)?,
+            FaultSource::Drawn(combinations) => match self.source.choices() {
+                Some(choices) => context.random(choices)?,
+                None => context.drawn_visits(combinations)?,
+            },
         };
         self.complete(plan, schedule, &context.left_out)
     }
@@ -327,7 +330,7 @@ impl Planner {
                 "`not_leader` counts as an answer; add `actions.status`",
             );
         }
-        for kind in crate::workload::find(&plan.workload)?.operation_kinds {
+        for kind in plan.workloads().iter().flat_map(|workload| workload.operation_kinds) {
             if !plan.expectations.operation_kinds.contains(kind) {
                 plan.left_out.add(
                     Omitted::Operation,
@@ -357,9 +360,6 @@ impl Planner {
         }
         let mut changes_version = schedule.needs(Needs::Versions);
         match &self.source {
-            FaultSource::Random(choices) => {
-                changes_version = choices.iter().any(|choice| choice.fault.needs == Needs::Versions);
-            }
             FaultSource::Named(_)
                 if self.given.time_limit.is_some() && schedule.length_ms(0) > plan.time_limit_ms =>
             {
@@ -374,7 +374,12 @@ impl Planner {
                 }
             }
             // Even if this schedule has no change of version, that of another seed may.
-            FaultSource::Drawn(_) => changes_version = true,
+            FaultSource::Drawn(_) => {
+                changes_version = self
+                    .source
+                    .choices()
+                    .is_none_or(|choices| choices.iter().any(|choice| choice.fault.needs == Needs::Versions));
+            }
             FaultSource::Named(_) => {}
         }
         if self.given.other_version.is_some() && !changes_version {
@@ -409,7 +414,7 @@ impl Planner {
     /// that the server lacks.
     pub(super) fn is_promised(&self, option: &RunSpec) -> bool {
         let own = self.base.system().defaults.workload.as_deref();
-        let is_other = |name: &str| own.map_or(search::is_special(name), |own| own != name);
+        let is_other = |name: &str| own.map_or(search::options::is_special(name), |own| own != name);
         let needs_promise =
             option.cluster.reads.is_some() || option.workload.as_deref().is_some_and(is_other);
         !needs_promise || self.variations.contains(option)

@@ -1,4 +1,5 @@
-//! Draws the scripts of `--faults`. Each has a quiet period and a fault, and later ones often have a second, overlapping fault:
+//! Draws the scripts of the row `overlapping`. Each has a quiet period and a fault, and often a second fault. A visit of the search
+//! is one such script, and `--faults` fills a run with them:
 //!
 //! ```text
 //! |-quiet-|---kill---|-quiet-|--partition--|-quiet-|------pause------|- … -| time limit
@@ -20,7 +21,7 @@ use nemesis::target::Target;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
-use super::context::{ChosenBy, ScheduleContext, same_nodes};
+use super::context::{ChosenBy, ScheduleContext};
 use crate::error::{Error, Result};
 use crate::spec::left_out::Omitted;
 
@@ -36,6 +37,19 @@ const SILENCING: [&str; 6] =
 type Pool<'a> = VecDeque<&'a Choice>;
 
 impl ScheduleContext<'_> {
+    /// Draws one script with two of the faults that the system must tolerate.
+    pub(super) fn overlapping(&mut self, choices: &[Choice]) -> Result<Script> {
+        let mut pool = Pool::from_iter(choices);
+        pool.retain(|choice| self.suits_any_script(choice.fault) && !self.targets_of(choice).is_empty());
+        let first = *pool
+            .make_contiguous()
+            .choose(&mut self.rng)
+            .ok_or_else(|| Error::usage("no fault is possible"))?;
+        let target = self.pick(&self.targets_of(first));
+        let (quiet_ms, fault_ms) = (self.timeouts(0.3, 0.6), self.timeouts(2.6, 3.6));
+        Ok(self.round(first, &target, &[pool], quiet_ms, fault_ms))
+    }
+
     /// Fills the time limit with these faults.
     pub(super) fn random(&mut self, choices: &[Choice]) -> Result<Schedule> {
         // A fault outlasts the longest election timeout, which is twice the minimum, and the quiet time allows another election.
@@ -226,4 +240,19 @@ fn combines(first: &Fault, target: &Target, second: &Fault) -> bool {
         && first.group != second.group
         && (!first.takes_down || is_on_links(second))
         && (keeps_writing || !second.waits_for_writes)
+}
+
+/// Gives the target of the last injection a role, so that a further fault can hit the same nodes. Returns that role.
+fn same_nodes(script: &mut Script) -> Option<Target> {
+    let Instruction::Inject(last) =
+        script.steps.iter_mut().rfind(|step| matches!(step, Instruction::Inject(_)))?
+    else {
+        return None;
+    };
+    if !matches!(last.target, Target::Role(_)) {
+        let name = format!("hit{}", script.roles.len() + 1);
+        let definition = std::mem::replace(&mut last.target, Target::Role(name.clone()));
+        script.roles.insert(name, definition);
+    }
+    Some(last.target.clone())
 }

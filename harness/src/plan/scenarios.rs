@@ -2,22 +2,23 @@
 //!
 //! A scenario is written for any system, so some of its alternatives may be impossible in a given run. These are skipped, and a
 //! scenario fails to draw only if a required line has no possible alternative. Ranges are random, but alternatives rotate with
-//! the *repetition*, the number of scripts drawn from the scenario before, so that a few repetitions try them all.
+//! the *repetition*, the number of scripts drawn from the scenario before, so that a few repetitions try them all. A
+//! search draws the repetition.
 
 use std::sync::Arc;
 
 use checkers::TraceCoverage;
 use checkers::timeline::Counter;
-use nemesis::faults::{FAULTS, Needs, Params};
+use nemesis::faults::{FAULTS, Fault, Needs, Params};
 use nemesis::script::{Condition, Injection, Instruction, Line, Schedule, Script, StepCommand};
 use nemesis::target::Target;
-use rand::RngExt;
+
 use rand::seq::SliceRandom;
 
 use super::context::{ChosenBy, ScheduleContext};
 use super::validate::check_script;
 use crate::error::{Error, Result};
-use crate::search::{self, Combination, RowKind, crash_points};
+use crate::search::crash_points;
 use crate::spec::left_out::Omitted;
 use crate::spec::scenario::Scenario;
 
@@ -29,9 +30,6 @@ const FALLBACK_WAIT_TIMEOUTS: u64 = 3;
 const PROGRAM_WRITES_MAX: u64 = 8;
 /// The limit of a schedule: about a day of scripts that take a second each.
 const SCRIPTS_MAX: usize = 100_000;
-
-/// A single run uses one of this many first visits of a combination, because their crash points and settings differ most.
-const VISITS_DRAWN: u64 = 6;
 
 /// The count of passes wraps around at this number, so that its product with the repetitions cannot overflow.
 const TURNS: u64 = 1 << 40;
@@ -58,68 +56,6 @@ impl ScheduleContext<'_> {
             schedule.0.extend(round.0);
             self.turn = self.turn.wrapping_add(1);
         }
-    }
-
-    /// Fills the time limit with what `--scenario all` stands for.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the plan allows none of these scripts.
-    pub fn sample_all(&mut self) -> Result<Schedule> {
-        self.sample(&search::select("all", self.plan.system())?)
-    }
-
-    /// Fills the time limit with random combinations, for a single run, which has no queue. The user's own scenarios come
-    /// first, then one of the basics. The first script need not fit.
-    pub(super) fn sample(&mut self, combinations: &[Combination]) -> Result<Schedule> {
-        let mut order = Vec::from_iter(combinations.iter().filter(|own| own.kind() != RowKind::Workload));
-        order.shuffle(&mut self.rng);
-        let basic =
-            order.iter().find(|own| own.basic_rank().is_some() && !own.is_first()).map(|own| &own.name);
-        order.sort_by_key(|own| (own.is_built_in(), Some(&own.name) != basic));
-        let mut schedule = Schedule::default();
-        let mut refused = Vec::new();
-        for combination in order {
-            let visit = self.rng.random_range(0..VISITS_DRAWN);
-            let scenario = combination.scenario(visit, 0);
-            let is_late = combination.is_first() && !schedule.0.is_empty();
-            let drawn = self.script(&scenario, ChosenBy::Seed, combination.repetition(visit));
-            match drawn.and_then(|script| self.check_alone(script)) {
-                Ok(_) if is_late => {}
-                Ok(script) if scenario.has_assertions() => {
-                    self.left_out.add(
-                        Omitted::Scenario,
-                        &script.name,
-                        "its assertions need a run of their own, as in a search",
-                    );
-                }
-                Ok(script) => schedule.0.push(script),
-                Err(error) if !combination.is_built_in() => {
-                    self.left_out.add(Omitted::Scenario, &combination.name, error.message);
-                }
-                Err(error) => refused.push(error.message),
-            }
-            if schedule.0.len() > 1
-                && schedule.length_ms(self.plan.settings.election_ms) > self.plan.time_limit_ms
-            {
-                schedule.0.pop();
-                break;
-            }
-        }
-        if schedule.0.is_empty() {
-            let help = "choose other scenarios or --nodes; `defaults.tolerates` in a description allows an opt-in fault";
-            let reasons = self.left_out.lines().into_iter().chain(refused.pop()).chain([help.to_owned()]);
-            return Err(
-                Error::usage("--scenario: no scenario is possible").help(Vec::from_iter(reasons).join("\n"))
-            );
-        }
-        // Membership changes come late, because some properties cannot be checked after one. Changes of version come last,
-        // because no member can be replaced after one.
-        schedule.0.sort_by_key(|script| {
-            let has = |needs| script.injections().any(|injection| injection.fault.needs == needs);
-            (has(Needs::Versions), has(Needs::Membership))
-        });
-        Ok(schedule)
     }
 
     /// Checks the changes of version and the restorations of one script, as if it were the whole schedule.
@@ -185,7 +121,14 @@ impl ScheduleContext<'_> {
             let mut plain = Vec::new();
             for line in lines {
                 match line {
-                    Line::CrashPoint(target) => plain.extend(crash_points::lines(repetition, &target)),
+                    Line::CrashPoint(target) => {
+                        let point = if chosen == ChosenBy::Seed {
+                            crash_points::draw(&mut self.rng)
+                        } else {
+                            repetition
+                        };
+                        plain.extend(crash_points::lines(point, &target));
+                    }
                     Line::Optional(fault) if fault.is_fault() => {
                         is_optional = true;
                         plain.push(*fault);
@@ -255,26 +198,31 @@ impl ScheduleContext<'_> {
         Err(refusal)
     }
 
+    /// Whether the harness may choose a fault for a script that was not written for it.
+    pub(super) fn suits_any_script(&self, fault: &Fault) -> bool {
+        // These faults need more preparation or more time than such a script gives them.
+        let is_slow = matches!(
+            fault.needs,
+            Needs::Membership | Needs::Versions | Needs::Backups | Needs::Steps | Needs::Threads
+        );
+        !is_slow && self.allows(fault, &Params::default(), ChosenBy::Seed).is_ok()
+    }
+
     /// Returns the alternatives for which `any` stands.
     fn any_faults(&mut self, target: Option<&Target>) -> Vec<Line> {
         let mut lines = Vec::new();
         for &fault in FAULTS {
             let targets = self.targets(fault);
-            // These faults need more preparation or more time than a scenario gives them.
-            let is_slow = matches!(
-                fault.needs,
-                Needs::Membership | Needs::Versions | Needs::Backups | Needs::Steps | Needs::Threads
-            );
             // Filter out impossible faults here. Otherwise each would fall back to its neighbour in the rotation, which would
             // then be chosen twice as often.
-            let is_allowed = self.allows(fault, &Params::default(), ChosenBy::Seed).is_ok();
+            let is_allowed = self.suits_any_script(fault);
             let fits = match target {
                 Some(target) => {
                     targets.contains(&Target::One) && fault.parse_target(&target.to_string()).is_ok()
                 }
                 None => !targets.is_empty(),
             };
-            if fits && !is_slow && is_allowed {
+            if fits && is_allowed {
                 let target = target.cloned().unwrap_or_else(|| self.pick(&targets));
                 lines.push(Line::Inject(Injection { fault, params: Params::default(), target }, Vec::new()));
             }

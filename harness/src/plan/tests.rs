@@ -23,9 +23,35 @@ fn faults(plan: &Plan) -> Vec<&str> {
 #[test]
 fn an_option_comes_from_the_command_line_or_else_from_the_scenario_or_else_from_the_defaults() {
     let resolved = |options| plan(options, 1).map(|plan| (plan.nodes, plan.rate)).expect(options);
-    assert_eq!(resolved("--faults kill"), (5, 300));
+    assert_eq!(resolved("--faults kill"), (5, 100));
     assert_eq!(resolved("--scenario half-split"), (4, 100));
     assert_eq!(resolved("--scenario half-split --rate 7"), (4, 7));
+}
+
+#[test]
+fn the_clients_do_not_depend_on_the_source_of_the_faults() {
+    let clients = |options| {
+        let plan = plan(&format!("--nodes 3 {options}"), 1).expect(options);
+        (plan.concurrency, plan.rate, plan.operation_timeout_ms, plan.short_timeout_ms)
+    };
+    for options in
+        ["--scenario all", "--scenario leading+kill", "--scenario leader-cut-off", "--scenario overlapping"]
+    {
+        assert_eq!(clients(options), clients("--faults kill"), "{options}");
+    }
+}
+
+#[test]
+fn workloads_that_cannot_share_a_run_are_refused() {
+    for (list, reason) in [
+        ("set+set", "occurs twice"),
+        ("set+work-queue", "must run alone"),
+        ("set+watch", "no client that watches"),
+        ("set+", "no workload"),
+    ] {
+        let message = plan(&format!("--workload {list}"), 1).expect_err(list).message;
+        assert!(message.contains(reason), "{list}: {message}");
+    }
 }
 
 #[test]
@@ -54,7 +80,7 @@ fn a_search_keeps_within_its_calibration_and_gives_a_seed_and_its_visits_the_sam
             let admitted = Admitted::spec(spec.clone(), false).expect("raft-kv");
             let mut search = Planner::with_support(&admitted, true, |_, _| Ok(())).expect("valid options");
             search.calibrate(calibration.clone()).expect("valid options");
-            let batches = search.first_batches(seeds.len()).expect("a search");
+            let batches = search.first_batches(seeds.len(), first).expect("a search");
             seeds.shuffle(rng);
             let mut plans = Vec::from_iter(seeds.iter().map(|&seed| Plan {
                 date: 0,
@@ -78,7 +104,7 @@ fn a_search_draws_only_the_options_that_the_user_has_left_open() {
         .and_then(|spec| Admitted::spec(spec, false));
     let search =
         Planner::with_support(&spec.expect("valid options"), true, |_, _| Ok(())).expect("valid options");
-    let batches = search.first_batches(20).expect("a search");
+    let batches = search.first_batches(20, 1).expect("a search");
     let plans = Vec::from_iter(
         batches.iter().zip(0..).map(|(batch, seed)| search.plan_batch(batch, seed).expect("a plan")),
     );

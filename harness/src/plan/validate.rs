@@ -146,8 +146,7 @@ impl Plan {
 
     /// Why this plan cannot use accelerated clocks: they would make a check wrong, or more lenient than the user has asked for.
     pub(super) fn needs_real_time(&self) -> Option<&'static str> {
-        let clients = self.client_options();
-        if clients.lease.is_some() || clients.object == Object::Lease {
+        if self.workloads().into_iter().any(Workload::has_leases) {
             Some("the clients of this workload renew leases in real time")
         } else if let Consistency::StaleWithinMs(_) = self.expectations.consistency {
             Some("the age of a read is measured in real time")
@@ -168,8 +167,19 @@ impl Plan {
             ],
         )?;
         system.check(self.nodes, self.program.as_ref(), &self.settings)?;
-        let workload = workload::find(&self.workload)?;
+        let mut kinds = Vec::new();
+        for workload in self.workloads() {
+            for kind in self.operations_of(workload)? {
+                if !kinds.contains(&kind) {
+                    kinds.push(kind);
+                }
+            }
+        }
+        Ok(kinds)
+    }
 
+    fn operations_of(&self, workload: &Workload) -> Result<Vec<OpKind>> {
+        let system = self.system();
         let refuse = |reason: &str, others: &str| {
             let message = format!("--workload {}: {} {reason}", workload.name, system.name);
             Err(Error::usage(message).help(format!("choose --system etcd, or --workload {others}")))
@@ -191,7 +201,13 @@ impl Plan {
 
     /// Refuses a consistency level that no checker supports for the workload, because every verdict would be unknown.
     pub(super) fn check_consistency(&self) -> Result<()> {
-        let &Workload { name, object, consistency: usual, .. } = workload::find(&self.workload)?;
+        workload::find_all(&self.workload)?
+            .into_iter()
+            .try_for_each(|workload| self.check_consistency_of(workload))
+    }
+
+    fn check_consistency_of(&self, workload: &Workload) -> Result<()> {
+        let &Workload { name, object, consistency: usual, .. } = workload;
         let refuse = |message: String, help: &str| Err(Error::usage(message).help(help));
         match self.expectations.consistency {
             level if object == Object::Custom && level != usual => refuse(
@@ -223,11 +239,12 @@ impl Plan {
     /// Checks that a script may hold messages and advance single clocks.
     fn check_step_commands(&self) -> Result<()> {
         let system = self.system();
+        let has_sessions = self.workloads().iter().any(|workload| workload.object == Object::Election);
         let (reason, help) = if !self.stepped {
             ("it needs a stepped run", "add --mode stepped")
         } else if !system.shows_leader {
             ("the system does not show its leader", "add `library` or a [leader] section to its description")
-        } else if !workload::find(&self.workload)?.is_plain() || self.needs_real_time().is_some() {
+        } else if !self.main_workload().is_plain() || has_sessions || self.needs_real_time().is_some() {
             ("the promises of this workload rely on clocks", "choose --workload register")
         } else {
             return Ok(());

@@ -25,8 +25,8 @@ pub(crate) const FILE: &str = "scenario.toml";
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Candidate {
-    /// The options that differ from their defaults, such as `pre-vote=off`. No edit changes them, because the promises of the
-    /// system rest on them: without `sync=on`, a correct one loses writes too.
+    /// The options that differ from their defaults, such as `pre-vote=off`. The promises of the system rest on them: without
+    /// `sync=on`, a correct one loses writes too. So edits remove only small limits and further workloads.
     pub options: Vec<String>,
     pub nodes: u16,
     pub schedule: Schedule,

@@ -60,7 +60,7 @@ impl RunDir {
     /// Creates a new directory for a run of this plan and saves the plan in it.
     pub fn create(results: &Path, plan: &Plan, purpose: Purpose) -> Result<Self> {
         let kind = match purpose {
-            Purpose::Test => plan.workload.as_str(),
+            Purpose::Test => plan.main_workload().name,
             Purpose::Up => "up",
         };
         let name = match &plan.settings.bug {

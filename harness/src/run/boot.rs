@@ -87,11 +87,13 @@ pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> 
         }
     }
     let first = nodes[0];
-    let mut client = cluster.system().client(cluster.spec(first), plan.client_options());
-    client.prepare().await.map_err(|reason| {
-        Error::harness(format!("all nodes serve, but the preparation of the clients failed: {reason}"))
-            .help(log_excerpts(cluster.specs(), first))
-    })?;
+    for workload in plan.workloads() {
+        let mut client = cluster.system().client(cluster.spec(first), plan.client_options_for(workload));
+        client.prepare().await.map_err(|reason| {
+            Error::harness(format!("all nodes serve, but the preparation of the clients failed: {reason}"))
+                .help(log_excerpts(cluster.specs(), first))
+        })?;
+    }
     // The observer reads the leader from the traces, so it finds the leader with a short delay.
     let waiting_since = Instant::now();
     while cluster.observer().leader().is_none() && waiting_since.elapsed() < OBSERVER_LIMIT {
@@ -244,11 +246,11 @@ enum Probe {
 
 impl Probe {
     fn of(plan: &Plan) -> Result<Self> {
-        let workload = workload::find(&plan.workload)?;
+        let workload = plan.main_workload();
         if workload.object != Object::Custom {
             return Ok(Self::BuiltIn(workload));
         }
-        let mut generator = plan.start_generator()?;
+        let mut generator = plan.start_generator(workload)?;
         generator.check_writes()?;
         Ok(Self::Custom(generator.final_reads().remove(0)))
     }

@@ -13,7 +13,7 @@
 //! (`info`), a new process replaces the old one at the same node. The old process must not send more operations,
 //! because its last operation may still take effect.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,6 +54,17 @@ const READ_AGAIN_LIMIT: Duration = Duration::from_secs(5);
 const OUTAGE_TIMEOUTS: usize = 4;
 /// The limit of operations that are generated in search of a write. A workload may have no writes at all.
 const DRAWS_MAX: usize = 1000;
+/// In a stepped run, the clients send about this number of requests in the same instant. They then overlap, which they would hardly
+/// do otherwise, and share the cost of their messages.
+const VOLLEY_REQUESTS: u32 = 4;
+/// However low the rate, an election timeout has at least this number of instants for volleys.
+const VOLLEYS_PER_ELECTION_MIN: u64 = 5;
+/// The position of the main workload.
+const MAIN: usize = 0;
+/// The clients that each further workload has at a node: two that write, one of them patiently, and one that only reads or watches.
+const FURTHER_CLIENTS_PER_NODE: u32 = 3;
+/// The time between two requests of such a client, on the clocks of the nodes. It varies by half, so most leases of 2 s are renewed in time.
+const FURTHER_PERIOD: Duration = Duration::from_millis(1300);
 const PROGRESS_PERIOD: Duration = Duration::from_millis(250);
 
 /// What all phases and client tasks of a run share.
@@ -64,7 +75,8 @@ pub(super) struct Driver {
     pub(super) duration: Duration,
     pub(super) cluster: RunningCluster,
     pub(super) recorder: Arc<Recorder>,
-    pub(super) generator: Mutex<Box<dyn Generator>>,
+    /// One for each workload.
+    pub(super) generators: Vec<Mutex<Box<dyn Generator>>>,
     pub(super) stop: StopRequest,
     /// The key of the write that was acknowledged last.
     pub(super) last_acknowledged: Mutex<Option<String>>,
@@ -112,7 +124,7 @@ impl Driver {
         end_of_clients.request();
         clients.join_all().await;
         drop(outages);
-        if let Some(error) = self.generator.lock().failure() {
+        if let Some(error) = self.generators[MAIN].lock().failure() {
             return Err(error.clone());
         }
         if stop.requested() {
@@ -189,7 +201,7 @@ impl Driver {
 
     /// Runs the nemesis in its own thread until its schedule has ended, or a request to stop. The nemesis then heals all faults.
     async fn nemesis(self: &Arc<Self>) -> Result<()> {
-        let end = Arc::new(actor::NemesisStop::default());
+        let end = self.cluster.observer().nemesis_waker();
         let time_limit = Instant::now() + Duration::from_millis(self.plan.time_limit_ms);
         let driver = Arc::clone(self);
         let ended = Arc::clone(&end);
@@ -218,7 +230,7 @@ impl Driver {
                 joined
             }
             () = self.stop.wait() => {
-                if self.recorder.is_abandoned() { end.abandon() } else { end.request() }
+                if self.recorder.is_abandoned() { end.abandon() } else { end.stop() }
                 thread.await
             }
         };
@@ -252,12 +264,26 @@ impl Driver {
         let period = Duration::from_secs_f64(f64::from(self.plan.concurrency) / f64::from(self.plan.rate));
         let mut tasks = JoinSet::new();
         for process in workers {
+            let period = if process.workload == MAIN { period } else { FURTHER_PERIOD / self.plan.speed() };
             tasks.spawn(process.work(period, Pcg64Mcg::seed_from_u64(seeds.random()), end.clone()));
         }
         tasks
     }
 
-    /// Sends the extra requests that a step command or an election calls for, until the caller drops this future.
+    /// Postpones a request to the next [volley](VOLLEY_REQUESTS). In a stepped run, all clients `began` at the same time.
+    fn in_volley(&self, began: Instant, due: Instant) -> Instant {
+        let plan = &self.plan;
+        // A client has one request at a time, so larger volleys would lower the rate.
+        let requests = VOLLEY_REQUESTS.min(plan.concurrency / 2);
+        let period_ms =
+            u64::from(1000 * requests / plan.rate).min(plan.settings.election_ms / VOLLEYS_PER_ELECTION_MIN);
+        if !plan.stepped || period_ms == 0 {
+            return due;
+        }
+        began + Duration::from_millis(((due - began).as_millis() as u64).next_multiple_of(period_ms))
+    }
+
+    /// Sends the extra requests that a step command, a fault or an election calls for, until the caller drops this future.
     ///
     /// Two windows for stale reads are too short for the ordinary clients to hit:
     ///
@@ -270,8 +296,8 @@ impl Driver {
         let mut rng = Pcg64Mcg::seed_from_u64(!self.plan.seed_of(RandomStream::Operations));
         let idle = IdleProcesses::default();
         let mut written = None;
-        let asks_leaders = !self.plan.schedule.needs(nemesis::faults::Needs::Steps)
-            && crate::workload::find(&self.plan.workload).is_ok_and(crate::workload::Workload::is_plain);
+        let is_plain = self.plan.main_workload().is_plain();
+        let asks_leaders = is_plain && !self.plan.schedule.needs(nemesis::faults::Needs::Steps);
         let next_request = async || match self.cluster.step_controller() {
             Some(step_controller) => step_controller.next_request().await,
             None => std::future::pending().await,
@@ -280,6 +306,12 @@ impl Driver {
             let (node, request, old_leader) = tokio::select! {
                 biased;
                 (node, request) = next_request() => (node, request, None),
+                () = self.cluster.next_fault(), if is_plain => {
+                    // A follower that forwards a request can lose or repeat it in other ways than a leader.
+                    let any = NodeId(rng.random_range(1..=self.plan.nodes));
+                    let leader = self.cluster.observer().leader().filter(|_| rng.random());
+                    (leader.map_or(any, |(node, _)| node), Request::Write, None)
+                }
                 (new, old) = self.cluster.observer().next_leader(), if asks_leaders => {
                     let key = self.last_acknowledged.lock().clone();
                     if let Some(read) = key.and_then(|key| self.read_of(Some(&key))).filter(Op::is_read) {
@@ -296,7 +328,7 @@ impl Driver {
                 Request::Write => {
                     let slot = ClientSlot::probe(self.plan.concurrency, node);
                     let is_write = |op: &Op| has_written(op, &Completion::Ok(Reply::Write));
-                    let write = std::iter::repeat_with(|| self.next_op(slot, &mut rng))
+                    let write = std::iter::repeat_with(|| self.next_op(MAIN, slot, &mut rng))
                         .take(DRAWS_MAX)
                         .find(is_write);
                     written = write.as_ref().and_then(Op::key).map(str::to_owned);
@@ -322,7 +354,8 @@ impl Driver {
     async fn send(self: &Arc<Self>, node: NodeId, op: &Op, idle: &IdleProcesses) -> bool {
         let slot = ClientSlot::probe(self.plan.concurrency, node);
         let process = idle.lock().remove(&node);
-        let mut process = process.unwrap_or_else(|| self.process(node, slot, self.plan.operation_timeout_ms));
+        let mut process =
+            process.unwrap_or_else(|| self.process(MAIN, node, slot, self.plan.operation_timeout_ms));
         let is_ok = matches!(process.perform(op).await, Completion::Ok(_));
         idle.lock().insert(node, process);
         is_ok
@@ -330,14 +363,18 @@ impl Driver {
 
     /// The operation that reads this key; without a key, the one that reads the newest key.
     fn read_of(&self, key: Option<&str>) -> Option<Op> {
-        self.generator.lock().final_reads().into_iter().rfind(|read| key.is_none() || read.key() == key)
+        self.generators[MAIN]
+            .lock()
+            .final_reads()
+            .into_iter()
+            .rfind(|read| key.is_none() || read.key() == key)
     }
 
     /// The next operation that the clients of the system support. Only a compare-and-set can be unsupported, because a
     /// plan with any other unsupported operation is refused.
-    fn next_op(&self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
+    fn next_op(&self, workload: usize, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
         loop {
-            let mut generator = self.generator.lock();
+            let mut generator = self.generators[workload].lock();
             let op = generator.next(slot, rng);
             if generator.failure().is_some() {
                 self.stop.request();
@@ -357,6 +394,7 @@ impl Driver {
             let policy = TimeoutPolicy::of(number, nodes.len());
             let short_ms = plan.short_timeout_ms.filter(|_| policy != TimeoutPolicy::Waits);
             let mut process = self.process(
+                MAIN,
                 node,
                 ClientSlot::of(number, nodes.len()),
                 short_ms.unwrap_or(plan.operation_timeout_ms),
@@ -364,15 +402,44 @@ impl Driver {
             process.leaves_after_ms = short_ms.filter(|_| policy == TimeoutPolicy::Leaves);
             workers.push(process);
         }
+        for workload in MAIN + 1..self.generators.len() {
+            for (number, &node) in (0..self.clients_of(workload)).zip(nodes.iter().cycle()) {
+                // Some of their operations take several requests, or wait for a lock, so the short timeout is not as short.
+                let timeout_ms = match plan.short_timeout_ms {
+                    Some(short_ms) if TimeoutPolicy::of(number, nodes.len()) != TimeoutPolicy::Waits => {
+                        plan.operation_timeout_ms.min(3 * short_ms)
+                    }
+                    _ => plan.operation_timeout_ms,
+                };
+                workers.push(self.process(workload, node, ClientSlot::of(number, nodes.len()), timeout_ms));
+            }
+        }
         workers
     }
 
-    fn process(self: &Arc<Self>, node: NodeId, slot: ClientSlot, timeout_ms: u64) -> ClientProcess {
-        let options =
-            ClientOptions { timeout: Duration::from_millis(timeout_ms), ..self.plan.client_options() };
+    fn clients_of(&self, workload: usize) -> u32 {
+        if workload == MAIN {
+            self.plan.concurrency
+        } else {
+            FURTHER_CLIENTS_PER_NODE * u32::from(self.plan.nodes)
+        }
+    }
+
+    fn process(
+        self: &Arc<Self>,
+        workload: usize,
+        node: NodeId,
+        slot: ClientSlot,
+        timeout_ms: u64,
+    ) -> ClientProcess {
+        let options = ClientOptions {
+            timeout: Duration::from_millis(timeout_ms),
+            ..self.plan.client_options_for(self.plan.workloads()[workload])
+        };
         let client = self.cluster.system().client(self.cluster.spec(node), options);
         ClientProcess {
-            id: self.recorder.new_process(),
+            id: self.recorder.new_process(workload),
+            workload,
             node,
             slot,
             client,
@@ -381,10 +448,20 @@ impl Driver {
         }
     }
 
-    /// One new process for each node.
+    /// One new process for each workload and node.
     fn processes(self: &Arc<Self>, timeout_ms: u64) -> Vec<ClientProcess> {
-        let process = |node| self.process(node, ClientSlot::probe(self.plan.concurrency, node), timeout_ms);
-        self.cluster.node_ids().into_iter().map(process).collect()
+        let mut processes = Vec::new();
+        for workload in 0..self.generators.len() {
+            for node in self.cluster.node_ids() {
+                processes.push(self.process(
+                    workload,
+                    node,
+                    ClientSlot::probe(self.clients_of(workload), node),
+                    timeout_ms,
+                ));
+            }
+        }
+        processes
     }
 
     /// The processes that check whether each node has recovered.
@@ -462,10 +539,15 @@ impl Driver {
     }
 
     /// Reads every key through every node. Returns the nodes that stopped responding.
-    async fn final_reads(self: &Arc<Self>) -> Vec<NodeId> {
-        let reads = self.generator.lock().final_reads();
+    async fn final_reads(self: &Arc<Self>) -> BTreeSet<NodeId> {
+        let reads = Vec::from_iter(self.generators.iter().map(|generator| generator.lock().final_reads()));
         let processes = self.processes(self.plan.operation_timeout_ms).into_iter();
-        let readers = processes.map(|process| process.read_all(reads.clone())).collect::<JoinSet<_>>();
+        let readers = processes
+            .map(|process| {
+                let reads = reads[process.workload].clone();
+                process.read_all(reads)
+            })
+            .collect::<JoinSet<_>>();
         readers.join_all().await.into_iter().flatten().collect()
     }
 
@@ -474,10 +556,13 @@ impl Driver {
     async fn read_again(self: &Arc<Self>) {
         let Some(key) = self.recorder.violation() else { return };
         self.recorder.phase(Phase::FinalReads);
-        let reads = self.generator.lock().final_reads();
+        let reads = self.generators[MAIN].lock().final_reads();
         let Some(read) = reads.into_iter().find(|read| read.key() == Some(&key)) else { return };
         let mut readers = JoinSet::new();
         for mut process in self.processes(self.plan.operation_timeout_ms) {
+            if process.workload != MAIN {
+                continue;
+            }
             let read = read.clone();
             readers.spawn(async move {
                 while !matches!(process.perform(&read).await, Completion::Ok(_)) {
@@ -512,6 +597,8 @@ impl Driver {
 /// A logical client that is connected to one node.
 struct ClientProcess {
     id: checkers::history::ProcessId,
+    /// The position of its workload in the plan.
+    workload: usize,
     node: NodeId,
     slot: ClientSlot,
     client: Box<dyn systems::Client>,
@@ -524,24 +611,27 @@ impl ClientProcess {
     /// Sends about one operation per `period`, until `end` is requested and the process holds no lock.
     async fn work(mut self, period: Duration, mut rng: Pcg64Mcg, end: StopRequest) {
         // Random start times prevent the processes from sending at the same moments.
-        let mut due = Instant::now() + period.mul_f64(rng.random());
+        let began = Instant::now();
+        let mut due = began + period.mul_f64(rng.random());
         // The client programs for the nodes that this process has left. They are kept, since restarting one costs more than its
         // requests.
         let mut left = BTreeMap::new();
         // `wait_until_due` returns at once when the clients must end, because at a low rate, the next operation
         // may be due much later.
-        while self.wait_until_due(due, &end).await || self.holds().is_some() {
+        while self.wait_until_due(self.driver.in_volley(began, due), &end).await || self.holds().is_some() {
             if self.driver.cluster.is_comparing_states() && self.holds().is_none() {
                 due += period;
                 continue;
             }
-            let op = self.driver.next_op(self.slot, &mut rng);
+            let op = self.driver.next_op(self.workload, self.slot, &mut rng);
             if !matches!(self.perform(&op).await, Completion::Ok(_)) {
                 sleep(RETRY_DELAY / self.driver.plan.speed()).await;
                 if let leaves_after_ms @ Some(timeout_ms) = self.leaves_after_ms {
                     let next = NodeId(self.node.0 % self.driver.plan.nodes + 1);
-                    let mut moved =
-                        Self { leaves_after_ms, ..self.driver.process(next, self.slot, timeout_ms) };
+                    let mut moved = Self {
+                        leaves_after_ms,
+                        ..self.driver.process(self.workload, next, self.slot, timeout_ms)
+                    };
                     if self.driver.cluster.system().client.is_program() {
                         left.insert(self.node, self.client);
                         moved.client = left.remove(&next).unwrap_or(moved.client);
@@ -554,7 +644,7 @@ impl ClientProcess {
             due = (due + period.mul_f64(rng.random_range(0.5..1.5))).max(Instant::now());
 
             due = self.holds().map_or(due, |time| Instant::now() + time);
-            due += self.driver.generator.lock().silence(self.slot);
+            due += self.driver.generators[self.workload].lock().silence(self.slot);
         }
     }
 
@@ -566,7 +656,7 @@ impl ClientProcess {
         );
         let mut written = false;
         loop {
-            let op = self.driver.next_op(self.slot, &mut rng);
+            let op = self.driver.next_op(self.workload, self.slot, &mut rng);
             let completion = self.perform(&op).await;
             written |= has_written(&op, &completion);
             if matches!(completion, Completion::Ok(_)) && written && self.holds().is_none() {
@@ -605,7 +695,8 @@ impl ClientProcess {
                 sleep(RETRY_DELAY).await;
             }
         }
-        let (deadline, pending_read) = (Instant::now() + limit, || driver.generator.lock().pending_read());
+        let generator = &driver.generators[self.workload];
+        let (deadline, pending_read) = (Instant::now() + limit, || generator.lock().pending_read());
         while let Some(read) = pending_read()
             && Instant::now() < deadline
             && driver.stop.sleep(PROBE_PERIOD).await
@@ -616,7 +707,7 @@ impl ClientProcess {
     }
 
     fn holds(&self) -> Option<Duration> {
-        self.driver.generator.lock().holds(self.slot)
+        self.driver.generators[self.workload].lock().holds(self.slot)
     }
 
     /// Waits until the next operation is due, or until the client must send an operation immediately, for example
@@ -632,9 +723,11 @@ impl ClientProcess {
     }
 
     async fn perform(&mut self, op: &Op) -> Completion {
-        let Driver { cluster, recorder, generator, .. } = &*self.driver;
+        let Driver { cluster, recorder, generators, .. } = &*self.driver;
         self.client.ready().await;
-        let requested_at = cluster.observer().follow(TimelineEvent::Request(self.node, op));
+        // Only the main workload shows service. The renewal of a lease, for example, needs no commit.
+        let requested_at =
+            (self.workload == MAIN).then(|| cluster.observer().follow(TimelineEvent::Request(self.node, op)));
         let operation = async {
             recorder.ledger.invoke(self.id, self.node, op, || recorder.invoke(self.id, self.node, op));
             let completion = self.client.invoke(op).await;
@@ -643,17 +736,17 @@ impl ClientProcess {
         };
         let completion = cluster.as_client(self.node, operation).await;
         cluster.keep_second_responses(self.node, self.client.take_second_responses());
-        generator.lock().completed(self.slot, op, &completion);
-        match completion {
-            Completion::Ok(_) => {
+        generators[self.workload].lock().completed(self.slot, op, &completion);
+        match (&completion, requested_at) {
+            (Completion::Ok(_), Some(requested_at)) => {
                 let write = has_written(op, &completion).then_some((op, requested_at));
                 if write.is_some() {
                     *self.driver.last_acknowledged.lock() = op.key().map(str::to_owned);
                 }
                 cluster.observer().follow(TimelineEvent::Answer { node: self.node, write });
             }
-            Completion::Info { .. } => self.id = recorder.new_process(),
-            Completion::Fail { .. } => (),
+            (Completion::Info { .. }, _) => self.id = recorder.new_process(self.workload),
+            _ => (),
         }
         completion
     }

@@ -142,7 +142,7 @@ impl RunContext<'_> {
 
     /// Runs the clients and the nemesis, and then asks the nodes for their final states.
     async fn drive(&self, real: &Plan, cluster: &RunningCluster) -> Result<()> {
-        let workload = crate::workload::find(&real.workload)?;
+        let workload = real.main_workload();
         // Only linearizability of registers can be checked during the run, and only if no restoration discards writes.
         let can_judge = workload.object == Object::Register
             && real.expectations.consistency == Consistency::Linearizable
@@ -156,12 +156,16 @@ impl RunContext<'_> {
         // A node can also crash while it answers the last requests.
         let supervisor = cluster.supervise(Arc::clone(&self.recorder))?;
         let spins = SpinWatch::start(cluster, &self.recorder)?;
+        let mut generators = Vec::new();
+        for workload in real.workloads() {
+            generators.push(real.start_generator(workload)?.into());
+        }
         let driver = drive::Driver {
             plan: real.clone(),
             duration: self.plan.duration(),
             cluster: cluster.clone(),
             recorder: Arc::clone(&self.recorder),
-            generator: real.start_generator()?.into(),
+            generators,
             stop: self.stop.clone(),
             last_acknowledged: Default::default(),
         };

@@ -35,6 +35,8 @@ pub(crate) struct Recorder {
     path: PathBuf,
     writer: Mutex<HistoryWriter>,
     next_process: AtomicU32,
+    /// The number of workloads.
+    workloads: u32,
     ok_operations: AtomicU64,
     overloaded: AtomicU64,
     is_abandoned: AtomicBool,
@@ -69,6 +71,7 @@ impl Recorder {
             path: path.to_owned(),
             writer: Mutex::new(HistoryWriter { file: Ok(file), live_check: None, violation: None }),
             next_process: AtomicU32::new(0),
+            workloads: header.workloads().count() as u32,
             ok_operations: AtomicU64::new(0),
             overloaded: AtomicU64::new(0),
             is_abandoned: AtomicBool::new(false),
@@ -89,9 +92,9 @@ impl Recorder {
         self.writer.lock().violation.clone()
     }
 
-    /// A process number that has not been used in this run.
-    pub(crate) fn new_process(&self) -> ProcessId {
-        ProcessId(self.next_process.fetch_add(1, Ordering::Relaxed))
+    /// An unused process number for the workload with this position: see [`Header::workload_of`].
+    pub(crate) fn new_process(&self, workload: usize) -> ProcessId {
+        ProcessId(self.next_process.fetch_add(self.workloads, Ordering::Relaxed) + workload as u32)
     }
 
     /// Records an operation that is about to be sent.
@@ -198,6 +201,10 @@ impl Recorder {
         if let Err(error) = file.write_all((write_line(&event) + "\n").as_bytes()) {
             writer.file = Err(error);
             self.stop.request();
+        }
+        // Only the keys of the main workload are known to be registers.
+        if matches!(event, Event::Invoke { process, .. } if !process.0.is_multiple_of(self.workloads)) {
+            return;
         }
         if let Some(violation) = writer.live_check.as_mut().and_then(|live_check| live_check.on_event(&event))
         {

@@ -72,8 +72,6 @@ struct StepRecorder {
     /// The end of the additional latency of a storm.
     no_delivery_before: Instant,
     latency_max: Duration,
-    /// The stepped time up to which the effects of timers have been recorded.
-    timers_recorded_at: Instant,
     /// For `replay --until`: the step after which the time is frozen, and the task to notify then.
     until: Option<(usize, Arc<Notify>)>,
     has_ended: bool,
@@ -81,6 +79,9 @@ struct StepRecorder {
 
 /// How much of the output of a node the recorded steps cover. Whatever lies beyond belongs to its next step.
 struct NodeCursor {
+    /// When the output was last read, and the value of [`stepped::runs`] then.
+    read_at: Instant,
+    runs: u64,
     logs: Vec<Tail>,
     disk: Option<Arc<Disk>>,
     state: NodeState,
@@ -102,6 +103,8 @@ impl StepController {
     ) -> Result<Self> {
         let file = File::create(run.steps()).map_err(|error| Error::io("create", &run.steps(), &error))?;
         let cursor = |node| NodeCursor {
+            read_at: Instant::now(),
+            runs: 0,
             logs: run.logs(node).into_iter().take(2).map(Tail::new).collect(),
             disk: disks.get(&node).cloned(),
             state: NodeState::default(),
@@ -120,24 +123,17 @@ impl StepController {
             hops: 0,
             latency_max: election / STORM_LATENCY_DIVISOR,
             no_delivery_before: Instant::now(),
-            timers_recorded_at: Instant::now(),
+
             until: None,
             has_ended: false,
         }));
         let recorder = Arc::clone(&shared);
-        let network = network.clone();
         let thread = std::thread::spawn(move || {
-            let mut is_idle = false;
             loop {
-                let Some(due) = recorder.lock().take_due_steps(is_idle) else { return };
-                // Stepped time passes when the run is idle, so a wait that reaches its deadline ends in an idle run. But if a new
-                // segment ends the wait, its sender may still be running, and must finish before its output is recorded.
-                let before = Instant::now();
-                let has_changed = network.await_segments(due);
-                is_idle = Instant::now() != before;
-                if has_changed && is_idle {
-                    stepped::wait_until_idle();
-                }
+                let Some(due) = recorder.lock().take_due_steps() else { return };
+                // The switch brings the alarm forward when a new segment waits.
+                stepped::set_alarm(due);
+                stepped::await_alarm();
             }
         });
         Ok(Self {
@@ -233,12 +229,12 @@ impl Drop for StepController {
 }
 
 impl StepRecorder {
-    /// Takes the steps that are due. Returns the time at which to call it again; `None` after the end of the run. `is_idle` says
-    /// whether the run is known to be idle.
-    fn take_due_steps(&mut self, mut is_idle: bool) -> Option<Instant> {
+    /// Takes the steps that are due. Returns the time at which to call it again; `None` after the end of the run.
+    fn take_due_steps(&mut self) -> Option<Instant> {
         self.record_timers();
         let ends: Vec<_> = self.cursors.keys().map(|&node| node.into()).chain([Endpoint::Harness]).collect();
         loop {
+            stepped::clear_alarm();
             let now = Instant::now();
             let links = ends.iter().flat_map(|&from| ends.iter().map(move |&to| Link::new(from, to)));
             // The order by due time and then by link is the same in every replay.
@@ -252,24 +248,13 @@ impl StepRecorder {
                 Some(&(due, _)) if due <= now => {
                     let links = waiting.iter().take_while(|(due, _)| *due <= now).map(|&(_, link)| link);
                     self.deliver_together(links, now);
-                    is_idle = true;
                 }
                 // The next message arrives within the usual latency, so the current chain of messages continues.
                 Some(&(due, _)) if due <= now + LATENCY_MAX => {
                     self.hops += 1;
                     self.no_delivery_before =
                         now + (STORM_LATENCY * self.hops.saturating_sub(STORM_HOPS)).min(self.latency_max);
-                    let due = due.max(self.no_delivery_before);
-                    // Most messages answer the previous one, and no timer is due while they travel. The time can then jump without
-                    // a sleep, which would cost another check for idleness.
-                    if is_idle {
-                        stepped::skip(due - now);
-                    }
-                    if Instant::now() < due {
-                        return Some(due);
-                    }
-                    // The jump has succeeded, so no timer has fired, and there is nothing to record.
-                    self.timers_recorded_at = Instant::now();
+                    return Some(due.max(self.no_delivery_before));
                 }
                 first => {
                     // A storm may have short breaks, so its length decays and is not reset.
@@ -321,10 +306,12 @@ impl StepRecorder {
         }
     }
 
-    /// Records what timers have caused, if time has passed. It must precede each input, or the input would get their effects.
+    /// Records what timers have caused. It must precede each input, or the input would get their effects.
     fn record_timers(&mut self) {
-        if std::mem::replace(&mut self.timers_recorded_at, Instant::now()) != self.timers_recorded_at {
-            for node in Vec::from_iter(self.cursors.keys().copied()) {
+        for node in Vec::from_iter(self.cursors.keys().copied()) {
+            // Only a node that has run has new output. But a line without a newline becomes complete as time passes.
+            let NodeCursor { runs, read_at, .. } = self.cursors[&node];
+            if runs != stepped::runs(node.0.into()) || read_at.elapsed() >= QUIET_MAX {
                 self.record_effects(node, Cause::Timer);
             }
         }
@@ -335,6 +322,8 @@ impl StepRecorder {
         let (state, transitions) = self.observer.refresh(node);
         let sent = self.cursors.keys().map(|&to| self.network.waiting(Link::new(node, to)).sent).sum();
         let cursor = self.cursors.get_mut(&node).expect("each node has a cursor");
+        cursor.read_at = Instant::now();
+        cursor.runs = stepped::runs(node.0.into());
         let syncs = cursor.disk.as_ref().map_or(0, |disk| disk.counts().syncs);
         // The observer reports a log that cannot be read.
         let text: Vec<_> = cursor
@@ -398,7 +387,9 @@ impl StepRecorder {
         // The next tick comes only when the stepper has ended the freeze.
         let next = Instant::now() + Duration::from_millis(1);
         while Instant::now() < next {
-            self.network.await_segments(next);
+            stepped::set_alarm(next);
+            stepped::await_alarm();
+            stepped::clear_alarm();
             for &node in self.cursors.keys() {
                 let link = Link::new(Endpoint::Harness, node);
                 while self.network.waiting(link).due.is_some() && self.network.deliver(link, None).is_ok() {}

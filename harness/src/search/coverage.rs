@@ -35,14 +35,11 @@ const FAILURES_MIN: u64 = 2;
 pub struct CoverageGoal {
     /// The name of the combination.
     pub(crate) combination: String,
-    /// The number of earlier visits of the combination, which determines the victim, the settings and the crash point.
+    /// The number of earlier visits of the combination.
     pub(crate) visit: u64,
     /// The index of its load level, if the phase takes one. The first of `counters` shows whether this load was enough.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) effort: Option<usize>,
-    /// The fault of the combination; `None` for a named scenario.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) fault: Option<String>,
     /// The indexes of the injections in the script that must take effect. If it is empty, any one of them must.
     pub(crate) injections: Vec<usize>,
     /// The counters that must rise.
@@ -98,13 +95,7 @@ struct ScriptRecord<'a> {
 
 impl Coverage {
     /// Compares the `goals` of a run with its `evidence`. `cpu_s` is the CPU time of the whole run.
-    pub fn of_run(
-        goals: &[CoverageGoal],
-        schedule: &Schedule,
-        workload: &str,
-        evidence: &Evidence,
-        cpu_s: f64,
-    ) -> Self {
+    pub fn of_run(goals: &[CoverageGoal], schedule: &Schedule, evidence: &Evidence, cpu_s: f64) -> Self {
         let mut coverage = Self::default();
         if goals.is_empty() {
             return coverage;
@@ -161,20 +152,6 @@ impl Coverage {
             let is_covered = has_occurred && is_installed;
             coverage.count(&goal.combination, has_occurred, is_covered);
 
-            // The script also covers the cell of the run's workload with this fault, provided that clients were connected and
-            // got answers.
-            let has_clients =
-                schedule.0[position].injections().all(|other| other.fault.name != "partition-clients");
-            if let Some(fault) = goal
-                .fault
-                .as_ref()
-                .filter(|_| is_installed && has_clients && has_risen(&"answers".to_owned()))
-            {
-                let name = format!("{workload}+{fault}");
-                if name != goal.combination {
-                    coverage.count(&name, true, true);
-                }
-            }
             // If the run ended before its recovery phase, its last script was interrupted. It might still have provoked the
             // phase or completed the action, so it must not raise the load or count as a failed action.
             if position + 1 == windows.len() && recovery.is_none() {

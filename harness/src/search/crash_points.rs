@@ -3,10 +3,11 @@
 //! A bug in recovery usually needs a crash between two particular disk operations of a rare procedure, such as installing a
 //! snapshot. A kill at a random time almost never hits that window (Pillai and others, "All File Systems Are Not Created
 //! Equal", 2014). So the crash points are enumerated: the nth script that is generated from a scenario, its nth *repetition*,
-//! crashes at the nth point of a fixed list. A search continues this count across runs.
+//! crashes at the nth point of a fixed list. A search draws a point, more often an early one.
 
 use nemesis::script::{Line, alternatives};
 use nemesis::target::Target;
+use rand::RngExt;
 
 /// A list of crash points. Each element has three settings of `disk-crash`:
 ///
@@ -38,6 +39,13 @@ const LOSSLESS_SWEEP: &Sweep = &[
     ("create", 2..=4, "kept"),
     ("any", 1..=48, "kept"),
 ];
+
+/// Draws a repetition. Half of the draws are among the first five points, and a quarter among the first twelve.
+pub(crate) fn draw(rng: &mut nemesis::Rng) -> u64 {
+    let all = SWEEP.iter().map(|(_, numbers, _)| numbers.clone().count() as u64).sum();
+    let points = [5, 5, 12, all][rng.random_range(0..4)];
+    rng.random_range(0..points)
+}
 
 /// Returns two alternative lines for a repetition, counted from 0. The planner takes the first that the system allows, so the
 /// second, which keeps unsynced data, is the fallback. After its last point, each list starts over.

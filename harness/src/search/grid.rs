@@ -1,4 +1,4 @@
-//! The coverage of a search: a grid with phases, workloads and scenarios as rows, and faults as columns.
+//! The coverage of a search: a grid with phases and scenarios as rows, and faults as columns.
 //!
 //! The [parent module](super) defines the terms. A *phase* is a situation of the cluster, such as installing a snapshot. A
 //! *combination* is one cell, and is *covered* if a recorded run shows both its phase and its fault.
@@ -47,7 +47,7 @@ impl Row {
             RowKind::Phase => {
                 space::phases().find(|(own, _)| own == name).map_or(&**name, |(_, about)| about).to_owned()
             }
-            RowKind::Workload => format!("the clients use the workload {name}"),
+
             RowKind::Scenario => format!("the scenario {name} runs"),
         }
     }
@@ -61,7 +61,7 @@ impl Row {
     fn combinations(&self) -> Vec<String> {
         match self.kind {
             RowKind::Scenario => vec![self.name.clone()],
-            _ => self.faults.iter().filter_map(|fault| self.combination(fault)).collect(),
+            RowKind::Phase => self.faults.iter().filter_map(|fault| self.combination(fault)).collect(),
         }
     }
 

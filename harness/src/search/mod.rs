@@ -5,11 +5,15 @@
 //! there. `space.toml` lists the ingredients, and every script is generated from them:
 //!
 //! - A *phase* is a situation of the cluster, such as installing a snapshot, with a script template that provokes it.
-//! - A `Combination` is one phase (or one workload) with one fault, such as `installing+power-loss`. The combinations form a
-//!   *grid*, with phases as rows and faults as columns. Each hand-written scenario is a further row with a single cell.
-//! - A [`Visit`] is one script for a combination. Successive visits rotate through the *victims* (the targets of the fault),
-//!   the settings of the fault, and the instants at which it hits.
-//! - A [`Batch`] is the visits that share one run, and so one boot of the cluster.
+//! - A `Combination` is one phase with one fault, such as `installing+power-loss`. The combinations form a
+//!   *grid*, with phases as rows and faults as columns. Each hand-written scenario is a further row with a single cell,
+//!   and so is `overlapping`, which has random faults.
+//! - A [`Visit`] is one script for a combination. It draws the *victim* (the target of the fault), the settings of the fault,
+//!   the instant at which it hits, what happens in the background, and its ending.
+//! - A [`Batch`] is the visits that share one run, and so one boot of the cluster. It draws the workloads, the limits, the
+//!   size, PreVote and the mode.
+//!
+//! All these draws are independent. If two of them followed one counter, some of their pairs would never occur.
 //!
 //! ```text
 //! space ──▶ queue ──▶ (the planner, a run) ──▶ coverage ──▶ grid
@@ -39,4 +43,4 @@ pub use queue::{Batch, Visit};
 pub(crate) use queue::{Queue, RunRequirements};
 pub(crate) use space::Combination;
 pub use space::phases;
-pub(crate) use space::{RowKind, is_special, select, workloads};
+pub(crate) use space::{RowKind, select};

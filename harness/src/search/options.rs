@@ -1,46 +1,92 @@
-//! The options that a search varies from run to run: the workload, the snapshot interval and the size of the cluster.
+//! The options that a search draws for each run, unless the user or the scripts of the run have set them.
 //!
-//! The [parent module](super) describes the search. A *script* is the sequence of faults and waits that tries one fault in one
-//! situation of the cluster.
+//! Each run gets only some of the workloads and of the small limits. A feature can hide a bug as well as expose it, so runs with
+//! few features reach states that runs with all of them never do (Groce and others, "Swarm Testing", 2012).
 //!
-//! The seed of a run chooses these options, unless the user or the scripts of the run have set them. Only values that a correct
-//! system must tolerate are listed here, so that every failure is a bug. The planner also drops each value that the system does
-//! not support.
+//! Only values that a correct system must tolerate are drawn, so that every failure is a bug. The planner drops each value that
+//! the system or a fault of the run does not allow.
 
+use checkers::model::Object;
 use rand::RngExt;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 use rand_pcg::Pcg64Mcg;
+use systems::parameters::Assignments;
+use systems::{Lease, System};
 
 use crate::spec::RunSpec;
+use crate::workload::{CUSTOM, WORKLOADS, WRITES, Workload};
+
+/// The share of the runs that use real time although they could be stepped. That costs two to four times as much, but exposes
+/// races between threads and the behaviour of TCP.
+pub(crate) const REAL_TIME: f64 = 1.0 / 7.0;
+/// The share of the runs with four or five nodes, which cost twice as much as three.
+const LARGER: f64 = 0.25;
+/// The share of the runs in which PreVote differs from the default of the system.
+const OTHER_PRE_VOTE: f64 = 0.2;
 
 /// Returns a random one of `values` with this probability, and otherwise `None`.
-fn sometimes<T: Copy>(rng: &mut Pcg64Mcg, probability: f64, values: &[T]) -> Option<T> {
-    values.choose(rng).copied().filter(|_| rng.random_bool(probability))
+fn sometimes<T: Clone>(rng: &mut Pcg64Mcg, probability: f64, values: &[T]) -> Option<T> {
+    values.choose(rng).cloned().filter(|_| rng.random_bool(probability))
 }
 
-/// Returns partial specifications that each set at most one option: the snapshot interval, and then three candidates for the
-/// workload. The planner overlays them in order, so the last drawn workload that the system supports wins. Without one, the
-/// default stays.
-pub(crate) fn draw(rng: &mut Pcg64Mcg) -> Vec<RunSpec> {
-    // Queue workloads are excluded. Faults leave many operations with an unknown outcome, and checking such a history of a
-    // queue takes longer than ten runs.
-    //
-    // The draws are independent. If the system supports all, the three lines get about 50 %, 14 % and 19 % of the runs.
-    // - `fresh-register` updates each key only a few times, so that later writes do not hide a damaged replica.
-    // - The `unguarded` workloads update without a guard that would reject a repetition, and so show a request that is applied
-    //   twice. They are possible only if the client of the system has such updates.
-    let workloads = [
+/// The workloads that a search may use. Two kinds are excluded: a bare lease is unsafe under any fault that delays its owner, so
+/// its violations are no bugs; and the write-only workload checks less than any other.
+pub(crate) fn workloads() -> impl Iterator<Item = &'static Workload> {
+    WORKLOADS
+        .iter()
+        .copied()
+        .filter(|workload| workload.lease != Some(Lease::Bare) && workload.name != WRITES.name)
+}
+
+/// Whether a workload needs more of a server than updates of keys, so that its description must list it.
+pub(crate) fn is_special(name: &str) -> bool {
+    WORKLOADS.iter().any(|own| own.name == name && (!own.is_plain() || own.object == Object::Queue))
+}
+
+/// Draws the size of the cluster and PreVote, as one specification each.
+pub(crate) fn draw_cluster(system: &System, rng: &mut Pcg64Mcg) -> [RunSpec; 2] {
+    let other = system
+        .default_settings
+        .pre_vote
+        .filter(|_| rng.random_bool(OTHER_PRE_VOTE))
+        .map(|is_on| (!is_on).into());
+    [
+        RunSpec::with(|spec| spec.cluster.nodes = sometimes(rng, LARGER, &[4, 5])),
+        RunSpec::with(|spec| spec.cluster.pre_vote = other),
+    ]
+}
+
+/// Draws small limits, as FoundationDB does with its knobs: the snapshot interval, and the parameters that have values to try.
+pub(crate) fn draw_limits(system: &System, rng: &mut Pcg64Mcg) -> Vec<RunSpec> {
+    let mut limits =
+        vec![RunSpec::with(|spec| spec.cluster.snapshot_entries = sometimes(rng, 0.5, &[20, 50]))];
+    for (name, parameter) in &system.parameters {
+        if let Some(value) = sometimes(rng, 0.5, &parameter.tries) {
+            limits.push(RunSpec::with(|spec| {
+                spec.cluster.param = Some(Assignments([(name.clone(), value)].into()))
+            }));
+        }
+    }
+    limits
+}
+
+/// Draws candidates for the main workload. The last one that the system supports wins, and without one, the default stays.
+pub(crate) fn draw_main_workload(rng: &mut Pcg64Mcg) -> [RunSpec; 4] {
+    [
+        // This one updates each key only a few times, so that later writes do not hide a damaged replica.
         sometimes(rng, 0.75, &["fresh-register"]),
         sometimes(rng, 0.17, &["set", "set", "txn", "append", "counter"]),
+        // These have no guard that would reject a repetition, and so show a request that is applied twice.
         sometimes(rng, 0.19, &["unguarded-counter", "unguarded-append"]),
-    ];
-    let mut options =
-        vec![RunSpec::with(|spec| spec.cluster.snapshot_entries = sometimes(rng, 0.5, &[20, 50]))];
-    options.extend(workloads.map(|name| RunSpec::with(|spec| spec.workload = name.map(str::to_owned))));
-    options
+        sometimes(rng, 0.5, &[CUSTOM.name]),
+    ]
+    .map(|name| RunSpec::with(|spec| spec.workload = name.map(str::to_owned)))
 }
 
-/// Draws the number of nodes for a run whose scripts work with any size.
-pub(crate) fn draw_size(rng: &mut Pcg64Mcg) -> u16 {
-    sometimes(rng, 0.3, &[4, 5]).unwrap_or(3)
+/// Draws the workloads that run beside the main one, in random order. A special one runs only this way, and so is drawn more often.
+pub(crate) fn draw_further_workloads(rng: &mut Pcg64Mcg) -> Vec<&'static str> {
+    let mut names = Vec::from_iter(workloads().map(|workload| workload.name));
+    names.retain(|name| rng.random_bool(if is_special(name) { 0.3 } else { 0.1 }));
+    names.shuffle(rng);
+    names
 }

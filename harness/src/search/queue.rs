@@ -1,7 +1,7 @@
 //! Chooses the visits of the next run: first the basics (see `space.toml`), then those that have waited longest.
 //!
 //! The [parent module](super) defines the terms. The search covers a grid. A *row* is a *phase* (a situation of the cluster,
-//! such as installing a snapshot), a workload or a hand-written scenario, and a column is a fault. A cell is a *combination*,
+//! such as installing a snapshot) or a hand-written scenario, and a column is a fault. A cell is a *combination*,
 //! and a *visit* is one script that tries it. The *basics* are a few cheap combinations that expose most bugs of new
 //! implementations.
 //!
@@ -26,6 +26,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rand::{RngExt, SeedableRng};
+use rand_pcg::Pcg64Mcg;
+
 use super::coverage::{Coverage, CoverageGoal};
 use super::space::Combination;
 
@@ -38,6 +41,8 @@ pub struct Visit {
     pub(crate) combination: Combination,
     /// The number of earlier visits of the combination.
     pub(crate) number: u64,
+    /// The seed of its victim, its size and its alternatives. Without one, it is the *plain* visit, which has the first of each.
+    pub(crate) seed: Option<u64>,
     /// The index of its load level; `None` in three cases: its phase needs no load, the logs cannot show the phase, or no level
     /// has provoked it. Only the last case postpones the visit.
     pub(crate) load_level: Option<usize>,
@@ -47,7 +52,11 @@ pub struct Visit {
 
 /// The visits of one run.
 #[derive(Clone, Debug, Default)]
-pub struct Batch(pub(crate) Vec<Visit>);
+pub struct Batch {
+    pub(crate) visits: Vec<Visit>,
+    /// Whether the run ends with a crash of all nodes, or else with each node leading.
+    pub(crate) ends_with_crash: bool,
+}
 
 /// What a visit needs of its run.
 #[derive(Clone)]
@@ -61,6 +70,9 @@ pub(crate) struct RunRequirements<T> {
 /// The state of one search in one shard.
 pub(crate) struct Queue {
     entries: Vec<Entry>,
+    seed: u64,
+    /// The number of runs that have started.
+    runs: u64,
     /// What the finished runs of this series have covered. Earlier nights are not included, so each night begins at the lowest
     /// load level.
     coverage: Coverage,
@@ -72,6 +84,9 @@ pub(crate) struct Queue {
 /// The scheduling state of one combination.
 struct Entry {
     combination: Combination,
+    /// The seeds of its visits follow from this one. So a visit that must wait for another run keeps its draws. If it drew again,
+    /// it would soon fit the usual options, and the rare ones would starve.
+    seed: u64,
     /// Whether the logs can show its phase.
     is_provable: bool,
     /// The number of its visits in earlier nightly series.
@@ -98,7 +113,9 @@ impl Queue {
         earlier: &Coverage,
         shard: usize,
         shards: usize,
+        seed: u64,
     ) -> Self {
+        let mut seeds = Pcg64Mcg::seed_from_u64(seed);
         let mut entries = Vec::new();
         // `share` returns the key (row, family), and the `turns` of that group.
         let families = possible.chunk_by(|one, other| one.0.share().0 == other.0.share().0);
@@ -112,6 +129,7 @@ impl Queue {
                 let (_, turns) = combination.share();
                 entries.push(Entry {
                     combination: combination.clone(),
+                    seed: seeds.random(),
                     is_provable: *is_provable,
                     earlier: earlier.attempts(&combination.name),
                     start: (place as f64 + combination.position) / turns,
@@ -131,7 +149,13 @@ impl Queue {
             entries.retain(|entry| own_part.contains(&entry.combination.name));
         }
         tracing::debug!(shard, shards, possible = possible.len(), in_shard = entries.len(), "search begins");
-        Self { entries, coverage: Coverage::default(), running: BTreeMap::new() }
+        Self {
+            entries,
+            seed: derive(seeds.random(), shard as u64),
+            runs: 0,
+            coverage: Coverage::default(),
+            running: BTreeMap::new(),
+        }
     }
 
     /// Returns the batch for the next run: the visit that is due first, and further ones that can share its run and are due at
@@ -160,10 +184,14 @@ impl Queue {
                 break;
             }
             // A later visit may need a victim or a setting that the system does not support. If it were skipped, the count of
-            // visits would never rise, and the combination would be stuck. So repeat visit 0, which is known to be possible.
+            // visits would never rise, and the combination would be stuck. So take the plain visit, which is known to be possible.
             let own = requirements(&visit).or_else(|| {
-                tracing::debug!(combination = name, visit = visit.number, "impossible visit: using visit 0");
-                (visit.number, visit.load_level) = (0, None);
+                tracing::debug!(
+                    combination = name,
+                    visit = visit.number,
+                    "impossible visit: using the plain one"
+                );
+                (visit.seed, visit.load_level) = (None, None);
                 requirements(&visit)
             });
             let Some(own) = own else { continue };
@@ -195,7 +223,8 @@ impl Queue {
             let again = self.visit(entry, taken as u64);
             waiting.insert(waiting.partition_point(|other| other.0 > again.0), again);
         }
-        Batch(batch)
+        // Each pair of runs has both endings, in a drawn order, so that even a short search has both.
+        Batch { visits: batch, ends_with_crash: derive(self.seed, self.runs / 2) % 2 == self.runs % 2 }
     }
 
     /// Returns the next visit of an entry with the round in which it is due. `ahead` of its visits are already in the batch
@@ -212,6 +241,7 @@ impl Queue {
         let mut visit = Visit {
             combination: combination.clone(),
             number: earlier + tonight,
+            seed: Some(derive(entry.seed, earlier + tonight)),
             load_level,
             is_basic: false,
         };
@@ -222,6 +252,7 @@ impl Queue {
             if load_level == Some(1) && !self.coverage.is_covered(name) && busy == 0 { 2 } else { 1 };
         if let Some(rank) = combination.basic_rank().filter(|_| tonight < attempts_max) {
             visit.number = 0;
+            visit.seed = None;
             visit.is_basic = true;
             // A negative due time precedes all other visits, and this one rises with the rank.
             return (-1.0 / (rank + 1) as f64, entry, visit);
@@ -240,6 +271,7 @@ impl Queue {
 
     /// Records that a run with these goals starts.
     pub(crate) fn start(&mut self, planned: &[CoverageGoal]) {
+        self.runs += 1;
         for goal in planned {
             tracing::debug!(combination = %goal.combination, visit = goal.visit, "visit starts");
             *self.running.entry(goal.combination.clone()).or_default() += 1;
@@ -267,6 +299,11 @@ impl Queue {
             }
         }
     }
+}
+
+/// Returns the `nth` of the independent seeds that follow from one.
+fn derive(seed: u64, nth: u64) -> u64 {
+    Pcg64Mcg::seed_from_u64(seed ^ nth).random()
 }
 
 /// Moves the start of combinations that are far behind. A combination that is added after many nights would be overdue by

@@ -2,39 +2,33 @@
 //!
 //! The [parent module](super) defines the terms. A *phase* is a situation of the cluster, such as installing a snapshot. A
 //! *combination* is one phase with one fault, and a *visit* is one script that tries it. The *victim* is the target of the
-//! fault. The combinations form a *grid*, with a column per fault and a *row* per phase, workload or hand-written scenario. The
+//! fault. The combinations form a *grid*, with a column per fault and a *row* per phase or hand-written scenario. The
 //! [queue](super::queue) works in *rounds*, and *turns* are the visits that a family of faults gets in one row per round.
 //!
 //! Hand-written scenarios for every phase and fault would number about a thousand. Instead, `space.toml` has one script
 //! template per phase, and [`Combination::scenario`] fills in the fault and its victim. The result is an ordinary scenario,
 //! which is planned, executed and shrunk like any other.
 //!
-//! Nothing here is random or depends on the system: the combination, the number of the visit and the load level determine the
+//! Nothing here depends on the system: the combination, the seed of the visit and the load level determine the
 //! scenario. `plan/batch.rs` decides which combinations a given system and machine support.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-use checkers::model::Object;
+use nemesis::faults::selection::{self, Choice};
 use nemesis::faults::{self, Fault};
 use nemesis::target::Target;
+use rand::seq::IndexedRandom;
 use serde::{Deserialize, Serialize};
-use systems::{Lease, System, names};
+use systems::{System, names};
 
 use crate::error::Result;
 use crate::spec::RunSpec;
 use crate::spec::scenario::{self, RoleChoice, Scenario};
-use crate::workload::{WORKLOADS, WRITES, Workload};
 
-/// Upper limits for the requests per second and the clients in the row of a workload. The workload's own defaults are sized for
-/// a single run, and would be too expensive for the hundreds of scripts of a search.
-const RATE_MAX: u32 = 60;
-const CONCURRENCY_MAX: u32 = 15;
-
-/// The weight of the row of a workload that only reads and updates keys, relative to 1 for other rows. It is low because the runs
-/// of the phases use these workloads too, and so cover most of their cells as a side effect.
-const PLAIN_WORKLOAD_TURNS: f64 = 0.1;
-
+/// The row of overlapping random faults, and its visits per round of the queue.
+const OVERLAPPING: &str = "overlapping";
+const OVERLAPPING_TURNS: f64 = 12.0;
 /// A named scenario gets one visit per round of the queue for each of its repetitions, but at most this many.
 const SCENARIO_TURNS_MAX: u64 = 3;
 
@@ -50,7 +44,7 @@ struct Space {
     efforts: Vec<LoadLevel>,
     families: Vec<Family>,
     lines: BTreeMap<String, Vec<String>>,
-    workload: Phase,
+
     phases: Vec<Phase>,
 }
 
@@ -83,7 +77,7 @@ struct Family {
 struct Phase {
     name: String,
     about: String,
-    /// The targets of the fault. Successive visits rotate through these, and through `prefers` and `nodes`.
+    /// The targets of the fault. A visit draws one of these, one of `prefers` and one of `nodes`.
     victims: Vec<String>,
     #[serde(default)]
     prefers: Vec<Preference>,
@@ -112,20 +106,6 @@ pub fn phases() -> impl Iterator<Item = (&'static str, &'static str)> {
     SPACE.phases.iter().map(|phase| (&*phase.name, &*phase.about))
 }
 
-/// The workloads that get a row. Two are excluded: a bare lease is known to be unsafe if its owner or a clock is slow, so its
-/// violations are no bugs; and the write-only workload checks less than any other.
-pub(crate) fn workloads() -> impl Iterator<Item = &'static Workload> {
-    WORKLOADS
-        .iter()
-        .copied()
-        .filter(|workload| workload.lease != Some(Lease::Bare) && workload.name != WRITES.name)
-}
-
-/// Whether a workload needs more of a server than updates of keys. A search uses it only in its own row.
-pub(crate) fn is_special(name: &str) -> bool {
-    WORKLOADS.iter().any(|own| own.name == name && (!own.is_plain() || own.object == Object::Queue))
-}
-
 /// The number of load levels with which a search tries to provoke a phase.
 pub(super) fn load_levels() -> usize {
     SPACE.efforts.len()
@@ -141,14 +121,14 @@ pub(super) fn columns() -> impl Iterator<Item = &'static str> {
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum RowKind {
     Phase,
-    Workload,
+    /// A row with a single cell.
     Scenario,
 }
 
-/// One cell of the grid: a phase or a workload with a fault, or a named scenario.
+/// One cell of the grid: a phase with a fault, a named scenario, or random faults.
 #[derive(Clone, Debug)]
 pub(crate) struct Combination {
-    /// Such as `installing+power-loss`, `lease+pause` or `figure-8`. `--scenario` accepts it.
+    /// Such as `installing+power-loss` or `figure-8`. `--scenario` accepts it.
     pub name: String,
     /// The name of its row, which is the part of `name` before the `+`.
     pub(crate) row: String,
@@ -161,14 +141,12 @@ pub(crate) struct Combination {
 #[derive(Clone, Debug)]
 enum Source {
     Named(Arc<Scenario>),
+    /// These faults, one or two at a time.
+    Random(Arc<[Choice]>),
     Generated {
         phase: &'static Phase,
         family: &'static Family,
         fault: &'static Fault,
-        /// The name of the workload, if that is the row.
-        workload: Option<&'static str>,
-        /// Added to the number of a visit, so that the first visits of different faults get different victims and alternatives.
-        offset: u64,
     },
 }
 
@@ -180,7 +158,7 @@ pub(crate) fn select(list: &str, system: &System) -> Result<Vec<Combination>> {
             let own = system.defaults.scenarios.iter().map(|text| scenario::read("defaults.scenarios", text));
             selected.extend(own.collect::<Result<Vec<_>>>()?.concat().into_iter().map(|own| named(own, 0.0)));
             selected.extend(all());
-        } else if name.contains('+') && !name.contains(['.', '/']) {
+        } else if name == OVERLAPPING || (name.contains('+') && !name.contains(['.', '/'])) {
             let all = all();
             selected.push(names::find("scenario", name, all.iter(), |known| &known.name)?.clone());
         } else {
@@ -205,11 +183,9 @@ fn all() -> Vec<Combination> {
     let fraction = |nth: usize, of: usize| nth as f64 / of as f64;
     let mut all = Vec::new();
     for (nth, phase) in SPACE.phases.iter().enumerate() {
-        all.extend(row(phase, None, fraction(nth, SPACE.phases.len())));
+        all.extend(row(phase, fraction(nth, SPACE.phases.len())));
     }
-    for workload in workloads() {
-        all.extend(row(&SPACE.workload, Some(workload.name), 0.5));
-    }
+    all.push(Combination::overlapping(selection::parse("all").expect("it is a group")));
     for (nth, name) in SPACE.scenarios.iter().enumerate() {
         let scenario = scenario::select(name).expect("it is built in").remove(0);
         all.push(named(scenario, fraction(nth, SPACE.scenarios.len())));
@@ -217,25 +193,22 @@ fn all() -> Vec<Combination> {
     all
 }
 
-/// Returns the combinations of one phase or workload. `position` is the relative position of the row, from 0 to 1.
-fn row(phase: &'static Phase, workload: Option<&'static str>, position: f64) -> Vec<Combination> {
-    let row = workload.unwrap_or(&phase.name);
+/// Returns the combinations of one phase. `position` is the relative position of the row, from 0 to 1.
+fn row(phase: &'static Phase, position: f64) -> Vec<Combination> {
+    let row = &phase.name;
     let mut combinations = Vec::new();
     for (nth, family) in SPACE.families.iter().enumerate() {
         if phase.families.as_ref().is_some_and(|names| !names.contains(&family.name)) {
             continue;
         }
-        for (member, name) in family.faults.iter().enumerate() {
+        for name in &family.faults {
             let fault = faults::find(name).expect("a test generates every script");
-            // A fault that is alone in its family (`disk-crash`, `delay`) rotates through a fixed list, of crash points or of
-            // `lines` in `space.toml`, and must begin with the first element.
-            let offset = if family.faults.len() == 1 { 0 } else { (nth + member) as u64 };
             if victims(phase, fault).next().is_some() {
                 combinations.push(Combination {
                     name: format!("{row}+{name}"),
-                    row: row.to_owned(),
+                    row: row.clone(),
                     position: (position + nth as f64 / SPACE.families.len() as f64) / 2.0,
-                    source: Source::Generated { phase, family, fault, workload, offset },
+                    source: Source::Generated { phase, family, fault },
                 });
             }
         }
@@ -253,10 +226,24 @@ fn victims(phase: &'static Phase, fault: &'static Fault) -> impl Iterator<Item =
 }
 
 impl Combination {
+    /// The row of random faults. `--faults` restricts a run to this row, and the row to the user's choices.
+    pub(crate) fn overlapping(choices: Vec<Choice>) -> Self {
+        Self {
+            name: OVERLAPPING.to_owned(),
+            row: OVERLAPPING.to_owned(),
+            position: 0.9,
+            source: Source::Random(choices.into()),
+        }
+    }
+
+    /// The faults from which it draws, if it is that row.
+    pub(crate) fn choices(&self) -> Option<&[Choice]> {
+        if let Source::Random(choices) = &self.source { Some(choices) } else { None }
+    }
+
     pub(crate) fn kind(&self) -> RowKind {
         match self.source {
-            Source::Named(_) => RowKind::Scenario,
-            Source::Generated { workload: Some(_), .. } => RowKind::Workload,
+            Source::Named(_) | Source::Random(_) => RowKind::Scenario,
             Source::Generated { .. } => RowKind::Phase,
         }
     }
@@ -275,12 +262,6 @@ impl Combination {
         if let Source::Named(scenario) = &self.source { Some(scenario) } else { None }
     }
 
-    /// The workload, if that is its row.
-    pub(crate) fn workload(&self) -> Option<&'static Workload> {
-        let Source::Generated { workload, .. } = self.source else { return None };
-        WORKLOADS.iter().copied().find(|known| Some(known.name) == workload)
-    }
-
     fn phase(&self) -> Option<&'static Phase> {
         if let Source::Generated { phase, .. } = self.source { Some(phase) } else { None }
     }
@@ -294,6 +275,7 @@ impl Combination {
     pub(crate) fn sizes(&self) -> &[u16] {
         match &self.source {
             Source::Named(scenario) => &scenario.nodes,
+            Source::Random(_) => &[],
             Source::Generated { phase, .. } => &phase.nodes,
         }
     }
@@ -308,8 +290,7 @@ impl Combination {
     /// Whether all its victims are named by their Raft role, such as `leader`. The system must then report its leader.
     pub(crate) fn needs_leader(&self) -> bool {
         let is_by_role = |victim: &String| victim.parse().is_ok_and(|target: Target| target.needs_leader());
-        self.kind() == RowKind::Phase
-            && self.phase().is_some_and(|phase| phase.victims.iter().all(is_by_role))
+        self.phase().is_some_and(|phase| phase.victims.iter().all(is_by_role))
     }
 
     /// The counters that must rise during its script, as evidence that the phase occurred. For a named scenario, these come
@@ -342,30 +323,20 @@ impl Combination {
             Source::Named(scenario) => {
                 ((&self.row, ""), scenario.repetitions().min(SCENARIO_TURNS_MAX) as f64)
             }
+            Source::Random(_) => ((&self.row, ""), OVERLAPPING_TURNS),
             Source::Generated { phase, family, .. } => {
-                let is_drawn = self.workload().is_some_and(|workload| !is_special(workload.name));
-                let of_row = if is_drawn { Some(PLAIN_WORKLOAD_TURNS) } else { phase.turns };
-                ((&self.row, &family.name), of_row.unwrap_or(1.0) * family.turns.unwrap_or(1.0))
+                ((&self.row, &family.name), phase.turns.unwrap_or(1.0) * family.turns.unwrap_or(1.0))
             }
         }
     }
 
-    /// The repetition of its scenario that a visit uses. It selects the victim, the alternative of each line and the crash
-    /// point: the disk operation before which `disk-crash` kills the node.
-    pub(crate) fn repetition(&self, visit: u64) -> u64 {
-        if let Source::Generated { offset, .. } = self.source { visit + offset } else { visit }
-    }
-
-    /// Returns the scenario of a visit. `load_level` is an index into `efforts`, and matters only for a phase with a `LOAD`
-    /// line.
-    pub(crate) fn scenario(&self, visit: u64, load_level: usize) -> Arc<Scenario> {
-        let (phase, family, fault) = match &self.source {
-            Source::Named(scenario) => return Arc::clone(scenario),
-            Source::Generated { phase, family, fault, .. } => (*phase, *family, *fault),
-        };
-        let repetition = self.repetition(visit);
+    /// Returns the scenario of a visit; `None` for random faults. Without a seed, it has the first element of each list in
+    /// `space.toml`. `load_level` is an index into `efforts`, and matters only for a phase with a `LOAD` line.
+    pub(crate) fn scenario(&self, seed: Option<u64>, load_level: usize) -> Option<Arc<Scenario>> {
+        let Source::Generated { phase, family, fault } = self.source else { return self.named().cloned() };
+        let rng = &mut seed.map(|seed| nemesis::Rng::new(seed, 0));
         let victims = Vec::from_iter(victims(phase, fault));
-        let victim = *rotating(&victims, repetition).expect("a combination has a victim");
+        let victim = *draw(&victims, rng).expect("a combination has a victim");
         let load_level = &SPACE.efforts[load_level];
 
         let usual = [format!("{} VICTIM", fault.name)];
@@ -373,7 +344,7 @@ impl Combination {
         // `pause-thread` stops either in code that runs all the time (`usual`) or in code that first runs later (`rare`). A
         // template with `FAULT` provokes no event after the injection, so a breakpoint in rare code would not be reached.
         let is_steady = phase.steps.lines().any(|line| line == "FAULT");
-        let injection = format!("fault = {}", rotating(lines, repetition).expect("a fault has a line"))
+        let injection = format!("fault = {}", draw(lines, rng).expect("a fault has a line"))
             .replace("VICTIM", if victim == "all" { victim } else { "@victim" })
             .replace("CODE", if is_steady { "usual" } else { "{rare|usual}" });
         // A template has a place for the fault before its event (`EARLY`) and one after it (`LATE`); the family uses one of
@@ -396,27 +367,23 @@ impl Combination {
             "victim".to_owned(),
             RoleChoice(vec![victim.parse().expect("a test generates every script")]),
         );
-        // The preferred options advance only after all victims have had a visit, so that each victim meets each of them.
-        let mut prefers = rotating(&phase.prefers, repetition / victims.len() as u64)
-            .map_or_else(RunSpec::default, |own| own.0.clone());
+        let mut prefers = draw(&phase.prefers, rng).map_or_else(RunSpec::default, |own| own.0.clone());
         if self.load_counter().is_some() && load_level.prefers != RunSpec::default() {
             prefers = load_level.prefers.over(&prefers);
-        }
-        if let Some(workload) = self.workload() {
-            prefers.workload = Some(workload.name.to_owned());
-            prefers.rate = workload.load.map(|load| load.rate.min(RATE_MAX));
-            prefers.concurrency = workload.load.map(|load| load.concurrency.min(CONCURRENCY_MAX));
         }
         let mut nodes = phase.nodes.clone();
         if nodes.is_empty() && fault.nodes_min > 3 {
             nodes.push(fault.nodes_min);
         }
         let scenario = Scenario::generate(&self.name, roles, nodes, prefers, &steps);
-        Arc::new(scenario.expect("a test generates every script"))
+        Some(Arc::new(scenario.expect("a test generates every script")))
     }
 }
 
-/// Returns the element for a repetition, cycling through the list; `None` if it is empty.
-fn rotating<T>(choices: &[T], repetition: u64) -> Option<&T> {
-    choices.get(repetition.checked_rem(choices.len() as u64)? as usize)
+/// Returns a random element, or without a generator the first; `None` if there is none.
+fn draw<'a, T>(choices: &'a [T], rng: &mut Option<nemesis::Rng>) -> Option<&'a T> {
+    match rng {
+        Some(rng) => choices.choose(rng),
+        None => choices.first(),
+    }
 }

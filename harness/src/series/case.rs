@@ -209,7 +209,6 @@ impl PreparedCase {
             FaultSource::Drawn(all) => {
                 scenarios.extend(all.iter().filter_map(|own| Some(&own.named()?.digest)));
             }
-            FaultSource::Random(_) => {}
         }
         let mut digests = BTreeMap::from([
             ("a scenario".to_owned(), digest(&scenarios)),
@@ -246,7 +245,7 @@ impl PreparedCase {
             if !omitted.is_empty() {
                 let planner = planner.omitting(omitted)?;
                 let batch = planner.next_batch(queue);
-                if !batch.0.is_empty() {
+                if !batch.visits.is_empty() {
                     return planner.plan_batch(&batch, seed);
                 }
             }

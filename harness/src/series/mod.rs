@@ -220,6 +220,7 @@ fn queues(
             &history.coverage(&prepared.case.name),
             shard.number as usize - 1,
             shard.of as usize,
+            journal.header.entries[prepared.case.entry].seed.unwrap_or_default(),
         )?));
     }
     Ok(queues)

@@ -28,7 +28,7 @@ use super::tally::Tally;
 use super::triage::Triage;
 use super::work::{RunJob, Worker};
 use crate::error::{Error, Result};
-use crate::os::pool::cores;
+use crate::os::pool::{cores, measure_idle_cores};
 use crate::plan::Plan;
 use crate::report::{Task, print_labelled};
 use crate::run::child::is_interrupted;
@@ -37,6 +37,12 @@ use crate::search::{CoverageGoal, Queue};
 /// A case is abandoned after this many successive runs that ended with an error. If it has had a conclusive run, its
 /// errors are intermittent, and it takes the second number.
 const ERRORS_MAX: [u32; 2] = [3, 20];
+
+/// A run often uses less than it has reserved: one in real time reserves its peak, and a stepped one sleeps through a long outage.
+/// So a search also starts a run if this many CPUs have been idle for this time, up to this number of runs per CPU.
+const IDLE_CORES_MIN: f64 = 0.6;
+const IDLE_PERIOD: Duration = Duration::from_secs(1);
+const RUNS_PER_CORE_MAX: usize = 3;
 
 pub(super) struct SeriesRunner<'a> {
     worker: &'a Worker<'a>,
@@ -59,6 +65,8 @@ struct RunnerState {
     is_triaged: bool,
     /// The runs in progress, each with the job slots or CPUs that it occupies.
     running: Vec<(RunJob, f64)>,
+    /// Whether a CPU was idle during the last wait, and no run has started since.
+    has_idle_core: bool,
     /// The suite entries that have their answer, and need no new seeds.
     decided: BTreeSet<usize>,
     /// Whether a program under test has changed on disk.
@@ -195,7 +203,14 @@ impl<'a> SeriesRunner<'a> {
                 }
                 // Wait for a run to end. That frees room, and may create work even if none is left now: a comparison gets a
                 // further seed for each pair of runs that turns out to be unusable.
-                has_ended.wait(&mut state);
+                state.has_idle_core = false;
+                let running = state.running.len();
+                while state.running.len() == running && !state.has_idle_core {
+                    let idle_cores = measure_idle_cores();
+                    let has_waited = has_ended.wait_for(&mut state, IDLE_PERIOD).timed_out();
+                    state.has_idle_core =
+                        has_waited && self.may_fill_idle_cores(&state) && idle_cores() >= IDLE_CORES_MIN;
+                }
             }
         });
         let mut state = self.state();
@@ -204,6 +219,14 @@ impl<'a> SeriesRunner<'a> {
             None if state.has_changed && !is_interrupted() => Ok(None),
             None => Ok(Some(self.end(&state))),
         }
+    }
+
+    /// Whether runs may start beyond their reservations. Only a search does that, and never beside a run whose counters are measured.
+    fn may_fill_idle_cores(&self, state: &RunnerState) -> bool {
+        self.worker.options.jobs.is_none()
+            && state.queues.iter().any(Option::is_some)
+            && state.running.len() < RUNS_PER_CORE_MAX * cores()
+            && state.running.iter().all(|(job, _)| !self.worker.entry(job.case).is_measured())
     }
 
     /// Whether a case with rules still has a run in progress, or needs another.
@@ -283,7 +306,10 @@ impl<'a> SeriesRunner<'a> {
             |other: &RunJob| other.case != job.case && self.worker.entry(other.case).budget.is_some();
         let occupied: f64 =
             state.running.iter().map(|(other, room)| if is_alone(other) { capacity } else { *room }).sum();
-        (state.running.is_empty() || occupied + needed <= capacity).then_some(needed)
+        let fills_idle_core = state.has_idle_core
+            && !self.worker.entry(job.case).is_measured()
+            && !state.running.iter().any(|(other, _)| is_alone(other));
+        (state.running.is_empty() || fills_idle_core || occupied + needed <= capacity).then_some(needed)
     }
 
     /// Marks the number of a run as started, and reserves its `room`.
@@ -293,6 +319,7 @@ impl<'a> SeriesRunner<'a> {
             state.cases[job.case].started.insert(number);
             self.advance(state, job.case);
         }
+        state.has_idle_core = false;
         state.running.push((job.clone(), room));
     }
 

@@ -315,7 +315,7 @@ impl SuiteEntry {
         let spec = RunSpec::from_settings(variation)
             .map_err(|error| error.within(format!("`{variation}`")))?
             .over(&self.run);
-        let draws_scenarios = spec.cluster.system().is_ok_and(|(system, _)| spec.draws_scenarios(system));
+        let draws_scenarios = spec.draws_scenarios();
         crate::spec::refuse_unused(
             "without a scenario",
             &[("faults-only", self.faults_only && spec.scenario.is_none())],

@@ -238,13 +238,35 @@ impl<'a> Worker<'a> {
         runner.keep_going = self.entry(job.case).is_measured() || !prepared.case.expect.allows_all();
         let began = Instant::now();
         let planned = plan.as_ref().map(|plan| plan.search.clone()).unwrap_or_default();
-        let mut record = self.record(job, plan.and_then(|plan| runner.run_until(&plan, is_over)))?;
+        let ran = plan
+            .and_then(|plan| Ok(runner.run_until(&plan, is_over)?.or_else(|| self.failure_of_killed(&plan))));
+        let mut record = self.record(job, ran)?;
         record.tally.seconds = began.elapsed().as_secs_f64();
         // The run has failed before its first script. Count its scripts as attempted, or the search would choose them forever.
         if record.tally.search.is_empty() && record.tally.cut_short == 0 {
             record.tally.search = Coverage::of_prevented(&planned);
         }
         Ok(record)
+    }
+
+    /// Checks the record of a run that the end of the budget has killed before its verdict. Returns it if it has a failure, so that
+    /// it counts as a failed run.
+    fn failure_of_killed(&self, plan: &Plan) -> Option<child::RunResult> {
+        let is_own = |path: &PathBuf| {
+            let recorded = RunDir::open(path).and_then(|run| run.read_plan());
+            recorded.is_ok_and(|own| {
+                (own.seed, &own.spec, &own.schedule) == (plan.seed, &plan.spec, &plan.schedule)
+            })
+        };
+        // The names begin with the time, and an earlier attempt may have left a run of the same plan.
+        let path = folders(self.journal.directory.join("runs")).flat_map(folders).filter(is_own).max()?;
+        let (_, run, found, ..) = self.judge_interrupted(&path)?;
+        (found.has_failure() && !child::is_interrupted()).then_some(child::RunResult {
+            found,
+            run,
+            cpu_s: 0.0,
+            is_cut_short: true,
+        })
     }
 
     /// Converts the result of a run into its line of the journal. `Ok(None)` is a run that was stopped before it had a verdict.
@@ -306,7 +328,7 @@ impl<'a> Worker<'a> {
             // The run is unknown only because it was stopped. Its scripts stay due.
             tally = Tally { cut_short: 1, left_out: tally.left_out, ..Tally::default() };
         } else {
-            tally.search = Coverage::of_run(&plan.search, &plan.schedule, &plan.workload, evidence, cpu_s);
+            tally.search = Coverage::of_run(&plan.search, &plan.schedule, evidence, cpu_s);
         }
         if tally.inconclusive > 0 {
             tally.search.discount();
@@ -344,14 +366,6 @@ impl<'a> Worker<'a> {
     /// exits. If the harness has stopped the runs itself, as at the end of the budget, unexpected exits count as well.
     pub(super) fn collect_interrupted(&self, was_signalled: bool) -> Result<()> {
         let directory = &self.journal.directory;
-        let folders = |path: PathBuf| {
-            std::fs::read_dir(path)
-                .into_iter()
-                .flatten()
-                .flatten()
-                .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
-                .map(|entry| entry.path())
-        };
         let mut uncounted = Vec::new();
         for attempt in self.journal.replaced.iter().chain([directory]) {
             let lines = journal::read(attempt).map(|(_, lines, _)| lines).unwrap_or_default();
@@ -457,6 +471,12 @@ impl<'a> Worker<'a> {
     }
 }
 
+/// The subdirectories of a directory, without symbolic links.
+fn folders(path: PathBuf) -> impl Iterator<Item = PathBuf> {
+    let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+    entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path())
+}
+
 /// Whether a problem counts in a run that was stopped early, which by itself causes most doubts.
 fn survives_early_end(group: &FailureGroup) -> bool {
     group.is_violation() || group.signature.problem.always_counts()
@@ -500,7 +520,9 @@ fn covered(plan: &Plan, summary: &Summary, values: &BTreeMap<String, f64>) -> Co
     }
     covered.add(Dimension::Systems, &plan.system_label(), 1);
     covered.add(Dimension::Sizes, &plan.nodes.to_string(), 1);
-    covered.add(Dimension::Workloads, &plan.workload, 1);
+    for workload in plan.workloads() {
+        covered.add(Dimension::Workloads, workload.name, 1);
+    }
     if plan.stepped {
         covered.add(Dimension::Speeds, "stepped", 1);
     } else {

@@ -124,7 +124,7 @@ pub struct RunSpec {
     ///
     /// Names from `harness list scenarios`, or files, which run in this order. With `all`, the seed chooses them, and
     /// --budget or --runs starts a search.
-    /// `all` is the default, except for special workloads and for single runs of built-in systems such as raft-kv: these get
+    /// `all` is the default, except for single runs of built-in systems such as raft-kv: these get
     /// random --faults, and plain `harness test` runs `tour`
     #[arg(long, value_name = "LIST", conflicts_with = "faults", value_parser = list)]
     pub scenario: Option<String>,
@@ -135,7 +135,8 @@ pub struct RunSpec {
     pub speed: Option<u32>,
     /// Requests that clients send [default: register]
     ///
-    /// `harness list workloads` shows all
+    /// `harness list workloads` shows all. Several, as in `register+watch+lease`, run together on separate keys: --concurrency and
+    /// --rate then apply to the first, and each other one has three clients per node
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub workload: Option<String>,
     /// Duration of faults and requests [default: 30s]
@@ -155,10 +156,11 @@ pub struct RunSpec {
     /// TCP parameters of nodes and clients [default: congestion=cubic,rto_min_ms=200,initial_window=10,slow_start_after_idle=true]
     #[arg(long, value_name = "LIST", help_heading = CLUSTER)]
     pub tcp: Option<Assignments>,
-    /// Requests per second, of all clients together [default: 300, or as in the scenario]
+    /// Requests per second, of all clients together [default: as in the scenario, or else 100, more with --speed; if stepped, 20 per
+    /// election timeout]
     #[arg(long, value_name = "N", help_heading = CLIENT)]
     pub rate: Option<u32>,
-    /// Number of clients; each sends one request at a time, always to the same node [default: 10, but at least 2 per node, or
+    /// Number of clients; each sends one request at a time, always to the same node [default: 5 per node, 3 with a client program, or
     /// as in the scenario]
     #[arg(long, value_name = "N", help_heading = CLIENT)]
     pub concurrency: Option<u32>,
@@ -166,7 +168,7 @@ pub struct RunSpec {
     #[arg(long, value_name = "BYTES", help_heading = CLIENT)]
     pub value_bytes: Option<u32>,
     /// Time after which a client stops waiting for a response; with two times, such as 700ms..8s, some clients use each
-    /// [default: 2s; with --scenario all, 0.7 and 8 election timeouts]
+    /// [default: 0.7 and 8 election timeouts; 2s for watches, locks and leases, or with fewer than 3 clients per node]
     #[arg(long, value_name = "TIME", help_heading = CLIENT)]
     pub operation_timeout: Option<ClientTimeouts>,
     /// Consistency that the system promises [default: linearizable, or as in the workload]

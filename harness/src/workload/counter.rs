@@ -35,7 +35,7 @@ pub(super) const UNGUARDED_COUNTER: Workload = Workload {
     about: "independent counters: increment by 1 without a guard, read; shows requests that are applied twice",
     operation_kinds: &[OpKind::Add, OpKind::Read],
     guard: Guard::Unguarded,
-    generator: || Box::new(Counters { keys: Keys::usual("c"), is_guarded: false }),
+    generator: || Box::new(Counters { keys: Keys::usual("uc"), is_guarded: false }),
     ..DEFAULTS
 };
 

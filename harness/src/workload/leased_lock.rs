@@ -39,7 +39,10 @@ pub(super) const LEASED_LOCK: Workload = Workload {
     load: Some(Load { concurrency: 10, rate: 10, time_limit_s: 30 }),
     lease: Some(Lease::Bare),
     generator: || {
-        Box::new(LeasedLocks { keys: Keys::new("l", KEYS_IN_USE, OPERATIONS_PER_KEY), slots: HashMap::new() })
+        Box::new(LeasedLocks {
+            keys: Keys::new("ll", KEYS_IN_USE, OPERATIONS_PER_KEY),
+            slots: HashMap::new(),
+        })
     },
     ..DEFAULTS
 };

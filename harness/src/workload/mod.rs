@@ -59,6 +59,24 @@ pub fn find(name: &str) -> Result<&'static Workload> {
     names::find("workload", name, WORKLOADS.iter().copied(), |workload| workload.name)
 }
 
+/// Finds the workloads of a list such as `register+watch`. The first is the *main* workload, which has the clients of
+/// `--concurrency` and `--rate`, and by which the nemesis and the checker `availability` see whether the cluster serves. Each
+/// further one has a few clients of its own. No two workloads share a key.
+pub(crate) fn find_all(list: &str) -> Result<Vec<&'static Workload>> {
+    let all = list.split('+').map(find).collect::<Result<Vec<_>>>()?;
+    for (position, workload) in all.iter().enumerate() {
+        let name = workload.name;
+        if all.len() > 1 && !workload.can_share_a_run() {
+            return Err(Error::usage(format!("--workload {list}: {name} must run alone"))
+                .help("name only that workload"));
+        }
+        if all[..position].iter().any(|earlier| earlier.name == name) {
+            return Err(Error::usage(format!("--workload {list}: {name} occurs twice")).help("name it once"));
+        }
+    }
+    Ok(all)
+}
+
 /// A workload: the operations that clients send.
 pub struct Workload {
     /// The name of the workload on the command line.
@@ -83,6 +101,18 @@ pub struct Workload {
 }
 
 impl Workload {
+    /// A run has one consistency level, and a user's checker knows only the user's operations.
+    pub(crate) fn can_share_a_run(&self) -> bool {
+        self.consistency == Consistency::Linearizable
+            && self.object != Object::Custom
+            && self.name != WRITES.name
+    }
+
+    /// Whether its clients have leases, which they renew by their own clocks.
+    pub(crate) fn has_leases(&self) -> bool {
+        self.lease.is_some() || self.object == Object::Lease
+    }
+
     /// Whether its clients keep no state at a node, and no timer of their own.
     pub(crate) fn is_plain(&self) -> bool {
         let has_state = |kind: &OpKind| matches!(kind, OpKind::Acquire | OpKind::Campaign | OpKind::Watch);
@@ -102,6 +132,11 @@ pub enum TimeoutPolicy {
 }
 
 impl TimeoutPolicy {
+    /// Whether each node has a client with each policy. With fewer, all its writers wait for the long timeout.
+    pub(crate) fn are_all_used(concurrency: u32, nodes: u16) -> bool {
+        concurrency >= 3 * u32::from(nodes)
+    }
+
     /// The patience of the client with this number. The first three clients of each node differ.
     pub fn of(number: u32, nodes: usize) -> Self {
         [Self::Waits, Self::AsksAgain, Self::Leaves, Self::AsksAgain, Self::AsksAgain]

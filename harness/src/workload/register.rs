@@ -19,7 +19,7 @@ pub(super) const REGISTER: Workload = Workload {
     object: Object::Register,
     about: "independent registers: read, write a unique value, compare-and-set",
     operation_kinds: &[OpKind::Read, OpKind::Write, OpKind::Cas],
-    generator: || Box::new(CasRegisters::new()),
+    generator: || Box::new(CasRegisters::new("r")),
     load: None,
     lease: None,
     guard: Guard::Revision,
@@ -33,7 +33,7 @@ pub(super) const REGISTER: Workload = Workload {
 pub(super) const FRESH_REGISTER: Workload = Workload {
     name: "fresh-register",
     about: "like `register`, but each key gets only a few updates, so that later ones do not hide a damaged replica",
-    generator: || Box::new(FreshRegisters { registers: CasRegisters::new(), written: VecDeque::new() }),
+    generator: || Box::new(FreshRegisters { registers: CasRegisters::new("f"), written: VecDeque::new() }),
     ..REGISTER
 };
 
@@ -49,8 +49,8 @@ struct CasRegisters {
 }
 
 impl CasRegisters {
-    fn new() -> Self {
-        Self { keys: Keys::usual("r"), next_value: 0 }
+    fn new(prefix: &'static str) -> Self {
+        Self { keys: Keys::usual(prefix), next_value: 0 }
     }
 }
 

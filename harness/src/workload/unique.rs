@@ -17,7 +17,7 @@ pub(super) const APPEND: Workload = Workload {
     object: Object::List,
     about: "independent lists: append a unique element (guarded by the revision), read the whole list",
     operation_kinds: &[OpKind::Append, OpKind::Read],
-    generator: || updates(Keys::usual("a"), 3, |key, value| Op::Append { key, value }),
+    generator: || appends("a"),
     ..DEFAULTS
 };
 
@@ -29,6 +29,7 @@ pub(super) const UNGUARDED_APPEND: Workload = Workload {
     name: "unguarded-append",
     about: "independent lists: append a unique element without a guard, read; shows requests that are applied twice",
     guard: Guard::Unguarded,
+    generator: || appends("ua"),
     ..APPEND
 };
 
@@ -42,6 +43,7 @@ pub(super) const LOCKED_APPEND: Workload = Workload {
     name: "locked-append",
     about: "lists that a client reads, changes and writes back while it holds their leased lock",
     lease: Some(Lease::Bare),
+    generator: || appends("la"),
     ..APPEND
 };
 
@@ -49,6 +51,7 @@ pub(super) const FENCED_APPEND: Workload = Workload {
     name: "fenced-append",
     about: "like `locked-append`, but each write compares the revision at which the lock was acquired",
     lease: Some(Lease::Fenced),
+    generator: || appends("fa"),
     ..APPEND
 };
 
@@ -78,7 +81,7 @@ pub(super) const GUARDED_TXN: Workload = Workload {
     // only read. The time limit allows several kills.
     load: Some(Load { concurrency: 48, rate: 600, time_limit_s: 60 }),
     guard: Guard::Range,
-    generator: || updates(Keys::new("w", 16, 8), 6, |key, value| Op::Write { key, value }),
+    generator: || updates(Keys::new("g", 16, 8), 6, |key, value| Op::Write { key, value }),
     ..DEFAULTS
 };
 
@@ -88,6 +91,10 @@ struct UniqueUpdates {
     read_every: u32,
     update: fn(String, Value) -> Op,
     last_value: Value,
+}
+
+fn appends(prefix: &'static str) -> Box<dyn Generator> {
+    updates(Keys::usual(prefix), 3, |key, value| Op::Append { key, value })
 }
 
 fn updates(keys: Keys<()>, read_every: u32, update: fn(String, Value) -> Op) -> Box<dyn Generator> {

@@ -28,6 +28,7 @@ pub(super) const WATCH: Workload = Workload {
     about: "registers that are written and deleted, and watchers that follow all updates and resume at a revision",
     operation_kinds: &[OpKind::Watch, OpKind::Write, OpKind::Delete, OpKind::Read],
     generator: || {
+        // The client watches the keys with this prefix.
         let keys = Keys::new("w", KEYS_IN_USE, OPERATIONS_PER_KEY);
         Box::new(Watchers { keys, last_value: 0, next: BTreeMap::new() })
     },

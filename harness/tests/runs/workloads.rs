@@ -33,35 +33,14 @@ fn assert_valid(workload: &str, checkers: &[&str]) {
 }
 
 #[apply(case)]
-fn the_append_workload_is_valid() {
-    assert_valid("append", &["linearizable", "transactions"]);
-}
-
-#[apply(case)]
-#[ignore = "second tier"]
-fn the_unguarded_workloads_are_valid() {
-    assert_valid("unguarded-append", &["linearizable", "transactions"]);
-    assert_valid("unguarded-counter", &["linearizable"]);
-}
-
-#[apply(case)]
-fn the_txn_workload_is_valid() {
-    assert_valid("txn", &["transactions"]);
-}
-
-#[apply(case)]
-fn the_set_workload_is_valid() {
-    assert_valid("set", &["linearizable"]);
-}
-
-#[apply(case)]
-fn the_queue_workload_is_valid() {
-    assert_valid("queue", &["linearizable"]);
-}
-
-#[apply(case)]
-fn the_lock_workload_is_valid() {
-    assert_valid("lock", &["linearizable"]);
+fn all_workloads_of_raft_kv_run_together_and_each_is_checked() {
+    let list = "register+append+txn+set+counter+queue+lock+unguarded-append+unguarded-counter+fresh-register";
+    let (status, object) = run("together", &["--workload", list, "--faults", "none", "--time-limit", "6"]);
+    assert_eq!(status, 0, "{object}");
+    for name in list.split('+').filter(|name| *name != "txn") {
+        assert!(object.to_string().contains(&format!("{name}: found a valid order")), "{name}: {object}");
+    }
+    assert_eq!(verdict(&object, "transactions"), "valid");
 }
 
 #[apply(case)]

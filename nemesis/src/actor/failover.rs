@@ -13,7 +13,7 @@ use evidence::connectivity::StablePeriod;
 use evidence::history::{FaultEffect, Source, Time};
 
 use super::injector::Injector;
-use super::{Nemesis, ScheduleAbort};
+use super::{Awaited, Nemesis, ScheduleAbort};
 
 /// A heal within this number of election timeouts is meant to come before or during the election, so it does not wait.
 const ELECTION_TIMEOUTS: u32 = 2;
@@ -114,7 +114,8 @@ impl<I: Injector> Nemesis<'_, I> {
                 }
                 break;
             }
-            self.sleep(self.execution.election_ms.div_ceil(10))?;
+            let end = records.changed_at + failover.limit;
+            self.await_next(Awaited::counters(move |now| now.last_write_request > last_request), end)?;
         }
         self.failover_watch.waited += self.time_source.now() - began;
         Ok(())

@@ -34,6 +34,8 @@ pub trait Injector: Sized {
     /// Examines the nodes after they have recovered from a script:
     /// [`Cluster::between_scripts`](crate::cluster::Cluster::between_scripts).
     fn between_scripts(&mut self) {}
+    /// See [`Cluster::send_write`](crate::cluster::Cluster::send_write).
+    fn send_write(&mut self) {}
     /// Whether a node has exited by itself and stays down. See
     /// [`Cluster::has_lost_a_node`](crate::cluster::Cluster::has_lost_a_node).
     fn has_lost_a_node(&mut self) -> bool {

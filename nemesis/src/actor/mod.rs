@@ -26,13 +26,14 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
-use evidence::history::{NodeId, Source};
-use evidence::timeline::CounterValues;
+use evidence::history::Source;
+use evidence::timeline::{Counter, CounterValues};
+use rand::RngExt;
 
 pub use failover::Failover;
 pub use injector::{Changes, Ended, Injector, Task, TaskState};
 pub use record::FaultRecord;
-pub use time_source::{NemesisStop, RealTime, TimeSource, WaitEnd};
+pub use time_source::{CounterCondition, NemesisWaker, RealTime, TimeSource, WaitEnd};
 
 use crate::cluster::Cluster;
 use crate::faults::FaultError;
@@ -42,7 +43,9 @@ use failover::FailoverWatch;
 use injections::Injections;
 use task::TaskRunner;
 
-/// The interval at which conditions are evaluated, on the clocks of the nodes.
+/// A fault follows the write that it should interrupt by up to this time, about what a commit takes in a stepped run.
+const WRITE_LEAD_MAX_MS: u64 = 8;
+/// The interval at which a condition is evaluated if no event reports it, on the clocks of the nodes.
 const POLL_MS: u64 = 20;
 
 /// How long an injection waits for a leader if its target needs one, in minimum election timeouts. A randomized timeout is up
@@ -142,6 +145,58 @@ pub fn run_with(
     }
 }
 
+/// What a wait still needs.
+enum Awaited {
+    /// The wait is over.
+    Nothing,
+    /// The progress of an injection or a heal.
+    Task,
+    /// The wait is over when this holds.
+    Counters(CounterCondition),
+    /// A change that no event reports.
+    Poll,
+}
+
+impl Awaited {
+    fn counters(condition: impl Fn(&CounterValues) -> bool + Send + 'static) -> Self {
+        Self::Counters(Box::new(condition))
+    }
+
+    fn only_if(self, is_needed: bool) -> Self {
+        if is_needed { self } else { Self::Nothing }
+    }
+
+    /// What `until` needs, with events counted since `before`.
+    fn of(condition: &Condition, before: CounterValues, faults: &mut Injections<'_, impl Injector>) -> Self {
+        match *condition {
+            Condition::Injected => Self::Task.only_if(faults.is_injecting()),
+            Condition::Healed => Self::Task.only_if(faults.is_healing()),
+            Condition::Served => Self::counters(move |now| now.last_write_request > before.now),
+            Condition::CaughtUp => {
+                let nodes = faults.injector.nodes();
+                Self::counters(move |now| nodes.iter().all(|&node| now.has_caught_up(node, &before)))
+            }
+            Condition::Counted { counter, times, ref by } => {
+                let owners = match by.as_ref().map(|target| faults.nodes_of(target)) {
+                    None => vec![None],
+                    Some(Ok(nodes)) => nodes.into_iter().map(Some).collect(),
+                    Some(Err(_)) => return Self::Poll,
+                };
+                let has_risen = move |now: &CounterValues| {
+                    owners.iter().all(|&node| now.get(counter, node) >= before.get(counter, node) + times)
+                };
+                // A target such as `leader` can come to mean another node during the wait.
+                let is_fixed = by.as_ref().is_none_or(|target| !target.needs_leader());
+                if is_fixed && Counter::find(counter).is_some_and(Counter::follows_events) {
+                    Self::counters(has_risen)
+                } else {
+                    Self::Poll.only_if(!has_risen(&faults.injector.counts()))
+                }
+            }
+        }
+    }
+}
+
 struct Nemesis<'a, I: Injector> {
     execution: Execution<'a>,
     time_source: &'a dyn TimeSource,
@@ -182,7 +237,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
     fn await_service(&mut self, limit_ms: u64) -> Result<bool, ScheduleAbort> {
         // A heal may take long, for example if it adds a member. It has its own limit.
         while self.faults.is_healing() {
-            self.sleep(POLL_MS)?;
+            self.await_next(Awaited::Task, Duration::MAX)?;
         }
         let Execution { clients, shows_leader, .. } = self.execution;
         let mut nodes = self.faults.injector.nodes();
@@ -192,14 +247,18 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         let has_ended = self.wait_for(limit_ms, &|faults| {
             // That node will never answer, so end the wait early. The result below is then `false`.
             if faults.injector.has_lost_a_node() {
-                return true;
+                return Awaited::Nothing;
             }
-            let now = faults.injector.counts();
-            let has_answered = |&node: &NodeId| {
-                now.get("answers", Some(node)) > before.get("answers", Some(node))
-                    && now.has_caught_up(node, &before)
-            };
-            nodes.iter().all(has_answered) && (!shows_leader || faults.injector.leader().is_some())
+            if shows_leader && faults.injector.leader().is_none() {
+                return Awaited::Poll;
+            }
+            let (nodes, before) = (nodes.clone(), before.clone());
+            Awaited::counters(move |now| {
+                nodes.iter().all(|&node| {
+                    now.get("answers", Some(node)) > before.get("answers", Some(node))
+                        && now.has_caught_up(node, &before)
+                })
+            })
         })?;
         Ok(has_ended && !self.faults.injector.has_lost_a_node())
     }
@@ -213,7 +272,14 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         // The baseline for `until successor`: the counters before the first of several consecutive injections. On a slow machine,
         // the new leader may be elected between two of them, and the later baseline would miss it.
         let mut before_faults = None;
-        for instruction in &script.steps {
+        // Step commands send their own requests.
+        let is_fault = |position: usize| {
+            matches!(script.steps.get(position), Some(Instruction::Inject(_))) && !script.has_hold()
+        };
+        if is_fault(0) {
+            self.wait_with_write(WRITE_LEAD_MAX_MS)?;
+        }
+        for (position, instruction) in script.steps.iter().enumerate() {
             let before_earlier_faults = before_faults.take();
             // How a timeout is recorded. `Expired` makes the run of a named scenario unknown, and `Waived` does not.
             let if_expired = if matches!(instruction, Instruction::Optional(_)) {
@@ -227,7 +293,8 @@ impl<'a, I: Injector> Nemesis<'a, I> {
                     // If no leader appears, the injection begins anyway, and is retried until its heal.
                     let limit_ms = LEADER_TIMEOUTS * self.execution.election_ms;
                     self.wait_for(limit_ms, &|faults| {
-                        faults.nodes_of(&injection.target) != Err(TargetError::NoLeader)
+                        Awaited::Poll
+                            .only_if(faults.nodes_of(&injection.target) == Err(TargetError::NoLeader))
                     })?;
                     if injection.fault.takes_down {
                         self.await_end_of_spin(&injection.target)?;
@@ -241,6 +308,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
                     self.heal(numbers)?;
                     before = self.faults.injector.counts();
                 }
+                Instruction::Wait(time_ms) if is_fault(position + 1) => self.wait_with_write(*time_ms)?,
                 Instruction::Wait(time_ms) => self.sleep(*time_ms)?,
                 Instruction::StepCommand(command) => self.run_step_command(command, if_expired)?,
                 Instruction::Optional(_) => unreachable!("`optional` cannot be nested"),
@@ -257,6 +325,16 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         self.heal(&BTreeSet::new())
     }
 
+    /// Waits, and sends a write just before the end. Many bugs need a fault while an entry is on its way, and at the low request
+    /// rate of a search, a fault would rarely meet one by chance.
+    fn wait_with_write(&mut self, time_ms: u64) -> Result<(), ScheduleAbort> {
+        let mut rng = crate::Rng::new(!self.execution.seed, self.faults.begun as u64);
+        let lead_ms = rng.random_range(1..=WRITE_LEAD_MAX_MS).min(time_ms);
+        self.sleep(time_ms - lead_ms)?;
+        self.faults.injector.send_write();
+        self.sleep(lead_ms)
+    }
+
     /// Waits while a node of this target may be in a busy loop, because killing it would hide that bug. If the node stays
     /// CPU-bound for the recovery limit, the schedule ends. The rest of the run then shows whether it still uses the CPU without
     /// faults and clients, which distinguishes a busy loop from load.
@@ -264,7 +342,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         let began = self.time_source.now();
         let has_ended = self.wait_for(self.execution.recovery_ms, &|faults| {
             let nodes = faults.nodes_of(target).unwrap_or_default();
-            !nodes.into_iter().any(|node| faults.injector.may_spin(node))
+            Awaited::Poll.only_if(nodes.into_iter().any(|node| faults.injector.may_spin(node)))
         })?;
         self.failover_watch.waited += self.time_source.now() - began;
         if has_ended { Ok(()) } else { Err(ScheduleAbort::MaySpin) }
@@ -292,26 +370,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
             return self.await_write(if_expired);
         }
         let began = self.time_source.now();
-        let holds = self.wait_for(limit_ms, &|faults| {
-            let now = faults.injector.counts();
-            match condition {
-                Condition::Injected => !faults.is_injecting(),
-                Condition::Healed => !faults.is_healing(),
-                Condition::Served => now.last_write_request > before.now,
-                Condition::CaughtUp => {
-                    faults.injector.nodes().into_iter().all(|node| now.has_caught_up(node, before))
-                }
-                Condition::Counted { counter, times, by } => {
-                    let has_risen = |node| now.get(counter, node) >= before.get(counter, node) + times;
-                    match by {
-                        Some(target) => faults
-                            .nodes_of(target)
-                            .is_ok_and(|nodes| nodes.into_iter().map(Some).all(has_risen)),
-                        None => has_risen(None),
-                    }
-                }
-            }
-        })?;
+        let holds = self.wait_for(limit_ms, &|faults| Awaited::of(condition, before.clone(), faults))?;
         let waited_ms = (self.time_source.now() - began).as_millis();
         self.faults.records.waits.push(if holds {
             Source::Until.saw(format!("{condition}, after {waited_ms} ms"))
@@ -325,35 +384,55 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         Ok(())
     }
 
-    /// Polls a condition while tasks continue. Returns whether it became true within the limit.
+    /// Waits until `examine` returns that nothing more is needed. Returns whether that happened within the limit.
     fn wait_for(
         &mut self,
         limit_ms: u64,
-        holds: &dyn Fn(&mut Injections<'a, I>) -> bool,
+        examine: &dyn Fn(&mut Injections<'a, I>) -> Awaited,
     ) -> Result<bool, ScheduleAbort> {
         let end = self.time_source.now() + self.real_duration(limit_ms);
-        while !holds(&mut self.faults) {
-            if self.time_source.now() >= end {
-                return Ok(false);
+        loop {
+            match examine(&mut self.faults) {
+                Awaited::Nothing => return Ok(true),
+                Awaited::Counters(holds) if holds(&self.faults.injector.counts()) => return Ok(true),
+                _ if self.time_source.now() >= end => return Ok(false),
+                awaited => self.await_next(awaited, end)?,
             }
-            self.sleep(POLL_MS)?;
         }
-        Ok(true)
     }
 
-    /// Sleeps, and meanwhile resumes the tasks that become due. All waits of a script go through this function.
+    /// Sleeps, and meanwhile resumes the tasks that become due.
     fn sleep(&mut self, time_ms: u64) -> Result<(), ScheduleAbort> {
         let end = self.time_source.now() + self.real_duration(time_ms);
         loop {
-            if self.time_source.wait_until(self.faults.next_due().min(end)) == WaitEnd::Stopped {
-                return Err(ScheduleAbort::Stopped);
-            }
-            self.faults.continue_due()?;
-            self.note_leader_loss();
+            self.await_next(Awaited::Task, end)?;
             if self.time_source.now() >= end {
                 return Ok(());
             }
         }
+    }
+
+    /// Waits until what is awaited may have happened, or a task is due, but at most until `end`. Then resumes the due tasks. All
+    /// waits of a script go through this function.
+    fn await_next(&mut self, awaited: Awaited, end: Duration) -> Result<(), ScheduleAbort> {
+        let due = self.faults.next_due().min(end);
+        let within = |time_ms| due.min(self.time_source.now() + self.real_duration(time_ms));
+        let ended = match awaited {
+            Awaited::Nothing => WaitEnd::Due,
+            Awaited::Task => self.time_source.wait_until(due),
+            // The exit of a node can make the wait pointless, and an event can slip in just before it begins. So the caller looks
+            // again from time to time.
+            Awaited::Counters(holds) => {
+                self.time_source.wait_for(holds, within(self.execution.election_ms.div_ceil(2)))
+            }
+            Awaited::Poll => self.time_source.wait_until(within(POLL_MS)),
+        };
+        if ended == WaitEnd::Stopped {
+            return Err(ScheduleAbort::Stopped);
+        }
+        self.faults.continue_due()?;
+        self.note_leader_loss();
+        Ok(())
     }
 
     /// Converts a time on the clocks of the nodes, which `--speed` accelerates, to a duration of the time source.

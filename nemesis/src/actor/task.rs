@@ -144,6 +144,10 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
         self.cluster().between_scripts();
     }
 
+    fn send_write(&mut self) {
+        self.cluster().send_write();
+    }
+
     fn inject(
         &mut self,
         fault: &'static Fault,

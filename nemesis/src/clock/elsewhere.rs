@@ -93,7 +93,15 @@ pub mod stepped {
 
     pub fn limit_to_real_time(_is_limited: bool) {}
 
-    pub fn skip(_time: std::time::Duration) {}
+    pub fn set_alarm(_due: std::time::Instant) {}
+
+    pub fn clear_alarm() {}
+
+    pub fn await_alarm() {}
+
+    pub fn runs(_node: usize) -> u64 {
+        0
+    }
 
     pub(crate) fn add_withheld_replies(_replies: i64) {}
 

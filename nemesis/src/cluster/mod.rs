@@ -270,6 +270,8 @@ pub trait Cluster {
     }
     /// Examines the nodes when they have recovered from one script, before the next one can repair its damage.
     fn between_scripts(&mut self) {}
+    /// Makes a client send a write now, because a fault is about to hit. Does not wait for it.
+    fn send_write(&mut self) {}
     /// Whether a node has ended by itself and stays down, so that a wait for the service of all nodes would be in vain.
     fn has_lost_a_node(&self) -> bool {
         false

@@ -245,6 +245,9 @@ fn attributes(reply: ReplyAttr) -> impl FnOnce(Result<FileAttr, Errno>) + Send +
 impl Filesystem for FuseServer {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> std::io::Result<()> {
         config.set_max_write(TRANSFER_BYTES_MAX).expect("fuser accepts much longer writes");
+        // Otherwise the kernel asks for the attribute `security.capability` before each write. The price is that a write leaves a
+        // setuid bit alone. Kernels before 5.11 refuse this.
+        let _ = config.add_capabilities(fuser::InitFlags::FUSE_HANDLE_KILLPRIV_V2);
         Ok(())
     }
 

@@ -10,29 +10,33 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
 use super::packet::{self, Segment};
 use super::{Link, Network};
+use crate::clock::stepped;
 
 /// The maximum latency of a message on a link without faults.
 pub const LATENCY_MAX: Duration = Duration::from_millis(3);
 
 /// Draws the latency of the messages that enter a link at `now`. It does not depend on earlier messages, so an additional message
 /// does not change the rest of a replay. It is at least 1 ms, or else time would never advance while nodes answer each other.
+///
+/// In three of four ticks, all links have the same latency. The messages of a broadcast then arrive together, and share the cost
+/// of their steps. The other ticks vary the order of the responses.
 pub(super) fn latency(seed: u64, link: usize, now: Duration) -> Duration {
-    let mut rng = Pcg64Mcg::seed_from_u64(seed ^ ((link as u64) << 32) ^ now.as_millis() as u64);
+    let mut rng = Pcg64Mcg::seed_from_u64(seed ^ now.as_millis() as u64);
+    if rng.random_ratio(1, 4) {
+        rng = Pcg64Mcg::seed_from_u64(rng.random::<u64>() ^ link as u64);
+    }
     Duration::from_millis(rng.random_range(1..=LATENCY_MAX.as_millis() as u64))
 }
 
 /// The queues of all links.
 pub(super) struct HeldSegments {
     links: Mutex<Vec<Queue>>,
-    /// Whether a queue or a rule has changed since the last wait.
-    has_changed: Mutex<bool>,
-    changed: Condvar,
 }
 
 #[derive(Default)]
@@ -40,7 +44,7 @@ struct Queue {
     segments: VecDeque<(Instant, Segment, Vec<u8>)>,
     /// The number of segments with data so far.
     sent: u64,
-    /// Whether new segments do not end [`Network::await_segments`].
+    /// Whether new segments do not [wake](HeldSegments::notify) the step controller.
     is_unwatched: bool,
     stall: Option<HeldConnections>,
 }
@@ -66,11 +70,7 @@ pub struct Waiting {
 
 impl HeldSegments {
     pub(super) fn new(links: usize) -> Self {
-        Self {
-            links: Mutex::new((0..links).map(|_| Queue::default()).collect()),
-            has_changed: Mutex::new(false),
-            changed: Condvar::new(),
-        }
+        Self { links: Mutex::new((0..links).map(|_| Queue::default()).collect()) }
     }
 
     /// Queues a segment if it `must_wait`, or if it would overtake queued data of its connection. Returns whether it was taken;
@@ -110,9 +110,9 @@ impl HeldSegments {
         true
     }
 
+    /// Wakes the step controller, because the result of [`Network::waiting`] may have changed.
     pub(super) fn notify(&self) {
-        *self.has_changed.lock() = true;
-        self.changed.notify_one();
+        stepped::set_alarm(Instant::now());
     }
 }
 
@@ -141,7 +141,7 @@ impl Network {
         segment.is_reset && self.table().is_off[self.number(link.from)].load(Ordering::SeqCst)
     }
 
-    /// Sets whether new segments on this link end [`await_segments`](Self::await_segments).
+    /// Sets whether new segments on this link set the [alarm](stepped::await_alarm).
     pub fn set_watched(&self, link: Link, is_watched: bool) {
         let table = self.table();
         table.held.links.lock()[table.link(self.number(link.from), self.number(link.to))].is_unwatched =
@@ -164,15 +164,6 @@ impl Network {
         queue.segments = stall.segments;
         table.held.notify();
         released
-    }
-
-    /// Waits until a segment or a heal may have changed the result of [`waiting`](Self::waiting). Returns `false` if nothing has
-    /// changed by the time `until`.
-    pub fn await_segments(&self, until: Instant) -> bool {
-        let held = &self.table().held;
-        let mut has_changed = held.has_changed.lock();
-        held.changed.wait_while_until(&mut has_changed, |has_changed| !*has_changed, until);
-        std::mem::take(&mut has_changed)
     }
 
     /// Delivers the first segment of a link, and the further ones that are due by this time. Returns the bytes of their data.

@@ -1,5 +1,6 @@
 //! Finds, observes and signals OS processes. The sandbox, the disks, the clocks and the faults use this module.
 
+pub mod cpus;
 mod mark;
 pub mod memory;
 mod node_processes;

@@ -231,6 +231,17 @@ impl Script {
         None
     }
 
+    /// Inserts instructions without heals at the beginning, and renumbers the heals.
+    pub fn prepend(&mut self, steps: Vec<Instruction>) {
+        let added = steps.iter().filter(|step| matches!(step, Instruction::Inject(_))).count();
+        for instruction in &mut self.steps {
+            if let Instruction::Heal(numbers) = instruction {
+                *numbers = numbers.iter().map(|number| number + added).collect();
+            }
+        }
+        self.steps.splice(..0, steps);
+    }
+
     /// Renumbers the heals after the fault with this number has been removed from the script.
     pub fn forget_fault(&mut self, forgotten: usize) {
         // A heal of only this fault must be removed, because a heal without numbers would heal all faults.

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use evidence::history::{FaultPhase, NodeId, Outcome, Source};
-use nemesis::actor::{self, Execution, FaultRecord, NemesisError, NemesisStop, TimeSource, WaitEnd};
+use nemesis::actor::{self, Execution, FaultRecord, NemesisError, NemesisWaker, TimeSource, WaitEnd};
 use nemesis::script::Schedule;
 use serde_json::json;
 
@@ -236,12 +236,12 @@ fn without_a_switch_process_faults_work_and_partitions_are_errors() {
     cluster.has_switch = false;
     let ran = run(&mut cluster, "pause n1; wait 1s; heal 1; wait 1s; partition n1; wait 1s", NEVER);
     assert!(ran.result.expect_err("no switch").to_string().contains("run `harness doctor`"));
-    assert_eq!(ran.lines[0], "0 inject pause n1 installed");
+    assert_eq!(ran.lines[0], "8 inject pause n1 installed");
 }
 
 #[test]
 fn a_stop_request_ends_a_long_wait_at_once() {
-    let stop = Arc::new(NemesisStop::default());
+    let stop = Arc::new(NemesisWaker::default());
     let nemesis = thread::spawn({
         let stop = Arc::clone(&stop);
         move || {
@@ -255,7 +255,7 @@ fn a_stop_request_ends_a_long_wait_at_once() {
             (result, records)
         }
     });
-    stop.request();
+    stop.stop();
     eventually("the end of a wait for an hour", || nemesis.is_finished());
     let (result, records) = nemesis.join().expect("the nemesis does not panic");
     result.expect("no error");
@@ -334,7 +334,7 @@ fn a_target_waits_for_a_leader_and_delays_later_steps() {
     let mut cluster = TestCluster::new(2);
     cluster.leader_after_polls.set(Some((10, NodeId(2))));
     let ran = run(&mut cluster, "pause leader; wait 2s; pause n1", NEVER);
-    assert_eq!(ran.lines[..2], ["200 inject pause n2 installed", "2200 inject pause n1 installed"]);
+    assert_eq!(ran.lines[..2], ["208 inject pause n2 installed", "2208 inject pause n1 installed"]);
 }
 
 #[test]
@@ -342,7 +342,7 @@ fn without_a_leader_the_fault_is_skipped_with_the_reason() {
     let mut cluster = TestCluster::new(2);
     cluster.leader.set(None);
     let ran = run(&mut cluster, "pause leader; wait 1s; heal; pause n1", NEVER);
-    assert_eq!(ran.lines[..2], ["5000 inject pause  skipped", "5000 inject pause n1 installed"]);
+    assert_eq!(ran.lines[..2], ["5008 inject pause  skipped", "5008 inject pause n1 installed"]);
     assert_eq!(ran.seen(0, Source::Nemesis), "no leader is known");
 }
 
@@ -352,7 +352,7 @@ fn a_wait_for_a_counter_ends_when_it_has_risen_or_at_its_limit() {
     let ran = run(&mut TestCluster::new(2), steps, NEVER);
     assert_eq!(
         ran.lines[1..4],
-        ["180 heal pause n1 installed", "560 inject kill n1 installed", "860 heal kill n1 installed"]
+        ["188 heal pause n1 installed", "568 inject kill n1 installed", "868 heal kill n1 installed"]
     );
     assert_eq!(ran.seen(1, Source::Until), "20 answers, after 180 ms");
     assert_eq!(ran.seen(3, Source::Expired), "leader_change");
@@ -361,8 +361,8 @@ fn a_wait_for_a_counter_ends_when_it_has_risen_or_at_its_limit() {
 #[test]
 fn a_script_waits_for_a_slow_injection_only_if_it_says_so() {
     for (wait, expected) in [
-        ("wait 100ms", "100 inject partition n2 installed"),
-        ("until injected within 3s", "700 inject partition n2 installed"),
+        ("wait 100ms", "108 inject partition n2 installed"),
+        ("until injected within 3s", "708 inject partition n2 installed"),
     ] {
         let mut cluster = TestCluster::new(2);
         cluster.reaches_point_after = 140;
@@ -385,11 +385,11 @@ fn a_script_begins_when_the_slow_heal_of_the_previous_one_has_ended() {
     let mut cluster = TestCluster::new(3);
     cluster.catches_up_after = 40;
     let ran = run(&mut cluster, "remove-member n1; wait 500ms | kill n2", NEVER);
-    assert_eq!(ran.lines[1..3], ["2600 heal remove-member n1 installed", "2600 inject kill n2 installed"]);
+    assert_eq!(ran.lines[1..3], ["2608 heal remove-member n1 installed", "2616 inject kill n2 installed"]);
 }
 
 #[test]
 fn no_script_begins_after_the_deadline() {
     let ran = run(&mut TestCluster::new(3), "pause n1; wait 101s | kill n2", NEVER);
-    assert_eq!(ran.lines[1..3], ["101000 heal pause n1 installed", "101000 inject kill  skipped"]);
+    assert_eq!(ran.lines[1..3], ["101008 heal pause n1 installed", "101008 inject kill  skipped"]);
 }

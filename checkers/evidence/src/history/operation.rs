@@ -148,6 +148,26 @@ impl History {
         }
     }
 
+    /// Returns the history of each workload, with all faults and phases. Events keep their indexes, and so their lines.
+    pub fn by_workload(&self) -> Vec<History> {
+        let mut views = Vec::new();
+        for (position, name) in self.header.workloads().enumerate() {
+            let mut view = self.clone();
+            let Events { operations, completions, .. } = &mut view.events;
+            operations.retain(|operation| self.header.workload_of(operation.process) == position);
+            completions.clear();
+            for (index, operation) in operations.iter_mut().enumerate() {
+                operation.index = index;
+                completions.extend(operation.complete_event.and(Some(index as u32)));
+            }
+            completions.sort_by_key(|&index| operations[index as usize].complete_event);
+            view.object = Object::of(name, operations);
+            name.clone_into(&mut view.header.workload);
+            views.push(view);
+        }
+        views
+    }
+
     /// Returns the value of every register or counter at the beginning.
     pub fn initial(&self) -> Option<Value> {
         self.initial.first().copied()
@@ -158,7 +178,7 @@ impl History {
         &self.initial
     }
 
-    /// Returns the kind of object that the keys represent.
+    /// Returns the kind of object that the keys represent. With several workloads, ask [each one](Self::by_workload).
     pub fn object(&self) -> Object {
         self.object
     }
@@ -203,19 +223,20 @@ impl History {
         let Events { count, operations, completions, incidents, .. } = &self.events;
         let mut invoked = operations.iter().peekable();
         let mut completed = completions.iter().map(|&position| &operations[position as usize]).peekable();
-        let mut incidents = incidents.iter();
-        (0..*count).map(EventIndex).map(move |index| {
+        let mut incidents = incidents.iter().peekable();
+        (0..*count).map(EventIndex).filter_map(move |index| {
             if let Some(operation) = invoked.next_if(|operation| operation.invoke_event == index) {
-                return (index, Recorded::Invoke(operation));
+                return Some((index, Recorded::Invoke(operation)));
             }
             match completed.next_if(|operation| operation.complete_event == Some(index)) {
                 Some(Operation { completion: None, .. }) => unreachable!("its completion has an event"),
                 Some(operation @ Operation { completion: Some(completion), .. }) => {
-                    (index, Recorded::Complete(operation, completion))
+                    Some((index, Recorded::Complete(operation, completion)))
                 }
                 None => {
-                    let (_, event) = incidents.next().expect("an event is one of the three");
-                    (index, Recorded::Incident(event))
+                    // The history of one workload lacks the events of the others.
+                    let (_, event) = incidents.next_if(|(at, _)| *at == index)?;
+                    Some((index, Recorded::Incident(event)))
                 }
             }
         })
@@ -247,6 +268,18 @@ impl History {
     /// Returns the line of an event, counted from 1.
     pub fn line(&self, event: EventIndex) -> usize {
         self.lines.as_ref().map_or(event.0 + 2, |lines| lines[event.0])
+    }
+}
+
+impl Header {
+    /// Returns the names of the workloads, which `workload` joins with `+`. The first is the *main* workload.
+    pub fn workloads(&self) -> impl Iterator<Item = &str> {
+        self.workload.split('+')
+    }
+
+    /// Returns the position of the workload of a process. Process numbers are dealt to the workloads round-robin.
+    pub fn workload_of(&self, process: ProcessId) -> usize {
+        process.0 as usize % self.workloads().count()
     }
 }
 

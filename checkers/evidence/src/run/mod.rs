@@ -12,6 +12,7 @@ pub mod receipts;
 pub mod restorations;
 pub mod summary;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
@@ -54,6 +55,25 @@ pub struct CheckerOutput {
 }
 
 impl Evidence {
+    /// Returns the evidence of each workload, the main one first.
+    pub fn by_workload(&self) -> Cow<'_, [Evidence]> {
+        if self.history.header().workloads().count() == 1 {
+            return Cow::Borrowed(std::slice::from_ref(self));
+        }
+        self.history.by_workload().into_iter().map(|history| self.with_history(history)).collect()
+    }
+
+    /// Returns the same run with a part of its history.
+    #[must_use]
+    pub fn with_history(&self, history: History) -> Evidence {
+        Evidence {
+            history,
+            traces: self.traces.clone(),
+            expectations: self.expectations.clone(),
+            checker_output: None,
+        }
+    }
+
     /// Returns the number of events in each file of the run, by which an incomplete copy is recognized.
     pub fn sizes(&self) -> BTreeMap<String, usize> {
         let operations = self.history.operations();

@@ -247,6 +247,14 @@ pub const COUNTERS: &[Counter] = &[
         ..counter(Events(|_, _, event| matches!(event, TraceEvent::Snapshot { .. })))
     },
     Counter {
+        name: "taken_snapshots",
+        about: "snapshots that a node took of its own state",
+        observables: &[Observable::SnapshotTaken],
+        ..counter(Events(|_, _, event| {
+            matches!(event, TraceEvent::Snapshot { origin: SnapshotOrigin::Taken, .. })
+        }))
+    },
+    Counter {
         name: "sent_snapshots",
         about: "snapshots that a leader began to send",
         needs: TraceCoverage::Everything,
@@ -316,6 +324,11 @@ impl Counter {
     /// Whether each node has its own value.
     pub fn is_by_node(&self) -> bool {
         matches!(self.counting, Events(_) | Answers | OnlyLive)
+    }
+
+    /// Whether the timeline counts it, so that each rise comes with an event.
+    pub fn follows_events(&self) -> bool {
+        !matches!(self.counting, OnlyLive | Elsewhere)
     }
 
     /// Whether it rises during the run, so that a scenario can wait for it.

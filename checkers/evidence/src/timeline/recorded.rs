@@ -83,6 +83,10 @@ fn events(evidence: &Evidence) -> Vec<(Time, TimelineEvent<'_>)> {
         events.push((time, TimelineEvent::Incident(event)));
     }
     for operation in evidence.history.operations() {
+        // Only the main workload shows service. The renewal of a lease, for example, needs no commit.
+        if evidence.history.header().workload_of(operation.process) > 0 {
+            continue;
+        }
         let Some(node) = operation.node else { continue };
         events.push((operation.invoked_at, TimelineEvent::Request(node, &operation.op)));
         if let (Some(time), Some(_)) = (operation.completed_at, operation.reply()) {

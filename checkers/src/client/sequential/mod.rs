@@ -14,7 +14,9 @@ use evidence::history::{History, Object, Operation, by_key};
 use evidence::text::count;
 use evidence::{Consistency, Evidence};
 
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
+use crate::finding::{
+    Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason, Workloads,
+};
 use crate::linearizable::{self, Call};
 use crate::model::{Counter, Election, List, Lock, ObjectModel, Queue, Register, Set};
 
@@ -31,6 +33,7 @@ pub const CHECKER: Checker = Checker {
             && (operations.is_empty() || operations.iter().any(|operation| operation.op.key().is_some()))
     },
     needs_reads: true,
+    workloads: Workloads::Each,
     ..Checker::new(check)
 };
 

@@ -23,7 +23,9 @@ use evidence::history::{History, Object, Operation, Time, by_key};
 use evidence::text::{count, seconds};
 use evidence::{Consistency, Evidence};
 
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
+use crate::finding::{
+    Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason, Workloads,
+};
 use crate::linearizable::{Call, ObjectJudgement, judge};
 use crate::model::{Held, Model, Register, RegisterView};
 
@@ -40,6 +42,7 @@ pub const CHECKER: Checker = Checker {
             && (operations.is_empty() || operations.iter().any(|operation| operation.op.key().is_some()))
     },
     needs_reads: true,
+    workloads: Workloads::Each,
     ..Checker::new(check)
 };
 

@@ -34,7 +34,7 @@ use evidence::text::count;
 use evidence::{Consistency, Evidence};
 use rustc_hash::FxHashSet;
 
-use crate::finding::{Budget, Checker, Clusters, Finding, Opportunities, UnknownReason, Verdict};
+use crate::finding::{Budget, Checker, Clusters, Finding, Opportunities, UnknownReason, Verdict, Workloads};
 
 pub use boundary::Boundary;
 pub use evidence::level::Level;
@@ -52,6 +52,7 @@ pub const CHECKER: Checker = Checker {
     clusters: Clusters::Each,
     needs_plan: false,
     needs_reads: true,
+    workloads: Workloads::Each,
     ..Checker::new(check)
 };
 
@@ -109,7 +110,12 @@ pub fn boundary(evidence: &Evidence, findings: &[Finding], budget: Budget) -> Op
     findings
         .iter()
         .find(|finding| finding.checker == CHECKER.name && finding.verdict() == Verdict::Invalid)?;
-    Some(Boundary::of(&Transactions::of(&evidence.history).ok()?, level(evidence), budget))
+    let workloads = evidence.by_workload();
+    let is_violated = |own: &&Evidence| {
+        workloads.len() == 1 || ((CHECKER.applies)(own) && check(own, budget).verdict() == Verdict::Invalid)
+    };
+    let violated = workloads.iter().find(is_violated)?;
+    Some(Boundary::of(&Transactions::of(&violated.history).ok()?, level(evidence), budget))
 }
 
 /// Returns the number of edges that a search may examine. A search examines the whole history for each order of the appends

@@ -20,7 +20,7 @@ use evidence::history::{History, Op, OpKind, Operation, Reply, Revision, Time, W
 use evidence::text::{count, seconds};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, Opportunities, UnknownReason, listed,
+    Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, Opportunities, UnknownReason, Workloads, listed,
 };
 
 mod updates;
@@ -37,6 +37,7 @@ pub(crate) const CHECKER: Checker = Checker {
     },
     clusters: Clusters::Each,
     needs_plan: false,
+    workloads: Workloads::Each,
     ..Checker::new(check)
 };
 

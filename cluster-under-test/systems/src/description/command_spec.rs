@@ -3,6 +3,7 @@
 //! A description uses the same table for *startup commands* (`[[steps]]`), which follow the start of a node and are repeated
 //! until they succeed, and for the commands of an action, which are tried once. `steps.log` of the node has their output.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -15,6 +16,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
+use tokio::runtime::{Handle, Runtime};
 
 use super::action_error::ActionError;
 use super::calculation::Condition;
@@ -101,7 +103,7 @@ impl CommandSpec {
             (Some(command), _) => (values.arguments(command).join(" "), run(values, field, command, limit)),
             (None, request) => {
                 let request = request.as_ref().expect("validation requires a command or a request");
-                (values.fill(&request.0), self.send(values, request, limit, !OF_ONE_NODE.contains(&field)))
+                (values.fill(&request.0), self.send(values, request, limit, OF_ONE_NODE.contains(&field)))
             }
         };
         let result = result.and_then(|(is_success, text, errors)| {
@@ -122,31 +124,50 @@ impl CommandSpec {
         result.map_err(ActionError::Failed)
     }
 
+    /// Sends the request. A query is one of [`OF_ONE_NODE`], and changes nothing.
     fn send(
         &self,
         values: Placeholders<'_>,
         request: &RequestLine,
         limit: Duration,
-        follows_redirects: bool,
+        is_query: bool,
     ) -> Attempt {
-        let exchange = || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            let mut session = Session::new(limit);
-            session.follows_redirects = follows_redirects;
-            let sent = session.send(
-                values,
-                FilledRequest::new(values, request, &self.body, &self.headers)
-                    .map_err(|error| error.to_string())?,
-                None,
-                true,
-            );
-            runtime.map_err(|error| error.to_string())?.block_on(sent).map_err(|error| error.reason.text)
+        if Handle::try_current().is_ok() {
+            // A thread of a runtime cannot wait for another runtime.
+            let send = || self.send(values, request, limit, is_query);
+            return std::thread::scope(|scope| scope.spawn(send).join().expect("a request does not panic"));
+        }
+        // An idle connection would block a server that takes one at a time, but not at the port where the clients keep theirs.
+        let client = &values.file.description.client;
+        let port = request.parts().and_then(|(_, port, _)| port).or(client.port());
+        let keeps_connection = is_query && !client.is_program() && port == client.port();
+        let deadline = (Instant::now() + limit).into();
+        let exchange = |mut session: Session| {
+            session.deadline = deadline;
+            session.follows_redirects = !is_query;
+            let request = FilledRequest::new(values, request, &self.body, &self.headers)
+                .map_err(|error| error.to_string())?;
+            let response = RUNTIME.with(|runtime| {
+                let runtime = runtime.as_ref().map_err(ToString::to_string)?;
+                runtime.block_on(session.send(values, request, None, true)).map_err(|error| error.reason.text)
+            })?;
+            if keeps_connection {
+                QUERY_SESSION.set(Some(session));
+            }
+            Ok((response.is_success, response.text, String::new()))
         };
-        // The calling thread may belong to a runtime, which cannot wait for another one.
-        let response =
-            std::thread::scope(|scope| scope.spawn(exchange).join().expect("a request does not panic"))?;
-        Ok((response.is_success, response.text, String::new()))
+        // The node may have closed an idle connection, or restarted. So only a query, which can be repeated, reuses one.
+        match keeps_connection.then(|| QUERY_SESSION.take()).flatten() {
+            Some(session) => exchange(session).or_else(|_| exchange(Session::new(limit))),
+            None => exchange(Session::new(limit)),
+        }
     }
+}
+
+thread_local! {
+    static RUNTIME: io::Result<Runtime> = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    /// The connections of the last query. A thread asks its node for the status several times per second.
+    static QUERY_SESSION: RefCell<Option<Session>> = const { RefCell::new(None) };
 }
 
 /// Whether the status reports a success, the output, and the standard error.

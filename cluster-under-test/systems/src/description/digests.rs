@@ -126,10 +126,15 @@ impl DescriptionFile {
     /// Asks for the digests at the lowest index of all nodes, if the action takes an index.
     fn common_sample(&self, nodes: &[&NodeSpec]) -> Result<Sample, ActionError> {
         let sample = self.sample(nodes, 0)?;
-        if !self.takes(Action::Digest, "index") {
+        if !self.takes(Action::Digest, "index") || (sample.is_comparable() && sample.is_equal()) {
             return Ok(sample);
         }
-        self.sample(nodes, sample.states.iter().map(|state| state.index).min().unwrap_or(0))
+        let lowest = sample.states.iter().map(|state| state.index).min().unwrap_or(0);
+        match self.sample(nodes, lowest) {
+            // The other nodes may have compacted that index. If this lasts, their positions are the better explanation.
+            Err(_) if !sample.is_comparable() => Ok(sample),
+            common => common,
+        }
     }
 
     /// Asks each node for its digest at an index; with 0, at its own one.

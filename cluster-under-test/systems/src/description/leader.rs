@@ -212,6 +212,7 @@ impl Description {
             (Observable::PreVoteRefused, table.pre_vote_refused.is_some()),
             (Observable::PreVoteOutdated, table.pre_vote_outdated.is_some()),
             (Observable::Truncation, table.truncation.is_some()),
+            (Observable::SnapshotTaken, table.snapshot_taken.is_some()),
             (Observable::SnapshotInstalled, table.snapshot_installed.is_some()),
             (Observable::Transfer, table.transfer.is_some()),
             (Observable::Voters, table.voters.is_some()),

@@ -403,7 +403,9 @@ impl Description {
             require(self.uses_placeholder(name), &field, help)?;
             known.push(name);
         }
-        for (name, Parameter { values, default, .. }) in &self.parameters {
+        for (name, Parameter { values, default, tries, .. }) in &self.parameters {
+            let are_accepted = tries.iter().all(|value| values.resolve(value, usize::MAX).is_some());
+            require(are_accepted, &format!("parameters.{name}.try"), format!("choose {values}"))?;
             require(
                 values.resolve(default, usize::MAX).is_some(),
                 &format!("parameters.{name}.default"),

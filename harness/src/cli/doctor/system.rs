@@ -193,7 +193,7 @@ fn trial(base: &Plan, spec: &RunSpec, runner: &Runner) -> Result<(Admitted<Plan>
 
 /// Repeats all trials of the calibration, and shows their results. Returns their worst verdict.
 fn calibrate(programs: &Admitted<Plan>, spec: &RunSpec, locations: &Locations) -> Result<Verdict> {
-    let planner = Planner::with_programs(programs, spec, FaultSource::Random(Vec::new()))?;
+    let planner = Planner::with_programs(programs, spec, FaultSource::random(Vec::new()))?;
     let calibrator = Calibrator { results: &locations.results, is_anew: true, is_over: &|| false };
     let calibrated = calibrator.calibrate(&planner, &Trial::ALL)?;
     let mut label = "calibrated";

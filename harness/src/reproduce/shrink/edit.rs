@@ -1,13 +1,14 @@
 //! The edits that make a candidate of the shrinker smaller.
 //!
-//! Nothing here starts a run. The invariant: an edit changes only the faults, the waits and the size of the cluster, never what
-//! the system promises, so a violation in a smaller candidate is still a bug.
+//! Nothing here starts a run. The invariant: an edit changes only the faults, the waits, the size of the cluster and what a
+//! search draws, never what the system promises, so a violation in a smaller candidate is still a bug.
 
 use checkers::text::joined;
 use nemesis::faults::FAULTS;
 use nemesis::script::{Condition, Injection, Instruction, Schedule, Script, StepCommand};
 use nemesis::target::Target;
 use serde::{Deserialize, Serialize};
+use systems::System;
 
 use crate::reproduce::scenario::Candidate;
 
@@ -31,7 +32,7 @@ pub(super) struct Edit {
 impl Candidate {
     /// Returns all edits: first those that make later runs much cheaper, then those that find the cause, and last those that
     /// only make the result easier to read.
-    pub(super) fn edits(&self) -> Vec<Edit> {
+    pub(super) fn edits(&self, system: &System) -> Vec<Edit> {
         let mut edits = Vec::new();
         // An `assert` holds only for the exact lines of its scenario. After an edit, a correct system may break it too.
         if !self.assertions.is_empty() {
@@ -64,8 +65,30 @@ impl Candidate {
                 remove_faults(&mut own.schedule, &|other| other != name);
             });
         }
+        for (position, option) in self.options.iter().enumerate() {
+            let workloads =
+                Vec::from_iter(option.strip_prefix("workload=").into_iter().flat_map(|list| list.split('+')));
+            let with = |names: &[&str]| format!("workload={}", names.join("+"));
+            if let [main, _, _, ..] = workloads[..] {
+                add(format!("with only the workload {main}"), None, &|own| {
+                    own.options[position] = with(&[main])
+                });
+            }
+            for name in workloads.iter().skip(1) {
+                let others = Vec::from_iter(workloads.iter().copied().filter(|other| other != name));
+                add(format!("without the workload {name}"), None, &|own| {
+                    own.options[position] = with(&others)
+                });
+            }
+        }
+        let limits = Vec::from_iter(self.options.iter().filter(|option| is_small_limit(option, system)));
+        if limits.len() > 1 {
+            add("with the default limits".to_owned(), None, &|own| {
+                own.options.retain(|option| !limits.contains(&option))
+            });
+        }
         // A cluster of 4 nodes tolerates no more crashes than one of 3. Parameters, such as quorums, may be meant for the size.
-        if !self.options.iter().any(|option| option.starts_with("param")) {
+        if !self.options.iter().any(|option| option.starts_with("param") && !limits.contains(&option)) {
             add("on 3 nodes".to_owned(), None, &|own| own.nodes = own.nodes.min(3));
         }
         for name in &self.faults() {
@@ -79,6 +102,9 @@ impl Candidate {
             add(format!("without {name}"), Some(name), &|own| {
                 remove_faults(&mut own.schedule, &|other| other == name);
             });
+        }
+        for &limit in &limits {
+            add(format!("without {limit}"), None, &|own| own.options.retain(|option| option != limit));
         }
         // Remove whole scripts, then halves of a script, then single lines. An edit applies to all repetitions of its script.
         let mut different = scripts.clone();
@@ -128,6 +154,13 @@ impl Candidate {
             script.clone_from(new);
         }
     }
+}
+
+/// Whether an option such as `param.batch=1` is one that a search tries, so that the system promises the same without it.
+fn is_small_limit(option: &str, system: &System) -> bool {
+    let Some((name, value)) = option.split_once('=') else { return false };
+    let parameter = name.strip_prefix("param.").and_then(|name| system.parameters.get(name));
+    name == "snapshot-entries" || parameter.is_some_and(|own| own.tries.iter().any(|tried| tried.0 == value))
 }
 
 /// Returns the simpler fault that this one includes, as a power loss includes a kill. This only chooses which

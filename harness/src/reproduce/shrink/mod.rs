@@ -330,7 +330,7 @@ impl Shrinker<'_> {
         let faults = smallest.edit.candidate.faults();
         let needed = &self.needed() & &faults;
         let mut trials = Vec::<Trial>::new();
-        for mut edit in smallest.edit.candidate.edits() {
+        for mut edit in smallest.edit.candidate.edits(self.task.plan.system()) {
             if trials.len() >= self.jobs(smallest.last_hit.as_ref()) as usize {
                 break;
             }

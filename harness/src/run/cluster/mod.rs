@@ -91,6 +91,8 @@ struct ClusterParts {
     nodes: Mutex<NodeStates>,
     changes: Arc<MemberChanges>,
     paused_clients: PausedClients,
+    /// Gets a notification just before a fault hits.
+    fault_is_near: tokio::sync::Notify,
 }
 
 /// What has happened to the nodes so far.
@@ -221,6 +223,7 @@ impl RunningCluster {
                 nodes: Mutex::default(),
                 changes: Arc::default(),
                 paused_clients: PausedClients::default(),
+                fault_is_near: tokio::sync::Notify::new(),
             }),
         })
     }
@@ -283,6 +286,11 @@ impl RunningCluster {
             .map_err(|error| Error::harness(format!("failed to listen for clients: {error}")))
     }
 
+    /// Waits until a fault is about to hit.
+    pub(super) async fn next_fault(&self) {
+        self.shared.fault_is_near.notified().await;
+    }
+
     /// The network that connects the nodes.
     pub(crate) fn network(&self) -> &Network {
         &self.shared.network
@@ -324,6 +332,10 @@ impl nemesis::cluster::Cluster for RunningCluster {
 
     fn may_spin(&self, node: NodeId) -> bool {
         self.computed_without_pause(node) >= spins::LONG_COMPUTATION
+    }
+
+    fn send_write(&mut self) {
+        self.shared.fault_is_near.notify_one();
     }
 
     fn between_scripts(&mut self) {

@@ -1,7 +1,8 @@
 //! Asks the nodes for digests of their state machines, which the checker `same-states` compares.
 //!
 //! The end of a run is often too late to see a difference. A node that has applied a wrong entry is repaired by its next
-//! restart, or by a snapshot from its leader. So a stepped run also compares the states between its scripts.
+//! restart, or by a snapshot from its leader. So a stepped run, and any run of a search, also
+//! compares the states between its scripts.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ impl RunningCluster {
     ///
     /// # Errors
     ///
-    /// Fails if a trace cannot be written. If a node does not respond, the traces get no state.
+    /// Fails if a trace cannot be written.
     pub(crate) fn record_states(&self, have_caught_up: bool) -> Result<()> {
         let file = &self.system().file;
         let is_proof = have_caught_up || file.saves(Action::Digest, "index");
@@ -32,6 +33,9 @@ impl RunningCluster {
             // Nodes that are stuck, or were stopped early, may still be on their way to the same index.
             Ok(StateComparison::Incomparable(_)) if !have_caught_up => {}
             Ok(comparison) => self.append_states(&comparison)?,
+            Err(reason) if have_caught_up => {
+                self.append_states(&StateComparison::Incomparable(format!("the action failed on {reason}")))?
+            }
             Err(reason) => tracing::warn!(%reason, "failed to read the states of the nodes"),
         }
         Ok(())
@@ -44,7 +48,7 @@ impl RunningCluster {
             return;
         }
         // Followers learn of the last commit from the next heartbeat.
-        let within = Duration::from_millis(self.shared.plan.settings.election_ms);
+        let within = Duration::from_millis(self.shared.plan.settings.election_ms) / self.shared.plan.speed();
         self.states().are_being_compared = true;
         let comparison = self.system().file.compare_states(&Vec::from_iter(self.specs()), within);
         self.states().are_being_compared = false;
@@ -66,16 +70,16 @@ impl RunningCluster {
     fn compares_between_scripts(&self) -> bool {
         let plan = &self.shared.plan;
         let file = &self.system().file;
-        let is_cheap = plan.stepped && !file.starts_program(Action::Digest);
         // Without an index, a different digest may only mean that a node lags. And across versions or a restoration, equal
         // indexes need not have equal digests.
         let is_proof = file.saves(Action::Digest, "index")
             && !plan.schedule.needs(Needs::Versions)
             && !plan.schedule.needs(Needs::Backups);
-        // The pause of the clients would count against a limit such as that of `write_gap_ms`.
-        let is_harmless = !plan.expectations.bounds.iter().any(|bound| bound.is_upper);
+        // The pause of the clients counts in `write_gap_ms`. It is short in stepped time, and a search measures nothing.
+        let is_harmless = (plan.stepped || !plan.search.is_empty())
+            && !plan.expectations.bounds.iter().any(|bound| bound.is_upper);
         let is_traced = plan.expectations.trace_coverage.is_everything();
-        self.has_states() && is_cheap && is_proof && is_harmless && !is_traced
+        self.has_states() && is_proof && is_harmless && !is_traced
     }
 
     fn has_states(&self) -> bool {

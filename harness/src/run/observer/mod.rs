@@ -18,6 +18,7 @@ use checkers::history::{NodeId, Time};
 use checkers::timeline::{CounterValues, NodeState, Timeline, TimelineEvent};
 use checkers::trace::{Progress, TraceEvent};
 pub(crate) use files::{Incarnation, IncarnationLine, LogFiles, NodeLogs};
+use nemesis::actor::NemesisWaker;
 use nemesis::clock::stepped;
 use parking_lot::Mutex;
 pub(crate) use source::QUOTED_CHARS;
@@ -114,6 +115,14 @@ struct ObservedCluster {
     timeline: Timeline,
     /// Gets a notification for each won election.
     elected: Arc<Notify>,
+    nemesis: Arc<NemesisWaker>,
+}
+
+impl ObservedCluster {
+    fn follow(&mut self, time: Time, event: TimelineEvent<'_>) {
+        self.timeline.follow(time, event);
+        self.nemesis.counters_changed(|| self.timeline.counts());
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -135,7 +144,12 @@ impl Observer {
             sources.insert(node, Mutex::new(source.map_err(|error| Error::io("create", &trace, &error))?));
         }
         let timeline = Timeline::new(&Vec::from_iter(sources.keys().copied()));
-        let view = Mutex::new(ObservedCluster { nodes: BTreeMap::new(), timeline, elected: Arc::default() });
+        let view = Mutex::new(ObservedCluster {
+            nodes: BTreeMap::new(),
+            timeline,
+            elected: Arc::default(),
+            nemesis: Arc::default(),
+        });
         let traces = Arc::new(Traces { view, sources, error: Mutex::default() });
         let shared = Arc::clone(&traces);
         let read = move |is_last| {
@@ -232,13 +246,18 @@ impl Observer {
     pub(crate) fn follow(&self, event: TimelineEvent<'_>) -> Time {
         let mut view = self.traces.view.lock();
         let now = monotonic_ns();
-        view.timeline.follow(now, event);
+        view.follow(now, event);
         now
     }
 
     /// Whether the faults in force leave a healthy majority.
     pub(crate) fn has_majority(&self) -> bool {
         self.traces.view.lock().timeline.state.links.spares_majority()
+    }
+
+    /// The waker that learns of each change of the counters.
+    pub(crate) fn nemesis_waker(&self) -> Arc<NemesisWaker> {
+        Arc::clone(&self.traces.view.lock().nemesis)
     }
 
     /// The counters so far.
@@ -272,7 +291,7 @@ fn update_view(node: NodeId, lines: &[u8], view: &Mutex<ObservedCluster>) {
         let mut view = view.lock();
         view.nodes.entry(node).or_default().lines += 1;
         for line in parsed.iter().flat_map(|(trace, _)| trace.lines()) {
-            view.timeline.follow(monotonic_ns(), TimelineEvent::Traced(node, &line.event));
+            view.follow(monotonic_ns(), TimelineEvent::Traced(node, &line.event));
             if let TraceEvent::Role { role: checkers::history::trace::Role::Leader, .. } = line.event {
                 view.elected.notify_one();
             }

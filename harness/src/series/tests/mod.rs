@@ -357,7 +357,7 @@ fn half_of_the_runs_of_a_search_omit_a_fault_of_each_rule() {
 
     let spec = Admitted::spec(RunSpec::default(), false).expect("it is built in");
     let planner = Planner::with_support(&spec, true, |_, _| Ok(())).expect("a planner");
-    let mut queue = planner.queue(&Default::default(), 0, 1).expect("a queue");
+    let mut queue = planner.queue(&Default::default(), 0, 1, 1).expect("a queue");
     for (seed, omitted) in (0..8).zip(omissions) {
         assert!(
             omitted.contains(&"partition-halves")

@@ -48,6 +48,8 @@ fn a_different_state_counts_although_a_restart_repairs_it_unless_the_digest_only
         // Entries of the system itself must neither hide a difference, nor make one of a lag.
         (calm, true, "7 if odd else 7 + t, odd", 1),
         (calm, true, "7 + t, 7 + t - odd", 2),
+        // n2 never reports a digest.
+        (calm, true, "7, 1 // (not odd)", 2),
         // The request fails from the third second on.
         (restart, true, "7, odd and 1 // (t < 3)", 2),
     ] {

@@ -43,19 +43,56 @@ fn a_combination_is_covered_only_if_its_phase_and_its_fault_have_occurred() {
 }
 
 #[apply(case)]
-fn a_night_continues_the_crash_points_of_the_one_before() {
+fn a_night_continues_the_visits_of_the_one_before() {
     require(Needs::Disks);
     let checkout = Checkout::without_python("search-nights");
     write_search(&checkout, "black-box", "following+disk-crash");
-    let mut crashes = Vec::new();
+    let mut visits = Vec::new();
     for day in 1..=2 {
         assert_eq!(night(&checkout, day, "--runs 1 --keep-files")["status"], 0);
         let plans = super::plans::plans(&checkout.path(&format!("results/search/2027-01-0{day}-1of1")));
-        let injections =
-            plans[0].schedule.injections().filter(|injection| injection.fault.name == "disk-crash");
-        crashes.extend(injections.map(|injection| injection.params.number("nth")));
+        visits.extend(plans[0].search.iter().map(|goal| serde_json::json!(goal)["visit"].as_u64()));
     }
-    assert!(crashes.len() >= 2 && [2, 3, 4, 5, 1].starts_with(&crashes), "{crashes:?}");
+    assert!(
+        visits.len() >= 2 && visits.iter().zip(0..).all(|(visit, nth)| *visit == Some(nth)),
+        "{visits:?}"
+    );
+}
+
+#[apply(case)]
+fn a_phase_that_no_log_shows_does_not_raise_the_load() {
+    let checkout = Checkout::without_python("search-invisible");
+    let description = include_str!("../../../../examples/black-box/black-box.toml");
+    checkout.write(
+        "mine.toml",
+        &description.replace("leader.snapshot_taken", "# ").replace(r#"["--bug={bug}"],"#, ""),
+    );
+    checkout.edit("mine.toml", "/proc/self/exe", "harness");
+    checkout.edit("mine.toml", r#"name = "black-box""#, r#"name = "mine""#);
+    write_search(&checkout, "./mine.toml", "snapshotting+kill");
+    let summary = night(&checkout, 1, "--runs 1");
+    assert_eq!(summary["cases"][0]["search"]["efforts"], Json::Null, "{summary}");
+    assert!(checkout.read("results/search/2027-01-01-1of1/summary.md").contains("leader.snapshot_taken"));
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn shrinking_removes_the_limits_and_workloads_that_a_failure_does_not_need() {
+    require(Needs::Steps);
+    let checkout = Checkout::without_python("search-shrink");
+    let drawn =
+        "--workload register+set+lock --param segment_bytes=500,pipeline_max=4,request_timeout_ms=4000";
+    checkout.run(
+        1,
+        &format!("test --bug forget-vote --scenario leading+kill --mode stepped --nodes 3 --seed 1 {drawn}"),
+    );
+    checkout.run(0, "shrink results/latest");
+    let scenario = checkout.read("results/latest/shrink/scenario.toml");
+    assert!(
+        !["segment_bytes", "pipeline_max", "workload"].iter().any(|word| scenario.contains(word)),
+        "{scenario}"
+    );
+    assert!(scenario.contains("request_timeout_ms=4000"), "a search does not try this parameter: {scenario}");
 }
 
 #[apply(case)]

@@ -6,8 +6,6 @@
 //! Two binary formats are parsed and tested in their own files: the vDSO (`vdso.rs`) and Go's function table
 //! (`stepped/symbols.rs`).
 
-use std::time::Duration;
-
 /// What can wake a thread that is blocked in the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WokenBy {
@@ -54,12 +52,6 @@ pub(crate) fn woken_by(wchan: &str) -> Option<WokenBy> {
 /// Test: `a_slow_sync_shows_the_names_that_the_stepper_assumes` in `tests/sandbox/disk/mounted.rs`.
 pub(crate) const DISK_THREADS: [&str; 4] = ["fuser-", "disk-requests", "disk-replies", "disk-delay"];
 
-/// The unit of the times in `/proc/stat`, which is `1 / USER_HZ` seconds. With another unit, a run would misjudge which CPUs are
-/// idle.
-///
-/// Test: `proc_stat_counts_hundredths_of_a_second` below.
-pub(crate) const PROC_STAT_UNIT: Duration = Duration::from_millis(10);
-
 // The next three values are results of interrupted system calls, from the kernel's internal `include/linux/errno.h`. A tracer sees
 // them in `rax`, but the kernel replaces them before the program continues. With a wrong value, a wait would keep its old
 // deadline, or fail with an unknown error.
@@ -92,7 +84,7 @@ mod tests {
     use std::os::unix::net::UnixDatagram;
     use std::process::{Command, Stdio};
     use std::sync::{Arc, mpsc};
-    use std::time::Instant;
+    use std::time::{Duration, Instant};
     use std::{fs, thread};
 
     use nix::poll::{PollTimeout, poll};
@@ -162,13 +154,6 @@ mod tests {
                 }
             }
         });
-    }
-
-    #[test]
-    fn proc_stat_counts_hundredths_of_a_second() {
-        // SAFETY: the call takes only an integer.
-        let units_per_second = unsafe { libc::sysconf(libc::_SC_CLK_TCK) };
-        assert_eq!(PROC_STAT_UNIT * units_per_second as u32, Duration::from_secs(1));
     }
 
     #[test]

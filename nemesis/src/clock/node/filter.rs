@@ -27,6 +27,8 @@ pub(crate) enum Timed {
     IfPositive(u32),
     /// The system call sets a timeout if the argument with this index has this value.
     IfEqual(u32, i32),
+    /// The system call is not traced, and returns 0 without any effect.
+    Skipped,
 }
 
 const ARCHITECTURE_X86_64: u32 = 0xc000_003e;
@@ -73,6 +75,7 @@ pub(crate) fn program(further: &[(i64, Timed)]) -> Vec<libc::sock_filter> {
         // traced. Otherwise the program skips the block and compares the next number.
         let block = match timed {
             Timed::Always => vec![op(RETURN, TRACE)],
+            Timed::Skipped => vec![op(RETURN, libc::SECCOMP_RET_ERRNO)],
             Timed::IfPointer(nth) => if_pointer(nth),
             Timed::IfEqual(nth, value) => vec![
                 op(LOAD, argument_low(nth)),

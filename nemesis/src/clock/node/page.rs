@@ -7,6 +7,8 @@
 //!   16  last_stamp: i64   in a stepped run, the next timestamp for histories and traces
 //!   24  steps: u64   in a stepped run, the ticks so far (upper half), and the readings since the last one (lower half)
 //!   32  busy: u64    in a stepped run, the CPU time of the node since it was last idle
+//!   40  alarm: i64   in a stepped run, the tick at which the step controller wants to wake
+//!   48  runs: u64    in a stepped run, a number that rises whenever the node has run
 //!   64  16 entries of 32 bytes, one per clock id: base_real, base_fake, rate (32.32), origin of the stepped time
 //! ```
 //! The hook reads the real time *between* its two checks of the sequence number. A writer reads the real time after it
@@ -61,7 +63,9 @@ struct Layout {
     last_stamp_ns: AtomicI64,
     steps: AtomicU64,
     busy_ns: AtomicU64,
-    unused: [AtomicU32; 6],
+    alarm: AtomicI64,
+    runs: AtomicU64,
+    unused: [AtomicU32; 2],
     entries: [PageEntry; CLOCKS],
 }
 
@@ -163,12 +167,27 @@ impl Page {
         self.layout().busy_ns.store(time.as_nanos() as u64, Ordering::Relaxed);
     }
 
+    /// See [`stepped::set_alarm`](crate::clock::stepped::set_alarm).
+    pub(crate) fn alarm(&self) -> &AtomicI64 {
+        &self.layout().alarm
+    }
+
+    /// See [`stepped::runs`](crate::clock::stepped::runs).
+    pub(crate) fn runs(&self) -> &AtomicU64 {
+        &self.layout().runs
+    }
+
+    /// The stepped time since the start of the run.
+    pub(crate) fn ticks(&self) -> i64 {
+        (self.layout().steps.load(Ordering::Relaxed) >> 32) as i64
+    }
+
     /// The beginning of the current tick of a stepped run on the clock with this id, before any skew.
     pub(crate) fn stepped_ns(&self, id: i32) -> Option<i64> {
         let origin_ns =
             self.layout().entries.get(usize::try_from(id).ok()?)?.origin_ns.load(Ordering::Relaxed);
-        let ticks = self.layout().steps.load(Ordering::Relaxed) >> 32;
-        (origin_ns != 0).then_some(origin_ns + ticks as i64 * TICK_NS)
+
+        (origin_ns != 0).then_some(origin_ns + self.ticks() * TICK_NS)
     }
 
     /// How often programs have read a clock in the current tick.

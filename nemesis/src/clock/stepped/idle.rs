@@ -1,13 +1,18 @@
 //! Decides whether a run is idle: whether none of its threads can run.
 //!
-//! The [parent module](super) defines the terms. *Stepped time* is a virtual time that passes, in *ticks* of 1 ms, only while
-//! all threads of the run are blocked. The *stepper* is the process that traces the run with ptrace and advances that time. A
-//! *machine* is the processes of one node, or those of the harness, and not the host. A machine is *over its CPU limit* if it
-//! has computed for so long without blocking that time passes regardless. A *faulty disk* is the FUSE file system that injects
-//! disk faults, even while none is in force.
+//! The [parent module](super) defines the terms. Linux has no call for this question, so there are two indirect checks. A wrong
+//! "busy" costs only real time. A wrong "idle" lets stepped time pass while a node still has work.
 //!
-//! Linux has no call for this question, so [`ThreadTable::is_idle`] reads in `/proc` where each thread is blocked. A wrong "busy"
-//! costs only real time. A wrong "idle" lets stepped time pass while a node still works, so that a timeout could expire early.
+//! # The quick check
+//!
+//! The run has one CPU. It [seems idle](ThreadTable::seems_idle) if no thread takes that CPU when the stepper yields, and those
+//! that [have run](super::switches) are in ordinary waits. This misses a thread that is runnable but does not get the CPU, because
+//! sched_yield(2) is only a hint: the scheduler may pass over a thread that has recently had more than its share. So the stepper lets
+//! only a few ticks pass on this check alone.
+//!
+//! # The scan
+//!
+//! [`ThreadTable::is_idle`] reads in `/proc` where each thread is blocked.
 //!
 //! The scan is not atomic: a thread that was seen blocked could be woken by one that is examined later, and that then blocks too.
 //! But the waker must have used the CPU for that. So a scan counts only if the CPU time of every process is the same before and
@@ -25,6 +30,7 @@ use nix::time::ClockId;
 use nix::unistd::Pid;
 
 use super::HARNESS;
+use super::switches::Switch;
 use crate::clock::node::assumptions::{DISK_THREADS, WokenBy, woken_by};
 
 /// A thread in uninterruptible sleep usually waits for a real disk, so the run is not idle. After this real time, it probably waits
@@ -46,6 +52,10 @@ pub(super) struct ThreadTable {
     pub busy: Vec<BusyTime>,
     /// The CPU time of the run so far, except that of machines while they were over their CPU limit.
     pub used: Duration,
+    /// The threads that have run or were woken since the run was last idle, each with whether it has blocked since.
+    touched: BTreeMap<Pid, bool>,
+    /// For each machine, whether it has run since the stepper last reset this.
+    pub has_run: Vec<bool>,
     /// The runnable thread that ended the last scan. On a loaded host, it may wait long for the CPU, so it is examined first.
     running: Option<Pid>,
     /// The number of threads that have ever been registered.
@@ -90,7 +100,7 @@ pub(super) struct Process {
 
 impl ThreadTable {
     pub(super) fn new(machines: usize) -> Self {
-        Self { busy: vec![BusyTime::default(); machines], ..Self::default() }
+        Self { busy: vec![BusyTime::default(); machines], has_run: vec![false; machines], ..Self::default() }
     }
 
     /// Adds a thread, unless it is known. A new process belongs to the machine of its parent.
@@ -158,9 +168,44 @@ impl ThreadTable {
 
     /// Notes that the stepper has continued or interrupted a thread, so that the next scan must examine it.
     pub(super) fn wake(&mut self, thread: Pid) {
+        self.touched.insert(thread, false);
         if let Some(thread) = self.threads.get_mut(&thread) {
             thread.waits_for_own_machine = false;
         }
+    }
+
+    pub(super) fn note(&mut self, switch: &Switch) {
+        match *switch {
+            Switch::Blocked(thread) => drop(self.touched.insert(thread, true)),
+            Switch::Runnable(thread) => drop(self.touched.insert(thread, false)),
+            Switch::Lost => self.touched = self.threads.keys().map(|&thread| (thread, false)).collect(),
+        }
+    }
+
+    /// The second half of the quick check: whether all threads that have run sleep again. It reads `/proc` only for those that are
+    /// neither `parked` in a request to the stepper, nor blocked in a wait that the tracer has seen begin. `is_waiting` gets the
+    /// machine and the thread.
+    pub(super) fn seems_idle(
+        &mut self,
+        is_parked: impl Fn(Pid) -> bool,
+        is_waiting: impl Fn(usize, Pid) -> bool,
+    ) -> bool {
+        // Only the scan knows the rules for these states.
+        if self.is_signalled || self.waits_for_faulty_disk {
+            return false;
+        }
+        while let Some((id, has_blocked)) = self.touched.pop_first() {
+            let Some(thread) = self.threads.get_mut(&id) else { continue };
+            let Some(process) = self.processes.get(&thread.process) else { continue };
+            self.has_run[process.machine] = true;
+            let is_known =
+                has_blocked && (thread.serves_disk == Some(true) || is_waiting(process.machine, id));
+            if !is_known && !is_parked(id) && !matches!(thread.examine(), State::Asleep) {
+                self.touched.insert(id, false);
+                return false;
+            }
+        }
+        true
     }
 
     /// Updates all CPU times. Returns how much the run has used since the last call, without the machines that are over their limit.
@@ -169,6 +214,7 @@ impl ThreadTable {
         for process in self.processes.values_mut() {
             let used = process.clock.and_then(|clock| clock.now().ok()).map_or(process.used, Duration::from);
             let added = used.saturating_sub(std::mem::replace(&mut process.used, used));
+            self.has_run[process.machine] |= !added.is_zero();
             if process.is_program {
                 self.busy[process.machine].since_idle += added;
                 self.busy[process.machine].since_tick += added;
@@ -228,6 +274,7 @@ impl ThreadTable {
             match thread.examine() {
                 State::Running => {
                     self.running = Some(id);
+
                     return false;
                 }
                 State::Uninterruptible => {
@@ -257,6 +304,7 @@ impl ThreadTable {
             return false;
         }
         self.is_signalled = false;
+        self.touched.clear();
         self.waits_for_faulty_disk = waits_for_faulty_disk;
         for process in self.processes.values_mut() {
             process.used_when_idle = process.used;

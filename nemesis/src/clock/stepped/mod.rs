@@ -33,6 +33,7 @@ mod idle;
 mod processor;
 mod request;
 mod stepper;
+mod switches;
 mod symbols;
 
 use std::fs::File;
@@ -42,7 +43,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::personality::{self, Persona};
@@ -52,7 +53,7 @@ use nix::unistd::{ForkResult, Pid, fork};
 use crate::clock::node::arguments::SECOND_NS;
 use crate::clock::node::filter::{self, Timed};
 use crate::clock::node::inject::read_vdso;
-use crate::clock::node::page::Page;
+use crate::clock::node::page::{Page, TICK_NS};
 use crate::clock::node::tracee::Tracee;
 use crate::clock::{Child, Clock, ClusterTime};
 use crate::os::thread_count;
@@ -79,6 +80,8 @@ const FURTHER_CALLS: &[(i64, Timed)] = &[
 /// The control page of each machine. It is set only in a process that is stepped, and so not in the stepper.
 static PAGES: OnceLock<Vec<Arc<Page>>> = OnceLock::new();
 
+/// Whether the syncs of nodes are skipped.
+static SKIPS_SYNCS: AtomicBool = AtomicBool::new(false);
 /// Whether nodes are started with what the fault `pause-thread` needs.
 static PAUSES_THREADS: AtomicBool = AtomicBool::new(false);
 
@@ -86,7 +89,7 @@ static PAUSES_THREADS: AtomicBool = AtomicBool::new(false);
 /// the child. The stepper logs to the `tracing` subscriber that is current during this call.
 ///
 /// The seed determines the random bytes that programs get from the kernel, and the offsets between the clocks of the nodes. The
-/// time of day begins at `date`, in seconds since 1970. Unless the run `has_disks` that can lose data, the syncs of programs are
+/// time of day begins at `date`, in seconds since 1970. Unless the run `has_disks` that can lose data, the syncs of nodes are
 /// skipped, because they would only cost real time.
 ///
 /// # Errors
@@ -117,14 +120,10 @@ pub fn enter(nodes: usize, seed: u64, date: u64, has_disks: bool) -> io::Result<
 
 /// Puts this process, which is traced and has just been forked, under stepped time. Its descendants inherit the filter.
 fn prepare(pages: Vec<Arc<Page>>, has_disks: bool) -> io::Result<()> {
-    let mut calls = FURTHER_CALLS.to_vec();
-    if !has_disks {
-        calls.extend([(libc::SYS_fsync, Timed::Always), (libc::SYS_fdatasync, Timed::Always)]);
-    }
-
+    SKIPS_SYNCS.store(!has_disks, Ordering::Relaxed);
     // Some programs order objects by their addresses, so replays need the same layout. A container may refuse this.
     let _ = personality::set(Persona::ADDR_NO_RANDOMIZE);
-    filter::install(&mut filter::program(&calls))?;
+    filter::install(&mut filter::program(FURTHER_CALLS))?;
     // Each program maps its control page right after exec, so the descriptors must survive it.
     for page in PAGES.get_or_init(|| pages) {
         fcntl(page.descriptor(), FcntlArg::F_SETFD(FdFlag::empty()))?;
@@ -177,10 +176,30 @@ pub fn wait_until_idle() {
     StepperRequest::WaitUntilIdle.send();
 }
 
-/// Lets this time pass at once, or does nothing if any timeout is due by then. This is much cheaper than a sleep, because the
-/// stepper does not check for idleness: the caller must have called [`wait_until_idle`], and must not have woken a node since.
-pub fn skip(time: Duration) {
-    StepperRequest::Skip { ticks: time.as_millis() as i64 }.send();
+/// Sets the time until which [`await_alarm`] waits, unless it is already set to an earlier one. Any thread may call this, also
+/// during that wait.
+pub fn set_alarm(due: Instant) {
+    let Some(pages) = PAGES.get() else { return };
+    let ticks = due.saturating_duration_since(Instant::now()).as_nanos().div_ceil(TICK_NS as u128);
+    pages[HARNESS].alarm().fetch_min(pages[HARNESS].ticks() + ticks as i64, Ordering::Relaxed);
+}
+
+/// Unsets the alarm. Call this before looking at what the alarm reports, so that no later change is missed.
+pub fn clear_alarm() {
+    if let Some(pages) = PAGES.get() {
+        pages[HARNESS].alarm().store(i64::MAX, Ordering::Relaxed);
+    }
+}
+
+/// Returns when the alarm is due and the run is idle. A run has one alarm, for the thread that delivers its messages. That thread
+/// waits at every step, and this costs one ptrace stop, whereas a condition variable and [`wait_until_idle`] would cost three.
+pub fn await_alarm() {
+    StepperRequest::AwaitAlarm.send();
+}
+
+/// A number that has risen if this node, counted from 1, has run. It is up to date while the run is idle.
+pub fn runs(node: usize) -> u64 {
+    PAGES.get().map_or(0, |pages| pages[node].runs().load(Ordering::Relaxed))
 }
 
 /// Lets this time pass on the MONOTONIC clock of one node only, from timeout to timeout. Returns when the run is idle again.
@@ -233,6 +252,9 @@ pub(super) fn spawn(command: &mut Command, page: &Page) -> io::Result<Child> {
     let machine = page.time.machine;
     // Only nodes get this second filter. The harness examines log files at every step, and would be slowed down by it.
     let mut calls = Vec::from(file_times::CALLS.map(|number| (number, Timed::Always)));
+    if SKIPS_SYNCS.load(Ordering::Relaxed) {
+        calls.extend([(libc::SYS_fsync, Timed::Skipped), (libc::SYS_fdatasync, Timed::Skipped)]);
+    }
     if PAUSES_THREADS.load(Ordering::Relaxed) {
         calls.extend(breakpoints::CALLS.map(|(number, _)| (number, Timed::Always)));
         // A stepped run has one CPU, so these runtimes would run all their tasks on the one thread that is paused.

@@ -15,10 +15,10 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::{Duration, Instant};
 
-use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
+use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
 
-use crate::clock::node::assumptions::PROC_STAT_UNIT;
+use crate::os::cpus::{allowed, idle_times};
 
 /// The least real time over which a CPU must have been mostly idle before a run moves to it.
 const SAMPLE: Duration = Duration::from_millis(300);
@@ -47,6 +47,11 @@ impl Processor {
         if let Some((processor, claim)) = free.next() {
             self.take(processor, claim, [child].into_iter());
         }
+    }
+
+    /// The CPU of the run; `None` if it could not be pinned.
+    pub(super) fn current(&self) -> Option<usize> {
+        self.current
     }
 
     /// Gives up the claim, so that another run may take the CPU. The stepper calls this if the run stays limited to the pace of
@@ -94,22 +99,6 @@ impl Processor {
     }
 }
 
-fn allowed() -> Vec<usize> {
-    let set = sched_getaffinity(Pid::this()).unwrap_or_default();
-    (0..CpuSet::count()).filter(|&processor| set.is_set(processor) == Ok(true)).collect()
-}
-
 fn claim(processor: usize, turn: usize) -> io::Result<UnixDatagram> {
     UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!("harness-processor-{processor}-{turn}"))?)
-}
-
-/// Returns the idle time of each CPU since the boot. It is the fourth number of each line `cpuN`: see proc_stat(5).
-fn idle_times() -> BTreeMap<usize, Duration> {
-    let text = std::fs::read_to_string("/proc/stat").unwrap_or_default();
-    let parse = |line: &str| {
-        let mut words = line.split(' ');
-        let processor = words.next()?.strip_prefix("cpu")?.parse().ok()?;
-        Some((processor, PROC_STAT_UNIT * words.nth(3)?.parse().ok()?))
-    };
-    text.lines().filter_map(parse).collect()
 }

@@ -33,10 +33,7 @@ pub(super) enum StepperRequest {
         ticks: i64,
     },
     LimitToRealTime(bool),
-    /// Lets time pass for the whole run at once, unless a timeout is due by then.
-    Skip {
-        ticks: i64,
-    },
+    AwaitAlarm,
     /// A command of the fault `pause-thread`. `address` points to a [`ThreadMessage`](super::ThreadMessage) in the memory of the
     /// caller, which the stepper overwrites with its report.
     CommandThread {

@@ -20,6 +20,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use nix::sys::ptrace;
@@ -35,6 +36,7 @@ use super::file_times::{self, FileTimes};
 use super::idle::{BusyTime, ThreadTable};
 use super::processor::Processor;
 use super::request::StepperRequest;
+use super::switches::ContextSwitches;
 use super::{HARNESS, ThreadMessage};
 use crate::Rng;
 use crate::clock::node::arguments::{Registers, SECOND_NS, SystemCall, timespec};
@@ -70,6 +72,14 @@ const SYSMON_DELAY_NS: i64 = SECOND_NS;
 /// A deadline that is further away than this, a month, is treated as no deadline.
 const HORIZON_NS: i64 = 30 * 86_400 * SECOND_NS;
 
+/// The number of ticks that may pass, and of [quick checks](super::idle) that may follow each other, without a scan. So a wrong
+/// quick check delays a thread by at most this time, as a busy machine could.
+const UNSCANNED_TICKS_MAX: i64 = 20;
+const QUICK_CHECKS_MAX: u32 = 100;
+/// When a scan has refuted a quick check, this number of steps are scanned. On a kernel whose scheduler often ignores a yield,
+/// nearly all steps are.
+const SCANS_AFTER_ERROR: u32 = 1000;
+
 pub(super) struct Stepper {
     /// The harness, followed by the nodes.
     machines: Vec<Machine>,
@@ -81,6 +91,15 @@ pub(super) struct Stepper {
     cpu_limit: Duration,
     /// The threads of the harness that stay stopped in their request until the run is idle, in the order of their requests.
     idle_waiters: VecDeque<Pid>,
+    /// The thread that stays stopped until the [alarm](super::await_alarm).
+    alarm_waiter: Option<Pid>,
+    /// `None` if the kernel refuses to record them.
+    switches: Option<ContextSwitches>,
+    /// The value of `elapsed_ns` at the last scan, and the number of quick checks since.
+    scanned_ns: i64,
+    quick_checks: u32,
+    /// The number of further steps that must be scanned.
+    scans_due: u32,
     /// During a request to advance the clock of a single machine: that machine, and the remaining ticks.
     solo: Option<(usize, i64)>,
     /// The sum of the ticks of all such requests.
@@ -127,6 +146,8 @@ struct PendingTimer {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum TimerKind {
+    /// The [alarm](super::await_alarm). It is the first, so that the steps of a tick are recorded before clients and faults act.
+    Alarm,
     /// The timeout of a blocked system call. `serial` orders the threads by their start.
     Wait { serial: u64, thread: Pid },
     /// A timer of timerfd_create(2).
@@ -149,6 +170,12 @@ impl Stepper {
             in_file_call: BTreeSet::new(),
             cpu_limit: FREE_COMPUTING,
             idle_waiters: VecDeque::new(),
+            alarm_waiter: None,
+            switches: None,
+            scanned_ns: 0,
+            quick_checks: 0,
+            // The first stop of the run precedes the recording of switches.
+            scans_due: 1,
             solo: None,
             solo_ticks: 0,
             elapsed_ns: 0,
@@ -199,13 +226,17 @@ impl Stepper {
         seize_stopped(self.root)
             .map_err(|error| io::Error::other(format!("this machine refuses ptrace: {error}")))?;
         self.table.register(self.root);
+        self.record_switches();
         loop {
             let is_idle = self.wait_until_idle();
             if let Some(status) = self.exit_status {
                 return Ok(status);
             }
             self.update_busy_machines(is_idle);
-            if let Ok(Some(signal)) = signals.read_signal() {
+            // A signal can wait for the next scan.
+            if (self.quick_checks == 0 || !is_idle)
+                && let Ok(Some(signal)) = signals.read_signal()
+            {
                 // The user wants to end the run. Its shutdown needs stepped time, which neither a freeze nor a busy node may hold up.
                 self.is_frozen = false;
                 self.table.is_signalled = true;
@@ -216,7 +247,11 @@ impl Stepper {
                 }
             } else if is_idle {
                 if self.contended > 0 {
+                    let before = self.processor.current();
                     self.processor.move_to_idle_cpu(self.table.threads.keys().copied());
+                    if self.processor.current() != before {
+                        self.record_switches();
+                    }
                 }
                 self.wake_next();
             } else {
@@ -231,14 +266,78 @@ impl Stepper {
         }
     }
 
+    /// Asks the kernel to record the context switches on the current CPU.
+    fn record_switches(&mut self) {
+        self.switches = None;
+        let Some(cpu) = self.processor.current() else { return };
+        match ContextSwitches::open(cpu, self.table.threads.keys().copied()) {
+            Ok(switches) => self.switches = Some(switches),
+            Err(error) => tracing::debug!(%error, "perf_event_open is refused, so each step needs a scan"),
+        }
+    }
+
+    /// Reads the new context switches. Returns whether there were any, or may have been. Those of the stepper count too, because two
+    /// kinds of work take the CPU without a record of their own: a thread that is exiting, and other processes of the host, behind
+    /// which a thread of the run may be waiting.
+    fn has_switched(&mut self) -> bool {
+        let Some(switches) = &mut self.switches else { return true };
+        let mut has_switched = false;
+        for switch in switches {
+            self.table.note(&switch);
+            has_switched = true;
+        }
+        has_switched
+    }
+
+    /// Completes the quick check, after a yield that no thread has used.
+    fn seems_idle(&mut self) -> bool {
+        let is_parked = |thread| self.alarm_waiter == Some(thread) || self.idle_waiters.contains(&thread);
+        let is_waiting = |machine: usize, thread| {
+            let traced = self.machines[machine].tracer.threads.get(&thread);
+            traced.and_then(|traced| traced.wait.as_ref()).is_some_and(|wait| wait.due.is_some())
+        };
+        self.table.seems_idle(is_parked, is_waiting) && !self.has_switched()
+    }
+
+    /// Scans all threads, and returns whether the run is idle.
+    fn scan(&mut self) -> bool {
+        self.table.measure();
+        // A thread in a ptrace stop looks asleep, although it only waits for the stepper.
+        if !self.table.is_idle() || has_event() {
+            return false;
+        }
+        self.scanned_ns = self.elapsed_ns;
+        self.quick_checks = 0;
+        self.scans_due = self.scans_due.saturating_sub(1);
+        true
+    }
+
+    /// Whether the run, which seems idle, may jump by this number of ticks. A long jump needs a scan.
+    fn may_jump(&mut self, ticks: i64) -> bool {
+        let is_short = (self.elapsed_ns - self.scanned_ns) / TICK_NS + ticks <= UNSCANNED_TICKS_MAX;
+        if self.quick_checks == 0 || is_short || self.scan() {
+            return true;
+        }
+        tracing::debug!(at_ms = self.elapsed_ns / TICK_NS, "a scan has refuted the quick check");
+        self.scans_due = SCANS_AFTER_ERROR;
+        false
+    }
+
     /// Handles the ptrace events of the run until it is idle. Returns `false` if the run has ended, or if a busy machine needs a tick.
     fn wait_until_idle(&mut self) -> bool {
         // The number of consecutive rounds in which the run was busy, but had no event.
         let mut empty_rounds = 0;
 
         while self.exit_status.is_none() {
-            self.yield_cpu(empty_rounds);
-
+            let may_be_quick = self.yield_cpu(empty_rounds)
+                && self.switches.is_some()
+                && self.scans_due == 0
+                && self.quick_checks < QUICK_CHECKS_MAX;
+            let has_switched = self.has_switched();
+            if may_be_quick && !has_switched && self.seems_idle() {
+                self.quick_checks += 1;
+                return true;
+            }
             let mut has_woken = false;
             for (thread, status) in pending_events(false).unwrap_or_default() {
                 let is_over_cpu_limit = self.table.is_over_cpu_limit(thread);
@@ -253,11 +352,12 @@ impl Stepper {
                 if !self.busy_batches.is_multiple_of(BATCHES_PER_MEASUREMENT) {
                     continue;
                 }
+            } else if may_be_quick && has_switched {
+                // Yield again. A run that stays busy is scanned, because `yield_cpu` then sleeps.
+                empty_rounds += 1;
+                continue;
             }
-            self.table.measure();
-            // A thread in a ptrace stop looks asleep, although it only waits for the stepper. It may have stopped after the
-            // events were collected above, so look for events again.
-            if self.table.is_idle() && !has_event() {
+            if self.scan() {
                 self.busy_batches = 0;
                 return true;
             }
@@ -293,7 +393,9 @@ impl Stepper {
                     set_preemptive(thread, !self.table.is_over_cpu_limit(thread));
                 }
             }
-            self.machines[machine].tracer.page.set_busy(self.table.busy[machine].since_idle);
+            let page = &self.machines[machine].tracer.page;
+            page.set_busy(self.table.busy[machine].since_idle);
+            page.runs().fetch_add(std::mem::take(&mut self.table.has_run[machine]).into(), Ordering::Relaxed);
         }
     }
 
@@ -307,8 +409,8 @@ impl Stepper {
     /// Lets the run use the CPU, which it shares with the stepper.
     ///
     /// sched_yield(2) is fastest, but it gives a whole time slice to any other work on this CPU. So the stepper sleeps instead if
-    /// there is such work, or if the run has been busy for several rounds.
-    fn yield_cpu(&mut self, empty_rounds: u64) {
+    /// there is such work, or if the run has been busy for several rounds. Returns whether it has yielded.
+    fn yield_cpu(&mut self, empty_rounds: u64) -> bool {
         if self.table.busy.iter().any(|busy| busy.is_over_cpu_limit) {
             self.contended = self.contended.max(2);
         }
@@ -326,7 +428,7 @@ impl Stepper {
                     &raw const limit,
                 )
             };
-            return;
+            return false;
         }
         let began = Instant::now();
         std::thread::yield_now();
@@ -335,6 +437,7 @@ impl Stepper {
         if !excess.is_zero() && excess > self.table.measure() {
             self.contended = 100;
         }
+        true
     }
 
     /// Handles a wait status of a traced thread: see "Stopped states" in ptrace(2). Whatever is not special to stepped runs is passed
@@ -391,10 +494,6 @@ impl Stepper {
                     (libc::SYS_getrandom, [buffer, length, ..]) if is_program => {
                         let written = self.write_random(machine, tracee, buffer, length);
                         return answer(tracee, registers, written.ok());
-                    }
-                    // Syncs are traced only if no disk of the run can lose data. They would then cost real time without any effect.
-                    (libc::SYS_fsync | libc::SYS_fdatasync, _) if is_program => {
-                        return answer(tracee, registers, Some(0));
                     }
                     (number, _) if file_times::CALLS.contains(&number) => {
                         self.in_file_call.insert(thread);
@@ -485,16 +584,9 @@ impl Stepper {
                 self.idle_waiters.push_back(caller.0);
                 return Ok(());
             }
-            Some(StepperRequest::Skip { ticks }) => {
-                // Skip only if `wake_next` would do nothing else in this time. Otherwise the caller sleeps in the usual way.
-                let is_free =
-                    self.idle_waiters.is_empty() && self.real_time_limit.is_none() && !self.is_frozen;
-                if is_free
-                    && ticks <= self.ticks_allowed()
-                    && self.next_timer(None).is_none_or(|timer| timer.ticks > ticks)
-                {
-                    self.advance(ticks * TICK_NS);
-                }
+            Some(StepperRequest::AwaitAlarm) => {
+                self.alarm_waiter = Some(caller.0);
+                return Ok(());
             }
             Some(StepperRequest::Join { machine }) => {
                 self.table.process_of(caller.0).ok_or(io::ErrorKind::NotFound)?.machine = machine;
@@ -526,6 +618,10 @@ impl Stepper {
                 Some(PendingTimer { ticks: 0, .. }) => 0,
                 Some(timer) => timer.ticks.max(SOLO_TICKS_MIN).min(left),
             };
+            if !self.may_jump(ticks) {
+                self.solo = Some((machine, left));
+                return;
+            }
             self.machines[machine].tracer.page.run_ahead(ticks * TICK_NS);
             if let Some(timer) = next {
                 self.solo = Some((machine, left - ticks));
@@ -533,12 +629,19 @@ impl Stepper {
             }
         }
         match (self.next_timer(None), self.idle_waiters.front()) {
-            _ if self.is_frozen => std::thread::sleep(Duration::from_millis(10)),
+            _ if self.is_frozen => {
+                // The requests of a user still reach the nodes.
+                match self.alarm().filter(|alarm| alarm.ticks == 0) {
+                    Some(alarm) => self.fire_timer(alarm),
+                    None => std::thread::sleep(Duration::from_millis(10)),
+                }
+            }
             // A node with a due timer still has work in this tick, which those who wait for idleness must see.
             (Some(timer), _) if timer.ticks == 0 && !timer.is_of_harness => self.fire_timer(timer),
             // A thread that waits for idleness continues before any time passes.
             (_, Some(&thread)) => {
                 self.idle_waiters.pop_front();
+                self.table.wake(thread);
                 let _has_ended = ptrace::cont(thread, None);
             }
             // A machine over its CPU limit must compute more before the next timer is due. The sleep gives it the CPU.
@@ -548,6 +651,9 @@ impl Stepper {
             }
             // The usual case: nothing can happen before the next timer, so the time jumps there.
             (Some(timer), None) => {
+                if !self.may_jump(timer.ticks) {
+                    return;
+                }
                 if let Some(real) = &mut self.real_time_limit {
                     *real += Duration::from_nanos((timer.ticks * TICK_NS) as u64);
                     std::thread::sleep(real.saturating_duration_since(Instant::now()));
@@ -560,9 +666,17 @@ impl Stepper {
         }
     }
 
+    /// The alarm, if a thread waits for it.
+    fn alarm(&self) -> Option<PendingTimer> {
+        self.alarm_waiter?;
+        let due = self.machines[HARNESS].tracer.page.alarm().load(Ordering::Relaxed);
+        let ticks = (due - self.elapsed_ns / TICK_NS).clamp(0, HORIZON_NS / TICK_NS);
+        Some(PendingTimer { ticks, is_of_harness: true, machine: HARNESS, kind: TimerKind::Alarm })
+    }
+
     /// Returns the timer that fires next. With `solo`, only the timers on the MONOTONIC clock of that machine count.
     fn next_timer(&self, solo: Option<usize>) -> Option<PendingTimer> {
-        let mut pending = Vec::new();
+        let mut pending = Vec::from_iter(self.alarm().filter(|_| solo.is_none()));
         for (machine, Machine { tracer: Tracer { page, threads, timers }, .. }) in
             self.machines.iter().enumerate()
         {
@@ -611,6 +725,12 @@ impl Stepper {
         tracing::trace!(at_ms, waited_ms = ticks, machine, timer = ?kind, "a timer fires");
         let tracer = &mut self.machines[machine].tracer;
         match kind {
+            TimerKind::Alarm => {
+                if let Some(thread) = self.alarm_waiter.take() {
+                    self.table.wake(thread);
+                    let _ = ptrace::cont(thread, None);
+                }
+            }
             TimerKind::TimerFd(id) => {
                 if let Err(error) = tracer.timers.expire(id) {
                     self.report_unsteppable(format!(

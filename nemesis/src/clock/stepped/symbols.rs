@@ -22,10 +22,16 @@ const INTERPRETERS: [&str; 4] = ["PyEval_EvalCode", "erl_start", "ruby_run_node"
 
 /// The prefixes of the functions of runtimes and general libraries, separated by spaces. They are left out, although they are most
 /// of the executed code of a server: a thread that stops there either blocks all others, or only delays one message, which other faults do too.
-const LIBRARIES: &str = "type: type. go: go.shape golang.org/ google.golang.org/ go.uber.org/ go.opentelemetry.io/ \
-    github.com/prometheus/ github.com/golang/ github.com/gogo/ github.com/grpc-ecosystem/ github.com/soheilhy/cmux \
-    core:: alloc:: std:: hashbrown:: tokio futures mio:: hyper h2:: http tonic:: tower axum bytes:: serde prost:: tracing log:: \
+const GO_LIBRARIES: &str = "_ type: type. go: go.shape golang.org/ google.golang.org/ go.uber.org/ go.opentelemetry.io/ \
+    github.com/prometheus/ github.com/golang/ github.com/gogo/ github.com/grpc-ecosystem/ github.com/soheilhy/cmux";
+/// The same for Rust and C.
+const LIBRARIES: &str = "core:: alloc:: std:: hashbrown:: tokio futures mio:: hyper h2:: http tonic:: tower axum bytes:: serde prost:: tracing log:: \
     parking_lot rand _ mi_";
+
+/// The top directories of Go's standard library. The name of a module need not have a dot, so nothing else tells them apart.
+const GO_STANDARD_LIBRARY: &str = "archive bufio bytes cmp compress container context crypto database debug embed encoding errors \
+    expvar flag fmt go hash html image index internal io iter log maps math mime net os path plugin reflect regexp runtime simd \
+    slices sort strconv strings sync syscall testing text time unicode unique vendor weak";
 
 pub(super) struct Function {
     /// The address of its first instruction in the file.
@@ -50,6 +56,7 @@ impl Symbols {
         let Ok(elf) = Elf::parse(file) else { return Self::default() };
         let table =
             [".gopclntab", ".data.rel.ro.gopclntab"].into_iter().find_map(|name| elf.section_by_name(name));
+        let libraries = if table.is_some() { GO_LIBRARIES } else { LIBRARIES };
         let mut functions = match table {
             Some(table) => table.data().ok().and_then(|table| of_go(&elf, table)).unwrap_or_default(),
             None => of_symbol_table(&elf),
@@ -66,7 +73,7 @@ impl Symbols {
         functions.retain(|function| function.first_byte != BREAKPOINT);
         functions.retain(|function| {
             let name = function.name.trim_start_matches(['<', '&', '*']);
-            !LIBRARIES.split_whitespace().any(|library| name.starts_with(library))
+            !libraries.split_whitespace().any(|library| name.starts_with(library))
         });
         functions.sort_by_key(|function| function.address);
         functions.dedup_by_key(|function| function.address);
@@ -150,11 +157,13 @@ fn start_of_go_code(elf: &Elf<'_>, functions: &[Function]) -> Option<u64> {
     Some(text.address() + (0..1 << 16).step_by(16).find(fits)? as u64)
 }
 
-/// Whether a Go function belongs to the standard library. All other import paths begin with a host name, except `main`.
+/// Whether a Go function belongs to the standard library. Routines in assembly, such as `gogo`, have no package.
 fn is_standard_library(name: &str) -> bool {
     let without_generics = name.split('[').next().unwrap_or(name);
-    let has_host = without_generics.split_once('/').is_some_and(|(first, _)| first.contains('.'));
-    !has_host && !name.starts_with("main.")
+    match without_generics.split_once('/').or(without_generics.split_once('.')) {
+        Some((top, _)) => GO_STANDARD_LIBRARY.split_whitespace().any(|directory| directory == top),
+        None => true,
+    }
 }
 
 #[cfg(test)]
@@ -174,5 +183,6 @@ mod tests {
             is_standard_library("slices.Sort[go.etcd.io/raft.ID]") && is_standard_library("net/http.Get")
         );
         assert!(!is_standard_library("go.etcd.io/bbolt.(*Tx).Commit") && !is_standard_library("main.apply"));
+        assert!(!is_standard_library("mykv/store.Apply") && !is_standard_library("mykv.Apply"));
     }
 }

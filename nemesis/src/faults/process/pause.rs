@@ -90,12 +90,17 @@ fn resume_held(cx: &mut FaultContext<'_>, node: NodeId, paused: Paused) -> Fault
 pub(in crate::faults) fn resume(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult {
     cx.cluster.processes().resume(node)?;
     let (pids, after) = threads(cx.cluster, node)?;
+    if after.is_empty() {
+        // It may have met a disk error at once. The checker `crashes` judges its exit.
+        cx.proof.require(true, Processes.saw("has exited after SIGCONT").on(node));
+        return Ok(());
+    }
     // A traced thread stops at each wait, so a busy one can be stopped whenever it is read. But its switches show that it runs.
     let switches = |thread: &Stat| Some((thread.id, proc::switches_if_stopped(thread.id)?));
     let mut stopped = after.iter().filter_map(switches).collect::<Vec<_>>();
     let all = eventually(|| {
         stopped.retain(|(id, before)| proc::switches_if_stopped(*id).as_ref() == Some(before));
-        Ok(!after.is_empty() && stopped.is_empty())
+        Ok(stopped.is_empty())
     })?;
     let seen = format!("{} of {} threads in state T after SIGCONT", stopped.len(), after.len());
     cx.proof.require(all, File.saw(seen).of(task_source(&pids)).on(node));

@@ -15,7 +15,7 @@ use evidence::history::{Completion, FailureReason, Reply, Value};
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{EtcdGateway, OpResult, RANGE, TXN, fail, info, post, wire};
+use super::{EtcdGateway, OpResult, PUT, RANGE, TXN, fail, info, post, wire};
 
 const GRANT: &str = "/v3/lease/grant";
 const KEEP_ALIVE: &str = "/v3/lease/keepalive";
@@ -24,8 +24,10 @@ const REVOKE: &str = "/v3/lease/revoke";
 /// The duration of the requested lease, in seconds. With an election timeout of 1 s, etcd grants no lease that is
 /// shorter than 2 s. With a longer election timeout, the shortest possible lease is longer too.
 const TTL_S: u64 = 2;
-/// The polling interval while another client holds the lock.
-const POLL: Duration = Duration::from_millis(20);
+/// The first polling interval while another client holds the lock. It then doubles, because the lock of a lost owner stays for
+/// seconds.
+const POLL: Duration = Duration::from_millis(40);
+const POLL_MAX: Duration = Duration::from_millis(320);
 /// The delay between the read and the write of a client that holds a lock. During this delay, a fault can make the
 /// client lose the lock.
 const WORK: Duration = Duration::from_millis(100);
@@ -57,6 +59,7 @@ impl EtcdGateway {
     /// Waits until no client holds the lock, and then acquires the lock. If an error occurs after the lock was
     /// acquired, the lock is released when its lease expires.
     async fn lock(&mut self, key: &str) -> OpResult<HeldLock> {
+        let mut poll = POLL;
         while Instant::now() < self.deadline {
             let held = self.ask(RANGE, wire::range(key), wire::held).await?;
             if held.text.is_none()
@@ -64,7 +67,8 @@ impl EtcdGateway {
             {
                 return Ok(held_lock);
             }
-            sleep(POLL).await;
+            sleep(poll).await;
+            poll = POLL_MAX.min(2 * poll);
         }
         fail("another client holds the lock")
     }
@@ -114,6 +118,10 @@ impl EtcdGateway {
         let Some((_, id)) = self.lease.as_ref().filter(|(known, _)| known == key) else {
             let granted = |answer: &Json| Some((answer.get("ID")?.clone(), ttl_ms(answer)?));
             let (id, ttl_ms) = self.ask(GRANT, json!({ "TTL": TTL_S.to_string() }), granted).await?;
+            // As in a service registry, the lease has a key. No client reads it, but the digests show a node that fails to delete it.
+            let mut put = wire::put(key, "registered");
+            put["lease"] = id.clone();
+            let _ = post(&mut self.connection, PUT, put, self.deadline).await;
             self.lease = Some((key.to_owned(), id));
             return Ok(Reply::Renewed { ttl_ms });
         };

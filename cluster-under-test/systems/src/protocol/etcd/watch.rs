@@ -1,4 +1,4 @@
-//! Watches all keys. The gateway responds with an endless stream of JSON lines.
+//! Watches the keys of the workload `watch`, which begin with `w`. The gateway responds with an endless stream of JSON lines.
 //!
 //! The stream stays open between operations, and also after a timeout, so that it lasts through partitions and snapshots.
 //! The client opens a new stream if the old one broke, or if an operation does not continue where the last one ended.
@@ -55,9 +55,9 @@ impl EtcdGateway {
         let GatewayConnection::Http(connection) = &self.connection else {
             return fail("the simulation has no watches");
         };
-        // The range from a zero byte to a zero byte stands for all keys.
+        // The range from `w` to `x`, in base64.
         let create =
-            json!({ "create_request": { "key": "AA==", "range_end": "AA==", "start_revision": from } });
+            json!({ "create_request": { "key": "dw==", "range_end": "eA==", "start_revision": from } });
         let body = connection
             .stream(request(connection, "/v3/watch", &create), self.deadline)
             .await

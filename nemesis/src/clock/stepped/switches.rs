@@ -1,0 +1,146 @@
+//! Tells the stepper which threads have used its CPU, without a system call.
+//!
+//! The kernel appends a record to a ring in shared memory whenever a thread of the run, or the stepper itself, gets or leaves the
+//! CPU: see `PERF_RECORD_SWITCH` in perf_event_open(2). That needs no privilege up to `perf_event_paranoid` = 2. Some
+//! distributions and most containers refuse it, and the stepper then [scans](super::idle) the threads at each step.
+
+use std::ffi::c_void;
+use std::io;
+use std::num::NonZeroUsize;
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::ptr::NonNull;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use nix::errno::Errno;
+use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
+use nix::unistd::Pid;
+
+/// The mapping begins with `struct perf_event_mmap_page`, which has the positions of the writer and the reader.
+const HEADER_BYTES: u64 = 4096;
+const DATA_HEAD_AT: u64 = 1024;
+const DATA_TAIL_AT: u64 = 1032;
+/// Room for 4096 records. A step has a few dozen.
+const RING_BYTES: u64 = 16 * 4096;
+const MAPPED_BYTES: NonZeroUsize = NonZeroUsize::new((HEADER_BYTES + RING_BYTES) as usize).unwrap();
+
+// From `linux/perf_event.h`.
+const TYPE_SOFTWARE: u32 = 1;
+const COUNT_SW_DUMMY: u64 = 9;
+const SAMPLE_TID: u64 = 1 << 1;
+const INHERIT: u64 = 1 << 1;
+const EXCLUDE_KERNEL: u64 = 1 << 5;
+const SAMPLE_ID_ALL: u64 = 1 << 18;
+const CONTEXT_SWITCH: u64 = 1 << 26;
+const FLAG_FD_CLOEXEC: u64 = 1 << 3;
+const RECORD_SWITCH: u32 = 14;
+const MISC_SWITCH_OUT: u16 = 1 << 13;
+const MISC_SWITCH_OUT_PREEMPT: u16 = 1 << 14;
+nix::ioctl_write_int_bad!(set_output, nix::request_code_none!(b'$', 5));
+
+/// The first version of `struct perf_event_attr`, which all kernels accept.
+#[derive(Default)]
+#[repr(C)]
+struct EventAttributes {
+    kind: u32,
+    size: u32,
+    config: u64,
+    sample_period: u64,
+    sample_type: u64,
+    read_format: u64,
+    flags: u64,
+    unused: [u64; 2],
+}
+
+/// One record of the ring.
+pub(super) enum Switch {
+    /// The thread has left the CPU because it waits for something.
+    Blocked(Pid),
+    /// The thread has got the CPU, or has left it although it can still run.
+    Runnable(Pid),
+    /// The ring was full, so any thread may have run.
+    Lost,
+}
+
+/// The context switches on one CPU. As an iterator, it returns those that have not been read yet.
+pub(super) struct ContextSwitches {
+    mapping: NonNull<c_void>,
+    events: Vec<OwnedFd>,
+}
+
+impl ContextSwitches {
+    /// Begins to record the switches of the caller, of these threads, and of all that they start from now on.
+    pub(super) fn open(cpu: usize, threads: impl Iterator<Item = Pid>) -> io::Result<Self> {
+        let own = open_event(cpu, Pid::this())?;
+        let protection = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
+        // SAFETY: the call maps unused memory, at an address that the kernel chooses.
+        let mapping = unsafe { mmap(None, MAPPED_BYTES, protection, MapFlags::MAP_SHARED, &own, 0) }?;
+        let mut switches = Self { mapping, events: vec![own] };
+        for thread in threads {
+            let event = open_event(cpu, thread)?;
+            // SAFETY: the request takes only descriptors.
+            unsafe { set_output(event.as_raw_fd(), switches.events[0].as_raw_fd()) }?;
+            switches.events.push(event);
+        }
+        Ok(switches)
+    }
+
+    fn word(&self, offset: u64) -> &AtomicU64 {
+        assert!(offset.is_multiple_of(8) && offset < HEADER_BYTES + RING_BYTES);
+        // SAFETY: the word is aligned and within the mapping, which lives as long as `self`.
+        unsafe { AtomicU64::from_ptr(self.mapping.as_ptr().byte_add(offset as usize).cast()) }
+    }
+}
+
+impl Iterator for ContextSwitches {
+    type Item = Switch;
+
+    fn next(&mut self) -> Option<Switch> {
+        let tail = self.word(DATA_TAIL_AT).load(Ordering::Relaxed);
+        if tail == self.word(DATA_HEAD_AT).load(Ordering::Acquire) {
+            return None;
+        }
+        let read = |position| self.word(HEADER_BYTES + position % RING_BYTES).load(Ordering::Relaxed);
+        // A record is `type: u32, misc: u16, size: u16, pid: u32, tid: u32`.
+        let header = read(tail);
+        let thread = Pid::from_raw((read(tail + 8) >> 32) as i32);
+        self.word(DATA_TAIL_AT).store(tail + (header >> 48), Ordering::Release);
+
+        let direction = (header >> 32) as u16 & (MISC_SWITCH_OUT | MISC_SWITCH_OUT_PREEMPT);
+        Some(match (header as u32, direction) {
+            (RECORD_SWITCH, MISC_SWITCH_OUT) => Switch::Blocked(thread),
+            (RECORD_SWITCH, _) => Switch::Runnable(thread),
+            _ => Switch::Lost,
+        })
+    }
+}
+
+impl Drop for ContextSwitches {
+    fn drop(&mut self) {
+        // SAFETY: no reference into the mapping outlives `self`.
+        let _ = unsafe { munmap(self.mapping, MAPPED_BYTES.get()) };
+    }
+}
+
+fn open_event(cpu: usize, thread: Pid) -> io::Result<OwnedFd> {
+    let attributes = EventAttributes {
+        kind: TYPE_SOFTWARE,
+        size: size_of::<EventAttributes>() as u32,
+        config: COUNT_SW_DUMMY,
+        sample_type: SAMPLE_TID,
+        flags: INHERIT | EXCLUDE_KERNEL | SAMPLE_ID_ALL | CONTEXT_SWITCH,
+        ..EventAttributes::default()
+    };
+    // SAFETY: the call only reads the attributes.
+    let descriptor = Errno::result(unsafe {
+        libc::syscall(
+            libc::SYS_perf_event_open,
+            &raw const attributes,
+            thread.as_raw(),
+            cpu,
+            -1,
+            FLAG_FD_CLOEXEC,
+        )
+    })?;
+    // SAFETY: the descriptor is new, and has no other owner.
+    Ok(unsafe { OwnedFd::from_raw_fd(descriptor as i32) })
+}
