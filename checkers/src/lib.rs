@@ -78,8 +78,8 @@ pub use evidence::summary::Summary;
 pub use evidence::timeline::{self, COUNTERS, Counter, Timeline};
 pub use evidence::{
     Bound, CheckerOutput, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService,
-    NO_LOGS, Observable, Quirk, RaftSettings, ServiceTimes, TimeLimit, TraceCoverage, disturbance, history,
-    overload, text,
+    NO_LOGS, NodeGroup, Observable, Quirk, RaftSettings, ServiceTimes, TimeLimit, Topology, TraceCoverage,
+    disturbance, history, overload, text,
 };
 pub use explain::counterexample::Counterexample;
 pub use explain::diagnosis::{Diagnosis, completed_at, diagnose, headline};

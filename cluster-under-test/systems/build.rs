@@ -22,6 +22,7 @@ const BUNDLED: &[&str] = &[
     "kafka/kafka.toml",
     "mongodb/mongodb.toml",
     "mysql/mysql.toml",
+    "patroni/patroni.toml",
     "kubernetes/kubernetes.toml",
     "consul/consul.toml",
     "vault/vault.toml",

@@ -26,8 +26,8 @@ pub mod timeline;
 
 pub use history::trace;
 pub use run::{
-    Bound, CheckerOutput, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService,
-    NO_LOGS, Observable, Quirk, RaftSettings, ServiceTimes, TimeLimit, TraceCoverage, disturbance, gaps,
-    level, overload, receipts, restorations, summary,
+    Bound, CheckerOutput, Consistency, Evidence, Exception, Expectations, ExpectedFault, MAIN_GROUP,
+    MajorityService, NO_LOGS, NodeGroup, Observable, Quirk, RaftSettings, ServiceTimes, TimeLimit, Topology,
+    TraceCoverage, disturbance, gaps, level, overload, receipts, restorations, summary,
 };
 pub use timeline::connectivity;

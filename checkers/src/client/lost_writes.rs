@@ -59,7 +59,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     let (mut checked, mut lost) = (Scope::default(), Vec::new());
     let mut all = Scope::default();
-    let majority = evidence.expectations.nodes.len() / 2 + 1;
+    let majority = evidence.expectations.topology().servers().len() / 2 + 1;
     for operations in by_key(history.operations()).values() {
         let writes = operations.iter().filter_map(|&write| Some((write, written(write)?)));
         let writes = writes.collect::<Vec<_>>();

@@ -276,7 +276,7 @@ impl<'a> AnomalyCase<'a> {
             return self.nodes();
         }
         if let Some(stall) = self.stall {
-            return stall.node.map_or_else(|| self.evidence.expectations.nodes.clone(), |node| vec![node]);
+            return stall.node.map_or_else(|| self.evidence.expectations.topology().all(), |node| vec![node]);
         }
         self.events().filter_map(|event| event.node).collect::<BTreeSet<_>>().into_iter().collect()
     }
@@ -420,7 +420,7 @@ impl<'a> AnomalyCase<'a> {
             lines.push((Rank::FaultOrLeader, from, format!("{node} leads{term}{by}")));
             lines.push((Rank::FaultOrLeader, until, format!("{node} no longer leads{term}")));
         }
-        for node in self.evidence.traces.iter().map(Trace::node) {
+        for node in self.evidence.member_traces().map(Trace::node) {
             let campaigns = self.evidence.campaigns(node).into_iter();
             lines.extend(campaigns.map(|at| (Rank::Other, at, format!("{node} campaigns"))));
         }

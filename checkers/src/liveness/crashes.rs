@@ -154,7 +154,7 @@ fn is_expected(evidence: &Evidence, faults: &[Disturbance], end: &NodeExit) -> b
         Some(ExitIntent::ClockSkew) => {
             // A node compares its clock with the others, so it may also stop if at least half of all clocks are skewed.
             let is_skewed = |node: &&NodeId| effects.clone().any(|effect| effect.skewed.contains(node));
-            let nodes = &evidence.expectations.nodes;
+            let nodes = evidence.expectations.topology().peers(end.node);
             let skewed = nodes.iter().filter(is_skewed).count();
             is_skewed(&&end.node) || (skewed > 0 && 2 * skewed >= nodes.len())
         }

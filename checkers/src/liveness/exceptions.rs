@@ -35,6 +35,8 @@ pub(crate) enum OutageException {
     ConstrainedElection,
     /// There is neither a connected majority nor a star (Raft paper, section 2).
     NoMajority,
+    /// A connected majority reaches no healthy server, or too few healthy nodes of a group that it needs.
+    MissingGroup,
     /// A node may be connected with a majority, but every such majority contains a faulty node or link, or depends on a removal
     /// whose outcome is unknown (Raft thesis, section 4.1).
     NoHealthyMajority,
@@ -51,7 +53,7 @@ impl OutageException {
     pub(crate) fn counted_as(self) -> Option<Exception> {
         match self {
             Self::NoMajority => None,
-            Self::NoHealthyMajority | Self::ConstrainedElection | Self::FaultyLeader => {
+            Self::MissingGroup | Self::NoHealthyMajority | Self::ConstrainedElection | Self::FaultyLeader => {
                 Some(Exception::UnhealthyPeriod)
             }
             Self::Known(_) => Some(Exception::Quirk),
@@ -64,6 +66,7 @@ impl OutageException {
             Self::ConstrainedElection => {
                 "only nodes whose logs may be outdated reached a majority".to_owned()
             }
+            Self::MissingGroup => "the majority reached too few healthy nodes of another group".to_owned(),
             Self::NoMajority => "there was no connected majority".to_owned(),
             Self::NoHealthyMajority => {
                 "every majority had a faulty node or link, or an uncertain member".to_owned()
@@ -93,6 +96,9 @@ impl Outage<'_> {
     pub(crate) fn exception(&self) -> Option<OutageException> {
         let period = self.period;
 
+        if self.majority.is_none() && period.connected_majority().is_some() {
+            return Some(OutageException::MissingGroup);
+        }
         // 1. Without a connected majority, only a node such as the centre of a star can win an election. If the logs of all
         //    such nodes are outdated, the voters must reject them, and Raft has no leader although it is correct.
         let mut could_lead = period.could_lead().peekable();
@@ -223,6 +229,10 @@ impl Outage<'_> {
     /// Returns whether the node may have campaigned during the outage. If the traces do not show campaigns, it is assumed to
     /// have, so that missing evidence cannot cause a false violation.
     fn campaigned(&self, node: NodeId) -> bool {
+        if let Some(group) = self.period.topology.group_of(node).filter(|group| !group.is_member) {
+            // A group that the cluster needs may have a leader of its own. A mere gateway disturbs nobody.
+            return group.votes || group.spare.is_some();
+        }
         !self.evidence.expectations.trace_coverage.covers(TraceCoverage::Leadership)
             || self.evidence.traces.is_empty()
             || self.campaigns().contains_key(&node)

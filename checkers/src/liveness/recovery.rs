@@ -9,8 +9,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use evidence::connectivity::StablePeriod;
 use evidence::disturbance::disturbances;
-use evidence::history::{Event, History, NodeId, Operation, Phase, Time, is_update, is_write};
+use evidence::history::{Event, FaultEffect, History, NodeId, Operation, Phase, Time, is_update, is_write};
 use evidence::overload::{counted_between, was_severe};
 use evidence::text::{count, names, seconds};
 use evidence::timeline::leadership_intervals;
@@ -50,18 +51,21 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 
     // Anomalies that an exit explains get their own identity. Otherwise, a user who accepts a known crash and the outage that
     // follows it would also accept a hang without a crash.
-    let down = Vec::from_iter(expected.nodes.iter().copied().filter(|&node| stayed_dead(history, node, 0)));
+    let topology = expected.topology();
+    let servers = topology.servers();
+    let down = BTreeSet::from_iter(topology.all().into_iter().filter(|&node| stayed_dead(history, node, 0)));
     let identify = |anomalies: &mut [Anomaly], is_explained: bool| {
         if is_explained {
             anomalies.iter_mut().for_each(|anomaly| "after a node exited".clone_into(&mut anomaly.identity));
         }
     };
-    let lacks_majority = 2 * down.len() >= expected.nodes.len();
+    let exits = FaultEffect { down: down.clone(), ..FaultEffect::default() };
+    let lacks_majority = !StablePeriod::under(&topology, &[exits], 0).spares_majority();
 
     // 1. Each node must serve in time. A request that was sent before the heal counts if it completed afterwards.
     let only_writer = only_writer(evidence, healed_at);
     let (mut served, mut late, mut undecided) = (BTreeMap::new(), Vec::new(), Vec::new());
-    for &node in &expected.nodes {
+    for &node in &servers {
         let requests = history.operations().iter().filter(|operation| {
             operation.node == Some(node) && operation.completed_at.is_none_or(|at| at >= healed_at)
         });
@@ -165,7 +169,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             )
         });
         Finding::new(
-            Opportunities::new(expected.nodes.len() - dead.len(), "all nodes ended after the heal"),
+            Opportunities::new(servers.len() - dead.len(), "all nodes ended after the heal"),
             late,
             valid,
         )
@@ -175,10 +179,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let missing = format!("before the first fault, only {node} accepted writes");
         finding = finding.without("every node accepts writes again", &missing);
     }
+    for group in topology.0.iter().filter(|group| !group.serves) {
+        finding =
+            finding.without(&format!("each node of the group {} recovers", group.name), "it has no clients");
+    }
     if !dead.is_empty() {
         finding = finding.without("every node recovers", &format!("{} ended after the heal", names(&dead)));
     }
-    served.iter().fold(finding.with_checked("nodes", expected.nodes.len()), |finding, (node, at)| {
+    served.iter().fold(finding.with_checked("nodes", servers.len()), |finding, (node, at)| {
         finding.with_checked(&format!("{node} served after ms"), ((at - healed_at) / 1_000_000) as usize)
     })
 }

@@ -95,10 +95,11 @@ impl<'a> Service<'a> {
         for period in self.health.periods(usual).iter().filter(driven) {
             // 1. Measure the longest gap. Only updates that were sent to a node that must serve can show one, but a success on
             //    any node ends it. Without a majority, the gap is still measured, so that an exception can be counted.
-            let majority = period.connected_majority().or_else(|| period.star());
+            let majority = period.serving_majority().or_else(|| period.star());
+            let voters = period.topology.voters();
             let must_serve = |node: NodeId| {
                 period.serves(node)
-                    && period.is_voter(node)
+                    && (period.is_voter(node) || !voters.contains(&node))
                     && majority.as_ref().is_none_or(|nodes| nodes.contains(&node))
             };
             let is_due =
@@ -143,10 +144,16 @@ impl<'a> Service<'a> {
                     self.ignored.entry(exception).or_default().push(until - from);
                 }
                 (None, Some(gap)) => {
-                    let majority = joined(&Vec::from_iter(outage.majority.iter().flatten()), ", ");
+                    let (majority, others): (Vec<NodeId>, Vec<NodeId>) =
+                        outage.majority.iter().flatten().partition(|node| voters.contains(node));
+                    let majority = joined(&majority, ", ");
                     let nodes = match period.centre().filter(|_| period.connected_majority().is_none()) {
                         Some(centre) => format!("{centre} is connected with all nodes"),
-                        None => format!("{majority} are a connected majority"),
+                        None if others.is_empty() => format!("{majority} are a connected majority"),
+                        None => format!(
+                            "{majority} are a connected majority, and reach {}",
+                            joined(&others, ", ")
+                        ),
                     };
                     let what = format!("{nodes}, but no update succeeded");
                     let mut causes = outage.cause();

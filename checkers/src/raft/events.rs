@@ -210,9 +210,10 @@ pub(super) struct ClusterEvents<'a> {
 impl<'a> ClusterEvents<'a> {
     /// Returns no events if a node left no trace, because the missing events could justify what the other nodes did.
     pub(super) fn new(evidence: &'a Evidence) -> Self {
-        let traces = if super::silent_nodes(evidence).is_empty() { &evidence.traces[..] } else { &[] };
+        let are_complete = super::silent_nodes(evidence).is_empty();
+        let traces = evidence.member_traces().filter(|_| are_complete);
         let voters = super::voters::fixed_voters(evidence);
-        let nodes: Vec<_> = traces.iter().map(|trace| NodeEvents::new(trace, evidence, voters)).collect();
+        let nodes: Vec<_> = traces.map(|trace| NodeEvents::new(trace, evidence, voters)).collect();
         let mut tenures = Vec::new();
         for NodeEvents { events, .. } in &nodes {
             for (index, event) in events.iter().enumerate() {

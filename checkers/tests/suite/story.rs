@@ -5,6 +5,7 @@
 //! check linearizable            (for a counter: count two_leaders; for the failures that several checkers find: check crashes recovery;
 //!                               for the sentences about a run: check narrative)
 //! expect nodes n1 n2            (also: kinds read write | ok 10 | fault kill 1 | recovery 5000 | speed 5 | unavailable 2000 | majority-serves 5000 | complete | successor)
+//! expect group main member votes serves spare 1 n1 n2   (all words between the name and the nodes are optional)
 //! expect exception faulty-disk the reason
 //! expect bound votes at-most 2  (or: at-least 2, or: at-least 2 required)
 //! expect traces leadership truncation   (which events the traces contain, and further observables; default: all)
@@ -69,7 +70,7 @@ use serde::de::value::Error;
 use serde::de::{DeserializeOwned, IntoDeserializer};
 
 use history_checker::{
-    Bound, Budget, CheckerOutput, Evidence, Expectations, ExpectedFault, History, MajorityService,
+    Bound, Budget, CheckerOutput, Evidence, Expectations, ExpectedFault, History, MajorityService, NodeGroup,
     RaftSettings, ServiceTimes, Trace,
 };
 
@@ -234,6 +235,14 @@ impl<'a> StoryLine<'a> {
     fn expectation(&mut self, expectations: &mut Expectations) {
         match self.next() {
             "nodes" => expectations.nodes = self.nodes(),
+            "group" => expectations.groups.push(NodeGroup {
+                name: self.next().to_owned(),
+                is_member: self.accept("member"),
+                votes: self.accept("votes"),
+                serves: self.accept("serves"),
+                spare: self.accept("spare").then(|| self.parse("a number")),
+                nodes: self.nodes(),
+            }),
             "kinds" => expectations.operation_kinds = (0..self.words.len()).map(|_| self.named()).collect(),
             "ok" => expectations.ok_operations_min = self.number(),
             "fault" => {

@@ -23,6 +23,7 @@ mod system;
 
 pub use description::actions::Action;
 pub use description::digests::StateComparison;
+pub use description::groups::NODES_MAX;
 pub use description::leader::PRESETS;
 pub use description::reader::{PatternMatches, recognize_library};
 pub use description::{ActionError, DescriptionFile, MAIN_PROCESS};

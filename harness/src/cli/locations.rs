@@ -46,7 +46,7 @@ impl Locations {
             // This process becomes the stepper, and never returns from the call. The run directory does not exist yet, so the
             // stepper logs to stderr. The run continues in a child, which gets its own subscriber below.
             tracing::subscriber::with_default(logger().with_writer(std::io::stderr).finish(), || {
-                stepped::enter(plan.nodes.into(), plan.seed, plan.date, plan.schedule.needs(Needs::Disks))
+                stepped::enter(plan.node_ids().len(), plan.seed, plan.date, plan.has_faulty_disks())
             })
             .map_err(|error| {
                 Error::harness(format!("failed to step the run: {error}")).help("use --mode real-time")

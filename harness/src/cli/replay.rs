@@ -285,7 +285,7 @@ fn freeze_time(
     let Some(until) = steps.get(..step).filter(|_| step > 0) else {
         return Err(Error::usage(format!("--until {step}: the run has the steps 1 to {}", steps.len())));
     };
-    let listeners = vec![SocketAddr::from(([127, 0, 0, 1], 0)); plan.nodes.into()];
+    let listeners = vec![SocketAddr::from(([127, 0, 0, 1], 0)); plan.servers().into()];
     let (sandbox, run) =
         Locations { results: locations.results.join("replay") }.enter(plan, Purpose::Test, listeners)?;
     let runtime = crate::os::runtime()?;

@@ -242,7 +242,7 @@ fn describe(plan: &Plan) -> String {
     };
     format!(
         "{} of {}{pre_vote}{check_quorum} · workload {}{reads}{consistency} · {} clients · {} s{speed} · {} · seed {}{bug}",
-        count(plan.node_ids().len(), "node"),
+        plan.describe_nodes(),
         plan.system_label(),
         plan.workload,
         plan.concurrency,

@@ -39,11 +39,11 @@ pub(super) struct UpArgs {
 }
 
 impl UpArgs {
-    fn endpoints(&self) -> Result<Vec<SocketAddr>> {
+    fn endpoints(&self, nodes: u16) -> Result<Vec<SocketAddr>> {
         let IpAddr::V4(address) = self.listen.ip() else {
             return Err(Error::usage(format!("--listen {}: use an IPv4 address", self.listen)));
         };
-        let (listen, nodes) = (self.listen, self.cluster.nodes());
+        let listen = self.listen;
         let endpoints = (listen.port()..=u16::MAX).take(nodes.into()).map(|port| (address, port).into());
         Some(endpoints.collect::<Vec<_>>())
             .filter(|endpoints| endpoints.len() == usize::from(nodes))
@@ -70,7 +70,7 @@ pub(super) fn run(args: &UpArgs) -> Result<ExitCode> {
     })?;
     let plan = Admitted::plan(plan, true)?;
     plan.check_machine()?;
-    let endpoints = args.endpoints()?;
+    let endpoints = args.endpoints(plan.servers())?;
     let (sandbox, directory) = args.locations.enter(&plan, Purpose::Up, endpoints)?;
 
     let runtime = crate::os::runtime()?;

@@ -30,6 +30,21 @@ impl Trial {
     /// All trials, in the order in which they run.
     pub(crate) const ALL: [Self; 4] = [Self::Speed, Self::Stepping, Self::OneNode, Self::TwoNodes];
 
+    /// What a description can say if its system cannot even boot this way.
+    pub(crate) fn way_out(self) -> &'static str {
+        match self {
+            Self::Speed => {
+                "if only its faulty disk keeps the system from booting, raise `node.boot_limit_s`, or list the disk faults under [excluded_faults]"
+            }
+            Self::Stepping => {
+                "if the system never boots in stepped time, write the reason as `defaults.not_stepped` in its description, or use --mode real-time"
+            }
+            Self::OneNode | Self::TwoNodes => {
+                "if the system needs more nodes, write `\"nodes > 2\" = \"the reason\"` under [requires] in its description, or use --nodes"
+            }
+        }
+    }
+
     /// The size of the cluster, if that is the question.
     pub(crate) fn nodes(self) -> Option<u16> {
         match self {

@@ -5,7 +5,7 @@
 //! [`ScheduleContext::allows`] before it uses a fault, and the answer depends on whether the user has asked for it
 //! ([`ChosenBy`]).
 
-use checkers::TraceCoverage;
+use checkers::{NodeGroup, TraceCoverage};
 use nemesis::faults::{Fault, Needs, Params};
 use nemesis::script::{Injection, Instruction, alternatives};
 use nemesis::target::Target;
@@ -104,7 +104,7 @@ impl<'a> ScheduleContext<'a> {
     /// Returns the useful targets of a fault that are possible, beginning with the one that exposes the most bugs.
     pub(super) fn targets(&self, fault: &Fault) -> Vec<Target> {
         let is_possible = |target: &&Target| {
-            target.check(self.plan.nodes.into()).is_ok() && (self.shows_leader || !target.needs_leader())
+            target.check_in(&self.plan.topology()).is_ok() && (self.shows_leader || !target.needs_leader())
         };
         fault.targets.iter().filter(is_possible).cloned().collect()
     }
@@ -122,7 +122,7 @@ impl<'a> ScheduleContext<'a> {
             Instruction::Inject(Injection { fault, params, target }) => {
                 self.allows(fault, &params, ChosenBy::Seed).ok()?;
                 if !matches!(target, Target::Role(_)) {
-                    target.check(self.plan.nodes.into()).ok()?;
+                    target.check_in(&self.plan.topology()).ok()?;
                 }
                 Some(self.inject(fault, &params, target))
             }
@@ -162,6 +162,10 @@ fn risk(
         if fault.needs == Needs::Steps && !plan.expectations.trace_coverage.covers(TraceCoverage::Leadership)
         {
             return Some("its step commands assume the elections of Raft");
+        }
+        let is_in_the_way = |group: &NodeGroup| group.spare.is_some() || (group.is_member && !group.serves);
+        if fault.needs == Needs::Steps && plan.topology().0.iter().any(is_in_the_way) {
+            return Some("its step commands assume that each member serves clients without other groups");
         }
         let own = &plan.settings;
         let usual = &system.default_settings;

@@ -87,7 +87,7 @@ impl ScheduleContext<'_> {
     /// leadership transfer. Without either, it leaves a bare majority once per node, so that each node is needed for a quorum.
     pub(super) fn each_node_leads(&mut self) -> Script {
         let mut script = Script { name: "each-node-leads".to_owned(), ..Script::default() };
-        for node in self.plan.node_ids() {
+        for node in self.plan.topology().members() {
             if let Some(hold) = self.step("hold all").filter(|_| !self.plan.relies_on_clocks()) {
                 script.steps.push(hold);
                 script.steps.extend(self.step("deliver all"));

@@ -21,7 +21,11 @@ impl Plan {
     /// Stores the schedule in a plan whose options are resolved, and derives the expectations.
     pub(super) fn set_schedule(&mut self, schedule: Schedule, source: &FaultSource) {
         self.schedule = schedule;
-        self.expectations.nodes = self.node_ids();
+        let topology = self.topology();
+        self.expectations.nodes = topology.members();
+        if !self.system().groups.is_empty() {
+            self.expectations.groups = topology.0;
+        }
         self.expectations.recovery_limit_ms = self.recovery_limit_ms;
         self.expectations.complete = true;
         self.expectations.every_step = matches!(source, FaultSource::Named(_));

@@ -19,13 +19,15 @@ impl Plan {
             }
             None => Ok(()),
         };
-        if machine.sandbox.kind == Ok(SandboxKind::Cooperative) && self.system().node.ports.is_empty() {
+        if machine.sandbox.kind == Ok(SandboxKind::Cooperative)
+            && self.system().of_each_group().any(|group| group.node.ports.is_empty())
+        {
             require(
                 &format!("run {}", self.system),
                 machine.sandbox.refusals.last().map(|(_, missing)| missing),
             )?;
         }
-        if self.system().node.image.is_some()
+        if self.system().of_each_group().any(|group| group.node.image.is_some())
             && machine.sandbox.kind.as_ref().is_ok_and(|kind| !kind.has_namespaces())
         {
             require(

@@ -44,7 +44,7 @@ pub(crate) use calibration::Trial;
 use checkers::history::NodeId;
 use checkers::model::Object;
 use checkers::text::count;
-use checkers::{Expectations, MajorityService, RaftSettings};
+use checkers::{Expectations, MajorityService, RaftSettings, Topology};
 pub use context::FaultSupport;
 pub(crate) use options::{FaultSource, OPERATION_TIMEOUT_MS};
 pub use planner::Planner;
@@ -52,6 +52,7 @@ use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
 use nemesis::actor::{Execution, Failover};
+use nemesis::faults::Needs;
 use nemesis::net::Tcp;
 use nemesis::script::Schedule;
 use serde::{Deserialize, Serialize};
@@ -102,7 +103,7 @@ pub struct Plan {
     /// What the planner knew about the system on the machine on which it drew this plan.
     #[serde(default, skip_serializing_if = "Calibration::is_empty")]
     pub calibration: Calibration,
-    /// Number of nodes.
+    /// Number of members. Further groups may add nodes; see [`topology`](Self::topology).
     pub nodes: u16,
     /// The names of the workloads, joined by `+`, beginning with the main one.
     pub workload: String,
@@ -147,6 +148,9 @@ pub struct Plan {
     /// Whether the run is [stepped](nemesis::clock::stepped).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stepped: bool,
+    /// Whether this calibration run has the faulty disks of later runs, although it has no faults.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub measures_disks: bool,
 }
 
 /// The purposes of random numbers. Each has its own stream, so that adding a fault does not change the operations of the
@@ -332,7 +336,7 @@ impl Plan {
     /// The time after which some client sends a new write if none is answered.
     fn write_timeout_ms(&self) -> u64 {
         self.short_timeout_ms
-            .filter(|_| TimeoutPolicy::are_all_used(self.concurrency, self.nodes))
+            .filter(|_| TimeoutPolicy::are_all_used(self.concurrency, self.servers()))
             .unwrap_or(self.operation_timeout_ms)
     }
 
@@ -342,9 +346,42 @@ impl Plan {
         u64::from(self.rate) * self.time_limit_ms / 10_000
     }
 
-    /// The IDs of the nodes.
+    /// All nodes with their jobs.
+    pub fn topology(&self) -> Topology {
+        match &self.described {
+            Some(file) => file.description.topology(self.nodes),
+            None => Topology::alike(&Vec::from_iter((1..=self.nodes).map(NodeId))),
+        }
+    }
+
+    /// The IDs of the nodes of all groups.
     pub fn node_ids(&self) -> Vec<NodeId> {
-        (1..=self.nodes).map(NodeId).collect()
+        self.topology().all()
+    }
+
+    /// The number of nodes that get clients.
+    pub(crate) fn servers(&self) -> u16 {
+        self.topology().servers().len() as u16
+    }
+
+    /// Such as `3 nodes`, or `5 nodes (main: n1–n3, gateway: n4–n5)`.
+    pub(crate) fn describe_nodes(&self) -> String {
+        let topology = self.topology();
+        let mut groups = Vec::new();
+        for group in &topology.0 {
+            match group.nodes[..] {
+                [first, .., last] => groups.push(format!("{}: {first}–{last}", group.name)),
+                [only] => groups.push(format!("{}: {only}", group.name)),
+                [] => {}
+            }
+        }
+        let all = count(topology.all().len(), "node");
+        if groups.len() > 1 { format!("{all} ({})", groups.join(", ")) } else { all }
+    }
+
+    /// Whether the nodes keep their data on faulty disks.
+    pub(crate) fn has_faulty_disks(&self) -> bool {
+        self.measures_disks || self.schedule.needs(Needs::Disks)
     }
 
     /// All workloads, beginning with the main one.
@@ -392,7 +429,7 @@ impl Plan {
         let steps = &self.schedule;
         format!(
             "{}, {}, {} s: {steps}",
-            count(self.nodes.into(), "node"),
+            self.describe_nodes(),
             count(self.concurrency as usize, "client"),
             self.duration().as_millis().div_ceil(1000)
         )

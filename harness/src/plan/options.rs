@@ -19,9 +19,10 @@ use crate::spec::scenario::Scenario;
 use crate::spec::syntax::plain;
 use crate::spec::{ClientTimeouts, ClusterSpec, Mode, OnOff, RunSpec, SYSTEM, Span, refuse_unused};
 use crate::workload::{self, TimeoutPolicy, Workload};
-use nemesis::faults::BASIC_FAULTS;
 use nemesis::faults::selection::{self, Choice};
+use nemesis::faults::{BASIC_FAULTS, Needs};
 use nemesis::net::Tcp;
+use nemesis::script::Line;
 use systems::System;
 use systems::parameters::{Assignments, Value};
 
@@ -69,6 +70,20 @@ impl FaultSource {
     /// Whether the user has left the choice of the faults to the harness.
     pub(super) fn is_open(&self) -> bool {
         matches!(self, Self::Drawn(_)) && self.choices().is_none()
+    }
+
+    /// Whether some of its faults may need this capability.
+    pub(super) fn may_use(&self, needs: Needs) -> bool {
+        let is_such =
+            |line: &Line| matches!(line, Line::Inject(injection, _) if injection.fault.needs == needs);
+        match self {
+            Self::Named(scenarios) => {
+                scenarios.iter().flat_map(|own| own.lines.iter().flatten()).any(is_such)
+            }
+            Self::Drawn(_) => {
+                self.choices().is_none_or(|choices| choices.iter().any(|choice| choice.fault.needs == needs))
+            }
+        }
     }
 
     pub(super) fn of(spec: &RunSpec, system: &System, is_search: bool) -> Result<Self> {
@@ -229,12 +244,12 @@ fn set_clients(plan: &mut Plan, spec: &RunSpec, workload: &Workload) {
     } else {
         (RATE_PER_ELECTION * speed * 1000 / election_ms).clamp(RATE_MIN, rate_max)
     } as u32;
-    let concurrency = (u32::from(plan.nodes) * per_node).max(CONCURRENCY_MIN);
+    let concurrency = (u32::from(plan.servers()) * per_node).max(CONCURRENCY_MIN);
     plan.concurrency = spec.concurrency.or(workload.load.map(|load| load.concurrency)).unwrap_or(concurrency);
     plan.rate = spec.rate.or(workload.load.map(|load| load.rate)).unwrap_or(rate);
     // The other clients wait long enough to see what a node answers after its own internal timeout. That needs some who keep
     // writing meanwhile, and a client with a lock or a watch cannot move to another node.
-    let timeouts = if workload.is_plain() && TimeoutPolicy::are_all_used(plan.concurrency, plan.nodes) {
+    let timeouts = if workload.is_plain() && TimeoutPolicy::are_all_used(plan.concurrency, plan.servers()) {
         ClientTimeouts((8 * election_ms).clamp(OPERATION_TIMEOUT_MS, systems::TIMEOUT_MAX_MS), Some(short_ms))
     } else {
         ClientTimeouts(OPERATION_TIMEOUT_MS, None)

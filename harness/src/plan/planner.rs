@@ -195,14 +195,16 @@ impl Planner {
     }
 
     /// Returns the plan of a calibration run, or why it is not possible. It uses the defaults of the description, so that one
-    /// stored result serves all commands. It takes only those of the user's options that identify the system and its
+    /// stored result serves all commands. It takes only those of the user's options that identify the system, its timers and its
     /// guarantees.
     pub(crate) fn trial(&self, trial: Trial) -> Result<Admitted<Plan>> {
         let system = self.base.system();
-        let election_ms = system.default_settings.election_ms;
+        let election_ms = self.given.cluster.settings(system).election_ms;
         let mut spec = RunSpec::with(|spec| {
             spec.cluster.system.clone_from(&self.given.cluster.system);
             spec.cluster.binary.clone_from(&self.given.cluster.binary);
+            spec.cluster.election_timeout = self.given.cluster.election_timeout;
+            spec.cluster.heartbeat = self.given.cluster.heartbeat;
             spec.cluster.param = self.base.options().cluster.param;
             spec.cluster.nodes = trial.nodes().or(self.given.cluster.nodes).or(Some(if self.is_search {
                 3
@@ -229,6 +231,7 @@ impl Planner {
             Trial::Speed => {}
             Trial::Stepping => {
                 self.supports(Needs::Steps)?;
+                system.defaults.not_stepped.as_ref().map_or(Ok(()), |reason| Err(Error::usage(reason)))?;
                 spec.mode = Some(Mode::Stepped);
                 spec.rate = spec.rate.map(|rate| {
                     (u64::from(rate) * TRIAL_MS).div_ceil(SEARCH_TIMEOUTS / 4 * election_ms) as u32
@@ -240,6 +243,11 @@ impl Planner {
         let source = FaultSource::random(Vec::new());
         let mut plan = resolve(&self.base, &spec, &RunSpec::default(), &source)?.with_raft_settings();
         plan.set_schedule(Schedule::default(), &source);
+        // Faulty disks make a run slower and need more CPU, and any run of a search may get them.
+        let context = ScheduleContext::new(std::slice::from_ref(&plan), self.support);
+        let mut disk_faults = FAULTS.iter().filter(|fault| fault.needs == Needs::Disks);
+        plan.measures_disks =
+            self.source.may_use(Needs::Disks) && disk_faults.any(|fault| context.suits_any_script(fault));
         // The question is whether the system serves at all, and the recovery phase shows that.
         plan.expectations.ok_operations_min = 1;
         plan.expectations.operation_kinds.clear();
@@ -345,7 +353,7 @@ impl Planner {
 
     fn check(&self, plan: &Plan, schedule: &Schedule) -> Result<()> {
         for script in &schedule.0 {
-            check_script(script, plan.nodes)?;
+            check_script(script, &plan.topology())?;
         }
         // `kill:before=boot` works only in the first script. That is an error if the user has named the scenarios; otherwise
         // the fault is skipped.

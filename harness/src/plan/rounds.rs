@@ -55,7 +55,7 @@ struct Rounds<'s, 'a> {
 impl ScheduleContext<'_> {
     /// Adds rounds to a script.
     pub(super) fn rounds(&mut self, script: &mut Script, number: u64) {
-        let all = self.plan.node_ids();
+        let all = self.plan.topology().members();
         let rivals = self.pick(&[2, all.len()]);
         let removable = if self.rng.random_ratio(1, 4) { all.len().saturating_sub(2).min(2) } else { 0 };
         let mut rounds = Rounds {
@@ -87,7 +87,7 @@ impl ScheduleContext<'_> {
 
 impl Rounds<'_, '_> {
     fn round(&mut self, winner: NodeId, predecessor: Option<NodeId>) {
-        let all = self.context.plan.node_ids();
+        let all = self.context.plan.topology().members();
         let others = without(&all, &[winner]);
         let needed = all.len() / 2;
         // Prefer voters that never lead. If they are too few, draw either just a quorum or all other nodes.

@@ -11,9 +11,9 @@ use checkers::TraceCoverage;
 use checkers::timeline::Counter;
 use nemesis::faults::{FAULTS, Fault, Needs, Params};
 use nemesis::script::{Condition, Injection, Instruction, Line, Schedule, Script, StepCommand};
-use nemesis::target::Target;
+use nemesis::target::{ANY_GROUP, Target};
 
-use rand::seq::SliceRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 
 use super::context::{ChosenBy, ScheduleContext};
 use super::validate::check_script;
@@ -155,8 +155,22 @@ impl ScheduleContext<'_> {
         if !self.shows_leader {
             self.adapt_to_unknown_leader(&mut script, chosen)?;
         }
-        check_script(&script, self.plan.nodes)?;
+        self.draw_group(&mut script);
+        check_script(&script, &self.plan.topology())?;
         Ok(script)
+    }
+
+    /// Replaces the group `any` by one of the further groups, the same one in all lines.
+    fn draw_group(&mut self, script: &mut Script) {
+        let topology = self.plan.topology();
+        let Some(drawn) = topology.0[1..].choose(&mut self.rng) else { return };
+        for target in script.targets_mut() {
+            if let Target::InGroup(_, name) = target
+                && name == ANY_GROUP
+            {
+                name.clone_from(&drawn.name);
+            }
+        }
     }
 
     /// Draws the first of the alternatives of a line that the run allows. Returns `None` for `-`.

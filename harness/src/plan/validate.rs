@@ -4,21 +4,20 @@
 
 use std::path::Path;
 
-use checkers::Consistency;
 use checkers::history::OpKind;
 use checkers::model::Object;
+use checkers::{Consistency, Topology};
 use nemesis::faults::{BEFORE, Fault, NAMED_PROCESS, Needs, Params};
 use nemesis::script::{Injection, Instruction, Script};
+use nemesis::target::{Target, TargetError};
 use systems::names::is_plain_name;
-use systems::{Action, Guard, MAIN_PROCESS, TIMEOUT_MAX_MS};
+use systems::{Action, Guard, MAIN_PROCESS, NODES_MAX, TIMEOUT_MAX_MS};
 
 use super::{Plan, maintenance};
 use crate::error::{Error, Result};
 use crate::spec::{Span, refuse_unused};
 use crate::workload::{self, Workload};
 
-/// Maximum number of nodes. The sandbox has no IP addresses for more nodes.
-const NODES_MAX: u16 = 99;
 /// Maximum number of clients. Each client needs its own ports at the IP address of harness.
 const PROCESSES_MAX: u32 = 10_000;
 /// Maximum rate of operations per second. No cluster can serve a higher rate.
@@ -65,7 +64,7 @@ impl Plan {
         if let Some(node) = nodes.find(|node| !(1..=self.nodes).contains(&node.0)) {
             return Err(Error::usage(format!("expectations.nodes: {node} does not exist")));
         }
-        self.schedule.0.iter().try_for_each(|script| check_script(script, self.nodes))
+        self.schedule.0.iter().try_for_each(|script| check_script(script, &self.topology()))
     }
 
     /// Checks that the system supports the settings and the workload of the plan.
@@ -95,6 +94,19 @@ impl Plan {
         }
         if !(1..=NODES_MAX).contains(&self.nodes) {
             return Err(Error::usage(format!("--nodes {}: choose 1 to {NODES_MAX} nodes", self.nodes)));
+        }
+        let topology = self.topology();
+        if topology.0[0].nodes.is_empty() {
+            return Err(Error::usage(format!(
+                "--nodes {}: that counts the voters of all groups, and leaves no node for [node]",
+                self.nodes
+            )));
+        }
+        if topology.all().len() > NODES_MAX.into() {
+            return Err(Error::usage(format!(
+                "--nodes {}: with all groups, that makes more than {NODES_MAX} nodes",
+                self.nodes
+            )));
         }
         self.settings.parameters.check(self.system(), self.nodes)?;
         if self.speed() > 1
@@ -267,7 +279,12 @@ impl Plan {
             return Err(Error::usage("it needs a stepped run").help("add --mode stepped"));
         }
         if let Some(process) = params.optional_word(NAMED_PROCESS.name) {
-            let further: Vec<_> = self.system().processes.keys().map(String::as_str).collect();
+            let further: Vec<_> = self
+                .system()
+                .of_each_group()
+                .flat_map(|group| group.processes.keys())
+                .map(String::as_str)
+                .collect();
             let error = Error::usage(format!("{name} has no process `{process}`"));
             if further.is_empty() {
                 return Err(error.help(
@@ -309,8 +326,9 @@ impl Plan {
     }
 }
 
-/// Checks each line of a script for a cluster of this size.
-pub(super) fn check_script(script: &Script, nodes: u16) -> Result<()> {
+/// Checks each line of a script for this cluster.
+pub(super) fn check_script(script: &Script, topology: &Topology) -> Result<()> {
+    let nodes = topology.all().len() as u16;
     if let Some(step) = script.step_command_without_hold() {
         return Err(
             Error::usage(format!("`{step}`: no `hold` is in force")).help("write `hold all` before it")
@@ -322,7 +340,7 @@ pub(super) fn check_script(script: &Script, nodes: u16) -> Result<()> {
             "`kill:before=boot` must be the first line of the first scenario, and name one node, such as n3",
         ));
     }
-    if script.late_founder().is_some() && nodes < 3 {
+    if script.late_founder().is_some() && topology.members().len() < 3 {
         return Err(
             Error::usage("`kill:before=boot`: the other nodes must be a majority").help("raise --nodes")
         );
@@ -331,6 +349,18 @@ pub(super) fn check_script(script: &Script, nodes: u16) -> Result<()> {
     for step in &script.steps {
         script.check(step, faults, nodes).map_err(|error| Error::usage(format!("`{step}`: {error}")))?;
         faults += usize::from(matches!(step, Instruction::Inject(_)));
+    }
+    for injection in script.injections() {
+        let target = match &injection.target {
+            Target::Role(name) => &script.roles[name],
+            target => target,
+        };
+        let refuse = |error| Error::usage(format!("`{} {target}`: {error}", injection.fault.name));
+        target.check_in(topology).map_err(refuse)?;
+        let is_outside = matches!(target, Target::InGroup(_, name) if topology.named(name).is_some_and(|group| !group.is_member));
+        if is_outside && injection.fault.needs.is_of_members() {
+            return Err(refuse(TargetError::NoMember));
+        }
     }
     Ok(())
 }

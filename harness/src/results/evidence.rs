@@ -91,14 +91,15 @@ pub(super) fn check_belongs(plan: &Plan, history: &History) -> Result<()> {
         | Event::NotSteppable { .. }
         | Event::Phase { .. } => &[],
     });
-    let last = operation_nodes.chain(affected_nodes.copied()).max().filter(|node| node.0 > plan.nodes);
+    let last =
+        operation_nodes.chain(affected_nodes.copied()).max().filter(|node| !plan.node_ids().contains(node));
     let describe =
         |(system, workload, seed): (String, &String, u64)| format!("{system}, {workload}, seed {seed}");
     let difference = match last {
         _ if of_plan != of_history => {
             format!("the plan is for {}, the history for {}", describe(of_plan), describe(of_history))
         }
-        Some(node) => format!("the plan has {} nodes, but the history contains {node}", plan.nodes),
+        Some(node) => format!("the plan has {}, but the history contains {node}", plan.describe_nodes()),
         None => return Ok(()),
     };
     Err(Error::usage(difference))

@@ -48,18 +48,22 @@ const USUAL_BOOT: Duration = Duration::from_secs(3);
 /// excerpts of the nodes' logs.
 pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> Result<()> {
     check_client_port(cluster)?;
+    // A first start computes and writes a lot, often under a timeout, which fast clocks would shorten.
+    cluster.set_speed(1)?;
     let probe = Probe::of(plan)?;
     let began = Instant::now();
-    let mut nodes = cluster.node_ids();
+    // The servers may need the other nodes, so they come last.
+    let servers = cluster.server_ids();
+    let mut all = cluster.node_ids();
+    all.sort_by_key(|node| servers.contains(node));
+    let mut nodes = all.clone();
     let late = plan.schedule.late_founder();
     nodes.retain(|&node| Some(node) != late);
-    let in_order = cluster.system().starts_in_order();
-    if !in_order {
-        nodes.iter().try_for_each(|&node| cluster.start_first(node))?;
-    }
+    let in_order = |node| cluster.system_of(node).starts_in_order();
+    nodes.iter().filter(|&&node| !in_order(node)).try_for_each(|&node| cluster.start_first(node))?;
     let serve = async |nodes: &[NodeId]| {
         for &node in nodes {
-            if in_order {
+            if in_order(node) {
                 cluster.start_first(node)?;
             }
             let is_last = nodes.last() == Some(&node);
@@ -80,15 +84,15 @@ pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> 
                 // skipped.
                 Err(_) => {
                     cluster.start_first(late)?;
-                    nodes = cluster.node_ids();
+                    nodes = all;
                     serve(&nodes).await?;
                 }
             }
         }
     }
-    let first = nodes[0];
+    let first = *servers.iter().find(|node| nodes.contains(node)).unwrap_or(&servers[0]);
     for workload in plan.workloads() {
-        let mut client = cluster.system().client(cluster.spec(first), plan.client_options_for(workload));
+        let mut client = cluster.client(first, plan.client_options_for(workload));
         client.prepare().await.map_err(|reason| {
             Error::harness(format!("all nodes serve, but the preparation of the clients failed: {reason}"))
                 .help(log_excerpts(cluster.specs(), first))
@@ -101,11 +105,11 @@ pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> 
     }
     event::enter(Stage::Booted {
         serving: nodes.len(),
-        nodes: plan.nodes.into(),
+        nodes: plan.node_ids().len(),
         after: began.elapsed(),
         leader: leader(cluster),
     });
-    Ok(())
+    cluster.set_speed(plan.speed())
 }
 
 pub(super) fn leader(cluster: &RunningCluster) -> Option<Leader> {
@@ -124,7 +128,7 @@ fn check_client_port(cluster: &RunningCluster) -> Result<()> {
     })
 }
 
-/// Waits until a node completes an operation. The last node must also report all nodes as voters.
+/// Waits for the startup commands of a node, and until a server completes an operation. At last, all members must be voters.
 async fn wait_until_serving(
     plan: &Plan,
     cluster: &RunningCluster,
@@ -133,13 +137,15 @@ async fn wait_until_serving(
     began: Instant,
     stop: &StopRequest,
 ) -> Result<()> {
-    let system = cluster.system();
-    let mut client = cluster.system().client(cluster.spec(node), plan.client_options());
+    let limit_s = cluster.system().of_each_group().map(|group| group.node.boot_limit_s).max().unwrap_or(0);
+    let voters = plan.topology().voters();
+    let mut client = cluster.client(node, plan.client_options());
     let (mut last_death, mut deaths) = (None::<Death>, BTreeMap::<NodeId, usize>::new());
     event::enter(Stage::Booting { node, obstacle: None });
     for attempt in 1.. {
         let obstacle = match cluster.pending_step(node) {
             Some(step) => Err(format!("{step} (see {})", cluster.spec(node).steps_log().display())),
+            None if !cluster.server_ids().contains(&node) => Ok(()),
             None => probe
                 .send(&mut *client, &format!("boot-{node}-{attempt}"))
                 .await
@@ -163,11 +169,13 @@ async fn wait_until_serving(
             .filter(|(_, times)| **times >= CRASH_LOOP)
             .map(|(node, _)| *node)
             .collect::<Vec<_>>();
-        let is_loop = looping.contains(&node) || 2 * looping.len() >= plan.nodes.into();
+        let is_loop = looping.contains(&node)
+            || 2 * looping.iter().filter(|node| voters.contains(node)).count() >= voters.len();
         if let Some(death) = last_death.as_ref().filter(|death| {
-            !system.node.restart && death.intent != Some(ExitIntent::Retry)
+            !cluster.system_of(death.node).node.restart && death.intent != Some(ExitIntent::Retry)
                 || is_loop && looping.contains(&death.node)
         }) {
+            let system = cluster.system_of(death.node);
             let times =
                 if system.node.restart { format!(" {} times", deaths[&death.node]) } else { String::new() };
             let message = format!("{} ended{times} while booting: {}", death.node, death.status);
@@ -180,8 +188,8 @@ async fn wait_until_serving(
         if stop.requested() {
             return Err(Error::harness("stopped while booting"));
         }
-        if began.elapsed().as_secs() >= system.node.boot_limit_s {
-            let message = format!("{node} did not serve within {} s; {obstacle}", system.node.boot_limit_s);
+        if began.elapsed().as_secs() >= limit_s {
+            let message = format!("{node} did not serve within {limit_s} s; {obstacle}");
             let ended =
                 last_death.map(|death| format!("{} ended and was restarted: {}\n", death.node, death.status));
             let refusal =
@@ -210,8 +218,8 @@ async fn serves_elsewhere(plan: &Plan, cluster: &RunningCluster, probe: &Probe, 
     if system.client.store().is_none_or(|store| store.not_leader.is_some()) {
         return false;
     }
-    for other in cluster.specs().filter(|other| other.id != node) {
-        if probe.send(&mut *system.client(other, plan.client_options()), "boot").await.is_ok() {
+    for other in cluster.server_ids().into_iter().filter(|&other| other != node) {
+        if probe.send(&mut *cluster.client(other, plan.client_options()), "boot").await.is_ok() {
             return true;
         }
     }
@@ -221,7 +229,12 @@ async fn serves_elsewhere(plan: &Plan, cluster: &RunningCluster, probe: &Probe, 
 /// Fails until the node reports all nodes as voters, if the description lists members. A system may serve while it
 /// still promotes its members, but it then tolerates fewer faults.
 fn all_vote(cluster: &RunningCluster, node: NodeId) -> std::result::Result<(), String> {
-    let nodes = cluster.node_ids();
+    let nodes = cluster.member_ids();
+    let node = if nodes.contains(&node) {
+        node
+    } else {
+        cluster.observer().leader().map_or(nodes[0], |(leader, _)| leader)
+    };
     if !cluster.system().file.has(Action::Members) {
         return Ok(());
     }

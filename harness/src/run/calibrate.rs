@@ -4,7 +4,7 @@
 //! limitation of the system, which would hide it from later commands. So it can end in three ways:
 //!
 //! - The system works, or has a limitation: it refuses to start alone, say, or never becomes idle. The result is stored.
-//! - The system fails: a node crashes, or a write is lost. The caller reports that, and the next command tries again.
+//! - The system fails: a node crashes, a boot hangs, or a write is lost. The caller reports that, and the next command tries again.
 //! - The command ends first. Nothing is stored.
 
 use std::fs::{self, File};
@@ -12,7 +12,7 @@ use std::io::Write;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use checkers::Verdict;
+use checkers::{UnknownReason, Verdict};
 use nemesis::faults::Needs;
 use serde::{Deserialize, Serialize};
 use systems::program::sha256_of;
@@ -22,7 +22,7 @@ use crate::error::{ErrorOrigin, Result};
 use crate::os::pool::cores;
 use crate::plan::consent::Admitted;
 use crate::plan::{Calibration, Plan, Planner, Trial};
-use crate::results::signature::problems;
+use crate::results::signature::{ProblemKind, problems};
 use crate::run::event::{self, RunEvent};
 use crate::spec::faults::machine;
 
@@ -86,7 +86,7 @@ impl Calibrator<'_> {
                 let sustained = f64::from(plan.speed()) * (cores() as f64 / needed).min(1.0);
                 all.calibration.speed_max =
                     Some(if result.obstacle.is_none() { (sustained as u32).max(1) } else { 1 });
-                all.processors_per_node = (needed > 0.0).then_some(needed / f64::from(plan.nodes));
+                all.processors_per_node = (needed > 0.0).then_some(needed / plan.node_ids().len() as f64);
             }
             all.calibration.obstacles.insert(trial, result.obstacle);
         }
@@ -137,16 +137,14 @@ impl Calibrator<'_> {
         let is_over = || (self.is_over)() || (plan.stepped && began.elapsed() > STEPPING_MAX);
         let ran = match runner.run_until(plan, &is_over) {
             Ok(Some(ran)) => ran,
-            Ok(None) => return (unfinished, !(self.is_over)()),
-            Err(error) => {
+            Ok(None) => return (unfinished, false),
+            Err(mut error) => {
                 let result = refused(&error.message);
-                let is_refusal = match trial {
-                    Trial::Speed => error.origin == ErrorOrigin::SlowBoot && plan.speed() > 1,
-                    Trial::Stepping => error.origin == ErrorOrigin::SlowBoot,
-                    Trial::OneNode | Trial::TwoNodes => {
-                        matches!(error.origin, ErrorOrigin::SlowBoot | ErrorOrigin::ExitAtBoot)
-                    }
-                };
+                // A node that exits in order has refused. A hang may be a limitation or a bug, and only the user knows which.
+                let is_refusal = trial.nodes().is_some() && error.origin == ErrorOrigin::ExitAtBoot;
+                if error.origin == ErrorOrigin::SlowBoot && (trial != Trial::Speed || plan.measures_disks) {
+                    error.message += &format!("; {}", trial.way_out());
+                }
                 if !is_refusal {
                     failures.push(Err(error.within(format!("the calibration run with {trial}"))));
                 }
@@ -157,14 +155,21 @@ impl Calibrator<'_> {
         };
         let problems = problems(&ran.found.findings);
         // Only an unknown verdict rules out a mode. A violation is a bug of the system, and is reported.
-        let mut doubts = problems.iter().filter(|(problem, _)| problem.verdict() == Verdict::Unknown);
+        let doubts = problems.iter().filter(|(problem, _)| problem.verdict() == Verdict::Unknown);
+        // A run that cannot be stepped has also ended early and checked nothing, but these are only consequences.
+        let cause = doubts.min_by_key(|(problem, _)| {
+            (problem.kind != ProblemKind::Unknown(UnknownReason::NotSteppable), problem.kind)
+        });
+        // The cluster is idle while it waits for its first election, which fast clocks do not shorten.
+        let idle = Duration::from_millis(if plan.stepped { 0 } else { plan.settings.election_ms })
+            .min(began.elapsed() / 2);
         let result = TrialResult {
             obstacle: if ran.is_cut_short {
                 unfinished.obstacle
             } else {
-                doubts.next().map(|(_, text)| text.clone())
+                cause.map(|(_, text)| text.clone())
             },
-            processors: ran.cpu_s / began.elapsed().as_secs_f64(),
+            processors: ran.cpu_s / (began.elapsed() - idle).as_secs_f64(),
         };
         // On a busy machine, a run can be slow or unknown through no fault of the system. Such a result is not stored.
         let was_starved = (ran.is_cut_short && PEAK_LOAD * result.processors < 1.0)
@@ -182,7 +187,15 @@ fn key(trial: Trial, plan: &Plan) -> Result<String> {
     let machine = machine()?;
     let lacks = [Needs::Packets, Needs::Clocks, Needs::Steps].map(|needs| machine.missing(needs).is_some());
     let inputs = serde_json::json!([
-        (trial, &plan.system, &plan.described, &plan.program, &plan.settings.parameters, plan.nodes),
+        (
+            trial,
+            &plan.system,
+            &plan.described,
+            &plan.program,
+            &plan.settings,
+            plan.nodes,
+            plan.measures_disks
+        ),
         (&plan.workload, plan.expectations.consistency.to_string(), plan.recovery_limit_ms),
         fs::metadata("/proc/self/exe").and_then(|harness| harness.modified()).ok(),
         fs::read_to_string("/proc/version").ok(),

@@ -163,6 +163,8 @@ impl Driver {
         let driver = Arc::clone(self);
         let mut samples = VecDeque::new();
         let mut paced_ms = 0;
+        let servers = self.cluster.server_ids();
+        let voters = self.plan.topology().voters();
         let examine = move |is_last: bool| {
             let observer = driver.cluster.observer();
             let counts = observer.counts();
@@ -172,10 +174,14 @@ impl Driver {
             // Without a fault, each node that has a client must answer too. Nodes that are down are ignored: no timer can
             // revive them.
             if driver.recorder.in_force().is_empty() {
-                let asked = running.iter().filter(|node| u32::from(node.0) <= driver.plan.concurrency);
+                let asked = servers
+                    .iter()
+                    .take(driver.plan.concurrency as usize)
+                    .filter(|node| running.contains(node));
                 progress.extend(asked.map(|&node| (Some(node), counts.get("answers", Some(node)))));
             }
-            let has_majority = observer.has_majority() && 2 * running.len() > driver.plan.nodes.into();
+            let has_majority = observer.has_majority()
+                && 2 * voters.iter().filter(|node| running.contains(node)).count() > voters.len();
             if is_last || !has_majority || driver.cluster.is_comparing_states() {
                 samples.clear();
             }
@@ -308,7 +314,7 @@ impl Driver {
                 (node, request) = next_request() => (node, request, None),
                 () = self.cluster.next_fault(), if is_plain => {
                     // A follower that forwards a request can lose or repeat it in other ways than a leader.
-                    let any = NodeId(rng.random_range(1..=self.plan.nodes));
+                    let any = self.cluster.server_ids()[usize::from(rng.random_range(0..self.plan.servers()))];
                     let leader = self.cluster.observer().leader().filter(|_| rng.random());
                     (leader.map_or(any, |(node, _)| node), Request::Write, None)
                 }
@@ -352,6 +358,9 @@ impl Driver {
     /// Sends one operation, and returns whether it has succeeded. Idle processes are reused, because a new one may have to
     /// start a client program.
     async fn send(self: &Arc<Self>, node: NodeId, op: &Op, idle: &IdleProcesses) -> bool {
+        // A leader without clients of its own gets the request through a server.
+        let servers = self.cluster.server_ids();
+        let node = if servers.contains(&node) { node } else { servers[usize::from(node.0) % servers.len()] };
         let slot = ClientSlot::probe(self.plan.concurrency, node);
         let process = idle.lock().remove(&node);
         let mut process =
@@ -388,7 +397,7 @@ impl Driver {
     /// The processes of the drive and recovery phases.
     fn workers(self: &Arc<Self>) -> Vec<ClientProcess> {
         let plan = &self.plan;
-        let nodes = self.cluster.node_ids();
+        let nodes = self.cluster.server_ids();
         let mut workers = Vec::new();
         for (number, &node) in (0..plan.concurrency).zip(nodes.iter().cycle()) {
             let policy = TimeoutPolicy::of(number, nodes.len());
@@ -421,7 +430,7 @@ impl Driver {
         if workload == MAIN {
             self.plan.concurrency
         } else {
-            FURTHER_CLIENTS_PER_NODE * u32::from(self.plan.nodes)
+            FURTHER_CLIENTS_PER_NODE * u32::from(self.plan.servers())
         }
     }
 
@@ -436,7 +445,7 @@ impl Driver {
             timeout: Duration::from_millis(timeout_ms),
             ..self.plan.client_options_for(self.plan.workloads()[workload])
         };
-        let client = self.cluster.system().client(self.cluster.spec(node), options);
+        let client = self.cluster.client(node, options);
         ClientProcess {
             id: self.recorder.new_process(workload),
             workload,
@@ -452,7 +461,7 @@ impl Driver {
     fn processes(self: &Arc<Self>, timeout_ms: u64) -> Vec<ClientProcess> {
         let mut processes = Vec::new();
         for workload in 0..self.generators.len() {
-            for node in self.cluster.node_ids() {
+            for node in self.cluster.server_ids() {
                 processes.push(self.process(
                     workload,
                     node,
@@ -507,7 +516,7 @@ impl Driver {
             return;
         }
         let (observer, nodes, is_late) =
-            (self.cluster.observer(), self.cluster.node_ids(), self.recovery_timer());
+            (self.cluster.observer(), self.cluster.member_ids(), self.recovery_timer());
         let began = Instant::now().into_std();
         let have_reported = || {
             let mut reports = nodes.iter().map(|&node| observer.reached(node));
@@ -517,7 +526,7 @@ impl Driver {
                 reports.any(|report| report.is_some())
             }
         };
-        let can_report = || self.cluster.exited().len() < nodes.len();
+        let can_report = || nodes.iter().any(|node| !self.cluster.exited().contains(node));
         while !have_reported() && can_report() && !is_late() && self.stop.sleep(PROBE_PERIOD).await {}
     }
 
@@ -527,7 +536,7 @@ impl Driver {
         if self.cluster.system().action(Action::Status).is_none() {
             return true;
         }
-        let (observer, nodes) = (self.cluster.observer(), self.cluster.node_ids());
+        let (observer, nodes) = (self.cluster.observer(), self.cluster.member_ids());
         let began = Instant::now().into_std();
         let target = nodes.iter().filter_map(|&node| Some(observer.reached(node)?.0)).max().unwrap_or(0);
         let has_reached =
@@ -587,7 +596,12 @@ impl Driver {
                 has_terms: self.cluster.system().has_terms(),
                 leader_changes: observer.counts().get("leader_changes", None),
                 in_force: self.recorder.in_force(),
-                roles: self.cluster.node_ids().into_iter().map(|node| (node, observer.role(node))).collect(),
+                roles: self
+                    .cluster
+                    .member_ids()
+                    .into_iter()
+                    .map(|node| (node, observer.role(node)))
+                    .collect(),
             }));
             sleep(PROGRESS_PERIOD * if self.plan.stepped { 8 } else { 1 }).await;
         }
@@ -627,7 +641,8 @@ impl ClientProcess {
             if !matches!(self.perform(&op).await, Completion::Ok(_)) {
                 sleep(RETRY_DELAY / self.driver.plan.speed()).await;
                 if let leaves_after_ms @ Some(timeout_ms) = self.leaves_after_ms {
-                    let next = NodeId(self.node.0 % self.driver.plan.nodes + 1);
+                    let servers = self.driver.cluster.server_ids();
+                    let next = *servers.iter().find(|&&node| node > self.node).unwrap_or(&servers[0]);
                     let mut moved = Self {
                         leaves_after_ms,
                         ..self.driver.process(self.workload, next, self.slot, timeout_ms)

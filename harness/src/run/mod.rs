@@ -129,12 +129,10 @@ impl RunContext<'_> {
                 let date = UNIX_EPOCH + Duration::from_secs(real.date.min(u32::MAX.into()));
                 let date = humantime::format_rfc3339_seconds(date);
                 error.message += &format!(" (the run was stepped, and its clocks began at {date})");
-            } else if real.speed() > 1 {
-                error.message += &format!(" (the clocks ran {} times faster; try --speed 1)", real.speed());
             }
             return Err(error);
         }
-        if cluster.system().node.sync_after_boot {
+        if cluster.system().of_each_group().any(|group| group.node.sync_after_boot) {
             cluster.sync_disks()?;
         }
         Ok(())

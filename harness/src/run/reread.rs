@@ -54,13 +54,18 @@ pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
     let mut traces = Vec::new();
     for node in plan.node_ids() {
         let spec = NodeSpec {
+            topology: plan.topology(),
             settings: plan.settings.clone(),
             program: plan.program.clone(),
             run: std::sync::Arc::clone(&shared),
             ..NodeSpec::new(node, members.clone(), &run.node(node))
         };
-        let Observe::Log { logs, translator } = plan.system().file.observe(&spec) else {
-            return Err(Error::usage("--system: the description has neither `library` nor [leader]"));
+        let (logs, translator) = match plan.system().of_node(&spec).file.observe(&spec) {
+            Observe::Log { logs, translator } => (logs, Some(translator)),
+            Observe::Trace(_) if node.0 > plan.nodes => (Vec::new(), None),
+            Observe::Trace(_) => {
+                return Err(Error::usage("--system: the description has neither `library` nor [leader]"));
+            }
         };
         for log in logs {
             if !logs::is_complete(&log) {
@@ -79,7 +84,9 @@ pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
     seen.sort_by_key(|(at, ..)| *at);
     for (at, node, seen) in seen {
         let (translator, trace) = &mut traces[usize::from(node.0) - 1];
-        *trace += &translate(&mut **translator, at, node, seen);
+        if let Some(translator) = translator {
+            *trace += &translate(&mut **translator, at, node, seen);
+        }
     }
     write(run, &plan, traces.into_iter().map(|(_, trace)| trace))
 }
@@ -96,6 +103,12 @@ fn corrected(mut plan: Plan, system: &System) -> Result<Plan> {
     file.description.library.clone_from(&system.library);
     file.description.leader.clone_from(&system.leader);
     file.description.elections.clone_from(&system.elections);
+    for (name, group) in &mut file.description.groups {
+        if let Some(corrected) = system.groups.get(name) {
+            group.library.clone_from(&corrected.library);
+            group.leader.clone_from(&corrected.leader);
+        }
+    }
     if file.description != system.file.description {
         event::warn("only `library`, [leader] and [elections] are applied; the other changes need a new run");
     }

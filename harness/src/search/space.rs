@@ -92,6 +92,9 @@ struct Phase {
     /// Whether its script must be the first of its run.
     #[serde(default)]
     is_first: bool,
+    /// Whether only a system with further groups has this row.
+    #[serde(default)]
+    needs_groups: bool,
     /// Multiplies the visits per round of each family in this row.
     turns: Option<f64>,
     /// The template of the script. `Combination::scenario` replaces its placeholders, such as `FAULT`.
@@ -157,9 +160,9 @@ pub(crate) fn select(list: &str, system: &System) -> Result<Vec<Combination>> {
         if name == "all" {
             let own = system.defaults.scenarios.iter().map(|text| scenario::read("defaults.scenarios", text));
             selected.extend(own.collect::<Result<Vec<_>>>()?.concat().into_iter().map(|own| named(own, 0.0)));
-            selected.extend(all());
+            selected.extend(all(system.further_groups().next().is_some()));
         } else if name == OVERLAPPING || (name.contains('+') && !name.contains(['.', '/'])) {
-            let all = all();
+            let all = all(true);
             selected.push(names::find("scenario", name, all.iter(), |known| &known.name)?.clone());
         } else {
             selected.extend(scenario::select(name)?.into_iter().map(|scenario| named(scenario, 0.0)));
@@ -179,11 +182,12 @@ fn named(scenario: Arc<Scenario>, position: f64) -> Combination {
 
 /// Returns the built-in combinations, row by row. The queue and the grid rely on the cells of a row, and within it those of a
 /// family, being adjacent.
-fn all() -> Vec<Combination> {
+fn all(has_groups: bool) -> Vec<Combination> {
     let fraction = |nth: usize, of: usize| nth as f64 / of as f64;
     let mut all = Vec::new();
-    for (nth, phase) in SPACE.phases.iter().enumerate() {
-        all.extend(row(phase, fraction(nth, SPACE.phases.len())));
+    let phases = Vec::from_iter(SPACE.phases.iter().filter(|phase| has_groups || !phase.needs_groups));
+    for (nth, phase) in phases.iter().enumerate() {
+        all.extend(row(phase, fraction(nth, phases.len())));
     }
     all.push(Combination::overlapping(selection::parse("all").expect("it is a group")));
     for (nth, name) in SPACE.scenarios.iter().enumerate() {

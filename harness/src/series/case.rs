@@ -185,7 +185,7 @@ impl PreparedCase {
     /// The number of CPUs to reserve for a run of this case. A stepped run skips all idle time, and so keeps one CPU busy.
     pub(super) fn processors(&self, plan: &Plan) -> f64 {
         let per_node = self.processors_per_node.filter(|_| !plan.stepped);
-        per_node.map_or(1.0, |per_node| (per_node * f64::from(plan.nodes)).max(PROCESSORS_MIN))
+        per_node.map_or(1.0, |per_node| (per_node * plan.node_ids().len() as f64).max(PROCESSORS_MIN))
     }
 
     /// Fails if this machine cannot run the case.

@@ -108,7 +108,7 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
     let has_unbounded_entry =
         suite.entries.iter().any(|entry| entry.runs.is_none() && entry.budget.is_none());
     let budget = options.budget.or(has_unbounded_entry.then_some(BUDGET));
-    let began = Instant::now();
+    let mut began = Instant::now();
     let night = suite.is_night().then(|| options.night.clone());
     let shard = options.shard;
     let mut entries = suite.entries.clone();
@@ -147,10 +147,12 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
         if restarts == 0 {
             cancel_on_signals()?;
         }
-        let attempt_began = Instant::now();
-        let is_over = || is_interrupted() || budget.is_some_and(|budget| attempt_began.elapsed() > budget);
-        let calibrator = Calibrator { results: &directory, is_anew: false, is_over: &is_over };
+        let calibration_began = Instant::now();
+        let calibrator = Calibrator { results: &directory, is_anew: false, is_over: &is_interrupted };
         let failed_trials = calibrate(&mut cases, &entries, &calibrator, options)?;
+        // The calibration does not count against the budget, or a short first search of a slow system would have no run.
+        began += calibration_began.elapsed();
+        let attempt_began = Instant::now();
         let worker = Worker::new(&cases, &journal, options);
         let runner =
             SeriesRunner::new(&worker, queues(&cases, &journal, &history)?, done, budget, attempt_began);

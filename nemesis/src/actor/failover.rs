@@ -126,7 +126,7 @@ impl<I: Injector> Nemesis<'_, I> {
         let mut effects: Vec<_> = self.faults.effects().collect();
         // A node may also have exited without a fault.
         effects.push(FaultEffect { down: self.faults.down(), ..FaultEffect::default() });
-        StablePeriod::under(&self.faults.injector.nodes(), &effects, failover.election.as_nanos() as Time)
+        StablePeriod::under(&self.faults.injector.topology(), &effects, failover.election.as_nanos() as Time)
     }
 }
 

@@ -194,7 +194,7 @@ impl<'a, I: Injector> Injections<'a, I> {
                 .flat_map(|(open, _)| &open.nodes),
         );
         Resolver {
-            all: self.injector.nodes(),
+            topology: self.injector.topology(),
             leader: self.injector.leader(),
             affected,
             down: self.down(),
@@ -237,7 +237,11 @@ impl<'a, I: Injector> Injections<'a, I> {
         let _span = open.span();
         let Injection { fault, params, target } = open.injection;
         let mut rng = Rng::new(self.seed, open.number as u64);
-        let resolved = self.resolver().resolve(target, &mut rng);
+        let resolved = if fault.needs.is_of_members() {
+            self.resolver().resolve_members(target, &mut rng)
+        } else {
+            self.resolver().resolve(target, &mut rng)
+        };
         open.params = params.complete(fault.params, &mut rng).at_speed(self.time_source.speed());
         open.leader = self.injector.leader();
         open.began = self.time_source.now();
@@ -270,7 +274,7 @@ impl<'a, I: Injector> Injections<'a, I> {
             return None;
         }
         // The heal of a removal adds the node again. Wait for that before another removal, or another change of the same node.
-        let mut left = self.injector.nodes();
+        let mut left = self.injector.topology().members();
         for (other, stage) in self.open.values().filter(|(other, _)| other.injection.fault.removes_members())
         {
             let overlaps = fault.removes_members() || other.nodes.iter().any(|node| nodes.contains(node));

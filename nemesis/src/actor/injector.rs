@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use evidence::Topology;
 use evidence::history::{FaultEffect, NodeId, Receipt};
 use evidence::timeline::CounterValues;
 
@@ -21,6 +22,11 @@ pub trait Injector: Sized {
 
     /// All nodes, in ascending order.
     fn nodes(&mut self) -> Vec<NodeId>;
+
+    /// The jobs of these nodes.
+    fn topology(&mut self) -> Topology {
+        Topology::alike(&self.nodes())
+    }
     /// The leader of the highest known term; `None` if this leader is down or not known.
     fn leader(&mut self) -> Option<NodeId>;
     /// Whether the node has no running process.

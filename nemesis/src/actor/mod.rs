@@ -173,7 +173,7 @@ impl Awaited {
             Condition::Healed => Self::Task.only_if(faults.is_healing()),
             Condition::Served => Self::counters(move |now| now.last_write_request > before.now),
             Condition::CaughtUp => {
-                let nodes = faults.injector.nodes();
+                let nodes = faults.injector.topology().members();
                 Self::counters(move |now| nodes.iter().all(|&node| now.has_caught_up(node, &before)))
             }
             Condition::Counted { counter, times, ref by } => {
@@ -232,15 +232,16 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         Ok(())
     }
 
-    /// Waits until all heals are complete, and then until the cluster serves: each node with a client has completed an operation
-    /// and has caught up, and there is a leader. Returns `false` after `limit_ms`, or if a node has exited unexpectedly.
+    /// Waits until all heals are complete, and then until the cluster serves: each node with a client has completed an operation,
+    /// each member has caught up, and there is a leader. Returns `false` after `limit_ms`, or if a node has exited unexpectedly.
     fn await_service(&mut self, limit_ms: u64) -> Result<bool, ScheduleAbort> {
         // A heal may take long, for example if it adds a member. It has its own limit.
         while self.faults.is_healing() {
             self.await_next(Awaited::Task, Duration::MAX)?;
         }
         let Execution { clients, shows_leader, .. } = self.execution;
-        let mut nodes = self.faults.injector.nodes();
+        let topology = self.faults.injector.topology();
+        let mut nodes = topology.servers();
         // With fewer clients than nodes, the last nodes get no requests.
         nodes.truncate(clients);
         let before = self.faults.injector.counts();
@@ -252,12 +253,10 @@ impl<'a, I: Injector> Nemesis<'a, I> {
             if shows_leader && faults.injector.leader().is_none() {
                 return Awaited::Poll;
             }
-            let (nodes, before) = (nodes.clone(), before.clone());
+            let (nodes, members, before) = (nodes.clone(), topology.members(), before.clone());
             Awaited::counters(move |now| {
-                nodes.iter().all(|&node| {
-                    now.get("answers", Some(node)) > before.get("answers", Some(node))
-                        && now.has_caught_up(node, &before)
-                })
+                nodes.iter().all(|&node| now.get("answers", Some(node)) > before.get("answers", Some(node)))
+                    && members.iter().all(|&node| now.has_caught_up(node, &before))
             })
         })?;
         Ok(has_ended && !self.faults.injector.has_lost_a_node())

@@ -50,7 +50,7 @@ impl<I: Injector> Nemesis<'_, I> {
 
     /// Returns whether the command has succeeded. In a stepped run, only `elect` and `deliver … until commit` can return `false`.
     fn execute_step_command(&mut self, command: &StepCommand) -> Result<bool, TargetError> {
-        let all = self.faults.injector.nodes();
+        let all = self.faults.injector.topology().members();
         let links = self.faults.links_of(command.targets()[0])?;
         // `nodes` has one list per target of the command. The first has the nodes that it acts on. For `elect`, that is the
         // candidate, and an optional second list has the voters.
@@ -67,7 +67,7 @@ impl<I: Injector> Nemesis<'_, I> {
             StepCommand::Elect { .. } => {
                 let candidate = nodes[0][0];
                 let mut voters = nodes.get(1).unwrap_or(&all).clone();
-                voters.retain(|&voter| voter != candidate);
+                voters.retain(|&voter| voter != candidate && all.contains(&voter));
                 return Ok(driver.elect(candidate, &voters));
             }
             StepCommand::Deliver { trips, until_commit, .. } => {

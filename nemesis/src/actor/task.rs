@@ -26,6 +26,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::Scope;
 use std::time::Duration;
 
+use evidence::Topology;
 use evidence::history::{FaultEffect, NodeId};
 use evidence::timeline::CounterValues;
 
@@ -109,6 +110,10 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
 
     fn nodes(&mut self) -> Vec<NodeId> {
         self.cluster().nodes()
+    }
+
+    fn topology(&mut self) -> Topology {
+        self.cluster().topology()
     }
 
     fn leader(&mut self) -> Option<NodeId> {
@@ -239,6 +244,10 @@ impl<'e> BorrowedCluster<'e> {
 impl Cluster for BorrowedCluster<'_> {
     fn nodes(&self) -> Vec<NodeId> {
         self.get().nodes()
+    }
+
+    fn topology(&self) -> Topology {
+        self.get().topology()
     }
 
     fn leader(&self) -> Option<NodeId> {

@@ -47,6 +47,10 @@ impl NodeClock {
         match self.0 {}
     }
 
+    pub fn show(&self, _time: ClusterTime) -> io::Result<()> {
+        match self.0 {}
+    }
+
     pub fn is_skewed(&self, _clock: Clock) -> bool {
         match self.0 {}
     }

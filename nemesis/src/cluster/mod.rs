@@ -7,6 +7,7 @@ use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use evidence::Topology;
 use evidence::history::NodeId;
 use evidence::timeline::CounterValues;
 use nix::sys::signal::Signal;
@@ -228,6 +229,11 @@ pub trait Disks {
 pub trait Cluster {
     /// All nodes, in ascending order.
     fn nodes(&self) -> Vec<NodeId>;
+
+    /// The jobs of these nodes.
+    fn topology(&self) -> Topology {
+        Topology::alike(&self.nodes())
+    }
 
     /// The messages and clocks of a stepped run.
     fn steps(&self) -> Option<&dyn StepControl> {

@@ -111,7 +111,7 @@ fn maintenance(cluster: &mut dyn Cluster) -> FaultResult<&mut dyn Maintenance> {
 
 fn compact(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
     // A compaction affects the whole cluster, so any node can replace a target that another fault has taken down.
-    let others = cx.cluster.nodes().into_iter().filter(|node| !injection.targets.contains(node));
+    let others = cx.cluster.topology().members().into_iter().filter(|node| !injection.targets.contains(node));
     for node in injection.targets.iter().copied().chain(others) {
         let request = maintenance(cx.cluster)?.compact(node);
         let response = match cx.answered(request) {
@@ -226,7 +226,7 @@ fn uses(pid: Pid, location: &Path) -> Option<(String, String)> {
 }
 
 fn lose(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
-    if 2 * injection.targets.len() <= cx.cluster.nodes().len() {
+    if 2 * injection.targets.len() <= cx.cluster.topology().members().len() {
         cx.proof.note(Nemesis.saw("the targets are not a majority; use the target `majority` or `all`"));
         return Ok(());
     }
@@ -251,7 +251,7 @@ fn lose(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut R
 
 /// Destroys the remaining nodes, and starts all nodes as a new cluster from the backup.
 pub(super) fn restore_backup(cx: &mut FaultContext<'_>, backup: Backup) -> FaultResult {
-    let nodes = cx.cluster.nodes();
+    let nodes = cx.cluster.topology().members();
     let survivors = nodes.iter().copied().filter(|node| !cx.active.wiped.contains(node)).collect::<Vec<_>>();
     destroy(cx, &survivors)?;
     let procedures = maintenance(cx.cluster)?;

@@ -371,6 +371,11 @@ pub enum Needs {
 }
 
 impl Needs {
+    /// Whether only members have this part: the actions, failpoints and versions of a description are theirs.
+    pub fn is_of_members(self) -> bool {
+        self == Self::Failpoints || ["members", "maintenance"].contains(&self.group())
+    }
+
     /// Returns the default group of the faults that change this part of the cluster.
     const fn group(self) -> &'static str {
         match self {

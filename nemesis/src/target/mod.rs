@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
+use evidence::Topology;
 use evidence::history::NodeId;
 use rand::seq::SliceRandom;
 use serde::{Deserialize, Serialize};
@@ -49,6 +50,8 @@ pub enum Target {
     /// These nodes.
     Nodes(BTreeSet<NodeId>),
 
+    /// `one`, `minority`, `majority` or `all` among the nodes of the group with this name.
+    InGroup(Box<Target>, String),
     /// The nodes of a role that the script defines.
     Role(String),
     /// These links.
@@ -59,7 +62,7 @@ pub enum Target {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum TargetError {
-    #[error("`{0}` is not a target; use {names}, a role such as @old, or nodes such as n3 or n1+n2", names = NAMES.each_ref().map(|(name, _)| *name).join(", "))]
+    #[error("`{0}` is not a target; use {names}, a role such as @old, one-of-GROUP, or nodes such as n3 or n1+n2", names = NAMES.each_ref().map(|(name, _)| *name).join(", "))]
     Unknown(String),
     #[error("`{0}` is not a link; write links as `n1->n2, leader<->n3`")]
     NoLink(String),
@@ -75,6 +78,10 @@ pub enum TargetError {
     NoRole(String),
     #[error("`{0}` cannot define a role; use a target such as leader, follower or n1")]
     Definition(Target),
+    #[error("the system has no group `{0}`; its description defines groups as [groups.NAME]")]
+    NoGroup(String),
+    #[error("it acts only on members, and the target has a node of another group")]
+    NoMember,
     #[error("no leader is known")]
     NoLeader,
     #[error("no node is left for `rest`")]
@@ -90,6 +97,11 @@ pub enum TargetError {
 /// The prefixes of the targets that contain a number of nodes.
 const LEADER_AND: &str = "leader+";
 const SOME_FOLLOWERS: &str = "followers-";
+
+/// What stands between a target and the name of its group.
+const OF_GROUP: &str = "-of-";
+/// In a scenario, this name stands for one of the further groups, which the planner draws.
+pub const ANY_GROUP: &str = "any";
 
 /// The symbolic targets and their names.
 static NAMES: [(&str, Target); 9] = [
@@ -123,6 +135,7 @@ pub const ABOUT: &[(&str, &str)] = &[
     ),
     ("leader+1", "the leader and this number of other nodes, preferably nodes without another fault"),
     ("followers-2", "this number of nodes except the leader, preferably nodes without another fault"),
+    ("one-of-etcd", "one node of this group; likewise minority-of-, majority-of- and all-of-"),
     ("n1+n2", "these nodes"),
     ("@old", "the nodes of this role, which a scenario defines in `roles`"),
     (
@@ -148,7 +161,33 @@ impl Target {
         }
     }
 
-    /// Resolves the target to a sorted list of nodes.  Random
+    /// Returns the nodes among which the target chooses.
+    ///
+    /// # Errors
+    ///
+    /// The group that it names does not exist.
+    pub fn candidates(&self, topology: &Topology) -> Result<Vec<NodeId>, TargetError> {
+        Ok(match self {
+            Self::InGroup(_, name) => {
+                topology.named(name).ok_or_else(|| TargetError::NoGroup(name.clone()))?.nodes.clone()
+            }
+            Self::Minority | Self::Majority => topology.voters(),
+            _ if self.needs_leader() || *self == Self::Healthiest => topology.members(),
+            _ => topology.all(),
+        })
+    }
+
+    /// Like [`check`](Self::check), for a cluster with groups.
+    ///
+    /// # Errors
+    ///
+    /// The reason why the target is not possible.
+    pub fn check_in(&self, topology: &Topology) -> Result<(), TargetError> {
+        self.check(topology.all().len())?;
+        self.ends().into_iter().try_for_each(|end| end.check(end.candidates(topology)?.len()))
+    }
+
+    /// Resolves the target to a sorted list of its [candidates](Self::candidates), which are `all`. Random
     /// choices prefer nodes that are not in `affected`.
     ///
     /// # Errors
@@ -183,6 +222,7 @@ impl Target {
                 Ok(nodes)
             }
             Self::All => Ok(all.to_vec()),
+            Self::InGroup(part, _) => part.resolve(all, None, affected, rng),
             Self::Rest => rest(all, affected),
             Self::Role(_) | Self::Links(_) | Self::Healthiest => unreachable!("`Resolver` resolves these"),
             Self::Nodes(nodes) => Ok(nodes.iter().copied().collect()),
@@ -204,6 +244,7 @@ impl Target {
             Self::Follower | Self::Followers | Self::Rest => 2,
             Self::LeaderAnd(others) | Self::SomeFollowers(others) => others.saturating_add(1),
             Self::Minority | Self::Healthiest => 3,
+            Self::InGroup(part, _) => return part.check(size),
             Self::Nodes(nodes) => nodes.last().map_or(0, |node| usize::from(node.0)),
         };
         if size >= size_min {
@@ -220,6 +261,7 @@ impl Target {
             Self::Minority | Self::Healthiest => size.saturating_sub(1) / 2,
             Self::Majority => size / 2 + 1,
             Self::All => size,
+            Self::InGroup(part, _) => part.count(size),
             Self::LeaderAnd(more) => more.saturating_add(1),
             Self::SomeFollowers(many) => *many,
             Self::Nodes(nodes) => nodes.len(),
@@ -271,6 +313,7 @@ impl fmt::Display for Target {
                 f.pad(&links.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
             }
 
+            Self::InGroup(part, group) => f.pad(&format!("{part}{OF_GROUP}{group}")),
             Self::LeaderAnd(more) => f.pad(&format!("{LEADER_AND}{more}")),
             Self::SomeFollowers(many) => f.pad(&format!("{SOME_FOLLOWERS}{many}")),
             _ => {
@@ -293,6 +336,11 @@ impl FromStr for Target {
         }
         if let Some(name) = text.strip_prefix('@') {
             return Ok(Self::Role(name.to_owned()));
+        }
+        if let Some((part, group)) = text.split_once(OF_GROUP)
+            && let Ok(part @ (Self::One | Self::Minority | Self::Majority | Self::All)) = part.parse()
+        {
+            return Ok(Self::InGroup(part.into(), group.to_owned()));
         }
         let number = |prefix| text.strip_prefix(prefix)?.parse().ok().filter(|number| *number > 0);
         let nodes = text.split('+').map(|node| node.parse().ok()).collect::<Option<_>>();
@@ -338,7 +386,7 @@ mod tests {
         let affected = affected.iter().copied().map(NodeId).collect();
         let resolver = Resolver {
             hurt: &[],
-            all: five(),
+            topology: Topology::alike(&five()),
             leader: leader.map(NodeId),
             affected,
             down: BTreeSet::new(),
@@ -355,7 +403,7 @@ mod tests {
             let down = BTreeSet::from([1, 2, 3].map(NodeId));
             let resolver = Resolver {
                 hurt: &[],
-                all: five(),
+                topology: Topology::alike(&five()),
                 leader: Some(NodeId(5)),
                 affected: down.clone(),
                 down,
@@ -374,7 +422,7 @@ mod tests {
         let links = |text: &str| {
             let resolver = Resolver {
                 hurt: &[],
-                all: five(),
+                topology: Topology::alike(&five()),
                 leader: Some(NodeId(1)),
                 affected: BTreeSet::new(),
                 down: BTreeSet::new(),
@@ -400,7 +448,13 @@ mod tests {
     fn targets_are_printed_in_the_notation_that_is_parsed() {
         let symbols =
             ["one", "leader", "followers", "minority", "majority", "all", "leader+1", "followers-2"];
-        for text in symbols.into_iter().chain(["n3", "n1+n2", "@old", "n1->@old, leader<->rest"]) {
+        for text in symbols.into_iter().chain([
+            "n3",
+            "n1+n2",
+            "@old",
+            "leader->all-of-etcd",
+            "n1->@old, leader<->rest",
+        ]) {
             let target = text.parse::<Target>().expect(text);
             assert_eq!(target.to_string(), text);
         }

@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use evidence::Topology;
 use evidence::history::NodeId;
 
 use super::{Target, TargetError};
@@ -21,7 +22,7 @@ pub(crate) type Assigned = BTreeMap<String, Vec<NodeId>>;
 
 /// The state of a run from which the target of one instruction is resolved.
 pub(crate) struct Resolver<'a> {
-    pub(crate) all: Vec<NodeId>,
+    pub(crate) topology: Topology,
     pub(crate) leader: Option<NodeId>,
 
     /// The nodes that random choices avoid.
@@ -81,6 +82,23 @@ impl Resolver<'_> {
         Ok((ends.into_iter().collect(), Some(links)))
     }
 
+    /// Like [`resolve`](Self::resolve), as if the cluster had only its members.
+    pub(crate) fn resolve_members(
+        mut self,
+        target: &Target,
+        rng: &mut Rng,
+    ) -> Result<(Vec<NodeId>, Option<BTreeSet<Link>>), TargetError> {
+        let members = self.topology.members();
+        self.topology.0.retain(|group| group.is_member);
+        // An earlier line may have given a role to another node.
+        let (nodes, links) = self.resolve(target, rng)?;
+        if nodes.iter().all(|node| members.contains(node)) {
+            Ok((nodes, links))
+        } else {
+            Err(TargetError::NoMember)
+        }
+    }
+
     fn is_rest(&self, target: &Target) -> bool {
         match target {
             Target::Role(name) => self.roles[name] == Target::Rest,
@@ -95,16 +113,16 @@ impl Resolver<'_> {
             named.clone_from(&self.affected);
         }
         named.extend(other);
-        super::rest(&self.all, &named)
+        super::rest(&self.topology.all(), &named)
     }
 
     fn healthiest(&self) -> Vec<NodeId> {
-        let mut nodes = self.all.clone();
+        let mut nodes = self.topology.members();
         nodes.sort_by_key(|node| {
             let age = self.hurt.iter().position(|hurt| hurt == node).unwrap_or(usize::MAX);
             (age == 0, Some(*node) != self.leader, std::cmp::Reverse(age))
         });
-        nodes.truncate(Target::Healthiest.count(self.all.len()));
+        nodes.truncate(Target::Healthiest.count(nodes.len()));
         nodes.sort_unstable();
         nodes
     }
@@ -113,7 +131,7 @@ impl Resolver<'_> {
         let healthiest = self.healthiest();
         let mut resolve = |target: &Target, avoided: &BTreeSet<NodeId>| match target {
             Target::Healthiest => Ok(healthiest.clone()),
-            _ => target.resolve(&self.all, self.leader, avoided, rng),
+            _ => target.resolve(&target.candidates(&self.topology)?, self.leader, avoided, rng),
         };
         let nodes = match target {
             Target::Role(name) => {

@@ -80,7 +80,8 @@ impl LogsInPeriod<'_> {
     fn writes(&self) -> impl Iterator<Item = (NodeId, Time, Time)> {
         let all = self.evidence.history.operations();
         let later = &all[all.partition_point(|operation| operation.invoked_at < self.period.from)..];
-        let with_majority: Vec<NodeId> = self.period.could_lead().collect();
+        let mut with_majority = self.period.topology.servers();
+        with_majority.retain(|&node| self.period.reaches_majority(node));
         let ends = |write: &Operation| Some((write.node?, write.invoked_at, write.completed_at?));
         later
             .iter()

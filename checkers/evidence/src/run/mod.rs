@@ -11,6 +11,7 @@ pub mod overload;
 pub mod receipts;
 pub mod restorations;
 pub mod summary;
+mod topology;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +27,7 @@ pub use exception::{Exception, Quirk};
 use level::Level;
 pub use limit::TimeLimit;
 pub use observable::Observable;
+pub use topology::{MAIN_GROUP, NodeGroup, Topology};
 
 /// Everything that a checker may read about a run.
 #[derive(Clone, Debug)]
@@ -86,6 +88,12 @@ impl Evidence {
         sizes
     }
 
+    /// Returns the traces of the members. The rules of Raft do not apply to other nodes.
+    pub fn member_traces(&self) -> impl Iterator<Item = &Trace> {
+        let Expectations { nodes, groups, .. } = &self.expectations;
+        self.traces.iter().filter(|trace| groups.is_empty() || nodes.contains(&trace.node()))
+    }
+
     /// Returns the trace events of all nodes, grouped by node.
     pub fn events(&self) -> impl Iterator<Item = (Place<'_>, &TraceEvent)> {
         self.traces.iter().flat_map(Trace::events)
@@ -144,8 +152,11 @@ impl From<History> for Evidence {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Expectations {
-    /// The nodes of the cluster. Each node must serve clients again after all faults are healed.
+    /// The members of the cluster. Without `groups`, they are all its nodes.
     pub nodes: Vec<NodeId>,
+    /// The groups, if the description has any; see [`topology`](Self::topology).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<NodeGroup>,
     /// The kinds of operation of which at least one operation must have succeeded.
     pub operation_kinds: Vec<OpKind>,
     /// The minimum number of successful operations.
@@ -212,6 +223,11 @@ const RECOVERY_MIN_MS: u64 = 10_000;
 const FAILOVER_MIN_MS: u64 = 5000;
 
 impl Expectations {
+    /// Returns all nodes with their jobs.
+    pub fn topology(&self) -> Topology {
+        if self.groups.is_empty() { Topology::alike(&self.nodes) } else { Topology(self.groups.clone()) }
+    }
+
     /// Whether the system declares this quirk.
     pub fn declares(&self, quirk: Quirk) -> bool {
         self.exceptions.contains_key(&quirk)

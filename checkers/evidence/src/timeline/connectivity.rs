@@ -9,10 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::health::{Episode, Health, Impact, Window};
-use crate::Evidence;
 use crate::disturbance::Disturbance;
 use crate::history::trace::TraceEvent;
 use crate::history::{Event, FaultEffect, FaultPhase, NodeId, Outcome, Time};
+use crate::{Evidence, Topology};
 
 /// The maximum number of node sets that the search for a connected majority tries. For common partitions, the search
 /// needs at most as many sets as there are nodes.
@@ -80,6 +80,8 @@ pub struct StablePeriod {
     pub outside: BTreeSet<NodeId>,
     /// The voters of each configuration that a running node may use; several during a membership change.
     configurations: Configurations,
+    /// All nodes with their jobs.
+    pub topology: Topology,
 }
 
 impl Health<'_> {
@@ -131,14 +133,17 @@ impl Health<'_> {
 
 impl StablePeriod {
     /// Returns the state of a cluster under faults with these effects. `election` is the election timeout.
-    pub fn under(nodes: &[NodeId], effects: &[FaultEffect], election: Time) -> Self {
-        let all: BTreeSet<NodeId> = nodes.iter().copied().collect();
-        let mut period = Self { running: all.clone(), ..Self::default() };
+    pub fn under(topology: &Topology, effects: &[FaultEffect], election: Time) -> Self {
+        let mut period = Self {
+            running: BTreeSet::from_iter(topology.all()),
+            topology: topology.clone(),
+            ..Self::default()
+        };
         for effect in effects {
             period.add(effect, &Impact::of(effect, period.slight_delay, election));
             period.removed.extend(&effect.removed);
         }
-        period.configurations.insert(&all - &period.removed);
+        period.configurations.insert(&BTreeSet::from_iter(topology.voters()) - &period.removed);
         period
     }
 
@@ -163,8 +168,8 @@ impl StablePeriod {
         episodes: impl Iterator<Item = &'a Episode> + Clone,
         traced: &Traced,
     ) -> Self {
-        let expected = &evidence.expectations;
-        self.running = expected.nodes.iter().copied().collect();
+        self.topology = evidence.expectations.topology();
+        self.running = BTreeSet::from_iter(self.topology.all());
         for Episode { fault, impact, .. } in episodes.clone() {
             let effect = &fault.effect;
             if fault.healing.is_none_or(|(_, healed)| self.from < healed) {
@@ -177,8 +182,12 @@ impl StablePeriod {
                 self.outside.extend(effect.removed.difference(&effect.learners));
             }
         }
-        let possible =
-            possible_voters(&expected.nodes, episodes.map(|episode| &episode.fault), self.from, self.until);
+        let possible = possible_voters(
+            &self.topology.voters(),
+            episodes.map(|episode| &episode.fault),
+            self.from,
+            self.until,
+        );
         let known = self.running.iter().filter_map(|node| traced.configuration(*node, self.from));
         let known = BTreeSet::from_iter(known.cloned());
         self.configurations = if known.is_empty() { possible } else { known };
@@ -204,9 +213,9 @@ impl StablePeriod {
             .any(|&(from, to)| (from == node || to == node) && self.receives_from(to, from))
     }
 
-    /// Returns whether there is a connected majority, and clients can reach all of its nodes.
+    /// Returns whether there is a [serving majority](Self::serving_majority), and clients can reach all of its nodes.
     pub fn spares_majority(&self) -> bool {
-        self.connected_majority().is_some_and(|nodes| nodes.is_disjoint(&self.unreachable))
+        self.serving_majority().is_some_and(|nodes| nodes.is_disjoint(&self.unreachable))
     }
 
     /// Returns whether even a perfect system could acknowledge a write: a node could lead, and clients can reach it or a node
@@ -233,17 +242,22 @@ impl StablePeriod {
         self.configurations.iter().all(|voters| voters.contains(&node))
     }
 
-    /// Returns the running nodes that are connected with a majority, even if they have faults such as a skewed clock.
+    /// Returns the running members that are connected with a majority, even if they have faults such as a skewed clock.
     pub fn could_lead(&self) -> impl Iterator<Item = NodeId> {
-        self.running.iter().copied().filter(|&node| {
-            let reached = self.running.iter().copied().filter(|&other| self.connected(node, other));
-            self.is_majority(&reached.collect())
-        })
+        self.running_members().filter(|&node| self.reaches_majority(node))
+    }
+
+    pub(crate) fn reaches_majority(&self, node: NodeId) -> bool {
+        self.is_majority(&self.running.iter().copied().filter(|&other| self.connected(node, other)).collect())
     }
 
     /// Like [`Self::could_lead`], but a majority in one of the configurations suffices.
     pub fn possible_leaders(&self) -> impl Iterator<Item = NodeId> {
-        self.running.iter().copied().filter(|&node| !self.lacks_majority(node))
+        self.running_members().filter(|&node| !self.lacks_majority(node))
+    }
+
+    fn running_members(&self) -> impl Iterator<Item = NodeId> {
+        self.topology.members().into_iter().filter(|node| self.running.contains(node))
     }
 
     /// Returns whether the node is not connected with a majority in any configuration in use.
@@ -280,9 +294,27 @@ impl StablePeriod {
         self.running.iter().copied().filter(|&node| self.is_voter(node)).find(reaches_all)
     }
 
-    /// Returns all running nodes, if one of them is a [centre](Self::centre).
+    /// Like [`Self::serving_majority`], but with all voters, if one of them is a [centre](Self::centre).
     pub fn star(&self) -> Option<BTreeSet<NodeId>> {
-        self.centre().map(|_| self.running.clone())
+        self.centre()?;
+        self.with_other_groups(&self.running & &BTreeSet::from_iter(self.topology.voters()))
+    }
+
+    /// Returns a connected majority, and the nodes of other groups that it can use; `None` if they cannot serve clients.
+    pub fn serving_majority(&self) -> Option<BTreeSet<NodeId>> {
+        self.with_other_groups(self.connected_majority()?)
+    }
+
+    /// Adds each healthy node without a vote that is well connected with all nodes so far. A description does not say which links
+    /// a system uses, so all must work.
+    fn with_other_groups(&self, mut nodes: BTreeSet<NodeId>) -> Option<BTreeSet<NodeId>> {
+        for &node in self.topology.0.iter().filter(|group| !group.votes).flat_map(|group| &group.nodes) {
+            let is_healthy = !self.faulty.contains(&node) && !self.removed.contains(&node);
+            if is_healthy && nodes.iter().all(|&other| self.well_connected(node, other)) {
+                nodes.insert(node);
+            }
+        }
+        self.topology.suffices(&nodes).then_some(nodes)
     }
 
     /// Returns a connected majority of the voters: all its nodes run, are connected with each other, and have no other
@@ -311,9 +343,11 @@ impl StablePeriod {
         self.connected_among(with, sets).or_else(|| self.connected_among(without, sets))
     }
 
-    /// Returns whether the node runs and clients can reach it.
+    /// Returns whether the node is a server that runs, and clients can reach it.
     pub fn serves(&self, node: NodeId) -> bool {
-        self.running.contains(&node) && !self.unreachable.contains(&node)
+        self.running.contains(&node)
+            && !self.unreachable.contains(&node)
+            && self.topology.group_of(node).is_some_and(|group| group.serves)
     }
 
     /// Returns whether the node must serve clients: there is a connected majority, and the node is connected with every
@@ -327,7 +361,9 @@ impl StablePeriod {
             && self.running.iter().all(|&other| !self.has_impaired_link(other) || !disturbs(&other))
             && !self.outside.contains(&node)
             && self.possible_leaders().all(|leader| self.connected(node, leader))
-            && self.connected_majority().is_some()
+            && self
+                .serving_majority()
+                .is_some_and(|nodes| nodes.contains(&node) || self.topology.voters().contains(&node))
     }
 }
 
@@ -400,6 +436,7 @@ mod tests {
         let both_ways =
             |&(one, other): &(u16, u16)| [(NodeId(one), NodeId(other)), (NodeId(other), NodeId(one))];
         StablePeriod {
+            topology: Topology::alike(&Vec::from_iter(nodes.clone())),
             running: nodes.clone(),
             configurations: BTreeSet::from([nodes]),
             cut: pairs.iter().flat_map(both_ways).collect(),

@@ -360,7 +360,7 @@ fn lacks_leader(state: &ClusterState) -> bool {
 fn has_lost_leader(state: &ClusterState) -> bool {
     let Some((_, leader)) = state.newest else { return false };
     let is_unheard = |&node: &NodeId| !state.links.receives_from(node, leader);
-    state.nodes.keys().any(is_unheard)
+    state.links.topology.members().iter().any(is_unheard)
         && state.links.connected_majority().is_some_and(|nodes| nodes.iter().all(is_unheard))
 }
 

@@ -26,6 +26,7 @@ pub use health::{Episode, Health, Impact, Window};
 pub use leadership::{LeadershipInterval, leadership_intervals};
 pub use state::{ClusterState, NodeState, TimelineEvent};
 
+use crate::Topology;
 use crate::history::{NodeId, Time};
 use crate::trace::TraceEvent;
 use counters::Counting;
@@ -91,9 +92,9 @@ impl CounterValues {
 
 impl Timeline {
     /// Returns the timeline of a cluster whose nodes have not started yet.
-    pub fn new(nodes: &[NodeId]) -> Self {
+    pub fn new(topology: &Topology) -> Self {
         Self {
-            state: ClusterState::new(nodes),
+            state: ClusterState::new(topology),
             marks: Vec::new(),
             counts: CounterValues::default(),
             since: [None; COUNTERS.len()],

@@ -17,7 +17,7 @@ impl Timeline {
         // After the last event of a run, the harness stops the nodes.
         let last = history.phase_start(Phase::Drive).map_or(Time::MAX, |_| history.last_time());
         let end = history.phase_start(Phase::FinalReads).unwrap_or(last);
-        let mut timeline = Self::new(&evidence.expectations.nodes);
+        let mut timeline = Self::new(&evidence.expectations.topology());
         for (time, event) in events(evidence).into_iter().take_while(|(time, _)| *time <= end) {
             timeline.follow(time, event);
             if let TimelineEvent::Incident(Event::Phase { phase: Phase::Drive, .. }) = event {
@@ -32,7 +32,7 @@ impl Timeline {
 
     /// Returns the counters just before each of these times. Their differences show what happened in the periods between.
     pub fn counts_at(evidence: &Evidence, times: &BTreeSet<Time>) -> BTreeMap<Time, CounterValues> {
-        let mut timeline = Self::new(&evidence.expectations.nodes);
+        let mut timeline = Self::new(&evidence.expectations.topology());
         let mut events = events(evidence).into_iter().peekable();
         let mut counts = BTreeMap::new();
         for &end in times {

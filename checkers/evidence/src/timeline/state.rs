@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::Topology;
 use crate::connectivity::StablePeriod;
 use crate::history::{Event, FaultEffect, FaultPhase, NodeId, Op, Outcome, Phase, Time};
 use crate::trace::{Role, Term, TraceEvent};
@@ -122,10 +123,10 @@ impl NodeState {
 }
 
 impl ClusterState {
-    pub(super) fn new(nodes: &[NodeId]) -> Self {
+    pub(super) fn new(topology: &Topology) -> Self {
         Self {
-            nodes: nodes.iter().map(|&node| (node, NodeState::default())).collect(),
-            links: StablePeriod::under(nodes, &[], 0),
+            nodes: topology.all().into_iter().map(|node| (node, NodeState::default())).collect(),
+            links: StablePeriod::under(topology, &[], 0),
             allows_service: true,
             ..Self::default()
         }
@@ -269,11 +270,10 @@ impl ClusterState {
             _ => return,
         }
         // Faults overlap, so a heal cannot simply restore its links. Derive them again from all faults that are in force.
-        let nodes: Vec<_> = self.nodes.keys().copied().collect();
         let effects: Vec<_> = self.faults.iter().map(|fault| fault.effect.clone()).collect();
-        self.links = StablePeriod::under(&nodes, &effects, 0);
+        self.links = StablePeriod::under(&self.links.topology, &effects, 0);
         self.allows_service = self.links.allows_service();
-        self.awaits_request |=
-            self.links.disturbed && nodes.iter().all(|node| self.links.unreachable.contains(node));
+        self.awaits_request |= self.links.disturbed
+            && self.links.topology.servers().iter().all(|node| self.links.unreachable.contains(node));
     }
 }

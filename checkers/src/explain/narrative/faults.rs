@@ -64,7 +64,8 @@ fn incident(evidence: &Evidence, index: EventIndex) -> Option<&Event> {
 pub(super) fn isolates(evidence: &Evidence, fault: &Disturbance) -> bool {
     let mut links = BTreeSet::new();
     for &target in &fault.nodes {
-        for &other in evidence.expectations.nodes.iter().filter(|node| !fault.nodes.contains(node)) {
+        for &other in evidence.expectations.topology().all().iter().filter(|node| !fault.nodes.contains(node))
+        {
             links.extend([(target, other), (other, target)]);
         }
     }
@@ -114,7 +115,7 @@ fn targets(evidence: &Evidence, nodes: &[NodeId], role: Roles<'_>) -> String {
     if nodes.is_empty() {
         return "the cluster".to_owned();
     }
-    if nodes.len() > 1 && nodes.len() == evidence.expectations.nodes.len() {
+    if nodes.len() > 1 && nodes.len() == evidence.expectations.topology().all().len() {
         return "all nodes".to_owned();
     }
     let mut names = Vec::new();

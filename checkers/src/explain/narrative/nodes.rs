@@ -73,7 +73,7 @@ impl<'a> Nodes<'a> {
             facts.extend(self.returns(fault, period));
         }
         facts.extend(self.leader_changes(period));
-        for node in self.evidence.traces.iter().map(evidence::trace::Trace::node) {
+        for node in self.evidence.member_traces().map(evidence::trace::Trace::node) {
             facts.extend(self.attempts(node, period));
             facts.extend(self.changes_of_state(node, period));
         }

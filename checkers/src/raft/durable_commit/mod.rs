@@ -90,7 +90,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 
 /// Returns all nodes of the run, for traces that do not contain the voters.
 fn all_nodes(evidence: &Evidence) -> Vec<NodeId> {
-    let traced = evidence.traces.iter().map(Trace::node);
+    let traced = evidence.member_traces().map(Trace::node);
     evidence.expectations.nodes.iter().copied().chain(traced).collect::<BTreeSet<_>>().into_iter().collect()
 }
 

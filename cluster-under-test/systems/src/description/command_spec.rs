@@ -229,7 +229,7 @@ impl DescriptionFile {
             let nodes = spec.nodes.unwrap_or(if spec.each_start { Nodes::All } else { Nodes::First });
             let is_done = !spec.each_start && node.run.lock().done.contains(&(node.id, index));
             if is_done
-                || !nodes.contain(node.id)
+                || !nodes.contain(node)
                 || spec.r#if.as_ref().is_some_and(|condition| !values.holds(condition))
             {
                 continue;

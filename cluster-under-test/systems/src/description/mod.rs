@@ -18,6 +18,7 @@ use crate::shell;
 use actions::{Action, CommandSpecs};
 use calculation::Condition;
 use command_spec::CommandSpec;
+use groups::GroupTable;
 use http_kv::HttpKvOptions;
 use leader::LeaderTable;
 use lines::LinesOptions;
@@ -35,6 +36,7 @@ mod calls;
 mod command_spec;
 pub(crate) mod digests;
 pub(crate) mod expected_errors;
+pub(crate) mod groups;
 pub(crate) mod http_kv;
 pub(crate) mod leader;
 pub(crate) mod lines;
@@ -109,6 +111,12 @@ pub struct Description {
     /// The startup commands, which follow the start of a node, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<CommandSpec>,
+    /// The kinds of nodes, by name, if there are several.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub groups: BTreeMap<String, GroupTable>,
+    /// In the description of one group, the names of the values that any group saves.
+    #[serde(skip)]
+    saved_elsewhere: Vec<String>,
     /// What an operator can do.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) actions: BTreeMap<Action, CommandSpecs>,
@@ -298,6 +306,9 @@ pub struct RunDefaults {
 
     /// The default of `--speed` for `--scenario all`, and the highest speed that a search tries.
     pub speed: Option<u32>,
+    /// Why the harness must not choose stepped runs for this system.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_stepped: Option<String>,
     /// The opt-in faults that the system promises to tolerate, so that drawn scenarios use them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tolerates: Vec<String>,
@@ -556,6 +567,11 @@ impl DescriptionFile {
                 .map(|(name, value)| format!("{{{name}}} is {}", serde_json::json!(value))),
         );
         commands.extend(self.description.processes.values().flat_map(|process| &process.env).map(variable));
+        for (name, group) in self.groups() {
+            let mut own = group.commands(group.description.node.image.as_ref().map_or(program, Path::new));
+            own.retain(|line| !commands.contains(line));
+            commands.extend(own.iter().map(|line| format!("in the group {name}: {}", line.trim_start())));
+        }
         commands
     }
 }
@@ -607,7 +623,7 @@ impl Description {
 
     /// Returns whether a startup command saves this value.
     fn saves(&self, name: &str) -> bool {
-        self.steps.iter().any(|spec| spec.save.contains_key(name))
+        self.saved_names().any(|saved| saved == name)
     }
 
     /// Returns whether a command, a file or a request contains this placeholder.
@@ -617,7 +633,13 @@ impl Description {
 
     /// Returns the placeholders of all commands, files and requests.
     pub(crate) fn placeholders(&self) -> BTreeSet<String> {
-        self.templates().iter().flat_map(validate::Template::names).map(str::to_owned).collect()
+        let mut all = BTreeSet::from_iter(
+            self.templates().iter().flat_map(validate::Template::names).map(str::to_owned),
+        );
+        for (_, group) in self.further_groups() {
+            all.extend(self.of_group(group).placeholders());
+        }
+        all
     }
 
     /// Returns whether a node can start only when the nodes before it serve: it joins them, or needs a value that their startup commands save.

@@ -137,6 +137,33 @@ impl Pattern {
         Some(self.find(subject)?.first().unwrap_or_default().to_owned())
     }
 
+    /// Returns the line that comes closest to a match, and an expression that it lacks. A line is close if it has most of the
+    /// words of the first expression of an alternative, in any order and case.
+    pub(crate) fn nearest<'a>(&self, log: &'a str) -> Option<(&'a str, String)> {
+        let syntax = Regex::new(r"\\\w|\?<\w+>|\[[^\]]*\]|[^A-Za-z]").expect("the expression is valid");
+        let mut nearest = None;
+        let mut most = 0;
+        for alternative in &self.alternatives {
+            let words = Vec::from_iter(
+                syntax
+                    .split(alternative.parts[0].1.as_str())
+                    .filter(|word| word.len() > 2)
+                    .map(str::to_lowercase),
+            );
+            for line in log.lines() {
+                let lowercase = line.to_lowercase();
+                let found = words.iter().filter(|word| lowercase.contains(*word)).count();
+                if found > most && 2 * found > words.len() {
+                    most = found;
+                    nearest = Some((line, alternative));
+                }
+            }
+        }
+        let (line, alternative) = nearest?;
+        let missing = alternative.parts.iter().find(|(_, regex)| !regex.is_match(line));
+        Some((line, missing.map_or_else(|| self.to_string(), |(_, regex)| format!("'{regex}'"))))
+    }
+
     /// Returns how often the first expression matches in a text.
     pub(crate) fn count(&self, text: &str) -> usize {
         self.alternatives.first().map_or(0, |first| first.parts[0].1.find_iter(text).count())

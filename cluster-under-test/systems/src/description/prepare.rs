@@ -6,11 +6,11 @@
 use std::io;
 use std::process::Command;
 
-use evidence::history::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::CommandArgument;
 use super::values::Placeholders;
+use crate::node::NodeSpec;
 
 /// A command that runs before a start of a node, if its result does not exist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,15 +32,16 @@ pub(crate) enum Nodes {
     /// Every node.
     #[default]
     All,
-    /// Only n1.
+    /// Only the first node of the group.
     First,
-    /// Every node except n1.
+    /// Every other node.
     Others,
 }
 
 impl Nodes {
-    pub(super) fn contain(self, node: NodeId) -> bool {
-        self == Self::All || (self == Self::First) == (node.0 == 1)
+    pub(super) fn contain(self, node: &NodeSpec) -> bool {
+        let is_first = node.topology.group_of(node.id).is_some_and(|group| group.nodes[0] == node.id);
+        self == Self::All || (self == Self::First) == is_first
     }
 }
 
@@ -50,7 +51,7 @@ impl Placeholders<'_> {
         let mut script = Vec::new();
         for Prepare { command, creates, nodes } in &self.file.description.node.prepare {
             // After an error of a faulty disk, the data may still exist, and must not be replaced.
-            if nodes.contain(self.node.id) && matches!(self.path_on_host(creates).try_exists(), Ok(false)) {
+            if nodes.contain(self.node) && matches!(self.path_on_host(creates).try_exists(), Ok(false)) {
                 script.push(words(&self.command("node.prepare.command", command)?));
             }
         }

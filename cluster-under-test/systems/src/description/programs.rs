@@ -57,7 +57,12 @@ impl DescriptionFile {
             .filter(|_| program.image.is_none())
             .filter_map(|process| self.find("", &process.command, Some(&program)).ok());
         let own = if self.path.is_relative() { Vec::new() } else { self.own_files() };
-        let others = beside.chain(own).chain(executed.clone()).filter(|path| *path != program.path);
+        let of_groups = self.groups().filter_map(|(_, group)| match group.description.node.image {
+            Some(_) => group.program_path().ok(),
+            None => group.find("", &group.description.node.command, Some(&program)).ok(),
+        });
+        let others =
+            beside.chain(own).chain(of_groups).chain(executed.clone()).filter(|path| *path != program.path);
         program.others = others.filter_map(|path| Some((path.clone(), sha256(&path).ok()?))).collect();
         let wrapped =
             executed.filter(|_| description.program.is_none()).and_then(|path| program.others.get(&path));

@@ -58,6 +58,9 @@ impl DescriptionFile {
             Some(OutputStream::Stdout) => vec![node.stdout()],
             Some(OutputStream::Both) => vec![node.stderr(), node.stdout()],
         };
+        // The leaders of nodes that are no members are those of a further election.
+        tables[0].0 =
+            node.topology.group_of(node.id).filter(|group| !group.is_member).map(|group| group.name.clone());
         for pattern in tables.iter_mut().flat_map(|(_, table)| table.patterns_mut().flatten()) {
             pattern.retain(&|condition| values.holds(condition));
         }
@@ -109,6 +112,23 @@ impl DescriptionFile {
         if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
             tracing::warn!(node = %node.id, %error, "cannot save the status of a node; faults cannot target the leader");
         }
+    }
+
+    /// For each of the required patterns that matches no line, returns its field, the closest line, and what that lacks.
+    pub fn near_misses(&self, log: &str) -> Vec<(String, String, String)> {
+        let log = &without_colours(log);
+        let table = self.description.leader_table().unwrap_or_default();
+        let mut all = Vec::new();
+        for (field, pattern) in table.patterns() {
+            let is_required = ["term", "leader", "follower"].contains(&field);
+            if is_required
+                && !log.lines().any(|line| pattern.is_match(&Subject::new(line)))
+                && let Some((line, lacks)) = pattern.nearest(log)
+            {
+                all.push((format!("leader.{field}"), line.to_owned(), lacks));
+            }
+        }
+        all
     }
 
     /// Returns what each pattern matches in the logs of a node.

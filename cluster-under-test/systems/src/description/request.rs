@@ -173,8 +173,9 @@ impl Session {
         if !own.is_not_leader || !self.follows_redirects {
             return Ok(own);
         }
-        let members = &values.node.members;
-        for _ in members {
+        let servers = values.node.topology.servers();
+        let members = Vec::from_iter(values.node.members.iter().filter(|(id, _)| servers.contains(id)));
+        for _ in &members {
             let to = (members[self.guess % members.len()].1, request.port).into();
             self.guess += 1;
             if to == first {

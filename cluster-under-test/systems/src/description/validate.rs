@@ -16,7 +16,7 @@ use super::leader::{LeaderTable, OutputStream, PRESETS, Terms};
 use super::pattern::Pattern;
 use super::request::RequestLine;
 use super::text::Texts;
-use super::values::{FURTHER, OF_EXAMPLES, RESERVED};
+use super::values::{FURTHER, NODE_LISTS, OF_EXAMPLES, RESERVED};
 use super::{CommandArgument, Description, MAIN_PROCESS, Protocol, text, words, workload};
 use crate::error::Error;
 use crate::names::{NAME_BYTES_MAX, is_plain_name};
@@ -39,7 +39,7 @@ pub(crate) struct Problem {
 
 pub(super) type Checked = Result<(), Problem>;
 
-fn require(holds: bool, field: &str, text: impl fmt::Display) -> Checked {
+pub(super) fn require(holds: bool, field: &str, text: impl fmt::Display) -> Checked {
     if holds { Ok(()) } else { Err(Problem { field: field.to_owned(), text: text.to_string() }) }
 }
 
@@ -232,8 +232,6 @@ impl Description {
                 .check()
                 .or_else(|problem| require(false, &format!("download.{}", index + 1), problem.message))?;
         }
-        let range = format!("use 1 to {LIMIT_MAX_S} seconds");
-        require((1..=LIMIT_MAX_S).contains(&self.node.boot_limit_s), "node.boot_limit_s", &range)?;
         for (field, time_ms) in [
             ("settings.failover_ms", self.settings.failover_ms),
             ("settings.step_down_ms", self.settings.step_down_ms),
@@ -243,6 +241,28 @@ impl Description {
         }
         let has_both = self.settings.failover_ms.is_some() && self.settings.failover_timeouts.is_some();
         require(!has_both, "settings.failover_timeouts", "remove this field or `failover_ms`")?;
+        self.check_tolerances()?;
+        self.check_groups()?;
+        self.check_program()?;
+        self.check_nodes()?;
+        let known = self.check_placeholders()?;
+        for (name, group) in self.further_groups() {
+            let own = self.of_group(group);
+            let checked = own.check_nodes().and_then(|()| own.check_templates(&known));
+            checked.map_err(|problem| Problem {
+                field: format!("groups.{name}.{}", problem.field),
+                ..problem
+            })?;
+        }
+        self.check_actions()?;
+        self.check_client()?;
+        self.check_workload()
+    }
+
+    /// Checks the fields that a group can have too.
+    fn check_nodes(&self) -> Checked {
+        let range = format!("use 1 to {LIMIT_MAX_S} seconds");
+        require((1..=LIMIT_MAX_S).contains(&self.node.boot_limit_s), "node.boot_limit_s", &range)?;
         for (field, pattern) in [("node.panic", &self.node.panic), ("node.retry", &self.node.retry)] {
             let error = pattern.as_deref().and_then(|pattern| regex::Regex::new(pattern).err());
             error.map_or(Ok(()), |error| require(false, field, error))?;
@@ -255,16 +275,11 @@ impl Description {
             "node.logs",
             "only the name of a file may contain `*`",
         )?;
-        self.check_tolerances()?;
         self.check_image()?;
         self.check_commands()?;
-        self.check_placeholders()?;
         for (field, action, spec) in self.all_specs() {
             self.check_spec(&field, action, spec)?;
         }
-        self.check_actions()?;
-        self.check_client()?;
-        self.check_workload()?;
         self.check_leader()
     }
 
@@ -332,13 +347,6 @@ impl Description {
             "node.volume",
             "write a directory of the image, such as /data",
         )?;
-        for (field, is_set) in [
-            ("download", !self.download.is_empty()),
-            ("program", self.program.is_some()),
-            ("version_command", self.version_command.is_some()),
-        ] {
-            require(!is_set, field, "remove this field, because `node.image` has the program")?;
-        }
         Ok(())
     }
 
@@ -367,6 +375,21 @@ impl Description {
             );
             require(is_plain_name(name) && name != MAIN_PROCESS, &format!("processes.{name}"), help)?;
         }
+        Ok(())
+    }
+
+    fn check_program(&self) -> Checked {
+        for (field, is_set) in [
+            ("download", !self.download.is_empty()),
+            ("program", self.program.is_some()),
+            ("version_command", self.version_command.is_some()),
+        ] {
+            require(
+                !is_set || self.node.image.is_none(),
+                field,
+                "remove this field, because `node.image` has the program",
+            )?;
+        }
         let is_started = |name: &String| {
             self.uses_placeholder("program") || words(&self.node.command).next() == Some(name)
         };
@@ -377,7 +400,8 @@ impl Description {
         )
     }
 
-    fn check_placeholders(&self) -> Checked {
+    /// Returns the placeholders that are valid everywhere.
+    fn check_placeholders(&self) -> Result<Vec<&str>, Problem> {
         let saved = self.steps.iter().enumerate().flat_map(|(index, spec)| {
             spec.save.keys().map(move |name| (format!("steps.{}.save", index + 1), name))
         });
@@ -413,6 +437,14 @@ impl Description {
             )?;
         }
         known.extend(FURTHER);
+        known.extend(Vec::from_iter(
+            self.saved_names().map(String::as_str).filter(|name| !known.contains(name)),
+        ));
+        self.check_templates(&known)?;
+        Ok(known)
+    }
+
+    fn check_templates(&self, known: &[&str]) -> Checked {
         let mut templates = self.templates();
         templates
             .extend(self.requires.keys().map(|condition| Template::condition("requires", condition, &[])));
@@ -420,7 +452,7 @@ impl Description {
             let conditions = table.patterns().into_iter().flat_map(|(_, pattern)| pattern.conditions());
             templates.extend(conditions.map(|condition| Template::condition("leader", condition, &[])));
         }
-        templates.iter().try_for_each(|template| template.check(&known))?;
+        templates.iter().try_for_each(|template| template.check(known))?;
         let examples = self.client.examples().iter().map(|text| Template::new("client", text, &[]));
         let version = self
             .version_command
@@ -434,7 +466,7 @@ impl Description {
 
     fn check_cycles(&self, templates: &[Template<'_>]) -> Checked {
         // Each round removes the values that depend on no remaining one. The lists of nodes depend on `node.member`.
-        let lists = ["members", "others", "earlier", "first"].map(|list| (list, "node.member".to_owned()));
+        let lists = NODE_LISTS.map(|list| (list, "node.member".to_owned()));
         let mut open = Vec::from_iter(
             self.values.keys().map(|name| (name.as_str(), format!("values.{name}"))).chain(lists),
         );

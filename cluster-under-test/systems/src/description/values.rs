@@ -56,7 +56,7 @@ pub(super) const OF_EXAMPLES: &[&str] = &["address", "port", "here", "root", "pr
 #[serde(
     untagged,
     deny_unknown_fields,
-    expecting = "a value must be a text, { if = \"…\", then = \"…\" }, { each = \"…\", of = \"members|others|earlier|first\", separator = \"…\" }, or a list of these"
+    expecting = "a value must be a text, { if = \"…\", then = \"…\" }, { each = \"…\", of = \"members|others|earlier|first|GROUP\", separator = \"…\" }, or a list of these"
 )]
 pub(crate) enum Defined {
     /// A text with placeholders.
@@ -64,28 +64,30 @@ pub(crate) enum Defined {
     /// A text if the condition holds, and otherwise nothing.
     If { r#if: Condition, then: String },
     /// A text for each node of a list, with the placeholders of that node.
-    Each { each: String, of: Option<NodeList>, separator: Option<String> },
+    Each { each: String, of: Option<String>, separator: Option<String> },
     /// The first of these values that is not empty.
     First(Vec<Defined>),
 }
 
-/// A list of nodes, as one node sees it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum NodeList {
-    Members,
-    Others,
-    Earlier,
-    First,
-}
+/// The lists of its [peers](evidence::Topology::peers) that a node can get. The name of a group is a list too.
+pub(super) const NODE_LISTS: [&str; 4] = ["members", "others", "earlier", "first"];
 
 impl Defined {
+    /// The lists that `of` names.
+    pub(super) fn lists(&self) -> Vec<&str> {
+        match self {
+            Self::Each { of, .. } => Vec::from_iter(of.as_deref()),
+            Self::First(all) => all.iter().flat_map(Self::lists).collect(),
+            Self::Text(_) | Self::If { .. } => Vec::new(),
+        }
+    }
+
     /// The texts with placeholders, and the conditions.
     pub(super) fn parts(&self) -> (Vec<&str>, Vec<&Condition>) {
         match self {
             Self::Text(text) => (vec![text], Vec::new()),
             Self::Each { each, of, .. } => {
-                (vec![each, if *of == Some(NodeList::Earlier) { "{earlier}" } else { "" }], Vec::new())
+                (vec![each, if of.as_deref() == Some("earlier") { "{earlier}" } else { "" }], Vec::new())
             }
             Self::If { r#if, then } => (vec![then], vec![r#if]),
             Self::First(all) => {
@@ -147,22 +149,20 @@ impl<'a> Placeholders<'a> {
             return Some(value.clone());
         }
         if description.parameters.contains_key(name) {
-            return settings.parameters.resolve(&description.parameters, name, node.members.len());
+            return settings.parameters.resolve(&description.parameters, name, node.size());
         }
         if let Some(defined) = description.values.get(name) {
             return Some(self.define(defined));
         }
-        let list = |list| self.list(list, &description.node.member, &description.node.separator);
         Some(match name {
             _ if description.saves(name) => node.run.lock().saved.get(name)?.clone(),
             "id" => node.id.0.to_string(),
             "node" => node.id.to_string(),
             "address" => node.address.to_string(),
-            "nodes" => node.members.len().to_string(),
-            "members" => list(NodeList::Members),
-            "others" => list(NodeList::Others),
-            "earlier" => list(NodeList::Earlier),
-            "first" => list(NodeList::First),
+            "nodes" => node.size().to_string(),
+            _ if NODE_LISTS.contains(&name) => {
+                self.list(name, &description.node.member, &description.node.separator)
+            }
             "data" => absolute(&node.data_dir),
             "files" => absolute(&node.files()),
             "shared" => absolute(&node.shared()),
@@ -190,7 +190,7 @@ impl<'a> Placeholders<'a> {
             Defined::If { r#if, then } if self.holds(r#if) => self.fill(then),
             Defined::If { .. } => String::new(),
             Defined::Each { each, of, separator } => {
-                self.list(of.unwrap_or(NodeList::Members), each, separator.as_deref().unwrap_or(","))
+                self.list(of.as_deref().unwrap_or("members"), each, separator.as_deref().unwrap_or(","))
             }
             Defined::First(all) => {
                 all.iter().map(|one| self.define(one)).find(|text| !text.is_empty()).unwrap_or_default()
@@ -199,13 +199,17 @@ impl<'a> Placeholders<'a> {
     }
 
     /// Fills `each` for the nodes of a list, and joins the texts that are not empty.
-    fn list(&self, list: NodeList, each: &str, separator: &str) -> String {
-        let members = self.node.members.iter().filter(|(id, _)| match list {
-            NodeList::Members => true,
-            NodeList::Others => *id != self.node.id,
-            NodeList::Earlier => *id < self.node.id,
-            NodeList::First => id.0 == 1,
-        });
+    fn list(&self, list: &str, each: &str, separator: &str) -> String {
+        let topology = &self.node.topology;
+        let mut listed =
+            topology.named(list).map_or_else(|| topology.peers(self.node.id), |group| group.nodes.clone());
+        match list {
+            "others" => listed.retain(|id| *id != self.node.id),
+            "earlier" => listed.retain(|id| *id < self.node.id),
+            "first" => listed.truncate(1),
+            _ => {}
+        }
+        let members = self.node.members.iter().filter(|(id, _)| listed.contains(id));
         let texts = members.map(|&(id, address)| {
             Placeholders { own: &[self.own, &of_node("", id, address)].concat(), ..*self }.fill(each)
         });

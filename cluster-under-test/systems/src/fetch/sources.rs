@@ -6,6 +6,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use regex::Regex;
+
 use super::download::{Checksums, Download, compare};
 use super::tool::{create_directory, entries, files, run};
 use crate::error::{Error, Result};
@@ -88,15 +90,33 @@ impl Download<'_> {
         fs::write(&list, modules).map_err(|error| Error::file("write", &list, &error))
     }
 
-    /// Installs packages of Python in `root`.
+    /// Installs packages of Python in `root`. With pins, their dependencies have the pinned versions.
     pub(super) fn pypi(&self, packages: &[String]) -> Result<()> {
+        // Compiled packages fit one version of Python, so they can be pinned only if the download brings its own.
+        let python =
+            Some(self.root.join("bin/python3")).filter(|own| own.exists()).unwrap_or("python3".into());
+        let release = Regex::new(r"^(.+?)-(\d[^-]*)(?:-.*\.whl|\.tar\.gz)$").expect("the pattern is valid");
+        let pinned = self.pins.keys().filter_map(|file| release.captures(file));
+        let constraints = self.state.join("constraints.txt");
+        fs::write(
+            &constraints,
+            pinned.map(|found| format!("{}=={}\n", &found[1], &found[2])).collect::<String>(),
+        )
+        .map_err(|error| Error::file("write", &constraints, &error))?;
         let pip = |action: &str| {
-            let mut command = Command::new("python3");
+            let mut command = Command::new(&python);
             command.args(["-m", "pip", action, "--no-input", "--disable-pip-version-check"]);
             command
         };
         let before = entries(&self.packages)?;
-        self.run(pip("download").args(packages).arg("--dest").arg(&self.packages))?;
+        self.run(
+            pip("download")
+                .args(packages)
+                .arg("--constraint")
+                .arg(&constraints)
+                .arg("--dest")
+                .arg(&self.packages),
+        )?;
         self.verify()?;
         let added = entries(&self.packages)?.into_iter().filter(|file| !before.contains(file));
         self.run(pip("install").args(["--no-deps", "--target"]).arg(&self.root).args(added))

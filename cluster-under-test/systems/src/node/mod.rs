@@ -7,6 +7,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use evidence::Topology;
 use evidence::history::NodeId;
 use parking_lot::Mutex;
 
@@ -32,6 +33,8 @@ pub struct NodeSpec {
     /// All nodes with their addresses, including this node. If this node joins an existing cluster, `members` omits the
     /// nodes that are not members of the cluster at that time.
     pub members: Vec<(NodeId, Ipv4Addr)>,
+    /// The jobs of all nodes.
+    pub topology: Topology,
     /// The data directory.
     pub data_dir: PathBuf,
     /// The path of the node's trace file, which is outside the data directory.
@@ -78,6 +81,7 @@ impl NodeSpec {
             id,
             address,
             listen_address: address,
+            topology: Topology::alike(&Vec::from_iter(members.iter().map(|(member, _)| *member))),
             members,
             data_dir: directory.join("data"),
             trace: directory.join("trace.jsonl"),
@@ -88,6 +92,12 @@ impl NodeSpec {
             settings: Settings::default(),
             run: Arc::default(),
         }
+    }
+
+    /// The number of members that this node starts with.
+    pub(crate) fn size(&self) -> usize {
+        let members = self.topology.members();
+        self.members.iter().filter(|(id, _)| members.contains(id)).count()
     }
 
     /// Returns the member that a text identifies: by the first address in it, by a name such as `n2`, by an ID that a node

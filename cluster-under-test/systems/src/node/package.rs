@@ -29,7 +29,7 @@ pub struct Package {
     /// The programs to build with Go, by their names, each as `PACKAGE@VERSION`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) go: BTreeMap<String, String>,
-    /// The packages from PyPI, each as `NAME==VERSION`.
+    /// The packages from PyPI, each as `NAME==VERSION` or `NAME[EXTRA]==VERSION`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) pypi: Vec<String>,
     /// The packages from npm, each as `NAME@VERSION`.
@@ -149,7 +149,8 @@ impl Package {
         }
         for (field, _, names) in self.sources() {
             let (form, pattern) = match field {
-                "conda" | "pypi" => ("NAME==VERSION", "N==N"),
+                "conda" => ("NAME==VERSION", "N==N"),
+                "pypi" => ("NAME==VERSION or NAME[EXTRA]==VERSION", r"N(\[N(,N)*\])?==N"),
                 "maven" => ("GROUP:NAME:VERSION", "N:N:N"),
                 "go" => ("PACKAGE@vVERSION", "N(/N)+@vN"),
                 "npm" => ("NAME@VERSION", "(@N/)?N@N"),
@@ -192,7 +193,7 @@ mod tests {
             let package: Package = toml::from_str(&format!("version = '1.0'\n{text}")).expect("valid TOML");
             package.check().err().and_then(|problem| Some(problem.message.split_once(':')?.0.to_owned()))
         };
-        assert_eq!(invalid_field("program = 'a'\nnpm = ['@a/b@{version}']\npypi = ['a==2']"), None);
+        assert_eq!(invalid_field("program = 'a'\nnpm = ['@a/b@{version}']\npypi = ['a[b,c]==2']"), None);
         for (field, text) in [
             ("program", "program = '../a'\npypi = ['a==1']"),
             ("debian", "program = 'a'"),

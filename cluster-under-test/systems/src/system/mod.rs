@@ -5,9 +5,9 @@ mod nodes;
 mod options;
 
 use crate::description::Description;
-use crate::{Action, DescriptionFile, Settings};
-use evidence::{Expectations, Observable, TraceCoverage};
-use std::collections::BTreeSet;
+use crate::{Action, DescriptionFile, NodeSpec, Settings};
+use evidence::{Expectations, NodeGroup, Observable, TraceCoverage};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
 pub use lookup::{all, find, find_version, of, rules};
@@ -32,6 +32,8 @@ pub struct System {
     pub default_settings: Settings,
     /// The placeholders that the description uses.
     placeholders: BTreeSet<String>,
+    /// Each further group as a system of its own.
+    further: BTreeMap<String, System>,
 }
 
 impl Deref for System {
@@ -48,19 +50,40 @@ impl System {
         let leader = description.leader_table();
         let placeholders = description.placeholders();
         let is_traced = placeholders.contains("trace");
+        let mut trace_coverage = match &leader {
+            Some(leader) => leader.trace_coverage(),
+            None if is_traced => description.node.trace.unwrap_or_default(),
+            None => TraceCoverage::Nothing,
+        };
+        // A leader that other nodes appoint need not keep the rules of Raft's elections.
+        if !description.members_vote() && trace_coverage.covers(TraceCoverage::Leadership) {
+            trace_coverage = TraceCoverage::Leaders;
+        }
         Self {
             is_built_in,
-            trace_coverage: match &leader {
-                Some(leader) => leader.trace_coverage(),
-                None if is_traced => description.node.trace.unwrap_or_default(),
-                None => TraceCoverage::Nothing,
-            },
+            trace_coverage,
+            further: file.groups().map(|(name, group)| (name.clone(), Self::new(group, false))).collect(),
             observables: description.observables(),
             shows_leader: leader.is_some() || is_traced,
             default_settings: description.default_settings(),
             placeholders,
             file,
         }
+    }
+
+    /// Returns the system as the group of this node has it.
+    pub fn of_node(&self, node: &NodeSpec) -> &Self {
+        self.of_group(node.topology.group_of(node.id))
+    }
+
+    /// Returns the system as this group has it.
+    pub fn of_group(&self, group: Option<&NodeGroup>) -> &Self {
+        group.and_then(|group| self.further.get(&group.name)).unwrap_or(self)
+    }
+
+    /// Returns the system as each group has it, beginning with the main one.
+    pub fn of_each_group(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(self.further.values())
     }
 
     /// Whether the leaders have terms. If not, the harness numbers them for itself.

@@ -19,6 +19,20 @@ use std::path::PathBuf;
 use std::process::Command;
 
 impl System {
+    /// Returns the program of a node, if `main` is that of the main group. Another group has its own image, or none.
+    ///
+    /// # Errors
+    ///
+    /// Fails if that image cannot be unpacked.
+    pub fn program_of(&self, node: &NodeSpec, main: Option<&Program>) -> Result<Option<Program>> {
+        let own = self.of_node(node);
+        match &own.node.image {
+            image if *image == self.node.image => Ok(main.cloned()),
+            Some(_) => own.file.program(None).map(Some),
+            None => Ok(main.map(|main| Program { image: None, ..main.clone() })),
+        }
+    }
+
     /// Writes the files that the node reads when it starts, and returns the name and the command of each of its processes,
     /// beginning with the main process. The caller sets up the network, and redirects the output of the processes.
     ///

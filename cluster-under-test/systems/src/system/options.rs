@@ -86,8 +86,20 @@ impl System {
         if self.file.path.is_relative() {
             bundled::write()?;
         }
+        for (name, group) in &self.further {
+            let within = |error: Error| error.within(format!("the group {name}"));
+            if group.node.image.is_some() {
+                group.file.program_path().map_err(within)?;
+            }
+            group.check_programs(program, settings).map_err(within)?;
+        }
+        self.check_programs(program, settings)
+    }
+
+    fn check_programs(&self, program: Option<&Program>, settings: &Settings) -> Result<()> {
         let description = &self.file.description;
-        let is_replaced = description.download.is_empty() && description.program.is_none();
+        let is_replaced = description.node.image.is_some()
+            || (description.download.is_empty() && description.program.is_none());
         let main = Some(("node.command".to_owned(), &description.node.command[..])).filter(|_| !is_replaced);
         let client = match &description.client {
             Protocol::Lines(options) => Some(("client.lines.command".to_owned(), &options.command[..])),

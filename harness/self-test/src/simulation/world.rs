@@ -169,7 +169,7 @@ impl World {
                 processes: 0,
                 replied: (0..plan.nodes).map(|_| Arc::default()).collect(),
                 access: vec![ClientAccess::Open; plan.nodes.into()],
-                timeline: Timeline::new(&plan.node_ids()),
+                timeline: Timeline::new(&plan.topology()),
             },
             machines: (1..=plan.nodes).map(machine).collect(),
             clients: Vec::new(),

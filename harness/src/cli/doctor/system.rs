@@ -44,14 +44,19 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
         Runner { keep_going: true, keep_files: true, ..Runner::new(locations.results.clone(), None) };
     let (mut plan, mut ran) = trial(&config, &spec, &runner)?;
 
-    let all_logs = plan.node_ids().into_iter().map(|node| read(&ran.run.logs(node))).collect::<Vec<_>>();
+    let all_logs =
+        plan.topology().members().into_iter().map(|node| read(&ran.run.logs(node))).collect::<Vec<_>>();
     let (recognized, is_blind) = (systems::recognize_library(&all_logs), !plan.system().shows_leader);
     let stated = plan.described.as_ref().and_then(|file| file.description.library.clone());
+    let near_misses = plan.system().file.near_misses(&all_logs.concat());
     let library = match (stated, recognized, &mut config.described) {
         (Some(stated), Some(found), _) if stated != found => {
             format!("{stated} is stated, but the log is that of {found}")
         }
-        (Some(stated), None, _) => {
+        (Some(stated), None, _) if !near_misses.is_empty() => format!(
+            "{stated} is stated, but its preset finds no leader in the log; replace these patterns under [leader]"
+        ),
+        (Some(stated), None, _) if plan.system().leader.as_ref().is_none_or(|own| own.leader.is_none()) => {
             format!("{stated} is stated, but its preset finds no leader in the log; raise the log level")
         }
         (Some(stated), ..) => stated,
@@ -68,6 +73,15 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
         ),
     };
     line("library", &library)?;
+    for (field, nearest, lacks) in &near_misses {
+        line(
+            "almost",
+            &format!(
+                "{field} needs {lacks}, which this line lacks: {}",
+                printable(nearest, 4 * EXAMPLE_CHARS)
+            ),
+        )?;
+    }
     let lacks_library = config.described != plan.described && is_blind;
     if lacks_library {
         (plan, ran) = trial(&config, &spec, &runner)?;
@@ -186,14 +200,18 @@ fn trial(base: &Plan, spec: &RunSpec, runner: &Runner) -> Result<(Admitted<Plan>
     plan.expectations.successor = true;
     let plan = programs.admit(plan)?;
     let victim = if shows_leader { "the leader" } else { "one of them" };
-    line("test run", &format!("3 nodes of {}; {victim} is killed", plan.system_label()))?;
+    line("test run", &format!("{} of {}; {victim} is killed", plan.describe_nodes(), plan.system_label()))?;
     let ran = runner.run(&plan).map_err(|error| error.within("the test run has failed"))?;
     Ok((plan, ran))
 }
 
 /// Repeats all trials of the calibration, and shows their results. Returns their worst verdict.
 fn calibrate(programs: &Admitted<Plan>, spec: &RunSpec, locations: &Locations) -> Result<Verdict> {
-    let planner = Planner::with_programs(programs, spec, FaultSource::random(Vec::new()))?;
+    let planner = Planner::with_programs(
+        programs,
+        spec,
+        FaultSource::Drawn(search::select("all", programs.system())?),
+    )?;
     let calibrator = Calibrator { results: &locations.results, is_anew: true, is_over: &|| false };
     let calibrated = calibrator.calibrate(&planner, &Trial::ALL)?;
     let mut label = "calibrated";
@@ -241,14 +259,19 @@ fn failover(plan: &Plan, ran: &RunResult) -> Result<()> {
 /// Shows how many lines each pattern has matched, with the end of the first one.
 fn patterns(system: &System, plan: &Plan, ran: &RunResult) -> Result<()> {
     let mut all = Vec::<systems::PatternMatches>::new();
-    for (id, file) in plan.node_ids().into_iter().zip(plan.described.iter().cycle()) {
+    for id in plan.node_ids() {
         let node = NodeSpec {
+            topology: plan.topology(),
             settings: plan.settings.clone(),
             program: plan.program.clone(),
             ..NodeSpec::new(id, Vec::new(), &ran.run.node(id))
         };
-        let Observe::Log { logs, .. } = system.file.observe(&node) else { continue };
-        for found in file.matches(&node, &read(&logs)) {
+        let file = &system.of_node(&node).file;
+        let Observe::Log { logs, .. } = file.observe(&node) else { continue };
+        for mut found in file.matches(&node, &read(&logs)) {
+            if let Some(group) = node.topology.group_of(id).filter(|group| !group.is_member) {
+                found.field = format!("{}.{}", group.name, found.field);
+            }
             match all.iter_mut().find(|known| known.field == found.field) {
                 Some(known) => {
                     (known.lines, known.example) =

@@ -287,7 +287,7 @@ pub(super) fn short(text: &str) -> String {
 }
 
 fn node_names(evidence: &Evidence) -> Vec<String> {
-    let mut nodes = evidence.expectations.nodes.clone();
+    let mut nodes = evidence.expectations.topology().all();
     nodes.extend(evidence.traces.iter().map(Trace::node));
     nodes.extend(evidence.history.operations().iter().filter_map(|operation| operation.node));
     nodes.sort_unstable();

@@ -106,7 +106,7 @@ impl<'a> RunPage<'a> {
         let (_, until_ms) = chart.focus;
         let until_ns =
             self.diagnosis.map_or(u64::MAX, |_| origin_ns.saturating_add(((until_ms + 1.0) * 1e6) as u64));
-        sequence::draw(&steps, plan.nodes.into(), origin_ns, until_ns)
+        sequence::draw(&steps, plan.node_ids().len(), origin_ns, until_ns)
     }
 
     /// What happened, in one line.
@@ -237,7 +237,7 @@ impl<'a> RunPage<'a> {
         faults.dedup();
         let row = |name: &str, value: String| (name.to_owned(), value);
         let mut run = vec![
-            row("Nodes", plan.nodes.to_string()),
+            row("Cluster", plan.describe_nodes()),
             row("Clients", plan.concurrency.to_string()),
             row("Rate", format!("{} operations/s", plan.rate)),
             row("Time limit", format!("{} s", plan.time_limit_ms as f64 / 1000.0)),

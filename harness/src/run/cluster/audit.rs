@@ -27,7 +27,7 @@ impl RunningCluster {
             self.append_to_trace(node, [TraceEvent::SecondResponse(Box::new(response))])?;
         }
         for node in self.node_ids() {
-            match self.system().file.logged(self.spec(node)) {
+            match self.system_of(node).file.logged(self.spec(node)) {
                 Ok(log) => {
                     let events =
                         log.into_iter().map(|(index, op)| TraceEvent::Logged { index, op: Box::new(op) });

@@ -150,7 +150,7 @@ impl RunningCluster {
     pub(super) fn ended_by_itself(&self, node: NodeId, end: NodeEnd) {
         let _span = tracing::info_span!("node", %node).entered();
         let NodeEnd { status, in_background, was_stopped } = end;
-        let system = self.shared.system;
+        let system = self.system_of(node);
         let logged = self.errors(node, true).end();
         let intent = self.intent(node, status, &logged);
         let may_abort = logged.after_disk_error && !system.node.handles_disk_errors;
@@ -228,7 +228,7 @@ impl RunningCluster {
 
     /// Returns why a node may have ended on purpose.
     fn intent(&self, node: NodeId, status: ExitStatus, logged: &LoggedEnd) -> Option<ExitIntent> {
-        let system = self.shared.system;
+        let system = self.system_of(node);
         let is_orderly = signal(status).is_none() && status.code() != Some(system.node.panic_status);
         // The kernel sends SIGKILL when memory runs out.
         if logged.after_disk_error && signal(status) != Some(Signal::SIGKILL) {

@@ -11,7 +11,6 @@ use nemesis::clock::probe::ProbeProcess;
 use nemesis::clock::{Clock, ClockChange, ClockLevel, ClusterTime, NodeClock};
 use nemesis::cluster::{Clocks, ClusterError, Disks, Links, Processes};
 use nemesis::disk::{self, Disk, FaultyDisk};
-use nemesis::faults::Needs;
 use nemesis::mutant;
 use nemesis::net::{Link, LinkCounters, Rule, TcpStacks};
 use nemesis::os::proc::{self, Stat};
@@ -154,7 +153,7 @@ impl RunningCluster {
         for (node, _) in self.shared.disks.iter().filter(|(_, disk)| disk.refused_by_capacity() > 0) {
             let reason = format!(
                 "it was full without a fault, at {} MiB; raise `node.disk_mib`",
-                self.system().node.disk_mib
+                self.system_of(*node).node.disk_mib
             );
             all.add(Omitted::Feature, &format!("the disk of {node}"), reason);
         }
@@ -173,6 +172,15 @@ impl RunningCluster {
                 std::fs::remove_dir_all(&data).and_then(|()| std::fs::create_dir(&data));
             disk.dump_to(&data).map_err(|error| Error::io("copy a disk to", &data, &error))?;
             std::fs::write(&journal, disk.journal()).map_err(|error| Error::io("write", &journal, &error))?;
+        }
+        Ok(())
+    }
+
+    /// Sets the speed of all clocks, in a run with fast ones.
+    pub(crate) fn set_speed(&self, speed: u32) -> Result<()> {
+        let time = ClusterTime::new(speed);
+        for (&node, clock) in self.shared.clocks.iter().filter(|_| self.shared.plan.speed() > 1) {
+            clock.show(time).map_err(|error| Error::harness(os("set the speed of", node, error)))?;
         }
         Ok(())
     }
@@ -207,14 +215,15 @@ pub(super) fn clocks(plan: &Plan, nodes: &[NodeId]) -> Result<BTreeMap<NodeId, N
 /// Mounts a disk with fault injection for each node if the plan contains disk faults. Otherwise, the nodes keep their
 /// data in the run directory.
 pub(super) fn disks(plan: &Plan, run: &RunDir) -> Result<BTreeMap<NodeId, Arc<Disk>>> {
-    if !plan.schedule.needs(Needs::Disks) {
+    if !plan.has_faulty_disks() {
         return Ok(BTreeMap::new());
     }
     let mount = |node: NodeId| {
         let at = run.mount_point(node);
         std::fs::create_dir(&at).map_err(|error| Error::io("create", &at, &error))?;
         let at = at.canonicalize().map_err(|error| Error::io("find", &at, &error))?;
-        let disk = Disk::mount(Path::new(disk::DEVICE), &at, u64::from(plan.system().node.disk_mib) << 20)
+        let capacity_mib = plan.system().of_group(plan.topology().group_of(node)).node.disk_mib;
+        let disk = Disk::mount(Path::new(disk::DEVICE), &at, u64::from(capacity_mib) << 20)
             .map_err(|error| Error::harness(&error).help(error.help()))?;
         // In a stepped run, a sync takes no time: it completes within the step that has started it.
         let mean_us = if plan.stepped {
@@ -235,8 +244,9 @@ pub(super) fn disks(plan: &Plan, run: &RunDir) -> Result<BTreeMap<NodeId, Arc<Di
 /// mounted before it was created.
 pub(super) fn containers(plan: &Plan, specs: &BTreeMap<NodeId, NodeSpec>) -> Result<Vec<Container>> {
     let mut containers = Vec::new();
-    for program in plan.program.iter().chain(&plan.other_program) {
-        for spec in specs.values() {
+    for spec in specs.values() {
+        let other = plan.other_program.iter().filter(|_| spec.program == plan.program);
+        for program in spec.program.iter().chain(other) {
             if let Some(at) = (NodeSpec { program: Some(program.clone()), ..spec.clone() }).container() {
                 containers.push(Container::mount(&program.path, at)?);
             }
@@ -284,7 +294,7 @@ pub(super) fn private_directories(plan: &Plan, run: &RunDir) -> Vec<PrivateDirec
     let text = file.map(|file| serde_json::json!(file).to_string()).unwrap_or_default();
     let is_shared = |path: &Path| {
         here == Some(path)
-            || file.is_some_and(|file| file.description.node.shares.iter().any(|shared| shared == path))
+            || plan.system().of_each_group().flat_map(|group| &group.node.shares).any(|shared| shared == path)
     };
     let directory = |path: &Path| {
         let entries = std::fs::read_dir(path).ok()?.flatten().map(|entry| entry.path());

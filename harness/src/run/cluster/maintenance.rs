@@ -106,11 +106,11 @@ impl RunningCluster {
         let deadline = Instant::now() + Duration::from_millis(self.shared.plan.recovery_limit_ms);
         let reports = loop {
             let reports = self
-                .node_ids()
+                .member_ids()
                 .into_iter()
                 .map(|node| self.configuration(node).ok().map(Box::new))
                 .collect::<Vec<_>>();
-            let is_complete = |report: &ReportedSettings| report.members.voters == self.node_ids();
+            let is_complete = |report: &ReportedSettings| report.members.voters == self.member_ids();
             if reports
                 .iter()
                 .all(|report| report.as_deref().is_some_and(is_complete) && *report == reports[0])
@@ -121,7 +121,7 @@ impl RunningCluster {
             }
             thread::sleep(COMPARE_PERIOD);
         };
-        for (node, report) in self.node_ids().into_iter().zip(reports) {
+        for (node, report) in self.member_ids().into_iter().zip(reports) {
             self.append_to_trace(node, report.map(TraceEvent::Configuration))?;
         }
         Ok(())
@@ -129,7 +129,7 @@ impl RunningCluster {
 
     /// Returns the members and the settings that a node reports.
     pub(crate) fn configuration(&self, node: NodeId) -> Result<ReportedSettings, ActionError> {
-        let api = &self.system().file;
+        let api = &self.system_of(node).file;
         let all = api.members(self.spec(node))?;
         let (voters, learners) = all.keys().partition(|node| all[*node].0 == Suffrage::Voter);
         Ok(ReportedSettings {
@@ -140,7 +140,10 @@ impl RunningCluster {
 
     /// Returns the program that the node runs, and the program that it does not run.
     pub(super) fn programs(&self, node: NodeId) -> [Option<&Program>; 2] {
-        let (first, other) = (self.shared.plan.program.as_ref(), self.shared.plan.other_program.as_ref());
+        let plan = &self.shared.plan;
+        let first = self.spec(node).program.as_ref();
+        // A group with its own image has no other version.
+        let other = plan.other_program.as_ref().filter(|_| first == plan.program.as_ref());
         if self.states().changed.contains(&node) { [other, first] } else { [first, other] }
     }
 
@@ -156,7 +159,7 @@ impl RunningCluster {
         node: NodeId,
         procedure: impl FnOnce(&DescriptionFile, &NodeSpec) -> Result<T, ActionError> + Send + 'static,
     ) -> Answer<T> {
-        let api = &self.system().file;
+        let api = &self.system_of(node).file;
         let spec = self.spec(node).clone();
         Answer::of(move || {
             procedure(api, &spec).map_err(|error| ClusterError::Refused {

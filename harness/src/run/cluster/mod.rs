@@ -25,7 +25,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use systems::image::Container;
-use systems::{NodeSpec, System};
+use systems::{Client, ClientOptions, NodeSpec, System};
 
 use crate::error::{Error, Result};
 use crate::os::forward::{ConnectionLimits, forward};
@@ -154,25 +154,26 @@ impl RunningCluster {
         // Nodes read a failpoint file only if a fault of the plan needs failpoints.
         let has_failpoints = plan.schedule.needs(Needs::Failpoints);
         let shared = Arc::default();
-        let specs = members
-            .iter()
-            .map(|&(id, _)| {
-                let usual = NodeSpec::new(id, members.clone(), &run.node(id));
-                let spec = NodeSpec {
-                    listen_address: network.publish(id, &system.node.ports),
-                    data_dir: disks.get(&id).map_or_else(|| run.data(id), |disk| disk.data()),
-                    failpoints: has_failpoints.then(|| run.node(id).join("failpoints")),
-                    program: plan.program.clone(),
-                    seed: seeds.next_u64(),
-                    settings: plan.settings.clone(),
-                    run: Arc::clone(&shared),
-                    ..usual
-                };
-                (id, spec)
-            })
-            .collect::<BTreeMap<_, _>>();
+        let topology = plan.topology();
+        let mut specs = BTreeMap::new();
+        for &id in &nodes {
+            let usual =
+                NodeSpec { topology: topology.clone(), ..NodeSpec::new(id, members.clone(), &run.node(id)) };
+            let spec = NodeSpec {
+                listen_address: network.publish(id, &system.of_node(&usual).node.ports),
+                data_dir: disks.get(&id).map_or_else(|| run.data(id), |disk| disk.data()),
+                failpoints: has_failpoints.then(|| run.node(id).join("failpoints")),
+                program: system.program_of(&usual, plan.program.as_ref())?,
+                seed: seeds.next_u64(),
+                settings: plan.settings.clone(),
+                run: Arc::clone(&shared),
+                ..usual
+            };
+            specs.insert(id, spec);
+        }
         let containers = environment::containers(plan, &specs)?;
         let observed = |spec: &NodeSpec| {
+            let system = system.of_node(spec);
             let further = environment::log_files(system, spec, disks.get(&spec.id))?;
             Ok(ObservedFiles {
                 node: spec.id,
@@ -181,11 +182,12 @@ impl RunningCluster {
                 logs: NodeLogs::new(run, spec, system, further),
             })
         };
-        let observer = Arc::new(Observer::start(specs.values().map(observed).collect::<Result<_>>()?)?);
-        if let Some(file) = system.recorded() {
-            for (period, ask, spec) in specs.values().flat_map(|spec| {
-                file.polls().into_iter().map(move |(period, ask)| (period, ask, spec.clone()))
-            }) {
+        let observer =
+            Arc::new(Observer::start(specs.values().map(observed).collect::<Result<_>>()?, &topology)?);
+        for spec in specs.values() {
+            let Some(file) = system.of_node(spec).recorded() else { continue };
+            for (period, ask) in file.polls() {
+                let spec = spec.clone();
                 observer.poll(spec.id, period, Box::new(move || ask(file, &spec)))?;
             }
         }
@@ -203,7 +205,10 @@ impl RunningCluster {
             })
             .transpose()?;
         let clocks = environment::clocks(plan, &nodes)?;
-        let errors = specs.values().map(|spec| (spec.id, Mutex::new(Errors::new(spec, system)))).collect();
+        let errors = specs
+            .values()
+            .map(|spec| (spec.id, Mutex::new(Errors::new(spec, system.of_node(spec)))))
+            .collect();
         Ok(Self {
             shared: Arc::new(ClusterParts {
                 system,
@@ -239,6 +244,26 @@ impl RunningCluster {
     /// The IDs of all nodes, in ascending order.
     pub fn node_ids(&self) -> Vec<NodeId> {
         self.shared.specs.keys().copied().collect()
+    }
+
+    /// The nodes from which the leader comes.
+    pub(crate) fn member_ids(&self) -> Vec<NodeId> {
+        self.shared.plan.topology().members()
+    }
+
+    /// The nodes that get clients.
+    pub(crate) fn server_ids(&self) -> Vec<NodeId> {
+        self.shared.plan.topology().servers()
+    }
+
+    /// The system as the group of this node has it.
+    pub(crate) fn system_of(&self, node: NodeId) -> &'static System {
+        self.shared.system.of_node(self.spec(node))
+    }
+
+    /// Creates a client of this node.
+    pub(crate) fn client(&self, node: NodeId, options: ClientOptions) -> Box<dyn Client> {
+        self.system_of(node).client(self.spec(node), options)
     }
 
     /// The specification with which the node was first started.
@@ -279,7 +304,9 @@ impl RunningCluster {
             ));
             Ok((spec.id, format!("{}{}", client.scheme(), listener.local_addr()?)))
         };
-        self.specs()
+        self.server_ids()
+            .into_iter()
+            .map(|node| self.spec(node))
             .zip(listeners)
             .map(publish)
             .collect::<std::io::Result<_>>()
@@ -319,6 +346,10 @@ impl Drop for ClusterParts {
 impl nemesis::cluster::Cluster for RunningCluster {
     fn nodes(&self) -> Vec<NodeId> {
         self.node_ids()
+    }
+
+    fn topology(&self) -> checkers::Topology {
+        self.shared.plan.topology()
     }
 
     fn leader(&self) -> Option<NodeId> {

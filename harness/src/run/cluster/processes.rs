@@ -198,7 +198,8 @@ impl RunningCluster {
         let mut spec = NodeSpec { program: self.programs(node)[0].cloned(), ..self.spec(node).clone() };
         if let Some(others) = self.states().wiped.get(&node) {
             spec.joins = true;
-            spec.members.retain(|(member, _)| others.contains(member));
+            let members = self.member_ids();
+            spec.members.retain(|(id, _)| others.contains(id) || !members.contains(id));
         }
         spec
     }
@@ -216,8 +217,8 @@ impl RunningCluster {
     fn launch(&self, node: NodeId, machine: &mut RunningNode, only: Option<&str>) -> std::io::Result<Pid> {
         let (spec, mut first) = (self.current_spec(node), None);
         let commands = match self.shared.disks.get(&node) {
-            Some(disk) => disk.without_faults(|| self.system().launch(&spec)),
-            None => self.system().launch(&spec),
+            Some(disk) => disk.without_faults(|| self.system_of(node).launch(&spec)),
+            None => self.system_of(node).launch(&spec),
         }?;
         if only.is_none_or(|name| name == MAIN_PROCESS) {
             let is_empty = self.states().emptied.remove(&node);
@@ -239,7 +240,7 @@ impl RunningCluster {
             first.get_or_insert(process.pid());
             machine.add(name, process);
         }
-        let file = &self.system().file;
+        let file = &self.system_of(node).file;
         if !file.description.steps.is_empty() {
             machine.steps = Arc::new(Mutex::new(Some("step 1 has not ended".to_owned())));
             let steps = Arc::downgrade(&machine.steps);
@@ -280,7 +281,8 @@ impl RunningCluster {
         command.stdin(Stdio::null()).stdout(append_to(&spec.stdout())?).stderr(append_to(&spec.stderr())?);
         self.shared.network.command_in(spec.id, &mut command)?;
         // With an image, `node.user` names a user inside the image, and not one of this machine.
-        match self.system().node.user.as_ref().filter(|_| self.system().node.image.is_none()) {
+        let table = &self.system_of(spec.id).node;
+        match table.user.as_ref().filter(|_| table.image.is_none()) {
             Some(user) if self.network().kind().has_namespaces() => run_as(&mut command, user)?,
             Some(_) if nix::unistd::geteuid().is_root() => {
                 return Err(std::io::Error::other(

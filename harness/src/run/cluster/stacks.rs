@@ -129,7 +129,7 @@ impl RunningCluster {
     /// Returns `None` if the node is down, or no way to ask it is known.
     fn ask_for_stacks(&self, node: NodeId, intrusion: Intrusion) -> Option<String> {
         let pids = self.pids(node).ok().filter(|_| intrusion != Intrusion::Read)?;
-        if let Some(file) = self.system().action(Action::Stacks) {
+        if let Some(file) = self.system_of(node).action(Action::Stacks) {
             let output = file.stacks(self.spec(node), pids.first()?.as_raw());
             return Some(output.unwrap_or_else(|error| format!("actions.stacks failed: {error}\n")));
         }

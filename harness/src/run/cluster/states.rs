@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use checkers::trace::TraceEvent;
 use nemesis::faults::Needs;
-use systems::{Action, StateComparison, StateDigest};
+use systems::{Action, NodeSpec, StateComparison, StateDigest};
 
 use super::RunningCluster;
 use crate::error::Result;
@@ -29,7 +29,7 @@ impl RunningCluster {
         if !self.has_states() || !is_proof || self.states().have_diverged {
             return Ok(());
         }
-        match file.compare_states(&Vec::from_iter(self.specs()), FINAL_DIGESTS_WITHIN) {
+        match file.compare_states(&self.member_specs(), FINAL_DIGESTS_WITHIN) {
             // Nodes that are stuck, or were stopped early, may still be on their way to the same index.
             Ok(StateComparison::Incomparable(_)) if !have_caught_up => {}
             Ok(comparison) => self.append_states(&comparison)?,
@@ -50,7 +50,7 @@ impl RunningCluster {
         // Followers learn of the last commit from the next heartbeat.
         let within = Duration::from_millis(self.shared.plan.settings.election_ms) / self.shared.plan.speed();
         self.states().are_being_compared = true;
-        let comparison = self.system().file.compare_states(&Vec::from_iter(self.specs()), within);
+        let comparison = self.system().file.compare_states(&self.member_specs(), within);
         self.states().are_being_compared = false;
         match comparison {
             Ok(StateComparison::Equal(_) | StateComparison::Incomparable(_)) => {}
@@ -83,7 +83,11 @@ impl RunningCluster {
     }
 
     fn has_states(&self) -> bool {
-        self.system().action(Action::Digest).is_some() && self.shared.specs.len() > 1
+        self.system().action(Action::Digest).is_some() && self.shared.plan.nodes > 1
+    }
+
+    fn member_specs(&self) -> Vec<&NodeSpec> {
+        self.member_ids().into_iter().map(|node| self.spec(node)).collect()
     }
 
     fn append_states(&self, comparison: &StateComparison) -> Result<()> {

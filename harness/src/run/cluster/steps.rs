@@ -76,7 +76,7 @@ impl StepControl for RunningCluster {
 
     fn committed(&self, node: NodeId) -> Option<u64> {
         let counts = self.observer().counts();
-        match self.system().action(Action::Status) {
+        match self.system_of(node).action(Action::Status) {
             _ if self.shared.plan.expectations.trace_coverage.is_everything() => {
                 Some(counts.get("commits", Some(node)))
             }

@@ -13,10 +13,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use checkers::Trace;
 use checkers::history::{NodeId, Time};
 use checkers::timeline::{CounterValues, NodeState, Timeline, TimelineEvent};
 use checkers::trace::{Progress, TraceEvent};
+use checkers::{Topology, Trace};
 pub(crate) use files::{Incarnation, IncarnationLine, LogFiles, NodeLogs};
 use nemesis::actor::NemesisWaker;
 use nemesis::clock::stepped;
@@ -137,13 +137,13 @@ struct NodeView {
 
 impl Observer {
     /// Starts the thread that reads the traces.
-    pub(crate) fn start(nodes: Vec<ObservedFiles>) -> Result<Self> {
+    pub(crate) fn start(nodes: Vec<ObservedFiles>, topology: &Topology) -> Result<Self> {
         let mut sources = BTreeMap::new();
         for ObservedFiles { node, observe, trace, logs } in nodes {
             let source = TraceSource::new(node, observe, trace.clone(), logs);
             sources.insert(node, Mutex::new(source.map_err(|error| Error::io("create", &trace, &error))?));
         }
-        let timeline = Timeline::new(&Vec::from_iter(sources.keys().copied()));
+        let timeline = Timeline::new(topology);
         let view = Mutex::new(ObservedCluster {
             nodes: BTreeMap::new(),
             timeline,
@@ -318,7 +318,7 @@ mod tests {
         let observe = Observe::Trace(path.clone());
         let observed =
             ObservedFiles { node: NodeId(2), observe, trace: path.clone(), logs: NodeLogs::default() };
-        let observer = Observer::start(vec![observed]).expect("a thread");
+        let observer = Observer::start(vec![observed], &Topology::alike(&[NodeId(2)])).expect("a thread");
         let wait = |leader: Option<(NodeId, u64)>| {
             let deadline = Instant::now() + Duration::from_secs(20);
             while observer.leader() != leader {

@@ -179,3 +179,16 @@ fn only_the_first_step_can_keep_a_founder_from_booting() {
     let text = checkout.run(254, "test --system black-box --scenario leader-cut-off,founding+disk-crash");
     assert!(text.contains("name it first"), "{text}");
 }
+
+#[apply(case)]
+fn overlapping_faults_on_one_disk_are_healed_without_a_doubt() {
+    require(Needs::Disks);
+    require(Needs::Steps);
+    let checkout = super::Checkout::without_python("overlapping-heals");
+    // n2 is down, so `disk-crash` keeps n1 frozen while it waits. Later, n3 meets its error as soon as it resumes.
+    let steps = "slow-fsync:delay_ms=5 n1; wait 0.3; kill n2; disk-crash:operation=fsync:nth=1 n1+n2; wait 2; heal; wait 4; \
+        pause n3; disk-eio:operation=write:nth=1:percent=100 n3; wait 1; heal";
+    checkout.write("heals.toml", &format!("[heals]\nsteps = '''{}'''", steps.replace("; ", "\n")));
+    checkout.run(0, "test --scenario ./heals.toml --mode stepped --nodes 5 --seed 1");
+    assert!(checkout.events("death").iter().all(|death| death["node"] != "n1"));
+}

@@ -9,6 +9,7 @@ use serde_json::Value as Json;
 
 use crate::common::{Scratch, shown};
 
+mod calibration;
 mod clocks;
 mod crashes;
 mod damage;
@@ -16,6 +17,7 @@ mod early_ends;
 mod excuses;
 mod failures;
 mod fallback;
+mod groups;
 mod histories;
 mod like_linux;
 mod liveness;

@@ -133,6 +133,6 @@ fn a_search_skips_a_size_that_a_system_refuses_but_not_one_at_which_it_crashes()
 #[ignore = "second tier"]
 fn the_end_of_a_search_abandons_a_slow_boot() {
     let checkout = with_toy("slow-boot", "node.boot_limit_s = 3600", "time.sleep(100000)");
-    let text = checkout.run(2, "test --system mine.toml --budget 15s --jobs 1 --speed 1");
+    let text = checkout.run(2, "test --system mine.toml --budget 5s --jobs 1 --speed 1 --mode real-time");
     assert!(text.contains("the budget ended too early"), "{text}");
 }

@@ -1,6 +1,9 @@
 //! Timers that only their own process can set again: those that send signals, and the receive timeouts of sockets.
 //!
-//! They follow the speed of the cluster, which never changes. They do not follow a fault, because a timer that was set on
+//! They follow the speed of the cluster. It changes once, after the boot, so what lasts gets the later speed at once, and a single
+//! timeout keeps that of the boot.
+//!
+//! They do not follow a fault, because a timer that was set on
 //! a stopped clock would outlast the heal. Instead, their use is [recorded](super::unhooked).
 
 use nix::unistd::Pid;
@@ -16,7 +19,6 @@ const TIME_BYTES: u64 = 16;
 
 /// Replaces the arguments of a system call that sets such a timer. Returns `None` if they stay as they are.
 pub(super) fn begin(tracee: Tracee, process: Pid, page: &Page, mut registers: Registers) -> Option<()> {
-    let real = |ns| real_ns(page, ns);
     let mut call = SystemCall::of(&registers);
     // The program may use its own setting again, so the converted one goes into unused memory.
     let setting_at = call.scratch();
@@ -44,13 +46,13 @@ pub(super) fn begin(tracee: Tracee, process: Pid, page: &Page, mut registers: Re
             }
             *flags = 0;
             *new_value = setting_at;
-            ("timer_create", value_ns, [timespec(real(interval_ns)), timespec(real(value_ns))].concat())
+            ("timer_create", value_ns, real_setting(page, [interval_ns, value_ns]).map(timespec).concat())
         }
         (libc::SYS_setitimer, [_which, new_value, ..]) => {
             let interval_ns = read_timeval(tracee, *new_value)?;
             let value_ns = read_timeval(tracee, *new_value + TIME_BYTES)?;
             *new_value = setting_at;
-            ("setitimer", value_ns, [timeval(real(interval_ns)), timeval(real(value_ns))].concat())
+            ("setitimer", value_ns, real_setting(page, [interval_ns, value_ns]).map(timeval).concat())
         }
         (libc::SYS_alarm, arguments) => {
             // The call becomes `setitimer(ITIMER_REAL, new, old)`, which sets the same timer, and takes fractions of a second.
@@ -58,12 +60,12 @@ pub(super) fn begin(tracee: Tracee, process: Pid, page: &Page, mut registers: Re
             let value_ns = i64::from(seconds as u32) * SECOND_NS;
             registers.orig_rax = libc::SYS_setitimer as u64;
             arguments[..3].copy_from_slice(&[libc::ITIMER_REAL as u64, setting_at, setting_at]);
-            ("alarm", value_ns, [timeval(0), timeval(real(value_ns))].concat())
+            ("alarm", value_ns, real_setting(page, [0, value_ns]).map(timeval).concat())
         }
         (libc::SYS_setsockopt, [_socket, level, _option, value, _]) if *level as i32 == libc::SOL_SOCKET => {
             let value_ns = read_timeval(tracee, *value)?;
             *value = setting_at;
-            ("SO_RCVTIMEO", value_ns, timeval(real(value_ns)).to_vec())
+            ("SO_RCVTIMEO", value_ns, timeval(real_ns(page.time.speed, value_ns)).to_vec())
         }
         _ => return None,
     };
@@ -90,13 +92,20 @@ pub(super) fn set_timerfd(
     let setting_at = call.scratch();
     let [_descriptor, flags, new_value, ..] = &mut call.arguments;
     (*flags, *new_value) = (0, setting_at);
-    tracee.write(setting_at, &setting_ns.map(|ns| timespec(real_ns(page, ns))).concat())?;
+    tracee.write(setting_at, &real_setting(page, setting_ns).map(timespec).concat())?;
     tracee.set_registers(call.with_arguments(registers))
 }
 
+/// Converts the interval and the first expiration of a timer to real time.
+fn real_setting(page: &Page, setting_ns: [i64; 2]) -> [i64; 2] {
+    let is_periodic = setting_ns[0] > 0;
+    let speed = if is_periodic { page.time.speed } else { page.shown.lock().speed };
+    setting_ns.map(|ns| real_ns(speed, ns))
+}
+
 /// Converts a duration to real time. Rounds up, because 0 disarms a timer.
-fn real_ns(page: &Page, ns: i64) -> i64 {
-    let speed = i64::from(page.time.speed);
+fn real_ns(speed: u32, ns: i64) -> i64 {
+    let speed = i64::from(speed);
     ns.saturating_add(speed - 1) / speed
 }
 
@@ -104,7 +113,7 @@ fn real_ns(page: &Page, ns: i64) -> i64 {
 pub(super) fn end(tracee: Tracee, page: &Page, original: &SystemCall, registers: &mut Registers) {
     if original.number == libc::SYS_alarm {
         let real_ns = read_timeval(tracee, original.scratch() + TIME_BYTES).unwrap_or(0);
-        let left_ns = real_ns.saturating_mul(page.time.speed.into());
+        let left_ns = real_ns.saturating_mul(page.shown.lock().speed.into());
         registers.rax = left_ns.cast_unsigned().div_ceil(SECOND_NS.cast_unsigned());
     }
 }

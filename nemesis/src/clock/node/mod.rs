@@ -78,7 +78,19 @@ impl NodeClock {
     }
 
     pub(super) fn time(&self) -> ClusterTime {
-        self.page.time
+        *self.page.shown.lock()
+    }
+
+    /// Lets the clocks show another time from now on, so that a cluster can boot at the normal speed. Once a process runs, the
+    /// clocks must not have been fast or skewed, or they would go back.
+    ///
+    /// # Errors
+    ///
+    /// The current waits could not be adjusted.
+    pub fn show(&self, time: ClusterTime) -> io::Result<()> {
+        *self.page.shown.lock() = time;
+        Clock::ALL.into_iter().for_each(|clock| self.page.clear(clock));
+        self.restart_waits()
     }
 
     /// Starts the node's program. If a clock is skewed at this time, the process starts with the skewed clock.

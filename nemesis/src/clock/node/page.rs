@@ -85,6 +85,8 @@ pub(crate) struct Page {
     layout: NonNull<Layout>,
     writing: Mutex<()>,
     pub(crate) time: ClusterTime,
+    /// The time that the clocks show. It is slower than `time` while the cluster boots.
+    pub(crate) shown: parking_lot::Mutex<ClusterTime>,
     pub(crate) unhooked: UnhookedClocks,
     /// The sender and the receiver of notices. They are sockets, because the tracer of a stepped run is another process.
     notices: (UnixDatagram, UnixDatagram),
@@ -112,6 +114,7 @@ impl Page {
             layout,
             writing: Mutex::default(),
             time,
+            shown: time.into(),
             unhooked: UnhookedClocks::default(),
             notices,
         };
@@ -254,7 +257,7 @@ impl Page {
                 let entry = &layout.entries[id as usize];
                 let before =
                     if mask >> id & 1 == 1 { entry.mapping() } else { TimeMapping::identity(real_ns) };
-                entry.set(before.changed(real_ns, step_ns, rate * i64::from(self.time.speed)));
+                entry.set(before.changed(real_ns, step_ns, rate * i64::from(self.shown.lock().speed)));
                 mask |= 1 << id;
             }
             layout.mask.store(mask, Ordering::Relaxed);
@@ -265,14 +268,15 @@ impl Page {
     pub(crate) fn clear(&self, clock: Clock) {
         self.write(|layout| {
             let bits = clock.ids().iter().fold(0, |bits, id| bits | 1 << id);
-            if self.time.speed == 1 {
+            let time = *self.shown.lock();
+            if time.speed == 1 {
                 layout.mask.fetch_and(!bits, Ordering::Relaxed);
                 return;
             }
             for &id in clock.ids() {
-                let origin = TimeMapping::identity(self.time.origins_ns[id as usize]);
+                let origin = TimeMapping::identity(time.origins_ns[id as usize]);
                 layout.entries[id as usize]
-                    .set(TimeMapping { rate: RATE_ONE * i64::from(self.time.speed), ..origin });
+                    .set(TimeMapping { rate: RATE_ONE * i64::from(time.speed), ..origin });
             }
             layout.mask.fetch_or(bits, Ordering::Relaxed);
         });

@@ -77,14 +77,26 @@ fn disk(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<Arc<dyn FaultyDi
 /// Requires that the nodes use their disks. A probe shows that a disk fails, but not that the data of its node is there.
 /// A node that has never served may still be in its first boot, so the disk of another node shows where its data will be.
 pub(super) fn require_used(cx: &mut FaultContext<'_>, nodes: &[NodeId]) -> FaultResult {
-    let all = cx.cluster.nodes();
+    let topology = cx.cluster.topology();
+    let mut stateless = 0;
     for &node in nodes {
         if disk(cx.cluster, node)?.is_used() {
             continue;
         }
+        // Only members and voters must store something. A gateway need not.
+        if topology.group_of(node).is_some_and(|group| !group.is_member && !group.votes) {
+            stateless += 1;
+            if stateless == nodes.len() {
+                cx.proof.require(
+                    false,
+                    evidence::history::Source::Nemesis.saw("no target has written anything to {data}"),
+                );
+            }
+            continue;
+        }
         let is_new = cx.cluster.counts().get("answers", Some(node)) == 0;
         let is_used = |other| disk(cx.cluster, other).is_ok_and(|disk| disk.is_used());
-        if !(is_new && all.iter().copied().any(is_used)) {
+        if !(is_new && topology.peers(node).into_iter().any(is_used)) {
             let seen = "the node has written nothing to {data}, and disk faults reach no other directory";
             cx.proof.require(false, UnusedDisk.saw(seen).on(node));
         }

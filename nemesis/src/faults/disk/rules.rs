@@ -219,7 +219,6 @@ pub(super) fn disarm(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultRe
     while let Some(((node, id), path)) = cx.active.disk_rules.pop_first() {
         let disk = disk(cx.cluster, node)?;
         let hits = disk.disarm(id);
-        disk.thaw();
         let no_effect = if hits == 0 { ", so the fault had no effect" } else { "" };
         cx.proof
             .note(DiskJournal.saw(format!("affected operations of the node: {hits}{no_effect}")).on(node));
@@ -230,6 +229,8 @@ pub(super) fn disarm(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultRe
             cx.proof.note(Nemesis.saw("the disk is still affected by another fault").on(node));
             continue;
         }
+        // Only now, because a thaw would fail the operation before which another fault has frozen the disk.
+        disk(cx.cluster, node)?.thaw();
         // The next probe uses the same file.
         if let Some(probe) = hanging.remove(&node) {
             while probe.lock().take().is_none() {

@@ -47,7 +47,7 @@ impl MemberSurvey {
     /// Handles the answers that have arrived, and sends a new request to each node without a pending request.
     fn poll(&mut self, cluster: &mut dyn Cluster) -> FaultResult {
         let now = cluster.now();
-        for node in cluster.nodes() {
+        for node in cluster.topology().members() {
             let is_due = self.asked_at.get(&node).is_none_or(|asked_at| now >= *asked_at + REQUEST_INTERVAL);
             if is_due && !self.asked.contains_key(&node) {
                 self.asked.insert(node, membership(cluster)?.members(node));
@@ -123,7 +123,7 @@ pub(super) fn is_voter(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult<b
     let seen = cx.wait_for(APPLIED_WITHIN, POLL, |cluster| {
         survey.poll(cluster)?;
         let is_voter = is_voter_for_majority(&survey, node).is_some();
-        Ok((is_voter || survey.completed.len() == cluster.nodes().len()).then_some(is_voter))
+        Ok((is_voter || survey.completed.len() == cluster.topology().members().len()).then_some(is_voter))
     })?;
     Ok(seen.unwrap_or(false))
 }

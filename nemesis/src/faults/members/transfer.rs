@@ -62,7 +62,7 @@ fn model(nodes: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> Faul
 }
 
 fn transfer(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut Rng) -> FaultResult {
-    let (from, mut others) = ends(&cx.cluster.nodes(), injection);
+    let (from, mut others) = ends(&cx.cluster.topology().members(), injection);
     others.shuffle(rng);
     let mut successors = others.iter().copied().cycle();
     let Some(mut to) = successors.next() else {
