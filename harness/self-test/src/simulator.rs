@@ -118,7 +118,10 @@ impl Simulator {
 
 /// Refuses the faults and settings for which the simulation has no model.
 fn check_fault(fault: &Fault, params: &Params) -> Result<()> {
-    if !fault.is_simulated() || params.has_word("ask", "once") || params.optional_word(BEFORE.name).is_some()
+    if !fault.is_simulated()
+        || params.port().is_some()
+        || params.has_word("ask", "once")
+        || params.optional_word(BEFORE.name).is_some()
     {
         return Err(Error::usage("it cannot be simulated").help("run it with `harness test`"));
     }

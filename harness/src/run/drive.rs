@@ -23,6 +23,7 @@ use checkers::timeline::TimelineEvent;
 use checkers::{Consistency, overload};
 use nemesis::clock::stepped;
 use nemesis::cluster::{Processes, Request};
+use nemesis::net::Link;
 use nemesis::script::Schedule;
 use nemesis::{actor, mutant};
 use parking_lot::Mutex;
@@ -202,7 +203,10 @@ impl Driver {
     fn packets_sent(&self) -> u64 {
         let (nodes, network) = (self.cluster.node_ids(), self.cluster.network());
         let links = nodes.iter().flat_map(|&from| nodes.iter().map(move |&to| (from, to)));
-        links.filter(|(from, to)| from != to).map(|(from, to)| network.counters(from, to).seen).sum()
+        links
+            .filter(|(from, to)| from != to)
+            .map(|(from, to)| network.counters(Link::new(from, to)).seen)
+            .sum()
     }
 
     /// Runs the nemesis in its own thread until its schedule has ended, or a request to stop. The nemesis then heals all faults.

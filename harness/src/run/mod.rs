@@ -266,6 +266,7 @@ pub fn network(plan: &Plan, sandbox: &Sandbox, pcap: Option<PathBuf>) -> Result<
         seed: plan.seed_of(RandomStream::Packets),
         pcap,
         tcp: plan.tcp.clone(),
+        ports: plan.schedule.injections().filter_map(|injection| injection.params.port()).collect(),
         ..NetworkOptions::default()
     };
     if plan.stepped && sandbox.kind().has_namespaces() {

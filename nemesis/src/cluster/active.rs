@@ -49,7 +49,9 @@ pub struct ActiveFault {
     pub(crate) clients: BTreeSet<NodeId>,
     /// Links that are cut, each with its switch counters immediately after the cut.
     pub cut: BTreeMap<Link, LinkCounters>,
-    /// Those of them that refuse connections.
+    /// Whether these links are cut on the only port that the nodes use among themselves.
+    pub(crate) is_only_port: bool,
+    /// The cut links that refuse connections.
     pub(crate) refused: BTreeSet<Link>,
     /// The links whose messages wait for the script.
     pub(crate) held: BTreeSet<Link>,
@@ -202,26 +204,32 @@ impl ActiveFault {
         effect.impaired.extend(self.tcp.keys().chain(self.processes.iter().map(|(node, _)| node)));
         effect.skewed.extend(&self.controlled);
         effect.impaired.extend(self.controlled.iter().chain(&self.paused_threads));
-        for link in self.cut.keys() {
+        self.add_links_to(&mut effect);
+        effect
+    }
+
+    fn add_links_to(&self, effect: &mut FaultEffect) {
+        for link in self.cut.keys().chain(self.impairment.keys()).chain(&self.reset) {
+            let is_cut = self.cut.contains_key(link);
             match (link.from, link.to) {
-                (Endpoint::Node(from), Endpoint::Node(to)) => drop(effect.cut.insert((from, to))),
+                (Endpoint::Node(from), Endpoint::Node(to)) => {
+                    // Checkers conclude from a cut that no message has arrived. If other ports are in use, only some are lost.
+                    if is_cut && (link.port.is_none() || self.is_only_port) {
+                        effect.cut.insert((from, to));
+                        continue;
+                    }
+                    effect.impaired.extend([from, to]);
+                    if !self.reset.contains(link) {
+                        effect.impaired_links.insert((from, to));
+                    }
+                }
                 (Endpoint::Node(node), Endpoint::Harness) | (Endpoint::Harness, Endpoint::Node(node)) => {
-                    effect.unreachable.insert(node);
+                    let nodes = if is_cut { &mut effect.unreachable } else { &mut effect.impaired_clients };
+                    nodes.insert(node);
                 }
                 (Endpoint::Harness, Endpoint::Harness) => (),
             }
         }
-        for link in self.impairment.keys() {
-            if let (Endpoint::Node(from), Endpoint::Node(to)) = (link.from, link.to) {
-                effect.impaired_links.insert((from, to));
-            }
-        }
-        let ends = self.impairment.keys().chain(&self.reset).flat_map(|link| [link.from, link.to]);
-        effect.impaired.extend(ends.filter_map(|end| match end {
-            Endpoint::Node(node) => Some(node),
-            Endpoint::Harness => None,
-        }));
-        effect
     }
 
     /// Combines the changes of these faults that a heal must respect: those that two faults can make to the same node or link.

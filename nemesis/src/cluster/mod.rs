@@ -183,8 +183,16 @@ pub trait Clients {
 pub trait Links {
     /// Replaces the rule that specifies how the switch treats the packets on this link.
     fn set(&mut self, link: Link, rule: Rule);
-    /// The current rule of the link.
+    /// The rule that was last set for the link.
     fn rule(&self, link: Link) -> Rule;
+    /// The rule that applies to the packets of the link. For one port, it includes the rule of the whole link.
+    fn in_force(&self, link: Link) -> Rule {
+        if link.port.is_some() { self.rule(link.on(None)).and(self.rule(link)) } else { self.rule(link) }
+    }
+    /// The ports that a link may name.
+    fn ports(&self) -> Vec<u16> {
+        Vec::new()
+    }
     /// Returns the switch counters of the link, counted from the start of the run.
     fn counters(&self, link: Link) -> LinkCounters;
     /// Sends a small datagram over the link and waits for its arrival. Returns `Ok(false)` if the datagram does not

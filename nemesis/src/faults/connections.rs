@@ -12,6 +12,7 @@ use super::context::FaultContext;
 use super::error::FaultResult;
 use super::partitions::shapes::PARTITION;
 use super::partitions::{self, ExpectedService, all_links, is_among, nodes_outside_core, sample};
+use super::port::PORT;
 use super::{Fault, FaultModel, InjectionParams, Mechanism, Needs, Param};
 use crate::Rng;
 use crate::cluster::{ActiveFault, ClusterError};
@@ -36,13 +37,15 @@ pub(crate) const RESET_CONNECTIONS: Fault = Fault {
     about: "reset the connections between the target nodes and the other nodes, repeatedly; new ones succeed",
     group: "packets",
     targets: &[Target::Leader, Target::One, Target::Minority],
+    takes_links: true,
     nodes_min: 2,
     params: &[
-        Param::number("period_ms", [50, 600_000], &[300, 1_000, 3_000]).about("the time between two resets")
+        Param::number("period_ms", [50, 600_000], &[300, 1_000, 3_000]).about("the time between two resets"),
+        PORT,
     ],
     mechanism: Mechanism::Custom(
         begin_resets,
-        Some(|nodes, injection, rng| FaultModel::Reset(around(nodes, injection.targets, rng))),
+        Some(|nodes, injection, rng| FaultModel::Reset(injection.cuts(around, nodes, rng))),
     ),
     repeat: Some(|cx| reset(cx).map(drop)),
     ..Fault::on(Needs::Links)
@@ -73,10 +76,10 @@ fn refuse(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut 
 }
 
 fn begin_resets(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut Rng) -> FaultResult {
-    cx.active.reset = around(&cx.cluster.nodes(), injection.targets, rng);
+    cx.active.reset = injection.cuts(around, &cx.cluster.nodes(), rng);
     if !reset(cx)? {
         cx.active.reset.clear();
-        cx.proof.note(Nemesis.saw("the targets have no connections to other nodes"));
+        cx.proof.note(Nemesis.saw("these links have no connections"));
     }
     Ok(())
 }

@@ -106,6 +106,9 @@ fn open_links(cx: &mut FaultContext<'_>) -> FaultResult {
     let Some(links) = cx.cluster.links() else { return Ok(()) };
     for &link in &all {
         links.set(link, Rule::OPEN);
+        for port in links.ports() {
+            links.set(link.on(Some(port)), Rule::OPEN);
+        }
     }
     require_open(links, &all, &mut cx.proof)
 }

@@ -20,6 +20,7 @@ mod model;
 mod packets;
 mod params;
 mod partitions;
+mod port;
 mod process;
 pub mod selection;
 
@@ -290,6 +291,11 @@ impl Fault {
             Mechanism::CutPower(cut) => disk::power::inject(&mut cx, injection.targets, &cut(params), rng),
             Mechanism::Custom(inject, _) => inject(&mut cx, injection, rng),
         }?;
+        if let Some(port) = params.port()
+            && !cx.active.is_empty()
+        {
+            port::require_used(&mut cx, port)?;
+        }
         if self.needs == Needs::Disks {
             // A node that was stopped before an operation of its own uses its disk, even if that was its first one.
             let has_frozen =
@@ -332,7 +338,13 @@ pub struct InjectionParams<'a> {
 impl InjectionParams<'_> {
     /// The links that the target names, or else the links that the shape cuts.
     fn cuts(&self, shape: Cuts, nodes: &[NodeId], rng: &mut Rng) -> BTreeSet<Link> {
-        self.links.cloned().unwrap_or_else(|| shape(nodes, self.targets, rng))
+        self.links_or(|| shape(nodes, self.targets, rng))
+    }
+
+    /// The links that the target names, or else the `usual` ones of the fault; each on the port of the settings.
+    fn links_or(&self, usual: impl FnOnce() -> BTreeSet<Link>) -> BTreeSet<Link> {
+        let links = self.links.cloned().unwrap_or_else(usual);
+        links.into_iter().map(|link| link.on(self.params.port())).collect()
     }
 }
 

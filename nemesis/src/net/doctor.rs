@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::NetworkError;
 use super::network::NetworkOptions;
 use super::rule::Rule;
+use super::rules::Link;
 use super::sandbox::{self, Request, Sandbox, SandboxKind};
 use super::tcp::Tcp;
 use crate::os::{MissingCapability, in_child};
@@ -157,12 +158,12 @@ fn exchange(sandbox: &Sandbox, pcap: Option<PathBuf>) -> Result<Option<String>, 
     if !network.probe(n1, n2, ARRIVAL).map_err(unsent)? {
         return Err(failed(&format!("a packet from n1 did not reach n2 within {ARRIVAL:?}")));
     }
-    network.set(n1, n2, Rule::BLOCK);
+    network.set(Link::new(n1, n2), Rule::BLOCK);
     let (arrived, began) = (network.probe(n1, n2, SILENCE).map_err(unsent)?, Instant::now());
-    while !arrived && network.counters(n1, n2).blocked == 0 && began.elapsed() < ARRIVAL {
+    while !arrived && network.counters(Link::new(n1, n2)).blocked == 0 && began.elapsed() < ARRIVAL {
         std::thread::sleep(SILENCE);
     }
-    if arrived || network.counters(n1, n2).blocked == 0 {
+    if arrived || network.counters(Link::new(n1, n2)).blocked == 0 {
         return Err(failed("a blocked packet from n1 to n2 was not stopped by the switch"));
     }
     let empty = network.capture().filter(|state| state.packets == 0);

@@ -119,19 +119,32 @@ impl HeldSegments {
 impl Network {
     /// Returns the state of the queue of a link.
     pub fn waiting(&self, link: Link) -> Waiting {
-        let table = self.table();
-        let ends = [link.from, link.to].map(|end| self.number(end));
-        let number = table.link(ends[0], ends[1]);
-        let rule = table.rule(number);
-        let Queue { segments, sent, .. } = &table.held.links.lock()[number];
-        let is_cut = rule.block
-            || table.is_off[ends[1]].load(Ordering::SeqCst)
-            || segments.front().is_some_and(|(_, first, _)| self.waits_for_power(link, first));
-        Waiting {
-            segments: segments.len(),
-            due: segments.front().filter(|_| !is_cut).map(|(due, ..)| *due),
-            sent: *sent,
+        let mut waiting = Waiting { due: self.next_lane(link).map(|(due, _)| due), ..Waiting::default() };
+        for lane in self.lanes(link) {
+            let queue = &self.table().held.links.lock()[lane];
+            waiting.segments += queue.segments.len();
+            waiting.sent += queue.sent;
         }
+        waiting
+    }
+
+    /// Each lane of a link has its own queue, so that a fault on one port does not hold up the others.
+    fn lanes(&self, link: Link) -> impl Iterator<Item = usize> {
+        self.table().lanes_of(self.link(link))
+    }
+
+    /// Returns when the next segment of a link arrives, and its lane.
+    fn next_lane(&self, link: Link) -> Option<(Instant, usize)> {
+        let table = self.table();
+        if table.is_off[self.number(link.to)].load(Ordering::SeqCst) {
+            return None;
+        }
+        let first_due = |lane: usize| {
+            let queues = table.held.links.lock();
+            let (due, first, _) = queues[lane].segments.front()?;
+            (!self.waits_for_power(link, first)).then_some((*due, lane))
+        };
+        self.lanes(link).filter(|&lane| !table.rule(lane).block).filter_map(first_due).min()
     }
 
     /// Whether a segment is a reset from a node without power, which must wait until the power returns. Segments from before the
@@ -144,16 +157,21 @@ impl Network {
     /// Sets whether new segments on this link set the [alarm](stepped::await_alarm).
     pub fn set_watched(&self, link: Link, is_watched: bool) {
         let table = self.table();
-        table.held.links.lock()[table.link(self.number(link.from), self.number(link.to))].is_unwatched =
-            !is_watched;
+        for lane in self.lanes(link) {
+            table.held.links.lock()[lane].is_unwatched = !is_watched;
+        }
         table.held.notify();
     }
 
     /// Begins or ends a stall of the connections whose segments wait on this link, as after a lost packet. Other connections
     /// overtake them. Returns the number of their segments.
     pub fn set_stalled(&self, link: Link, is_stalled: bool) -> usize {
+        self.lanes(link).map(|lane| self.set_lane_stalled(lane, is_stalled)).sum()
+    }
+
+    fn set_lane_stalled(&self, lane: usize, is_stalled: bool) -> usize {
         let table = self.table();
-        let queue = &mut table.held.links.lock()[table.link(self.number(link.from), self.number(link.to))];
+        let queue = &mut table.held.links.lock()[lane];
         let mut stall = queue.stall.take().unwrap_or_default();
         let released = stall.segments.len();
         stall.ports.extend(queue.segments.iter().map(|(_, segment, _)| segment.ports));
@@ -173,7 +191,7 @@ impl Network {
     /// The sandbox has no switch.
     pub fn deliver(&self, link: Link, due_by: Option<Instant>) -> io::Result<usize> {
         let table = self.table();
-        let number = table.link(self.number(link.from), self.number(link.to));
+        let Some((_, number)) = self.next_lane(link) else { return Ok(0) };
         let tun = &self.switched()?.networks[self.number(link.to)].tun;
         // The switch takes these locks in the same order.
         let counted = &mut *table.counted(number);
@@ -202,14 +220,16 @@ impl Network {
         let [from, to] = [link.from, link.to].map(|end| self.number(end));
         let networks = &self.switched()?.networks;
         let mut links = table.held.links.lock();
-        let lost = std::mem::take(&mut links[table.link(from, to)].segments);
+        let lost =
+            Vec::from_iter(self.lanes(link).flat_map(|lane| std::mem::take(&mut links[lane].segments)));
         let mut reset = Vec::new();
         for (_, Segment { ports, .. }, packet) in &lost {
             let Some((source, destination)) = packet::ends(packet).filter(|_| !reset.contains(ports)) else {
                 continue;
             };
             reset.push(*ports);
-            links[table.link(to, from)].segments.retain(|(_, other, _)| other.ports != (ports.1, ports.0));
+            let back = table.lane(table.link(to, from), &[ports.0, ports.1]);
+            links[back].segments.retain(|(_, other, _)| other.ports != (ports.1, ports.0));
             // The receiver gets a reset in place of the data. The sender is made to send a challenge ACK (RFC 5961), to which the
             // receiver's kernel responds with a reset.
             nix::unistd::write(&networks[to].tun, &packet::reset_instead(packet).unwrap_or_default())?;

@@ -67,10 +67,10 @@ impl LinkRuleState {
         Self { rng, idle_at, bandwidth: None, last_due, in_burst: false, flap: None }
     }
 
-    /// Returns the links between this number of endpoints, each with its own random stream.
-    pub(super) fn for_all(endpoints: usize, seed: u64) -> impl Iterator<Item = Self> {
+    /// Returns this number of links, each with its own random stream.
+    pub(super) fn for_all(links: usize, seed: u64) -> impl Iterator<Item = Self> {
         let mut seeds = Pcg64Mcg::seed_from_u64(seed);
-        (0..endpoints * endpoints).map(move |_| Self::new(Pcg64Mcg::seed_from_u64(seeds.next_u64())))
+        (0..links).map(move |_| Self::new(Pcg64Mcg::seed_from_u64(seeds.next_u64())))
     }
 
     /// Whether the link is down now. While a link is down, the switch delivers no packet of the link, not even a packet

@@ -55,11 +55,13 @@ pub struct NetworkOptions {
     pub mtu: u16,
     /// The TCP parameters of the nodes and of the clients.
     pub tcp: Tcp,
+    /// The TCP and UDP ports that a [`Link`] may name.
+    pub ports: BTreeSet<u16>,
 }
 
 impl Default for NetworkOptions {
     fn default() -> Self {
-        Self { seed: 0, pcap: None, mtu: 1500, tcp: Tcp::default() }
+        Self { seed: 0, pcap: None, mtu: 1500, tcp: Tcp::default(), ports: BTreeSet::new() }
     }
 }
 
@@ -150,7 +152,7 @@ impl Network {
             hosts.push(host);
         }
         let (kind, tcp) = (sandbox.kind(), options.tcp.clone());
-        let table = Arc::new(Table::new(hosts.len()).stage(SetupStage::StartSwitch)?);
+        let table = Arc::new(Table::new(hosts.len(), &options.ports).stage(SetupStage::StartSwitch)?);
         let forwarder = if kind.has_namespaces() {
             Forwarder::Switch(SwitchedNetwork::start(&sandbox.tun, &hosts, options, Arc::clone(&table))?)
         } else {
@@ -227,21 +229,35 @@ impl Network {
         self.switched()?.inside(self.number(endpoint.into()), work)
     }
 
-    /// Replaces the rule of the link `from` → `to`. When this method returns, the new rule is in force. If the new rule
-    /// blocks the link, the switch delivers no further packet.
-    pub fn set(&self, from: impl Into<Endpoint>, to: impl Into<Endpoint>, rule: Rule) {
-        self.inner.table.set(self.link(from.into(), to.into()), rule);
+    /// Replaces the rule of a link. When this method returns, the new rule is in force. If the new rule blocks the link, the
+    /// switch delivers no further packet.
+    pub fn set(&self, link: Link, rule: Rule) {
+        self.inner.table.set(self.link(link), rule);
         self.notify_rule_change();
     }
 
-    /// The current rule of the link `from` → `to`.
-    pub fn rule(&self, from: impl Into<Endpoint>, to: impl Into<Endpoint>) -> Rule {
-        self.inner.table.rule(self.link(from.into(), to.into()))
+    /// The rule that was last set for a link.
+    pub fn rule(&self, link: Link) -> Rule {
+        self.inner.table.own_rule(self.link(link))
     }
 
-    /// The switch counters of the link `from` → `to`.
-    pub fn counters(&self, from: impl Into<Endpoint>, to: impl Into<Endpoint>) -> LinkCounters {
-        *self.inner.table.counted(self.link(from.into(), to.into()))
+    /// The switch counters of a link.
+    pub fn counters(&self, link: Link) -> LinkCounters {
+        let table = self.table();
+        let mut counters = *table.counted(self.link(link));
+        if link.port.is_none() {
+            for lane in table.lanes_of(self.link(link)).skip(1) {
+                let of_port = table.counted(lane);
+                counters.seen += of_port.seen;
+                counters.delivered += of_port.delivered;
+            }
+        }
+        counters
+    }
+
+    /// The ports that a [`Link`] may name.
+    pub fn ports(&self) -> Vec<u16> {
+        self.table().lanes.iter().flatten().copied().collect()
     }
 
     /// The counters of packets that belong to no link.
@@ -271,14 +287,12 @@ impl Network {
     /// whether one of them has arrived.
     pub fn burst(&self, links: &[Link], count: u32, wait: Duration) -> io::Result<Vec<bool>> {
         let token = self.inner.probes.fetch_add(1, Ordering::Relaxed).to_ne_bytes();
-        let paths = links.iter().map(|&link| self.probe_path(link)).collect::<io::Result<Vec<_>>>()?;
-        for (sender, _) in &paths {
-            for _ in 0..count {
-                sender.send(&token)?;
-            }
-        }
+        let paths = links
+            .iter()
+            .map(|&link| self.send_probes(link, &token, count))
+            .collect::<io::Result<Vec<_>>>()?;
         let deadline = Instant::now() + wait;
-        paths.iter().map(|(_, receiver)| arrives(receiver, token, deadline)).collect()
+        paths.iter().map(|[_, receiver]| arrives(receiver, token, deadline)).collect()
     }
 
     /// The endpoints whose network interface has dropped packets, each with the number of these packets. These drops
@@ -338,8 +352,13 @@ impl Network {
         let mut all = Vec::new();
         for from in BTreeSet::from_iter(links.iter().map(|link| link.from)) {
             let is_over = |(local, remote): &(SocketAddrV4, SocketAddrV4)| {
+                let has_port =
+                    |link: &&Link| link.port.is_none_or(|port| port == local.port() || port == remote.port());
                 *local.ip() == self.address_as(AddressKind::Hidden, from)
-                    && links.iter().any(|link| link.from == from && self.address(link.to) == *remote.ip())
+                    && links
+                        .iter()
+                        .filter(has_port)
+                        .any(|link| link.from == from && self.address(link.to) == *remote.ip())
             };
             let open = shared.clone().map_or_else(|| self.inside(from, tcp::connections)?, Ok)?;
             all.extend(open.into_iter().filter(is_over).map(|(local, remote)| (from, local, remote)));
@@ -374,10 +393,21 @@ impl Network {
             .any(|count| count.trim() != "0")
     }
 
-    fn probe_path(&self, Link { from, to }: Link) -> io::Result<(Socket, Socket)> {
+    fn send_probes(&self, link: Link, token: &[u8], count: u32) -> io::Result<[Socket; 2]> {
         match &self.inner.forwarder {
-            Forwarder::Switch(switched) => switched.probe_path(self.number(from), self.number(to)),
-            Forwarder::Relay(relay) => relay.probe_path(self.link(from, to)),
+            Forwarder::Switch(switched) => switched.send_probes(
+                [link.from, link.to].map(|end| self.number(end)),
+                link.port,
+                token,
+                count,
+            ),
+            Forwarder::Relay(relay) => {
+                let (sender, receiver) = relay.probe_path(self.link(link))?;
+                for _ in 0..count {
+                    sender.send(token)?;
+                }
+                Ok([sender, receiver])
+            }
         }
     }
 
@@ -421,9 +451,11 @@ impl Network {
             .expect("callers use only endpoints of this network")
     }
 
-    fn link(&self, from: Endpoint, to: Endpoint) -> usize {
-        assert_ne!(from, to, "packets of an endpoint to itself never reach the switch");
-        self.inner.table.link(self.number(from), self.number(to))
+    /// The number of a link in the table.
+    pub(super) fn link(&self, Link { from, to, port }: Link) -> usize {
+        let table = self.table();
+        assert!(table.lanes.contains(&port), "the options of the network list each port that a fault names");
+        table.lane(table.link(self.number(from), self.number(to)), port.as_slice())
     }
 }
 
@@ -447,21 +479,25 @@ impl TcpStacks for Network {
 
     fn is_refused(&self, link: Link) -> io::Result<bool> {
         if let Forwarder::Relay(relay) = &self.inner.forwarder {
-            return relay.is_refused(self.number(link.from), self.number(link.to), RESETS_WITHIN);
+            return relay.is_refused(self.number(link.from), self.number(link.to), link.port, RESETS_WITHIN);
         }
         let listener = self.inside(link.to, || TcpListener::bind((self.address(link.to), 0)))??;
-        let address = listener.local_addr()?;
+        let mut address = listener.local_addr()?;
+        address.set_port(link.port.unwrap_or(address.port()));
+        let before = self.counters(link).refused;
         let connected = self.inside(link.from, || TcpStream::connect_timeout(&address, RESETS_WITHIN))?;
-        Ok(connected.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused))
+        // The node may not listen on the port of the link, so the reset must have come from the switch.
+        Ok(connected.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+            && self.counters(link).refused > before)
     }
 
     fn reset(&self, links: &[Link]) -> io::Result<Resets> {
         let refuse = |refuse: &dyn Fn(usize) -> bool| {
             for (nth, link) in links.iter().enumerate() {
-                self.set(link.from, link.to, Rule { refuse: refuse(nth), ..self.rule(link.from, link.to) });
+                self.set(*link, Rule { refuse: refuse(nth), ..self.rule(*link) });
             }
         };
-        let before = Vec::from_iter(links.iter().map(|link| self.rule(link.from, link.to).refuse));
+        let before = Vec::from_iter(links.iter().map(|link| self.rule(*link).refuse));
         let open = self.connections(links)?;
         refuse(&|_| true);
         let resets = self.challenge(links, open);
@@ -472,7 +508,7 @@ impl TcpStacks for Network {
     fn set_power(&self, node: NodeId, is_on: bool) {
         let (table, port) = (&self.inner.table, self.number(node.into()));
         if table.is_off[port].swap(!is_on, Ordering::SeqCst) && is_on {
-            table.ease((0..self.inner.hosts.len()).map(|from| table.link(from, port)));
+            table.ease((0..self.inner.hosts.len()).flat_map(|from| table.lanes_of(table.link(from, port))));
         }
     }
 

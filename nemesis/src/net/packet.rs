@@ -13,6 +13,9 @@ const SYN_OR_FIN: u8 = 0x03;
 const RST: u8 = 0x04;
 const ACK: u8 = 0x10;
 
+/// The time to live that distinguishes probes from the datagrams of programs. No system has it as its default.
+pub(super) const PROBE_TTL: u8 = 77;
+
 /// Returns the source and destination addresses of a packet, or `None` if the packet is not IPv4.
 pub(super) fn addresses(packet: &[u8]) -> Option<(Ipv4Addr, Ipv4Addr)> {
     if packet.len() < HEADER_BYTES_MIN || packet[0] >> 4 != 4 {
@@ -72,6 +75,21 @@ pub(super) fn segment(packet: &[u8]) -> Option<Segment> {
 /// Whether the packet is a UDP datagram, or a fragment of one.
 pub(super) fn is_udp(packet: &[u8]) -> bool {
     packet[9] == UDP
+}
+
+/// The source and destination ports of a TCP or UDP packet. Of a fragmented datagram, only the first fragment has them.
+pub(super) fn ports(packet: &[u8]) -> Option<[u16; 2]> {
+    const FRAGMENT_OFFSET: u16 = 0x1fff;
+    let header = usize::from(packet[0] & 0x0f) * 4;
+    let has_ports = [TCP, UDP].contains(&packet[9])
+        && word(packet, 6) & FRAGMENT_OFFSET == 0
+        && packet.len() >= header + 4;
+    has_ports.then(|| [word(packet, header), word(packet, header + 2)])
+}
+
+/// Whether the packet has data that a node or a client has sent.
+pub(super) fn has_data(packet: &[u8]) -> bool {
+    (is_udp(packet) && packet[8] != PROBE_TTL) || segment(packet).is_some_and(|segment| segment.bytes > 0)
 }
 
 /// Returns the reset with which a host answers a segment of a connection that it does not know (RFC 9293, section 3.10.7.1).

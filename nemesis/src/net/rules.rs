@@ -3,7 +3,12 @@
 //! All threads share one table of rules and counters. Any thread can change the rules, and the switch reads the rules
 //! for each packet. The switch holds a lock on the rules while it handles a packet. So a new rule is in force when
 //! [`Table::set`] returns, and the counters include every packet that has arrived.
+//!
+//! For each TCP or UDP port that a fault of the run names, a link has a further *lane*, which carries the packets from and to
+//! that port. A lane has its own number, so the switch and the relay treat it as another link. Its packets are subject to its
+//! own rule and to that of the whole link. The lanes exist from the start, so a connection never changes its lane.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU16};
 
@@ -44,35 +49,47 @@ pub struct Link {
     pub from: Endpoint,
     /// The destination of the packets.
     pub to: Endpoint,
+    /// If set, only the packets that have this TCP or UDP port at either end.
+    pub port: Option<u16>,
 }
 
 impl Link {
     /// The link from `from` to `to`.
     pub fn new(from: impl Into<Endpoint>, to: impl Into<Endpoint>) -> Self {
-        Self { from: from.into(), to: to.into() }
+        Self { from: from.into(), to: to.into(), port: None }
     }
 
     /// The link in the opposite direction.
     #[must_use]
     pub(crate) fn reversed(self) -> Self {
-        Self { from: self.to, to: self.from }
+        Self { from: self.to, to: self.from, ..self }
+    }
+
+    /// The same link on one port, or with `None`, on all.
+    #[must_use]
+    pub fn on(self, port: Option<u16>) -> Self {
+        Self { port, ..self }
     }
 }
 
 impl fmt::Display for Link {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}→{}", self.from, self.to)
+        write!(f, "{}→{}", self.from, self.to)?;
+        self.port.map_or(Ok(()), |port| write!(f, " on port {port}"))
     }
 }
 
 /// The counters of one directed link since the network was created, in packets.
 ///
 /// `seen + duplicated + redelivered` is the sum of `delivered`, `blocked`, `lost`, `overflowed`, `write_errors`
-/// and the number of packets that are currently delayed.
+/// and the number of packets that are currently delayed. Of the packets on a port that has its own counters, a whole link counts
+/// only those that it has `seen` and `delivered`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkCounters {
     /// Packets that the switch received from the source.
     pub seen: u64,
+    /// Those of them that had data of a node or a client, unlike probes and handshakes.
+    pub(crate) with_data: u64,
     /// Packets that the switch wrote to the network device of the receiver.
     pub delivered: u64,
     /// Packets that were dropped because of `block`, or because `flap` had taken the link down.
@@ -117,6 +134,11 @@ pub struct UnroutedPackets {
 /// The rules and counters of all directed links between the ports of the switch.
 pub(super) struct Table {
     ports: usize,
+    /// The TCP or UDP port of each lane. The first lane has `None`, and carries all other packets.
+    pub(super) lanes: Vec<Option<u16>>,
+    /// The rules as they were set. This lock is taken before that of `rules`.
+    own: Mutex<Vec<Rule>>,
+    /// The rules in force, which for a port include that of its whole link.
     rules: RwLock<Vec<Rule>>,
     /// The numbers of the links whose new rule drops fewer packets. The switch must deliver the TCP segments that it
     /// has kept for these links.
@@ -134,10 +156,13 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn new(ports: usize) -> nix::Result<Self> {
-        let links = ports * ports;
+    pub(super) fn new(ports: usize, lanes: &BTreeSet<u16>) -> nix::Result<Self> {
+        let lanes = Vec::from_iter([None].into_iter().chain(lanes.iter().copied().map(Some)));
+        let links = lanes.len() * ports * ports;
         Ok(Self {
             ports,
+            lanes,
+            own: Mutex::new(vec![Rule::OPEN; links]),
             rules: RwLock::new(vec![Rule::OPEN; links]),
             eased: Mutex::default(),
             wake: EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?,
@@ -154,23 +179,52 @@ impl Table {
         from * self.ports + to
     }
 
+    /// The number of links, including their lanes.
+    pub(super) fn links(&self) -> usize {
+        self.counted.len()
+    }
+
+    /// The lane of a link for packets that have these TCP or UDP ports.
+    pub(super) fn lane(&self, link: usize, ports: &[u16]) -> usize {
+        let lane = self.lanes.iter().position(|port| port.is_some_and(|port| ports.contains(&port)));
+        link + lane.unwrap_or(0) * self.ports * self.ports
+    }
+
+    /// All lanes of a link, beginning with the link itself.
+    pub(super) fn lanes_of(&self, link: usize) -> impl Iterator<Item = usize> + use<> {
+        (link..self.links()).step_by(self.ports * self.ports)
+    }
+
     /// The number of the port to which a link leads.
     pub(super) fn end(&self, link: usize) -> usize {
         link % self.ports
     }
 
     pub(super) fn set(&self, link: usize, rule: Rule) {
-        let before = std::mem::replace(&mut self.rules.write()[link], rule);
-        if rule.drops_less_than(&before) {
-            self.ease([link]);
+        let mut own = self.own.lock();
+        own[link] = rule;
+        let whole = link % (self.ports * self.ports);
+        for lane in self.lanes_of(whole) {
+            let rule = if lane == whole { own[whole] } else { own[whole].and(own[lane]) };
+            let before = std::mem::replace(&mut self.rules.write()[lane], rule);
+            if rule.drops_less_than(&before) {
+                self.ease([lane]);
+            }
         }
     }
 
+    /// The rule that was last set for a link or a lane.
+    pub(super) fn own_rule(&self, link: usize) -> Rule {
+        self.own.lock()[link]
+    }
+
+    /// The rule in force.
     pub(super) fn rule(&self, link: usize) -> Rule {
         self.rules()[link]
     }
 
     pub(super) fn clear(&self) {
+        self.own.lock().fill(Rule::OPEN);
         let mut rules = self.rules.write();
         let eased =
             (0..rules.len()).filter(|&link| Rule::OPEN.drops_less_than(&rules[link])).collect::<Vec<_>>();

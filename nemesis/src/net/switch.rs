@@ -75,7 +75,7 @@ impl Switch {
         capture: Option<Capture<File>>,
         captured: Arc<Mutex<CaptureState>>,
     ) -> Self {
-        let links = LinkRuleState::for_all(ports.len(), seed)
+        let links = LinkRuleState::for_all(table.links(), seed)
             .map(|link| LinkState { link, waiting_bytes: 0, kept: DroppedSegments::default() })
             .collect();
         let (waiting, started) = (BTreeMap::new(), Instant::now());
@@ -173,13 +173,15 @@ impl Switch {
 
     /// Applies the rule of a link to a packet.
     fn pass(&mut self, from: usize, to: usize, packet: &mut [u8]) {
-        let number = self.table.link(from, to);
+        let link = self.table.link(from, to);
+        let number = packet::ports(packet).map_or(link, |ports| self.table.lane(link, &ports));
         let now = self.now();
         let table = Arc::clone(&self.table);
         // The switch holds this lock until the packet has been handled. So the rules cannot change in the meantime.
         let rules = table.rules();
         let counted = &mut *table.counted(number);
         counted.seen += 1;
+        counted.with_data += u64::from(packet::has_data(packet));
         // After a simulated power loss, the node's network stack still runs, but no peer may get a response from it. UDP and
         // the probe port still pass, because other faults use them to verify their effect.
         let is_silenced = |port: usize| {
@@ -221,7 +223,7 @@ impl Switch {
                 number,
                 segment,
                 packet,
-                Instant::now() + delay.max(super::held::latency(self.seed, number, now)),
+                Instant::now() + delay.max(super::held::latency(self.seed, link, now)),
                 must_wait,
             ) {
                 deliver(&self.ports[to].tun, counted, packet);

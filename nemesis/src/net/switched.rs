@@ -11,7 +11,7 @@ use std::thread::{self, JoinHandle};
 
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use parking_lot::Mutex;
-use socket2::Socket;
+use socket2::{Domain, Protocol, Socket, Type};
 
 use super::capture::{Capture, CaptureState};
 use super::network::{NetworkError, NetworkOptions};
@@ -19,7 +19,7 @@ use super::rules::{Endpoint, Table};
 use super::setup::{InStage, SetupError, SetupStage};
 use super::switch::{Port, Switch};
 use super::tcp::Tcp;
-use super::{interface, namespace};
+use super::{interface, namespace, packet};
 
 /// When this value is dropped, the switch stops and the network interfaces are removed.
 pub(super) struct SwitchedNetwork {
@@ -44,7 +44,7 @@ impl SwitchedNetwork {
         options: NetworkOptions,
         table: Arc<Table>,
     ) -> Result<Self, NetworkError> {
-        let NetworkOptions { seed, pcap, mtu, tcp } = options;
+        let NetworkOptions { seed, pcap, mtu, tcp, .. } = options;
         let (mut networks, mut ports) = (Vec::new(), Vec::new());
         for &(endpoint, host) in hosts {
             let (address, failed) =
@@ -84,14 +84,31 @@ impl SwitchedNetwork {
         })?
     }
 
-    /// Returns a UDP socket of each endpoint. The first one sends to the second.
-    pub(super) fn probe_path(&self, from: usize, to: usize) -> io::Result<(Socket, Socket)> {
-        let open = |endpoint: usize| {
-            self.inside(endpoint, || UdpSocket::bind((self.networks[endpoint].address, 0)))?
+    /// Sends `count` datagrams with this token from one endpoint to another, if required from a certain port. Returns the sending
+    /// and the receiving socket.
+    pub(super) fn send_probes(
+        &self,
+        [from, to]: [usize; 2],
+        port: Option<u16>,
+        token: &[u8],
+        count: u32,
+    ) -> io::Result<[Socket; 2]> {
+        let receiver = self.inside(to, || UdpSocket::bind((self.networks[to].address, 0)))??;
+        let destination = receiver.local_addr()?;
+        // The node may have bound the port. A raw socket can send from it anyway, with a UDP header that has no checksum.
+        let (kind, header) = match port {
+            Some(port) => (
+                Type::from(libc::SOCK_RAW),
+                [port, destination.port(), 8 + token.len() as u16, 0].map(u16::to_be_bytes).concat(),
+            ),
+            None => (Type::DGRAM, Vec::new()),
         };
-        let (sender, receiver) = (open(from)?, open(to)?);
-        sender.connect(receiver.local_addr()?)?;
-        Ok((sender.into(), receiver.into()))
+        let sender = self.inside(from, || Socket::new(Domain::IPV4, kind, Some(Protocol::UDP)))??;
+        sender.set_ttl_v4(packet::PROBE_TTL.into())?;
+        for _ in 0..count {
+            sender.send_to(&[&header, token].concat(), &destination.into())?;
+        }
+        Ok([sender, receiver.into()])
     }
 }
 

@@ -140,7 +140,7 @@ pub const ABOUT: &[(&str, &str)] = &[
     ("@old", "the nodes of this role, which a scenario defines in `roles`"),
     (
         "leader->n2",
-        "the links from one target to another, or in both directions with `<->`; for partition and packet faults",
+        "the links from one target to another, or in both directions with `<->`; one end can be `clients`; for partition and packet faults",
     ),
 ];
 
@@ -148,7 +148,7 @@ impl Target {
     /// The targets at the ends of the links, or this target itself if it names nodes.
     pub(crate) fn ends(&self) -> Vec<&Self> {
         match self {
-            Self::Links(links) => links.iter().flat_map(|link| [&link.from, &link.to]).collect(),
+            Self::Links(links) => links.iter().flat_map(|link| [&link.from, &link.to]).flatten().collect(),
             nodes => vec![nodes],
         }
     }
@@ -156,7 +156,9 @@ impl Target {
     /// Like [`ends`](Self::ends), for changes.
     pub(crate) fn ends_mut(&mut self) -> Vec<&mut Self> {
         match self {
-            Self::Links(links) => links.iter_mut().flat_map(|link| [&mut link.from, &mut link.to]).collect(),
+            Self::Links(links) => {
+                links.iter_mut().flat_map(|link| [&mut link.from, &mut link.to]).flatten().collect()
+            }
             nodes => vec![nodes],
         }
     }
@@ -453,7 +455,7 @@ mod tests {
             "n1+n2",
             "@old",
             "leader->all-of-etcd",
-            "n1->@old, leader<->rest",
+            "n1->@old, leader<->rest, clients->one",
         ]) {
             let target = text.parse::<Target>().expect(text);
             assert_eq!(target.to_string(), text);

@@ -13,7 +13,7 @@ use evidence::history::NodeId;
 
 use super::{Target, TargetError};
 use crate::Rng;
-use crate::net::Link;
+use crate::net::{Endpoint, Link};
 
 /// The definitions of the roles of a script, by name.
 pub type Roles = BTreeMap<String, Target>;
@@ -58,15 +58,26 @@ impl Resolver<'_> {
         let (mut ends, mut links) = (BTreeSet::new(), BTreeSet::new());
         for link in named {
             let (sources, destinations) = match (&link.from, &link.to) {
-                (from, Target::Rest) => {
+                (None, None) => unreachable!("the parser refuses a link without a node"),
+                (Some(end), None) | (None, Some(end)) => {
+                    for node in self.nodes(end, rng)? {
+                        ends.insert(node);
+                        let responses = Link::new(node, Endpoint::Harness);
+                        let named = if link.to.is_none() { responses } else { responses.reversed() };
+                        links.insert(named);
+                        links.extend(link.both_ways.then(|| named.reversed()));
+                    }
+                    continue;
+                }
+                (Some(from), Some(Target::Rest)) => {
                     let sources = self.nodes(from, rng)?;
                     (sources.clone(), self.rest(&sources)?)
                 }
-                (Target::Rest, to) => {
+                (Some(Target::Rest), Some(to)) => {
                     let destinations = self.nodes(to, rng)?;
                     (self.rest(&destinations)?, destinations)
                 }
-                (from, to) => (self.nodes(from, rng)?, self.nodes(to, rng)?),
+                (Some(from), Some(to)) => (self.nodes(from, rng)?, self.nodes(to, rng)?),
             };
             for &from in &sources {
                 for &to in destinations.iter().filter(|&&to| to != from) {

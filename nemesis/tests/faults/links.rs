@@ -22,10 +22,9 @@ fn partitions() -> impl Iterator<Item = &'static Fault> {
 
 /// Every fault that impairs packets.
 fn impairment() -> impl Iterator<Item = &'static Fault> {
-    FAULTS
-        .iter()
-        .copied()
-        .filter(|fault| fault.group == "packets" && fault.takes_links && fault.name != "hold")
+    FAULTS.iter().copied().filter(|fault| {
+        fault.group == "packets" && fault.takes_links && !["hold", "reset-connections"].contains(&fault.name)
+    })
 }
 
 #[test]

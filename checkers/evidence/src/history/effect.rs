@@ -72,7 +72,10 @@ pub struct FaultEffect {
     /// If only links are impaired, and not the nodes at their ends: these links, as pairs of sender and receiver.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub impaired_links: BTreeSet<(NodeId, NodeId)>,
-    /// The time within which these links deliver a packet, in milliseconds; `None` if they may lose packets.
+    /// Nodes whose links to the clients delay, lose or alter packets, or reset connections.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub impaired_clients: BTreeSet<NodeId>,
+    /// The time within which the impaired links deliver a packet, in milliseconds; `None` if they may lose packets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub packet_delay_ms: Option<u64>,
     /// Nodes that receive requests to discard the old revisions of the whole cluster.

@@ -157,6 +157,10 @@ impl StablePeriod {
         );
         self.cut.extend(&impact.cut);
         self.unreachable.extend(&effect.unreachable);
+        // A request over a bad link can time out at a node that serves. The node still owes everything to its peers.
+        if impact.slight_delay == 0 {
+            self.unreachable.extend(&effect.impaired_clients);
+        }
         self.impaired_links.extend(&impact.slow);
         self.faults.extend(&impact.degraded);
         self.faulty.extend(&impact.degraded);

@@ -105,6 +105,7 @@ fn clause(evidence: &Evidence, fault: &Disturbance, role: Roles<'_>) -> (String,
     ];
     let what = match kinds.into_iter().find(|(nodes, _)| !nodes.is_empty()) {
         _ if !effect.impaired_links.is_empty() => "impaired links",
+        _ if !effect.impaired_clients.is_empty() => "impaired links to the clients",
         Some((_, what)) => what,
         None => "a fault",
     };

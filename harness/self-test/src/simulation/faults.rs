@@ -67,8 +67,11 @@ impl Active {
                     effect.impaired_links.insert((from, to));
                     effect.packet_delay_ms = rule.delay_ms();
                 }
-                (Endpoint::Node(node), Endpoint::Harness) => effect.unreachable.extend([node]),
-                (Endpoint::Harness, _) => {}
+                // Simulated clients send no packets, so any rule on their links cuts them off.
+                (Endpoint::Node(node), Endpoint::Harness) | (Endpoint::Harness, Endpoint::Node(node)) => {
+                    effect.unreachable.extend([node])
+                }
+                (Endpoint::Harness, Endpoint::Harness) => {}
             }
         }
         self.effect = effect;

@@ -44,20 +44,19 @@ impl Links for RunningCluster {
         if mutant::is("heal-misses-a-link") && link == Link::new(NodeId(1), NodeId(2)) && !rule.block {
             return;
         }
-        self.shared.network.set(link.from, link.to, rule);
+        self.shared.network.set(link, rule);
     }
 
     fn rule(&self, link: Link) -> Rule {
-        self.shared.network.rule(link.from, link.to)
+        self.shared.network.rule(link)
     }
 
     fn counters(&self, link: Link) -> LinkCounters {
-        self.shared.network.counters(link.from, link.to)
+        self.shared.network.counters(link)
     }
 
     fn probe(&self, link: Link, wait: Duration) -> std::result::Result<bool, ClusterError> {
-        let arrived = self.shared.network.probe(link.from, link.to, wait);
-        arrived.map_err(|source| ClusterError::Link { link, source })
+        Ok(self.burst(&[link], 1, wait)?[0])
     }
 
     fn burst(
@@ -68,6 +67,10 @@ impl Links for RunningCluster {
     ) -> std::result::Result<Vec<bool>, ClusterError> {
         let Some(&link) = links.first() else { return Ok(Vec::new()) };
         self.shared.network.burst(links, count, wait).map_err(|source| ClusterError::Link { link, source })
+    }
+
+    fn ports(&self) -> Vec<u16> {
+        self.shared.network.ports()
     }
 
     fn tcp(&self) -> Option<&dyn TcpStacks> {

@@ -20,7 +20,7 @@ use nemesis::cluster::{
 };
 use nemesis::disk::{Disk, FaultyDisk};
 use nemesis::faults::Needs;
-use nemesis::net::Network;
+use nemesis::net::{Link, Network};
 use parking_lot::{Mutex, MutexGuard};
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
@@ -413,7 +413,7 @@ impl nemesis::cluster::Cluster for RunningCluster {
         let mut counts = self.shared.observer.counts();
         for &node in self.shared.specs.keys() {
             for &other in self.shared.specs.keys().filter(|&&other| other != node) {
-                counts.add("packets", node, self.network().counters(node, other).seen);
+                counts.add("packets", node, self.network().counters(Link::new(node, other)).seen);
             }
             counts.add("syncs", node, self.shared.disks.get(&node).map_or(0, |disk| disk.counts().syncs));
         }

@@ -102,6 +102,12 @@ fn daemons_get_partitions_delays_resets_kills_and_pauses() {
 
 #[apply(case)]
 #[ignore = "second tier"]
+fn the_relay_applies_faults_to_one_port() {
+    super::links::effects(&in_container("relay-port"), 0, "--mode real-time", super::links::OVERLAPPING);
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
 fn a_partition_that_datagrams_or_unix_sockets_bypass_is_not_installed() {
     let checkout = in_container("bypass");
     for (mode, means) in [("udp", "UDP"), ("connected-udp", "UDP"), ("unix", "Unix sockets")] {

@@ -20,6 +20,7 @@ mod fallback;
 mod groups;
 mod histories;
 mod like_linux;
+mod links;
 mod liveness;
 mod logs;
 mod mission;

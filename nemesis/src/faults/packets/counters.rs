@@ -34,10 +34,10 @@ pub(super) fn require_impaired(
 ) -> FaultResult {
     let impaired: Vec<Link> = before.iter().map(|&(link, _)| link).collect();
     let links = cx.cluster.links().ok_or(Needs::Links)?;
-    let flap = impaired.iter().find_map(|&link| links.rule(link).flap);
+    let flap = impaired.iter().find_map(|&link| links.in_force(link).flap);
     // A link has only one period and one bandwidth. If they are those of another fault, so is what the counters show.
     for &link in &impaired {
-        let rule = links.rule(link);
+        let rule = links.in_force(link);
         if own.flap.or(rule.flap) != rule.flap || own.bandwidth.or(rule.bandwidth) != rule.bandwidth {
             cx.proof.require(false, SwitchRules.saw("a stronger fault of this kind is in force").of(link));
         }
@@ -72,7 +72,7 @@ pub(super) fn require_clear(cx: &mut FaultContext<'_>, clear: &[Link], own: &Rul
         increases = since(cx, &before, own)?;
         // Another fault may have changed a link in the meantime.
         let links = cx.cluster.links().ok_or(Needs::Links)?;
-        increases.retain(|increase| links.rule(increase.link) == Rule::OPEN);
+        increases.retain(|increase| links.in_force(increase.link) == Rule::OPEN);
         if increases.iter().all(Increase::is_clear) {
             break;
         }

@@ -1,6 +1,7 @@
 //! The packet faults: their parameters, and the rule for the switch that results from them.
 
 use super::{DIRECTION, RAMP};
+use crate::faults::port::PORT;
 use crate::faults::{Fault, Mechanism, Needs, Param, Params};
 use crate::net::{Flap, Rule, Spread};
 use crate::target::Target;
@@ -35,6 +36,7 @@ pub(crate) const DELAY: Fault = Fault {
         Param::word("order", &["any", "fifo"])
             .about("any: packets may overtake each other; fifo: they stay in order"),
         DIRECTION,
+        PORT,
         RAMP,
     ],
     mechanism: Mechanism::Impair(|params| {
@@ -67,6 +69,7 @@ pub(crate) const LOSS: Fault = Fault {
         Param::number("burst", [1, 10], &[1, 1, 4])
             .about("the mean number of packets dropped in succession; 1: each packet independently"),
         DIRECTION,
+        PORT,
     ],
     mechanism: Mechanism::Impair(|params| Rule {
         loss: share(params),
@@ -86,6 +89,7 @@ pub(crate) const DUPLICATE: Fault = Fault {
         Param::number("percent", [1, 100], &[5, 20, 50])
             .about("the percentage of packets that are duplicated"),
         DIRECTION,
+        PORT,
     ],
     mechanism: Mechanism::Impair(|params| Rule { duplicate: share(params), ..Rule::OPEN }),
     ..PACKETS
@@ -104,6 +108,7 @@ pub(crate) const REORDER: Fault = Fault {
             .about("the percentage of packets that are held back"),
         Param::number("gap_ms", [2, 1000], &[5, 10, 20]).about("the time for which they are held back"),
         DIRECTION,
+        PORT,
     ],
     mechanism: Mechanism::Impair(|params| Rule {
         reorder: share(params),
@@ -124,6 +129,7 @@ pub(crate) const CORRUPT: Fault = Fault {
     params: &[
         Param::number("percent", [1, 100], &[2, 5, 10]).about("the percentage of packets that are corrupted"),
         DIRECTION,
+        PORT,
     ],
     mechanism: Mechanism::Impair(|params| Rule { corrupt: share(params), ..Rule::OPEN }),
     ..PACKETS
@@ -144,6 +150,7 @@ pub(crate) const CORRUPT_DATA: Fault = Fault {
         Param::number("percent", [1, 100], &[1, 2, 5])
             .about("the percentage of packets whose data is corrupted"),
         DIRECTION,
+        PORT,
     ],
     mechanism: Mechanism::Impair(|params| Rule { alter: share(params), ..Rule::OPEN }),
     ..PACKETS
@@ -160,6 +167,7 @@ pub(crate) const BANDWIDTH: Fault = Fault {
         Param::number("kbit_s", [64, 20_000], &[1000, 4000, 16_000])
             .about("the bandwidth of each link in each direction, including IP headers"),
         DIRECTION,
+        PORT,
     ],
     mechanism: Mechanism::Impair(|params| {
         let kbit_s: u64 = params.get("kbit_s");
@@ -181,6 +189,7 @@ pub(crate) const FLAP: Fault = Fault {
         Param::number("up_ms", [10, 2000], &[300, 500])
             .about("the time for which it is up before it goes down again"),
         DIRECTION,
+        PORT,
     ],
     mechanism: Mechanism::Impair(|params| Rule {
         flap: Some(Flap { down: params.millis("down_ms"), up: params.millis("up_ms") }),

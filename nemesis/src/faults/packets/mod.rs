@@ -2,7 +2,7 @@
 //!
 //! Each packet fault creates a rule for the switch from its settings. If several faults affect the same link, their
 //! rules are combined ([`Rule::and`]), and each heal removes only the rule of its own fault. The [`counters`] of the switch
-//! prove the injection and the heal. Packet faults do not affect the links to clients.
+//! prove the injection and the heal. They affect the links to clients only if the target names these.
 
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -60,7 +60,7 @@ pub(super) fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>,
         return Ok(());
     }
     // Links that another fault has cut are left out, because they cannot be measured.
-    let open = affected.iter().copied().filter(|&link| !links.rule(link).block).collect();
+    let open = affected.iter().copied().filter(|&link| !links.in_force(link).block).collect();
     let mut before = counters::read(cx, &sample(open, MEASURED_MAX))?;
     apply(cx, &affected, own, ramp(injection.params))?;
     cx.proof.note(SwitchRules.saw(show(&affected)));
@@ -68,7 +68,7 @@ pub(super) fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>,
         // A script may impair a cut link just before it heals the cut, so that no packet passes unimpaired.
         let reopened = cx.wait_for(REOPENED_WITHIN, RAMP_STEP, |cluster| {
             let links = cluster.links().ok_or(Needs::Links)?;
-            Ok(affected.iter().copied().find(|&link| !links.rule(link).block))
+            Ok(affected.iter().copied().find(|&link| !links.in_force(link).block))
         })?;
         before = counters::read(cx, reopened.as_slice())?;
     }
@@ -96,10 +96,11 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
         let rest = others.impairment.get(&link).into_iter().flatten();
         let rest = rest.fold(Rule::OPEN, |rest, &rule| rest.and(rule));
         // If the link is cut, another fault has cut it, so it stays cut.
-        let rule = Rule { block: links.rule(link).block, ..rest };
+        let Rule { block, refuse, .. } = links.rule(link);
+        let rule = Rule { block, refuse, ..rest };
         links.set(link, rule);
         cx.proof.require(links.rule(link) == rule, SwitchRules.saw(format!("{link} is healed")));
-        match rule == Rule::OPEN {
+        match links.in_force(link) == Rule::OPEN {
             true => clear.push(link),
             false => cx.proof.note(Nemesis.saw(format!("{link} stays affected by other faults"))),
         }
@@ -138,7 +139,7 @@ fn apply(cx: &mut FaultContext<'_>, affected: &BTreeSet<Link>, own: Rule, ramp: 
 /// The links that an injection affects. The direction does not apply to a target that names links.
 fn links_of(all: &[Link], injection: &InjectionParams<'_>) -> BTreeSet<Link> {
     let direction = injection.params.word(DIRECTION.name);
-    injection.links.cloned().unwrap_or_else(|| affected_links(all, injection.targets, direction))
+    injection.links_or(|| affected_links(all, injection.targets, direction))
 }
 
 /// The links of the targets in this direction, including the links between two targets.

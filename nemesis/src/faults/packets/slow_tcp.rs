@@ -15,7 +15,7 @@ use crate::faults::context::{FaultContext, ReceiptBuilder};
 use crate::faults::error::FaultResult;
 use crate::faults::partitions::client_links;
 use crate::faults::{Fault, InjectionParams, Mechanism, Needs, Param};
-use crate::net::Tcp;
+use crate::net::{Rule, Tcp};
 use crate::target::Target;
 
 pub(crate) const SLOW_TCP: Fault = Fault {
@@ -39,7 +39,7 @@ const ROUND_TRIP_MAX: Duration = Duration::from_millis(250);
 /// The maximum number of connections per node. On a busy machine, a handshake may be slower than [`ROUND_TRIP_MAX`].
 const ATTEMPTS_MAX: u32 = 10;
 
-const UNREACHABLE: &str = "is cut off from the harness, so no connection can show its parameters";
+const UNREACHABLE: &str = "has a faulty link to the harness, so no connection can show its parameters";
 
 fn slow_tcp(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
     let links = cx.cluster.links().ok_or(Needs::Links)?;
@@ -72,7 +72,7 @@ pub(in crate::faults) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault
 }
 
 fn is_unreachable(links: &dyn Links, node: NodeId) -> bool {
-    client_links(&[node]).any(|link| links.rule(link).block)
+    client_links(&[node]).any(|link| links.rule(link) != Rule::OPEN)
 }
 
 /// Sets the parameters of a node, and verifies that a new connection has them.

@@ -68,7 +68,7 @@ pub(super) fn inject(
     cuts: &BTreeSet<Link>,
 ) -> FaultResult {
     cut(cx, cuts)?;
-    if !cx.active.cut.is_empty() && injection.links.is_none() {
+    if !cx.active.cut.is_empty() && injection.links.is_none() && injection.params.port().is_none() {
         cx.proof.note(Shape.saw(match service {
             ExpectedService::Majority => "nodes that are connected to a majority can serve clients",
             ExpectedService::Uncertain => {
@@ -108,9 +108,11 @@ fn cut(cx: &mut FaultContext<'_>, cuts: &BTreeSet<Link>) -> FaultResult {
     if controls.is_empty() {
         cx.proof.note(Nemesis.saw("every link is cut or impaired, so there is none to compare with"));
     }
+    let rest = if cuts.iter().any(|link| link.port.is_some()) { " on another port" } else { "" };
     for link in controls {
         let arrived = links.probe(link, CONTROL_ARRIVAL)?;
-        let observation = LinkProbe.saw(outcome(arrived, CONTROL_ARRIVAL)).of(format!("{link}, not cut"));
+        let observation =
+            LinkProbe.saw(outcome(arrived, CONTROL_ARRIVAL)).of(format!("{link}{rest}, not cut"));
         cx.proof.require(arrived, observation);
         if !arrived {
             break;
@@ -168,12 +170,14 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
         let blocked = now.blocked.saturating_sub(then.blocked);
         let seen = format!("blocked {blocked}, delivered {leaked} while cut");
         cx.proof.require(leaked == 0, SwitchCounters.saw(seen).of(link));
-        if others.cut.contains_key(&link) {
-            cx.proof.note(Nemesis.saw(format!("{link} stays cut because of another fault")));
-            continue;
+        if !others.cut.contains_key(&link) {
+            set_block(links, link, false);
         }
-        set_block(links, link, false);
-        opened.push(link);
+        if others.cut.contains_key(&link) || others.cut.contains_key(&link.on(None)) {
+            cx.proof.note(Nemesis.saw(format!("{link} stays cut because of another fault")));
+        } else {
+            opened.push(link);
+        }
     }
     let (delayed, prompt): (Vec<_>, Vec<_>) =
         opened.into_iter().partition(|&link| latency(links, link) > ARRIVAL / 2);
@@ -184,7 +188,7 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
 
 /// The time within which most packets pass the link.
 fn latency(links: &dyn Links, link: Link) -> Duration {
-    let rule = links.rule(link);
+    let rule = links.in_force(link);
     rule.delay + rule.jitter
 }
 
@@ -204,7 +208,7 @@ fn require_open_despite_delay(cx: &mut FaultContext<'_>, opened: &[Link]) -> Fau
             let delivered = links.counters(link).delivered - before;
             if delivered > 0 {
                 cx.proof.note(SwitchCounters.saw(format!("delivered {delivered} after the heal")).of(link));
-            } else if links.rule(link).block {
+            } else if links.in_force(link).block {
                 cx.proof.note(Nemesis.saw(format!("another fault has cut {link} again")));
             } else {
                 silent.push((link, before));
@@ -233,7 +237,7 @@ pub(super) fn require_open(
         let mut arrived = false;
         let mut attempts = 0;
         // If the rule still blocks the link, more probes cannot change the result.
-        let attempts_max = if links.rule(link).block { 1 } else { probes };
+        let attempts_max = if links.in_force(link).block { 1 } else { probes };
         while !arrived && attempts < attempts_max {
             arrived = links.probe(link, ARRIVAL)?;
             attempts += 1;
@@ -244,13 +248,13 @@ pub(super) fn require_open(
             probes = 1;
             format!("no probe arrived, attempts: {attempts}")
         };
-        proof.require(arrived && !links.rule(link).block, LinkProbe.saw(seen).of(link));
+        proof.require(arrived && !links.in_force(link).block, LinkProbe.saw(seen).of(link));
     }
     Ok(())
 }
 
-/// Chooses at most `count` unaffected links for comparison. Prefers the opposite directions of the affected links, because
-/// a bug in the harness would most likely affect these links as well.
+/// Chooses at most `count` unaffected links for comparison. Prefers the opposite directions and the other ports of the affected
+/// links, because a bug in the harness would most likely affect these links as well.
 pub(super) fn controls(
     links: &dyn Links,
     all: &[Link],
@@ -259,7 +263,7 @@ pub(super) fn controls(
 ) -> Vec<Link> {
     let open = all.iter().filter(|&&link| !affected.contains(&link) && links.rule(link) == Rule::OPEN);
     let (opposite, other): (Vec<Link>, Vec<Link>) =
-        open.partition(|link| affected.contains(&link.reversed()));
+        open.partition(|link| affected.iter().any(|near| [near.reversed(), near.on(None)].contains(link)));
     let mut chosen = sample(opposite, count);
     chosen.extend(sample(other, count - chosen.len()));
     chosen

@@ -10,6 +10,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 
 use super::{ExpectedService, all_links, both_ways, client_links, is_among};
 use crate::Rng;
+use crate::faults::port::PORT;
 use crate::faults::{Fault, Mechanism, Needs};
 use crate::net::{Endpoint, Link};
 use crate::target::Target;
@@ -18,6 +19,7 @@ use crate::target::Target;
 const SHAPE: Fault = Fault {
     targets: &[Target::Leader, Target::One, Target::Minority],
     nodes_min: 2,
+    params: &[PORT],
     ..Fault::on(Needs::Links)
 };
 

@@ -100,7 +100,7 @@ impl Relay {
         let (stop, mut stopped) = mpsc::unbounded_channel();
         let state = Arc::new(RelayState {
             subnet,
-            links: LinkRuleState::for_all(hosts.len(), seed).map(Mutex::new).collect(),
+            links: LinkRuleState::for_all(table.links(), seed).map(Mutex::new).collect(),
             hosts,
             table,
             changes: tokio::sync::watch::Sender::new(()),
@@ -178,15 +178,21 @@ impl Relay {
     }
 
     /// Whether the relay resets a new connection although its destination listens. This proves that a rule which rejects
-    /// connections has taken effect. The destination is a temporary listener, not the node.
-    pub(super) fn is_refused(&self, from: usize, to: usize, within: Duration) -> io::Result<bool> {
+    /// connections has taken effect. Without the port of a node, the destination is a temporary listener.
+    pub(super) fn is_refused(
+        &self,
+        from: usize,
+        to: usize,
+        of_node: Option<u16>,
+        within: Duration,
+    ) -> io::Result<bool> {
         let listener = std::net::TcpListener::bind((self.address(AddressKind::Hidden, to), 0))?;
         let port = listener.local_addr()?.port();
         self.state.open(to, port)?;
         let mut socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
         socket.bind(&SocketAddr::from((self.address(AddressKind::Hidden, from), 0)).into())?;
         socket.set_read_timeout(Some(within))?;
-        let public = SocketAddr::from((self.address(AddressKind::Public, to), port));
+        let public = SocketAddr::from((self.address(AddressKind::Public, to), of_node.unwrap_or(port)));
         let result = socket.connect(&public.into()).and_then(|()| socket.read_exact(&mut [0]));
         self.state.close(to, port, Instant::now());
         Ok(result.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionReset))
@@ -203,6 +209,11 @@ impl Drop for Relay {
 impl RelayState {
     fn address(&self, kind: AddressKind, endpoint: usize) -> Ipv4Addr {
         self.subnet.address(kind, self.hosts[endpoint])
+    }
+
+    /// The lanes of a connection to this port: in its direction, and back.
+    fn lanes(&self, from: usize, to: usize, port: u16) -> [usize; 2] {
+        [self.table.link(from, to), self.table.link(to, from)].map(|link| self.table.lane(link, &[port]))
     }
 
     fn locate(&self, address: IpAddr) -> Option<(AddressKind, usize)> {
@@ -285,7 +296,7 @@ impl RelayState {
 
     /// Forwards a connection until both sides have closed it. After an error, both sides get a reset.
     async fn relay(self: Arc<Self>, accepted: TcpStream, from: usize, to: usize, port: u16) {
-        let (link, back) = (self.table.link(from, to), self.table.link(to, from));
+        let [link, back] = self.lanes(from, to, port);
         let mut outgoing = None;
         let forward = async {
             let is_open = || !self.is_cut(link) && !self.is_cut(back);

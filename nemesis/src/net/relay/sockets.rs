@@ -354,7 +354,7 @@ impl NodeSockets {
 
     /// Returns the errno with which `connect` must fail at once, because of a fault on the link or a foreign server.
     fn connect_error(&self, to: usize, port: u16) -> Option<Errno> {
-        let links = [self.relay.table.link(self.endpoint, to), self.relay.table.link(to, self.endpoint)];
+        let links = self.relay.lanes(self.endpoint, to, port);
         if self.relay.table.rule(links[0]).refuse || self.is_foreign_port(port) {
             return Some(Errno::ECONNREFUSED);
         }

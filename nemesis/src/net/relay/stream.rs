@@ -46,6 +46,8 @@ impl RelayState {
             loop {
                 let chunk = read(source, &mut buffer).await;
                 let bytes = chunk.as_ref().map_or(0, Vec::len);
+                // Only a probe has no link back.
+                self.table.counted(link).with_data += u64::from(bytes > 0 && link != back);
                 let used = space.acquire_many(bytes as u32).await;
                 // A FIN (an empty chunk) or a RST (an error) is queued like data, so a peer cannot detect a crash behind a partition.
                 if queue.send((self.admit(link, bytes), chunk, used)).is_err() || bytes == 0 {

@@ -141,14 +141,14 @@ impl Nodes {
     /// The links for which the switch has a rule other than [`Rule::OPEN`].
     fn changed_links(&self) -> String {
         let changed_links =
-            self.all_links().into_iter().filter(|&link| self.network.rule(link.from, link.to) != Rule::OPEN);
+            self.all_links().into_iter().filter(|&link| self.network.rule(link) != Rule::OPEN);
         changed_links.map(|link| link.to_string()).collect::<Vec<_>>().join(" ")
     }
 
     fn all_links(&self) -> Vec<Link> {
         let ends =
             self.nodes().into_iter().map(Endpoint::Node).chain([Endpoint::Harness]).collect::<Vec<_>>();
-        let pairs = ends.iter().flat_map(|&from| ends.iter().map(move |&to| Link { from, to }));
+        let pairs = ends.iter().flat_map(|&from| ends.iter().map(move |&to| Link::new(from, to)));
         pairs.filter(|link| link.from != link.to).collect()
     }
 }
@@ -224,10 +224,10 @@ impl Links for Nodes {
             Flaw::HealIgnored => rule == Rule::OPEN,
         };
         if !ignored {
-            self.network.set(link.from, link.to, rule);
+            self.network.set(link, rule);
         }
         if self.flaw == Flaw::BothWays {
-            self.network.set(link.to, link.from, rule);
+            self.network.set(Link::new(link.to, link.from), rule);
         }
     }
 
@@ -236,7 +236,7 @@ impl Links for Nodes {
     }
 
     fn counters(&self, link: Link) -> LinkCounters {
-        self.network.counters(link.from, link.to)
+        self.network.counters(link)
     }
 
     fn probe(&self, link: Link, wait: Duration) -> Result<bool, ClusterError> {
@@ -381,9 +381,9 @@ fn a_partition_heals_over_a_link_with_a_ramped_delay(sandbox: &Sandbox) {
 }
 
 fn every_impairment_is_tested(_: &Sandbox) {
-    for fault in
-        FAULTS.iter().filter(|fault| fault.group == "packets" && fault.takes_links && fault.name != "hold")
-    {
+    for fault in FAULTS.iter().filter(|fault| {
+        fault.group == "packets" && fault.takes_links && !["hold", "reset-connections"].contains(&fault.name)
+    }) {
         let is_it = |impairment: &&str| impairment.split(':').next() == Some(fault.name);
         assert!(IMPAIRMENTS.iter().any(is_it), "{} is not in the list", fault.name);
     }
@@ -441,7 +441,7 @@ fn two_impairments_on_a_link_take_effect_together(sandbox: &Sandbox) {
     assert_outcome(&receipt, Outcome::Installed, "");
     healed_with_others(&mut nodes, &mut loss, &ActiveFault::union([&delay, &more]));
     healed_with_others(&mut nodes, &mut more, &delay);
-    let rule = nodes.network.rule(N1, N2);
+    let rule = nodes.network.rule(Link::new(N1, N2));
     assert_eq!(rule, Rule { delay: Duration::from_millis(50), ..Rule::OPEN }, "the delay stays");
     let receipt = healed(&mut nodes, &mut delay);
     assert_outcome(&receipt, Outcome::Installed, "");
@@ -493,10 +493,11 @@ fn assert_resumes(sandbox: &Sandbox, links: &[(NodeId, NodeId)], rule: Rule) {
             "the connection waited for a TCP retransmission"
         );
     });
-    let redelivered = [(N1, N2), (N2, N1)].map(|(from, to)| network.counters(from, to).redelivered);
+    let redelivered =
+        [(N1, N2), (N2, N1)].map(|(from, to)| network.counters(Link::new(from, to)).redelivered);
     assert!(redelivered.iter().sum::<u64>() > 0);
     for (from, to) in [(N1, N2), (N2, N1)] {
-        let counted = network.counters(from, to);
+        let counted = network.counters(Link::new(from, to));
         let fates =
             counted.delivered + counted.blocked + counted.lost + counted.overflowed + counted.write_errors;
         assert_eq!(counted.seen + counted.duplicated + counted.redelivered, fates, "{from} → {to}");

@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use evidence::history::NodeId;
-use nemesis::net::{Endpoint, Flap, LinkCounters, Network, NetworkOptions, Rule, Sandbox};
+use nemesis::net::{Endpoint, Flap, Link, LinkCounters, Network, NetworkOptions, Rule, Sandbox};
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, sendto, socket,
 };
@@ -103,7 +103,7 @@ fn flow_while(
     let (sender, receiver) = (open(N1), open(N2));
     sender.connect(receiver.local_addr().expect("it is bound")).expect("a datagram socket connects");
     receiver.set_read_timeout(Some(Duration::from_millis(20))).expect("a timeout above zero is valid");
-    let before = network.counters(N1, N2);
+    let before = network.counters(Link::new(N1, N2));
     let began = Instant::now();
     let all_sent = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -121,7 +121,7 @@ fn flow_while(
         meanwhile();
         sending.join().expect("the sender does not panic");
         eventually("delivery or drop of every packet", || {
-            let counters = network.counters(N1, N2);
+            let counters = network.counters(Link::new(N1, N2));
             counters.seen - before.seen >= u64::from(count) && in_flight(&counters) == 0
         });
         all_sent.store(true, Ordering::Relaxed);
@@ -169,7 +169,7 @@ fn every_direction_carries_packets(sandbox: &Sandbox) {
     let network = network(sandbox);
     for (from, to) in links() {
         assert!(arrives(&network, from, to, ARRIVAL), "{from} → {to}");
-        let counters = network.counters(from, to);
+        let counters = network.counters(Link::new(from, to));
         assert_eq!((counters.seen, counters.delivered), (1, 1), "{from} → {to}");
     }
     assert!(network.is_running());
@@ -178,28 +178,28 @@ fn every_direction_carries_packets(sandbox: &Sandbox) {
 
 fn a_block_cuts_one_direction_only(sandbox: &Sandbox) {
     let network = network(sandbox);
-    network.set(N1, N2, Rule::BLOCK);
+    network.set(Link::new(N1, N2), Rule::BLOCK);
     for (from, to) in links() {
         let cut = (from, to) == (N1.into(), N2.into());
         assert_eq!(arrives(&network, from, to, if cut { SILENCE } else { ARRIVAL }), !cut, "{from} → {to}");
     }
     for (from, to) in links() {
         let cut = (from, to) == (N1.into(), N2.into());
-        assert_eq!(network.counters(from, to).blocked, u64::from(cut), "{from} → {to}");
+        assert_eq!(network.counters(Link::new(from, to)).blocked, u64::from(cut), "{from} → {to}");
     }
-    network.set(N1, N2, Rule::default());
+    network.set(Link::new(N1, N2), Rule::default());
     assert!(arrives(&network, N1, N2, ARRIVAL));
 }
 
 fn a_block_drops_packets_in_flight(sandbox: &Sandbox) {
     let network = network(sandbox);
-    network.set(N1, N2, Rule { delay: Duration::from_secs(1), ..Rule::default() });
+    network.set(Link::new(N1, N2), Rule { delay: Duration::from_secs(1), ..Rule::default() });
     let arrivals = flow_while(&network, 20, Duration::from_millis(1), 32, || {
-        eventually("every packet waits", || network.counters(N1, N2).delayed == 20);
-        network.set(N1, N2, Rule::BLOCK);
+        eventually("every packet waits", || network.counters(Link::new(N1, N2)).delayed == 20);
+        network.set(Link::new(N1, N2), Rule::BLOCK);
     });
     assert!(arrivals.is_empty());
-    let counters = network.counters(N1, N2);
+    let counters = network.counters(Link::new(N1, N2));
     assert_eq!((counters.blocked, counters.delivered), (20, 0));
 }
 
@@ -209,13 +209,13 @@ fn nothing_is_delivered_once_a_block_is_set(sandbox: &Sandbox) {
     let mut rounds = 0;
     eventually("five flows were interrupted", || {
         network.clear();
-        let (before, mut then) = (network.counters(N1, N2).delivered, LinkCounters::default());
+        let (before, mut then) = (network.counters(Link::new(N1, N2)).delivered, LinkCounters::default());
         flow_while(&network, 1000, Duration::from_micros(50), 32, || {
-            eventually("packets flow", || network.counters(N1, N2).delivered > before + 200);
-            network.set(N1, N2, Rule::BLOCK);
-            then = network.counters(N1, N2);
+            eventually("packets flow", || network.counters(Link::new(N1, N2)).delivered > before + 200);
+            network.set(Link::new(N1, N2), Rule::BLOCK);
+            then = network.counters(Link::new(N1, N2));
         });
-        let now = network.counters(N1, N2);
+        let now = network.counters(Link::new(N1, N2));
         assert_eq!(now.delivered, then.delivered);
         rounds += u32::from(now.blocked > then.blocked);
         rounds == 5
@@ -224,7 +224,7 @@ fn nothing_is_delivered_once_a_block_is_set(sandbox: &Sandbox) {
 
 fn the_harness_can_be_cut_from_a_node(sandbox: &Sandbox) {
     let network = network(sandbox);
-    network.set(Endpoint::Harness, N3, Rule::BLOCK);
+    network.set(Link::new(Endpoint::Harness, N3), Rule::BLOCK);
     assert!(!arrives(&network, Endpoint::Harness, N3, SILENCE));
     assert!(arrives(&network, N3, Endpoint::Harness, ARRIVAL));
     assert!(arrives(&network, Endpoint::Harness, N1, ARRIVAL));
@@ -233,26 +233,26 @@ fn the_harness_can_be_cut_from_a_node(sandbox: &Sandbox) {
 fn clear_heals_everything_any_number_of_times(sandbox: &Sandbox) {
     let network = network(sandbox);
     for (from, to) in links() {
-        network.set(from, to, Rule::BLOCK);
+        network.set(Link::new(from, to), Rule::BLOCK);
     }
     network.clear();
     network.clear();
     for (from, to) in links() {
-        assert_eq!(network.rule(from, to), Rule::default());
+        assert_eq!(network.rule(Link::new(from, to)), Rule::default());
         assert!(arrives(&network, from, to, ARRIVAL), "{from} → {to}");
     }
 }
 
 fn loss_drops_the_requested_share(sandbox: &Sandbox) {
     let network = network(sandbox);
-    network.set(N1, N2, Rule { loss: 0.5, ..Rule::default() });
+    network.set(Link::new(N1, N2), Rule { loss: 0.5, ..Rule::default() });
     let arrivals = flow(&network, 400, Duration::from_micros(200), 32);
-    let counters = network.counters(N1, N2);
+    let counters = network.counters(Link::new(N1, N2));
     assert_eq!(counters.lost + arrivals.len() as u64, 400);
     // For 400 coin flips, the mean is 200 and the standard deviation is 10. The bounds are five standard deviations
     // away from the mean.
     assert!((150..=250).contains(&arrivals.len()), "{} of 400 arrived", arrivals.len());
-    assert_eq!(network.counters(N2, N1).lost, 0);
+    assert_eq!(network.counters(Link::new(N2, N1)).lost, 0);
 }
 
 /// Receipts rely on the counters. The seed determines the fate of each datagram, and each flow fits into the buffer of the
@@ -261,10 +261,10 @@ fn the_receiver_confirms_the_counters_and_the_requested_shares(sandbox: &Sandbox
     const SENT: u64 = 2000;
     let measure = |rule: Rule| {
         let network = network(sandbox);
-        network.set(N1, N2, rule);
+        network.set(Link::new(N1, N2), rule);
         let arrivals: Vec<_> =
             (0..SENT / 100).flat_map(|_| flow(&network, 100, Duration::ZERO, 32)).collect();
-        (arrivals, network.counters(N1, N2))
+        (arrivals, network.counters(Link::new(N1, N2)))
     };
     for rule in [
         Rule { loss: 0.2, ..Rule::OPEN },
@@ -288,9 +288,9 @@ fn the_receiver_confirms_the_counters_and_the_requested_shares(sandbox: &Sandbox
 fn the_same_seed_loses_the_same_packets(sandbox: &Sandbox) {
     let arrived = |seed| {
         let network = seeded(sandbox, seed);
-        network.set(N1, N2, Rule { loss: 0.5, ..Rule::default() });
+        network.set(Link::new(N1, N2), Rule { loss: 0.5, ..Rule::default() });
         // Each link has its own random numbers, so traffic on another link must not change the result.
-        network.set(N3, N2, Rule { loss: 0.5, ..Rule::default() });
+        network.set(Link::new(N3, N2), Rule { loss: 0.5, ..Rule::default() });
         arrives(&network, N3, N2, SILENCE);
         let arrivals = flow(&network, 100, Duration::from_micros(200), 32);
         arrivals.iter().map(|arrival| arrival.sequence).collect::<Vec<_>>()
@@ -303,51 +303,51 @@ fn the_same_seed_loses_the_same_packets(sandbox: &Sandbox) {
 fn delay_holds_every_packet(sandbox: &Sandbox) {
     let network = network(sandbox);
     let delay = Duration::from_millis(20);
-    network.set(N1, N2, Rule { delay, ..Rule::default() });
+    network.set(Link::new(N1, N2), Rule { delay, ..Rule::default() });
     let arrivals = flow(&network, 200, Duration::from_micros(500), 32);
     assert_eq!(arrivals.len(), 200);
     assert!(arrivals.iter().all(|arrival| arrival.travel >= delay));
     assert_eq!(inversions(&arrivals), 0);
-    assert_eq!(network.counters(N1, N2).delayed, 200);
+    assert_eq!(network.counters(Link::new(N1, N2)).delayed, 200);
 }
 
 fn jitter_reorders_unless_fifo(sandbox: &Sandbox) {
     let network = network(sandbox);
     let ms = Duration::from_millis;
     let rule = Rule { delay: ms(20), jitter: ms(10), ..Rule::default() };
-    network.set(N1, N2, rule);
+    network.set(Link::new(N1, N2), rule);
     let arrivals = flow(&network, 200, Duration::from_micros(500), 32);
     assert!(arrivals.iter().all(|arrival| arrival.travel >= ms(10)));
     assert!(inversions(&arrivals) > 20, "{} inversions", inversions(&arrivals));
-    network.set(N1, N2, Rule { fifo: true, ..rule });
+    network.set(Link::new(N1, N2), Rule { fifo: true, ..rule });
     let arrivals = flow(&network, 200, Duration::from_micros(500), 32);
     assert_eq!((arrivals.len(), inversions(&arrivals)), (200, 0));
 }
 
 fn duplicates_arrive_twice(sandbox: &Sandbox) {
     let network = network(sandbox);
-    network.set(N1, N2, Rule { duplicate: 1.0, ..Rule::default() });
+    network.set(Link::new(N1, N2), Rule { duplicate: 1.0, ..Rule::default() });
     let arrivals = flow(&network, 100, Duration::from_micros(200), 32);
     let distinct = arrivals.iter().map(|arrival| arrival.sequence).collect::<BTreeSet<_>>();
     assert_eq!((arrivals.len(), distinct.len()), (200, 100));
-    assert_eq!(network.counters(N1, N2).duplicated, 100);
+    assert_eq!(network.counters(Link::new(N1, N2)).duplicated, 100);
 }
 
 fn corrupt_packets_do_not_arrive(sandbox: &Sandbox) {
     let network = network(sandbox);
-    network.set(N1, N2, Rule { corrupt: 1.0, ..Rule::default() });
+    network.set(Link::new(N1, N2), Rule { corrupt: 1.0, ..Rule::default() });
     let arrivals = flow(&network, 100, Duration::from_micros(200), 32);
-    let counters = network.counters(N1, N2);
+    let counters = network.counters(Link::new(N1, N2));
     assert_eq!((counters.corrupted, counters.delivered), (100, 100));
     assert_eq!(arrivals.len(), 0, "the kernel discards them by their checksum");
 }
 
 fn reordered_packets_arrive_later_than_their_successors(sandbox: &Sandbox) {
     let network = network(sandbox);
-    network.set(N1, N2, Rule { reorder: 0.25, ..Rule::default() });
+    network.set(Link::new(N1, N2), Rule { reorder: 0.25, ..Rule::default() });
     let arrivals = flow(&network, 400, Duration::from_micros(500), 32);
     assert_eq!(arrivals.len(), 400);
-    let reordered = network.counters(N1, N2).reordered;
+    let reordered = network.counters(Link::new(N1, N2)).reordered;
     assert!((50..=150).contains(&reordered), "{reordered} of 400");
     assert!(inversions(&arrivals) > 20, "{} inversions", inversions(&arrivals));
     network.clear();
@@ -358,14 +358,14 @@ fn bandwidth_limits_the_rate(sandbox: &Sandbox) {
     const BITS_PER_S: u64 = 2_000_000;
     const BYTES: usize = 972;
     let network = network(sandbox);
-    network.set(N1, N2, Rule { bandwidth: Some(BITS_PER_S), ..Rule::default() });
+    network.set(Link::new(N1, N2), Rule { bandwidth: Some(BITS_PER_S), ..Rule::default() });
     // Each packet has 1000 bytes with its headers. One packet every 500 µs is an offered load of 16 Mbit/s.
     let arrivals = flow(&network, 1000, Duration::from_micros(500), BYTES);
     let (first, last) = (&arrivals[0], &arrivals[arrivals.len() - 1]);
     let bits = (arrivals.len() - 1) as f64 * (BYTES + 28) as f64 * 8.0;
     let rate = bits / (last.at - first.at).as_secs_f64();
     assert!(rate <= 1.25 * BITS_PER_S as f64, "{rate:.0} bit/s of {BITS_PER_S}");
-    let counters = network.counters(N1, N2);
+    let counters = network.counters(Link::new(N1, N2));
     assert_eq!(counters.overflowed + arrivals.len() as u64, 1000);
     assert!(counters.overflowed > 0, "the queue is bounded");
     // The queue holds 128 KiB. Sending the packets takes at least half a second, and in this time the link carries 125
@@ -377,17 +377,17 @@ fn tcp_carries_ten_megabytes_without_accidental_loss(sandbox: &Sandbox) {
     let network = network(sandbox);
     transfer(&network, 10_000_000);
     assert_eq!(network.interface_drops(), []);
-    let counters = network.counters(N1, N2);
+    let counters = network.counters(Link::new(N1, N2));
     assert_eq!((counters.delivered, counters.write_errors), (counters.seen, 0));
 }
 
 fn tcp_survives_loss_and_corruption(sandbox: &Sandbox) {
     let network = network(sandbox);
     let rule = Rule { loss: 0.04, corrupt: 0.04, duplicate: 0.04, reorder: 0.04, ..Rule::default() };
-    network.set(N1, N2, rule);
-    network.set(N2, N1, rule);
+    network.set(Link::new(N1, N2), rule);
+    network.set(Link::new(N2, N1), rule);
     transfer(&network, 1_000_000);
-    let counters = network.counters(N1, N2);
+    let counters = network.counters(Link::new(N1, N2));
     assert!(counters.lost > 0 && counters.corrupted > 0 && counters.duplicated > 0 && counters.reordered > 0);
 }
 
@@ -431,7 +431,7 @@ fn packets_with_a_forged_source_are_dropped(sandbox: &Sandbox) {
         .expect("n1 may send raw packets");
     eventually("the forged packet is counted", || network.unrouted_packets().spoofed == 1);
     for from in [N1, N3] {
-        assert_eq!(network.counters(from, N2).seen, 0, "{from} → n2");
+        assert_eq!(network.counters(Link::new(from, N2)).seen, 0, "{from} → n2");
     }
 }
 
@@ -471,7 +471,7 @@ fn a_capture_contains_the_sent_packets(sandbox: &Sandbox) {
     let path = directory.path().join("network.pcap");
     let options = NetworkOptions { pcap: Some(path.clone()), ..NetworkOptions::default() };
     let network = sandbox.network(&[N1, N2], options).expect("the temporary directory is writable");
-    network.set(N1, N2, Rule::BLOCK);
+    network.set(Link::new(N1, N2), Rule::BLOCK);
     assert!(!arrives(&network, N1, N2, SILENCE));
     eventually("the packet is in the file", || std::fs::metadata(&path).is_ok_and(|file| file.len() > 24));
     let state = network.capture().expect("a capture was requested");
