@@ -231,7 +231,8 @@ impl ScheduleContext<'_> {
 
 /// Whether `second` can act on the nodes that `first` has hit.
 fn combines(first: &Fault, target: &Target, second: &Fault) -> bool {
-    let is_on_links = |fault: &Fault| matches!(fault.needs, Needs::Links | Needs::Packets);
+    let is_on_links =
+        |fault: &Fault| matches!(fault.needs, Needs::Links | Needs::Packets) && !fault.takes_down;
     // A removed node does not write to its disk. Among nodes that are cut off, only a leader does.
     let keeps_writing =
         first.needs != Needs::Membership && (!is_on_links(first) || *target == Target::Leader);

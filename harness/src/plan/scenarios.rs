@@ -218,7 +218,7 @@ impl ScheduleContext<'_> {
         let is_slow = matches!(
             fault.needs,
             Needs::Membership | Needs::Versions | Needs::Backups | Needs::Steps | Needs::Threads
-        );
+        ) || fault.name == "new-address";
         !is_slow && self.allows(fault, &Params::default(), ChosenBy::Seed).is_ok()
     }
 

@@ -248,6 +248,11 @@ impl RunDir {
         self.node(node).join("lives.jsonl")
     }
 
+    /// The file that replaces `/etc/hosts` in the sandbox.
+    pub(crate) fn hosts(&self) -> PathBuf {
+        self.path().join("nodes/hosts")
+    }
+
     /// The path of a node's `trace.jsonl`.
     pub(crate) fn trace(&self, node: NodeId) -> PathBuf {
         stored(self.node(node).join("trace.jsonl"))

@@ -25,6 +25,8 @@ use std::io;
 pub struct ActiveFault {
     /// Nodes that were killed, each with its former main process.
     pub killed: BTreeMap<NodeId, Identity>,
+    /// The time until which other nodes may have cached the former addresses of the killed ones.
+    pub(crate) cached_until: Option<Duration>,
     /// Nodes that are paused.
     pub paused: BTreeMap<NodeId, Paused>,
     /// Nodes that have a breakpoint, or a thread that is paused at one.

@@ -152,8 +152,21 @@ pub fn run_as(command: &mut Command, name: &str) -> io::Result<()> {
 ///
 /// The file cannot be written or mounted.
 pub fn publish_names(nodes: &[(NodeId, Ipv4Addr)], file: &Path) -> io::Result<()> {
-    let lines = nodes.iter().map(|(node, address)| format!("{address} {node}\n")).collect::<String>();
-    let own = nix::unistd::gethostname()?;
-    fs::write(file, format!("{lines}127.0.0.1 localhost {}\n::1 localhost\n", own.display()))?;
+    fs::write(file, hosts(nodes)?)?;
     Ok(bind(file, Path::new("/etc/hosts"))?)
+}
+
+/// Replaces the addresses in the `file` of [`publish_names`].
+///
+/// # Errors
+///
+/// The file cannot be written.
+pub fn update_names(nodes: &[(NodeId, Ipv4Addr)], file: &Path) -> io::Result<()> {
+    // A new file would not be mounted, and a truncated one would fail a concurrent lookup. So the text keeps its length.
+    File::options().write(true).open(file)?.write_all(hosts(nodes)?.as_bytes())
+}
+
+fn hosts(nodes: &[(NodeId, Ipv4Addr)]) -> io::Result<String> {
+    let lines = nodes.iter().map(|(node, address)| format!("{address:<15} {node}\n")).collect::<String>();
+    Ok(format!("{lines}127.0.0.1 localhost {}\n::1 localhost\n", nix::unistd::gethostname()?.display()))
 }

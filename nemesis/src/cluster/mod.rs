@@ -16,7 +16,7 @@ use nix::unistd::Pid;
 use crate::clock::probe::ProbeProcess;
 use crate::clock::{Clock, ClockChange};
 use crate::disk::FaultyDisk;
-use crate::net::{Link, LinkCounters, Rule, TcpStacks};
+use crate::net::{Link, LinkCounters, Network, Rule, TcpStacks};
 use crate::os::ListPids;
 
 mod active;
@@ -191,7 +191,7 @@ pub trait Links {
     }
     /// The ports that a link may name.
     fn ports(&self) -> Vec<u16> {
-        Vec::new()
+        self.network().map(Network::ports).unwrap_or_default()
     }
     /// Returns the switch counters of the link, counted from the start of the run.
     fn counters(&self, link: Link) -> LinkCounters;
@@ -202,6 +202,14 @@ pub trait Links {
     /// Like [`probe`](Self::probe), but sends `count` datagrams over each of these links at once. Returns for each link
     /// whether one of them has arrived.
     fn burst(&self, links: &[Link], count: u32, wait: Duration) -> Result<Vec<bool>, ClusterError>;
+    /// The network of the sandbox, if the links belong to one.
+    fn network(&self) -> Option<&Network> {
+        None
+    }
+    /// Gives a node that is down a new address, to which its name then resolves.
+    fn change_address(&self, _node: NodeId) -> std::io::Result<()> {
+        Err(std::io::ErrorKind::Unsupported.into())
+    }
     /// The TCP implementations of the nodes, if their parameters can be changed.
     fn tcp(&self) -> Option<&dyn TcpStacks> {
         None

@@ -50,6 +50,7 @@ pub fn changes(
         process::pause::restore,
         process::named::restore,
         process::slow::restore,
+        process::new_address::await_caches,
         process::kill::restore,
         maintenance::restore,
         members::restore,

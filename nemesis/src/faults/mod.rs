@@ -58,6 +58,7 @@ pub const FAULTS: &[&Fault] = &[
     &process::kill::RESTART_STORM,
     &process::slow::SLOW,
     &process::crash_at::CRASH_AT,
+    &process::new_address::NEW_ADDRESS,
     &members::WIPE,
     &partitions::shapes::PARTITION,
     &partitions::shapes::PARTITION_ONE_WAY,

@@ -137,7 +137,10 @@ mod tests {
     #[test]
     fn a_group_selects_all_its_faults() {
         check("clock", "clock-step clock-rate clock-freeze clock-strobe");
-        check("process", "kill stop pause pause-thread pause-clients restart-storm slow crash-at");
+        check(
+            "process",
+            "kill stop pause pause-thread pause-clients restart-storm slow crash-at new-address",
+        );
         for choice in parse("clock,disk").expect("groups") {
             assert_eq!(choice.fault.group, choice.group.expect("of a group"));
         }

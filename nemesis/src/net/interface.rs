@@ -52,7 +52,7 @@ pub(super) fn create(tun: &Path, address: Ipv4Addr, mtu: u16) -> Result<OwnedFd,
         .stage(SetupStage::AttachTun)?;
     // Reads must not block, because the switch reads until there are no more packets.
     fcntl(&tun, FcntlArg::F_SETFL(OFlag::O_RDWR | OFlag::O_NONBLOCK)).stage(SetupStage::AttachTun)?;
-    configure(address, mtu).stage(SetupStage::ConfigureInterface)?;
+    set_address(address).and_then(|()| configure(mtu)).stage(SetupStage::ConfigureInterface)?;
     set_queue_length().stage(SetupStage::QueueLength)?;
     Ok(tun.into())
 }
@@ -79,7 +79,21 @@ fn disable_ipv6() {
     }
 }
 
-fn configure(address: Ipv4Addr, mtu: u16) -> nix::Result<()> {
+/// Sets or replaces the address of `tun0` in the network namespace of the current thread.
+pub(super) fn set_address(address: Ipv4Addr) -> nix::Result<()> {
+    let socket = socket(AddressFamily::Inet, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None)?;
+    let fd = socket.as_raw_fd();
+    // SAFETY: each call reads one ifreq, which outlives the call, and whose union contains the member that the call uses.
+    unsafe {
+        ioctl::set_address(fd, &request(NAME, |r| r.ifru_addr = socket_address(address)))?;
+        // When the network mask is set, the kernel adds a route to the other nodes.
+        let mask = socket_address(Ipv4Addr::new(255, 255, 255, 0));
+        ioctl::set_netmask(fd, &request(NAME, |r| r.ifru_netmask = mask))?;
+    }
+    Ok(())
+}
+
+fn configure(mtu: u16) -> nix::Result<()> {
     let socket = socket(AddressFamily::Inet, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None)?;
     let fd = socket.as_raw_fd();
     let up = (libc::IFF_UP | libc::IFF_RUNNING | libc::IFF_MULTICAST) as libc::c_short;
@@ -88,10 +102,6 @@ fn configure(address: Ipv4Addr, mtu: u16) -> nix::Result<()> {
     // uses.
     unsafe {
         ioctl::set_flags(fd, &set_up("lo"))?;
-        ioctl::set_address(fd, &request(NAME, |r| r.ifru_addr = socket_address(address)))?;
-        // When the network mask is set, the kernel adds a route to the other nodes.
-        let mask = socket_address(Ipv4Addr::new(255, 255, 255, 0));
-        ioctl::set_netmask(fd, &request(NAME, |r| r.ifru_netmask = mask))?;
         ioctl::set_mtu(fd, &request(NAME, |r| r.ifru_mtu = libc::c_int::from(mtu)))?;
         ioctl::set_flags(fd, &set_up(NAME))?;
     }

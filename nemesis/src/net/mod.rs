@@ -13,6 +13,7 @@
 //! Where namespaces or TUN devices are refused, the nodes get loopback addresses, and a relay of TCP connections applies
 //! the same rules. [`SandboxKind`] lists the alternatives.
 
+mod address;
 mod capture;
 pub mod doctor;
 mod held;
@@ -33,6 +34,7 @@ mod switch;
 mod switched;
 mod tcp;
 
+pub use address::{current_address, first_address};
 pub use capture::CaptureState;
 pub use held::{LATENCY_MAX, Waiting};
 pub(crate) use namespace::{become_machine, become_root_of};

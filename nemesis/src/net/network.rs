@@ -29,7 +29,7 @@ use super::sandbox::{Sandbox, SandboxKind};
 use super::setup::{InStage, SetupError, SetupStage};
 use super::switched::SwitchedNetwork;
 use super::tcp::{self, Resets, Tcp, TcpStacks, TcpState};
-use super::{interface, namespace, packet};
+use super::{current_address, interface, namespace, packet};
 use crate::os::seccomp::CallListener;
 use crate::os::{NodeProcesses, ProcessMark};
 
@@ -171,7 +171,7 @@ impl Network {
         self.inner.kind
     }
 
-    /// The address of an endpoint. The last byte is the number of the node, as in 10.77.0.1.
+    /// The current address of an endpoint. The last byte is the number of the node, as in 10.77.0.1.
     pub fn address(&self, endpoint: impl Into<Endpoint>) -> Ipv4Addr {
         self.address_as(AddressKind::Public, endpoint.into())
     }
@@ -419,7 +419,7 @@ impl Network {
 
     fn address_as(&self, kind: AddressKind, endpoint: Endpoint) -> Ipv4Addr {
         match &self.inner.forwarder {
-            Forwarder::Switch(switched) => switched.networks[self.number(endpoint)].address,
+            Forwarder::Switch(switched) => current_address(switched.networks[self.number(endpoint)].address),
             Forwarder::Relay(relay) => relay.address(kind, self.number(endpoint)),
         }
     }
@@ -523,7 +523,7 @@ fn host_of(node: NodeId) -> Result<u8, NetworkError> {
     if (1..=NODE_MAX).contains(&node.0) { Ok(node.0 as u8) } else { Err(NetworkError::Node(node)) }
 }
 
-fn arrives(mut receiver: &Socket, token: [u8; 8], deadline: Instant) -> io::Result<bool> {
+pub(super) fn arrives(mut receiver: &Socket, token: [u8; 8], deadline: Instant) -> io::Result<bool> {
     receiver.set_nonblocking(true)?;
     let mut buffer = [0; 8];
     loop {

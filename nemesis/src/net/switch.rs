@@ -20,6 +20,7 @@ use nix::sys::eventfd::EventFd;
 use nix::unistd::{read, write};
 use parking_lot::Mutex;
 
+use super::address::{current_address, first_address};
 use super::capture::{Capture, CaptureState};
 use super::kept::DroppedSegments;
 use super::link::{LinkRuleState, PacketAction, Transmission};
@@ -152,7 +153,8 @@ impl Switch {
             self.table.unrouted().malformed += 1;
             return;
         };
-        if source != self.ports[from].address {
+        // A packet may have been sent just before its node changed its address.
+        if first_address(source) != self.ports[from].address {
             self.table.unrouted().spoofed += 1;
             return;
         }
@@ -165,7 +167,9 @@ impl Switch {
                 .filter(|&to| to != from)
                 .for_each(|to| self.pass(from, to, &mut packet.to_vec()));
         }
-        match self.ports.iter().position(|port| port.address == destination) {
+        match self.ports.iter().position(|port| port.address == first_address(destination)) {
+            // No host answers at a former address, not even with a reset.
+            Some(_) if destination != current_address(destination) => {}
             Some(to) => self.pass(from, to, packet),
             None => self.table.unrouted().unknown += 1,
         }

@@ -19,7 +19,7 @@ use super::rules::{Endpoint, Table};
 use super::setup::{InStage, SetupError, SetupStage};
 use super::switch::{Port, Switch};
 use super::tcp::Tcp;
-use super::{interface, namespace, packet};
+use super::{address, current_address, interface, namespace, packet};
 
 /// When this value is dropped, the switch stops and the network interfaces are removed.
 pub(super) struct SwitchedNetwork {
@@ -48,7 +48,7 @@ impl SwitchedNetwork {
         let (mut networks, mut ports) = (Vec::new(), Vec::new());
         for &(endpoint, host) in hosts {
             let (address, failed) =
-                (Ipv4Addr::new(10, 77, 0, host), |source| NetworkError::Setup { endpoint, source });
+                (address::assign(host), |source| NetworkError::Setup { endpoint, source });
             let (namespace, port) = namespace::on_own_thread(|| connect(tun, endpoint, address, mtu, &tcp))
                 .stage(SetupStage::NodeNamespace)
                 .flatten()
@@ -93,7 +93,8 @@ impl SwitchedNetwork {
         token: &[u8],
         count: u32,
     ) -> io::Result<[Socket; 2]> {
-        let receiver = self.inside(to, || UdpSocket::bind((self.networks[to].address, 0)))??;
+        let receiver =
+            self.inside(to, || UdpSocket::bind((current_address(self.networks[to].address), 0)))??;
         let destination = receiver.local_addr()?;
         // The node may have bound the port. A raw socket can send from it anyway, with a UDP header that has no checksum.
         let (kind, header) = match port {

@@ -100,10 +100,11 @@ impl Tcp {
             metric(RTAX_QUICKACK, stepped::is_on().into()),
             attribute(RTAX_CC_ALGO, self.congestion.as_bytes()),
         ];
-        // The second route leads multicasts and broadcasts to the switch.
+        // The second route is for nodes that have changed their address, and the third for multicasts and broadcasts.
         let to_switch = [libc::RT_TABLE_MAIN, libc::RTPROT_STATIC, libc::RT_SCOPE_LINK, libc::RTN_UNICAST];
         let mut routes = vec![
             (address & Ipv4Addr::new(255, 255, 255, 0), 24, to_switch),
+            (address & Ipv4Addr::new(255, 255, 0, 0), 16, to_switch),
             (Ipv4Addr::new(224, 0, 0, 0), 3, to_switch),
         ];
         if stepped::is_on() {

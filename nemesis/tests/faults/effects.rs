@@ -51,11 +51,12 @@ fn shown(cluster: &TestCluster) -> FaultEffect {
 fn every_fault_records_the_effect_that_the_cluster_shows() {
     // Skip the clock faults, because they need processes with a clock hook. `tests/sandbox/clock` tests the clock
     // faults. `slow-tcp` and `reset-connections` need network namespaces, so `tests/sandbox/net` tests them. `hold` and
-    // `pause-thread` need a stepped run.
+    // `pause-thread` need a stepped run, and `new-address` a whole one.
     in_parallel(
         FAULTS.iter().filter(|fault| {
             fault.needs != Needs::Clocks
-                && !["slow-tcp", "reset-connections", "hold", "pause-thread"].contains(&fault.name)
+                && !["slow-tcp", "reset-connections", "hold", "pause-thread", "new-address"]
+                    .contains(&fault.name)
         }),
         |fault| {
             let mut cluster = TestCluster::new(5).with_disks();

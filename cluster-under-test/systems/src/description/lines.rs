@@ -25,6 +25,7 @@ use std::time::Duration;
 use evidence::history::Object;
 use evidence::history::{Completion, Edn, FailureReason, MicroOp, Op, OpKind, Reply};
 use evidence::trace::SecondResponse;
+use nemesis::net::current_address;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
@@ -85,6 +86,8 @@ pub(crate) struct LinesClient {
 
 struct Running {
     child: Child,
+    /// The address that the node had when the program was started.
+    address: Ipv4Addr,
     input: Sender,
     output: Lines<BufReader<Receiver>>,
 }
@@ -134,12 +137,13 @@ impl LinesClient {
 
     /// Starts the client program and waits until it is ready. If the start fails, the error is a message for the user.
     async fn start_until_ready(&self) -> Result<Running, String> {
+        let address = current_address(self.node);
         let mut command = (self.start)().map_err(|error| error.message)?;
         // A program that gives up by itself a little earlier need not be replaced.
         command.env("HARNESS_TIMEOUT_MS", (self.options.timeout.as_millis() * 9 / 10).to_string());
         let program = command.get_program().display().to_string();
         let mut running = self
-            .spawn(command)
+            .spawn(command, address)
             .map_err(|error| format!("cannot start the client program {program}: {error}"))?;
         let first_line = timeout(START_LIMIT, running.output.next_line()).await.map_err(|_| {
             format!("the client program {program} did not write {READY} within {} s", START_LIMIT.as_secs())
@@ -157,13 +161,13 @@ impl LinesClient {
         }
     }
 
-    fn spawn(&self, mut command: Command) -> io::Result<Running> {
+    fn spawn(&self, mut command: Command, address: Ipv4Addr) -> io::Result<Running> {
         command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = nemesis::net::foreign::spawn_client(command, self.node)?;
         let input = OwnedFd::from(child.stdin.take().expect("the stream is a pipe"));
         let output = OwnedFd::from(child.stdout.take().expect("the stream is a pipe"));
         let output = BufReader::new(Receiver::from_owned_fd(output)?).lines();
-        Ok(Running { child, input: Sender::from_owned_fd(input)?, output })
+        Ok(Running { child, address, input: Sender::from_owned_fd(input)?, output })
     }
 
     /// Returns an instance that has meanwhile answered its last operation. The history already has that operation.
@@ -204,8 +208,14 @@ impl LinesClient {
         let asked = running.ask(self.options, op, &mut self.second_responses);
         match timeout(self.options.timeout, asked).await {
             Ok(Ok(completion)) => {
-                self.running =
-                    (may_continue || !matches!(completion, Completion::Info { .. })).then_some(running);
+                // A program that fails after its node has moved may know only the old address.
+                let has_moved = running.address != current_address(self.node);
+                let is_kept = match completion {
+                    Completion::Ok(_) => true,
+                    Completion::Fail { .. } => !has_moved,
+                    Completion::Info { .. } => may_continue && !has_moved,
+                };
+                self.running = is_kept.then_some(running);
                 completion
             }
             Ok(Err(reason)) => uncertain(op, reason),

@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use evidence::history::NodeId;
+use nemesis::net::current_address;
 use serde::{Deserialize, Serialize};
 
 use super::action_error::ActionError;
@@ -158,7 +159,7 @@ impl<'a> Placeholders<'a> {
             _ if description.saves(name) => node.run.lock().saved.get(name)?.clone(),
             "id" => node.id.0.to_string(),
             "node" => node.id.to_string(),
-            "address" => node.address.to_string(),
+            "address" => current_address(node.address).to_string(),
             "nodes" => node.size().to_string(),
             _ if NODE_LISTS.contains(&name) => {
                 self.list(name, &description.node.member, &description.node.separator)
@@ -168,7 +169,7 @@ impl<'a> Placeholders<'a> {
             "shared" => absolute(&node.shared()),
             "trace" => absolute(&node.trace),
             "failpoints" => absolute(node.failpoints.as_ref()?),
-            "listen_address" => node.listen_address.to_string(),
+            "listen_address" => current_address(node.listen_address).to_string(),
             "seed" => node.seed.to_string(),
             "joins" => node.joins.to_string(),
             "bug" => settings.bug.clone().unwrap_or_default(),
@@ -219,6 +220,10 @@ impl<'a> Placeholders<'a> {
 
 /// The placeholders `id`, `node` and `address` of a node, each with this prefix.
 pub(super) fn of_node(prefix: &str, id: NodeId, address: Ipv4Addr) -> Vec<(String, String)> {
-    let values = [("id", id.0.to_string()), ("node", id.to_string()), ("address", address.to_string())];
+    let values = [
+        ("id", id.0.to_string()),
+        ("node", id.to_string()),
+        ("address", current_address(address).to_string()),
+    ];
     values.map(|(name, value)| (format!("{prefix}{name}"), value)).into()
 }

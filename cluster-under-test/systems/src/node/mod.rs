@@ -26,7 +26,7 @@ pub(crate) mod version;
 pub struct NodeSpec {
     /// The ID of the node.
     pub id: NodeId,
-    /// The IP address of the node in the sandbox.
+    /// The first IP address of the node in the sandbox; see [`nemesis::net::current_address`].
     pub address: Ipv4Addr,
     /// The address at which a system with `node.ports` in its description listens, and from which it connects.
     pub listen_address: Ipv4Addr,
@@ -112,7 +112,7 @@ impl NodeSpec {
         let mut words = text.split(|c: char| !c.is_ascii_alphanumeric());
         let logged = self.run.lock().ids.get(text).copied();
         addresses
-            .find_map(|named| member(&|_, address| address == named))
+            .find_map(|named| member(&|_, address| address == nemesis::net::first_address(named)))
             .or_else(|| words.find_map(|word| member(&|id, _| id.to_string() == word)))
             .or_else(|| member(&|id, _| logged.map_or(id.0.to_string() == text, |logged| logged == id)))
     }

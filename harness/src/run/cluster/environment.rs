@@ -12,7 +12,7 @@ use nemesis::clock::{Clock, ClockChange, ClockLevel, ClusterTime, NodeClock};
 use nemesis::cluster::{Clocks, ClusterError, Disks, Links, Processes};
 use nemesis::disk::{self, Disk, FaultyDisk};
 use nemesis::mutant;
-use nemesis::net::{Link, LinkCounters, Rule, TcpStacks};
+use nemesis::net::{Link, LinkCounters, Network, Rule, TcpStacks};
 use nemesis::os::proc::{self, Stat};
 use nix::unistd::Pid;
 use systems::image::Container;
@@ -24,7 +24,7 @@ use crate::plan::{Plan, RandomStream};
 use crate::results::run_dir::RunDir;
 use crate::run::observer::LogFiles;
 use crate::spec::left_out::{LeftOut, Omitted};
-use nemesis::cluster::machine::{PrivateDirectory, TEMPORARY};
+use nemesis::cluster::machine::{PrivateDirectory, TEMPORARY, update_names};
 use std::path::PathBuf;
 
 /// Maximum time until the hook that skews clocks is active in a newly executed program, even on a busy machine.
@@ -69,8 +69,15 @@ impl Links for RunningCluster {
         self.shared.network.burst(links, count, wait).map_err(|source| ClusterError::Link { link, source })
     }
 
-    fn ports(&self) -> Vec<u16> {
-        self.shared.network.ports()
+    fn network(&self) -> Option<&Network> {
+        Some(&self.shared.network)
+    }
+
+    fn change_address(&self, node: NodeId) -> std::io::Result<()> {
+        let network = &self.shared.network;
+        network.change_address(node)?;
+        let nodes = Vec::from_iter(self.node_ids().into_iter().map(|node| (node, network.address(node))));
+        update_names(&nodes, &self.shared.run.hosts())
     }
 
     fn tcp(&self) -> Option<&dyn TcpStacks> {

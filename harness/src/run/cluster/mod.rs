@@ -144,8 +144,7 @@ impl RunningCluster {
         let nodes = plan.node_ids();
         let members = nodes.iter().map(|&node| (node, network.address(node))).collect::<Vec<_>>();
         if network.kind().has_namespaces()
-            && let Err(error) =
-                nemesis::cluster::machine::publish_names(&members, &run.path().join("nodes/hosts"))
+            && let Err(error) = nemesis::cluster::machine::publish_names(&members, &run.hosts())
         {
             tracing::warn!(%error, "failed to replace /etc/hosts in the sandbox; the names of the nodes do not resolve");
         }

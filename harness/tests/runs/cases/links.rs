@@ -1,11 +1,27 @@
 //! Network faults on one port, and on the links of the clients.
 
+use std::fs;
+
 use serde_json::{Value as Json, json};
 use test_runner::{Needs, require};
 
 use super::Checkout;
 
 const TEST: &str = "test --seed 1 --nodes 3 --rate 20";
+
+/// Returns a checkout that also has the files of this directory of `examples/`.
+pub(super) fn with_example(name: &str, example: &str) -> Checkout {
+    require(Needs::Packets);
+    let checkout = Checkout::new(name);
+    for file in fs::read_dir(format!("{}/../examples/{example}", env!("CARGO_MANIFEST_DIR"))).expect(example)
+    {
+        let file = file.expect("an entry");
+        if file.path().is_file() {
+            fs::copy(file.path(), checkout.0.path().join(file.file_name())).expect("a temporary file");
+        }
+    }
+    checkout
+}
 
 /// Runs a scenario with these steps, and returns the effects of its faults. All of them must have a proof.
 #[track_caller]
@@ -74,8 +90,7 @@ fn faults_on_a_port_and_on_its_whole_link_overlap() {
 #[apply(case)]
 #[ignore = "second tier"]
 fn a_cut_of_one_of_two_ports_leaves_the_other_open() {
-    require(Needs::Packets);
-    let checkout = Checkout::new("two-ports");
+    let checkout = with_example("two-ports", "quorum");
     // Each node also sends datagrams to n1, from a port that it has bound.
     let gossip = "import socket, time\ns = socket.socket(type=socket.SOCK_DGRAM)\ns.bind(('', 7946))\n\
               while True: s.sendto(b'alive', ('n1', 7946)); time.sleep(0.1)";
@@ -83,7 +98,7 @@ fn a_cut_of_one_of_two_ports_leaves_the_other_open() {
         "gossip.toml",
         &format!(
             "{}\n[processes.gossip]\ncommand = ['python3', '-c', {gossip:?}]",
-            checkout.read("correct.toml")
+            checkout.read("quorum.toml")
         ),
     );
     let steps = ["wait 2", "partition:port=7946 all<->all", "until 60 answers", "wait 4"];
@@ -92,6 +107,7 @@ fn a_cut_of_one_of_two_ports_leaves_the_other_open() {
 }
 
 #[apply(case)]
+#[ignore = "second tier"]
 fn a_bad_link_to_the_clients_is_no_outage() {
     require(Needs::Steps);
     let checkout = Checkout::without_python("client-links");

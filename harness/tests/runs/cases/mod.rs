@@ -9,6 +9,7 @@ use serde_json::Value as Json;
 
 use crate::common::{Scratch, shown};
 
+mod addresses;
 mod calibration;
 mod clocks;
 mod crashes;

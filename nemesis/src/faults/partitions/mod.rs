@@ -39,7 +39,7 @@ const CONTROL_PROBES_MAX: usize = 4;
 const ARRIVAL: Duration = Duration::from_millis(250);
 
 /// The time limit for the only probe of an uncut link.
-const CONTROL_ARRIVAL: Duration = Duration::from_secs(2);
+pub(super) const CONTROL_ARRIVAL: Duration = Duration::from_secs(2);
 
 /// The maximum number of probes that are sent over a healed link until one arrives. The time limit of each probe is
 /// [`ARRIVAL`].

@@ -16,6 +16,7 @@ use crate::target::Target;
 pub(super) mod crash_at;
 pub(super) mod kill;
 pub(super) mod named;
+pub(super) mod new_address;
 pub(super) mod pause;
 pub(super) mod pause_clients;
 pub(super) mod pause_thread;

@@ -320,7 +320,7 @@ fn a_connection_stays_half_open_until_the_machine_is_back(sandbox: &Sandbox) {
     drop(own);
     assert_eq!(network.forget(N1).expect("the kernel lists connections").left, 0);
     peer.write_all(b"anyone there?").expect("the peer has learned nothing");
-    while network.counters(NodeId(2), N1).blocked == 0 {
+    while network.counters(Link::new(NodeId(2), N1)).blocked == 0 {
         std::thread::yield_now();
     }
     peer.set_nonblocking(true).expect("a socket");

@@ -357,7 +357,9 @@ impl RedisClient {
 
     /// Opens a connection to this port of the client's node.
     async fn connect(&self, port: u16) -> OpResult<RedisConnection> {
-        RedisConnection::open((self.node.address, port).into(), self.deadline).await.or_else(fail)
+        RedisConnection::open((nemesis::net::current_address(self.node.address), port).into(), self.deadline)
+            .await
+            .or_else(fail)
     }
 }
 
