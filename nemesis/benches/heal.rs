@@ -54,7 +54,7 @@ fn stall(network: &Network, cut: &[Link]) -> io::Result<Duration> {
             stream.write_all(&message)?;
             stream.read_exact(&mut message)?;
         }
-        cut.iter().for_each(|link| network.set(link, Rule::BLOCK));
+        cut.iter().for_each(|link| network.set(*link, Rule::BLOCK));
         let asking = scope.spawn(move || {
             stream.write_all(&message)?;
             stream.read_exact(&mut message)?;
