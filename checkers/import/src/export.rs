@@ -192,7 +192,10 @@ impl Exporter<'_> {
     /// as in Jepsen.
     fn answer(&self, op: &Op, completion: &Completion) -> (&'static str, Edn) {
         let unfinished = || match op {
-            Op::Other(other) if let Some(partial) = &other.partial => self.with_key(op, partial.clone()),
+            Op::Other(other) => match &other.partial {
+                Some(partial) => self.with_key(op, partial.clone()),
+                None => self.request(op),
+            },
             _ => self.request(op),
         };
         let form = |value: Option<Value>| self.values.form(value);

@@ -155,8 +155,11 @@ impl serde::Serialize for Edn {
                 Some(number) => number.serialize(serializer),
                 None => serializer.collect_str(number),
             },
-            Edn::Symbol(text) if let Ok(json) = text.parse::<Json>() => json.serialize(serializer),
-            Edn::Text(text) | Edn::Keyword(text) | Edn::Symbol(text) => serializer.serialize_str(text),
+            Edn::Symbol(text) => match text.parse::<Json>() {
+                Ok(json) => json.serialize(serializer),
+                Err(_) => serializer.serialize_str(text),
+            },
+            Edn::Text(text) | Edn::Keyword(text) => serializer.serialize_str(text),
             Edn::Sequence(forms) => serializer.collect_seq(forms),
             Edn::Map(entries) => {
                 serializer.collect_map(entries.iter().map(|(key, value)| (key.name(), value)))

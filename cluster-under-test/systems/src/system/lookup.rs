@@ -50,7 +50,9 @@ fn described(file: &DescriptionFile) -> Result<&'static System> {
         return Err(invalid(format!("name: `{name}` is the name of a built-in system; choose another name")));
     }
     // The leak is harmless: a command reads a handful of descriptions of a few kilobytes each, and then exits.
-    Ok(KNOWN.lock().push_mut(Box::leak(Box::new(System::new(file.clone(), is_built_in)))))
+    let system = Box::leak(Box::new(System::new(file.clone(), is_built_in)));
+    KNOWN.lock().push(system);
+    Ok(system)
 }
 
 /// Returns the rules of raft-kv with this planted bug, or without one, those of the Raft paper.

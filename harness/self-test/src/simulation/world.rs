@@ -66,10 +66,11 @@ pub(super) struct SimContext {
 
 impl SimContext {
     pub(super) fn record(&mut self, event: impl FnOnce(Time) -> Event) {
-        let event = self.history.push_mut(event(self.agenda.stamp()));
-        if let Event::Fault { time, .. } = *event {
-            self.timeline.follow(time, TimelineEvent::Incident(event));
+        let event = event(self.agenda.stamp());
+        if let Event::Fault { time, .. } = event {
+            self.timeline.follow(time, TimelineEvent::Incident(&event));
         }
+        self.history.push(event);
     }
 
     pub(super) fn new_process(&mut self) -> ProcessId {

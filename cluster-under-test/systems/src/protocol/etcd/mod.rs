@@ -142,8 +142,8 @@ impl EtcdGateway {
             }
             Op::Cas { key, from, to } => self.swap(key, *from, *to).await,
             Op::Delete { key } => self.update(DELETE, wire::range(key), |_| Some(Reply::Delete)).await,
-            Op::Append { key, value } if let Some(lease) = self.options.lease => {
-                self.append_locked(key, *value, lease == Lease::Fenced).await
+            Op::Append { key, value } if self.options.lease.is_some() => {
+                self.append_locked(key, *value, self.options.lease == Some(Lease::Fenced)).await
             }
             Op::Append { key, value } => self.push(key, *value).await.map(|()| Reply::Append),
             Op::Add { key, value } => self.add(key, *value).await,
