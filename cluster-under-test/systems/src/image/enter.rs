@@ -6,6 +6,7 @@
 use std::ffi::OsString;
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -15,13 +16,12 @@ use nix::sched::{CloneFlags, unshare};
 use nix::unistd::{getegid, geteuid, pivot_root};
 use serde::{Deserialize, Serialize};
 
+use super::layers::resolve;
 use super::{Image, root_of};
 
 /// The name of the subcommand. It is followed by an `Entry` in JSON, and by the arguments of the command.
 pub const ARGUMENT: &str = "enter-image";
 
-/// Where the files of the machine are, while the container is put together.
-const HOST: &str = ".host";
 /// What a container shares with the machine of its node.
 const OF_THE_MACHINE: [&str; 4] = ["/dev", "/proc", "/sys", "/etc/hosts"];
 /// The `PATH` of Docker, for an image without one.
@@ -86,48 +86,53 @@ impl Entry {
         command.envs(std::env::vars_os().filter(|(name, _)| name != "PATH"));
         command.envs(self.path.iter().map(|path| ("PATH", path)));
         let directory = Path::new("/").join(config.working_dir.as_deref().unwrap_or_default());
-        let directory = directory.join(self.directory.unwrap_or_default());
-        fs::create_dir_all(&directory)?;
+        let directory = directory.join(self.directory.clone().unwrap_or_default());
+        // Only the description may have a directory created among those of the machine.
+        let existing = directory.ancestors().find_map(|path| path.canonicalize().ok()).unwrap_or_default();
+        let volume = volume.map(fs::canonicalize).transpose()?;
+        let is_in_volume = volume.is_some_and(|volume| existing.starts_with(volume));
+        if self.directory.is_some() || is_in_volume || is_in_image(&existing) {
+            fs::create_dir_all(&directory)?;
+        }
         let error = command.args(words).current_dir(directory).exec();
         Err(io::Error::other(format!("cannot start {} in the image: {error}", program.display())))
     }
 
-    /// Makes the container the root directory. The mounts come afterwards, so that no link of the image can direct one outside.
+    /// Makes the container the root directory.
+    ///
+    /// All mount points are created before the first mount. Otherwise a link of the image could lead one into a directory of the machine.
     fn change_root(&self, volume: Option<&PathBuf>) -> io::Result<()> {
         let same = OF_THE_MACHINE.iter().map(Path::new).chain(self.visible.iter().map(PathBuf::as_path));
+        let root = root_of(&self.container);
+        let failed =
+            |target: &Path, error| io::Error::other(format!("cannot mount {}: {error}", target.display()));
         let mut mounts = Vec::new();
         for (source, target) in
             same.map(|path| (path, path)).chain(volume.map(|volume| (&*self.data, &**volume)))
         {
-            match source.canonicalize() {
-                Ok(real) => mounts
-                    .push((Path::new("/").join(HOST).join(real.strip_prefix("/").unwrap_or(&real)), target)),
+            match source.metadata() {
+                Ok(found) => {
+                    let point = create_mount_point(&root, target, found.is_dir())
+                        .map_err(|error| failed(target, error))?;
+                    mounts.push((source, target, point));
+                }
                 // Without its volume, a node would write where no fault reaches.
                 Err(error) if source != target => return Err(error),
                 Err(_) => {}
             }
         }
-        let root = root_of(&self.container);
         let none = None::<&str>;
         unshare(CloneFlags::CLONE_NEWNS)?;
         mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)?;
-        fs::create_dir_all(root.join(HOST))?;
-        pivot_root(&root, &root.join(HOST))?;
-        std::env::set_current_dir("/")?;
-        for (source, target) in mounts {
-            let bind = || {
-                if source.is_file() {
-                    fs::create_dir_all(target.with_file_name(""))?;
-                    fs::File::options().append(true).create(true).open(target)?;
-                } else {
-                    fs::create_dir_all(target)?;
-                }
-                io::Result::Ok(mount(Some(&source), target, none, MsFlags::MS_BIND | MsFlags::MS_REC, none)?)
-            };
-            bind()
-                .map_err(|error| io::Error::other(format!("cannot mount {}: {error}", target.display())))?;
+        for (source, target, point) in mounts {
+            mount(Some(source), &point, none, MsFlags::MS_BIND | MsFlags::MS_REC, none)
+                .map_err(|error| failed(target, error.into()))?;
         }
-        Ok(umount2(HOST, MntFlags::MNT_DETACH)?)
+        // This needs no directory for the old root: see the notes in pivot_root(2).
+        std::env::set_current_dir(root)?;
+        pivot_root(".", ".")?;
+        umount2(".", MntFlags::MNT_DETACH)?;
+        std::env::set_current_dir("/")
     }
 
     /// Becomes the user of the image, and returns their home directory.
@@ -156,13 +161,35 @@ impl Entry {
         } else if has_other_users() {
             // Root can become any user, who then needs their own directories. A later layer may have deleted some of them.
             for (path, &(id, group)) in &image.owners {
-                if volume.is_none_or(|volume| !path.starts_with(volume)) {
+                if is_in_image(path) {
                     let _ = std::os::unix::fs::lchown(path, Some(id), Some(group));
                 }
             }
         }
         Ok(user.home)
     }
+}
+
+/// Creates a directory or a file at this path of the image, and returns its place below `root`.
+fn create_mount_point(root: &Path, target: &Path, is_directory: bool) -> io::Result<PathBuf> {
+    // A path such as `/a/../b` needs `/a` too.
+    for directory in target.ancestors().skip(1) {
+        fs::create_dir_all(resolve(root, directory)?)?;
+    }
+    let point = resolve(root, target)?;
+    if is_directory {
+        fs::create_dir_all(&point)?;
+    } else {
+        fs::create_dir_all(point.with_file_name(""))?;
+        fs::File::options().append(true).create(true).open(&point)?;
+    }
+    Ok(point)
+}
+
+/// Whether a directory of the container belongs to the image, and not to one of the mounts.
+fn is_in_image(directory: &Path) -> bool {
+    let device = |path: &Path| path.symlink_metadata().map(|found| found.dev()).ok();
+    device(directory) == device(Path::new("/"))
 }
 
 struct User {

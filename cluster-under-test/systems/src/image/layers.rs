@@ -5,10 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 
+use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
+use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 use sha2::{Digest, Sha256};
 use tar::{Archive, Entry, EntryType};
 
@@ -19,17 +21,60 @@ const OPAQUE: &str = ".wh..wh..opq";
 /// The number of links in one path that Linux follows: see path_resolution(7).
 const LINKS_MAX: usize = 40;
 
+/// The variable that replaces [`LIMIT_MIB`].
+const LIMIT_VARIABLE: &str = "HARNESS_IMAGE_LIMIT_MIB";
+/// The default limit on the decompressed layers of an image. Images of databases have a tenth of this.
+const LIMIT_MIB: u64 = 10 * 1024;
+
+/// Limits the size of decompressed files, because a few compressed megabytes can fill a disk.
+pub(super) struct SizeLimit {
+    mib: u64,
+    left_bytes: u64,
+}
+
+impl SizeLimit {
+    pub(super) fn new() -> Result<Self> {
+        let mib = match std::env::var(LIMIT_VARIABLE) {
+            Ok(text) => {
+                text.parse().map_err(|_| format!("{LIMIT_VARIABLE} must be a number, not `{text}`"))?
+            }
+            Err(_) => LIMIT_MIB,
+        };
+        Ok(Self { mib, left_bytes: mib.saturating_mul(1 << 20) })
+    }
+
+    /// Decompresses a file into `output`, and fails as soon as all files together exceed the limit.
+    fn count(&mut self, path: &Path, output: &mut dyn Write) -> io::Result<()> {
+        let bytes = io::copy(&mut decompress(path)?.take(self.left_bytes.saturating_add(1)), output)
+            .map_err(|error| io::Error::other(format!("it is damaged: {error}")))?;
+        if bytes > self.left_bytes {
+            return Err(io::Error::other(format!(
+                "the image unpacks to more than {} MiB; if you expect that, raise {LIMIT_VARIABLE}",
+                self.mib
+            )));
+        }
+        self.left_bytes -= bytes;
+        Ok(())
+    }
+}
+
 /// Extracts the archive of an image.
 pub(super) fn extract(archive: &Path, directory: &Path) -> Result<()> {
+    SizeLimit::new()?.count(archive, &mut io::sink()).map_err(|error| error.to_string())?;
     for_each_entry(archive, &mut |entry, name| unpack(entry, name, directory))
         .map_err(|error| format!("it is damaged, or no archive of an image: {error}"))
 }
 
 /// Applies a layer to `root`, and notes the directories that do not belong to root in `owners`.
-pub(super) fn apply(layer: &Layer, root: &Path, owners: &mut BTreeMap<PathBuf, (u32, u32)>) -> Result<()> {
+pub(super) fn apply(
+    layer: &Layer,
+    root: &Path,
+    owners: &mut BTreeMap<PathBuf, (u32, u32)>,
+    limit: &mut SizeLimit,
+) -> Result<()> {
     let mut apply = || {
         let mut hasher = Sha256::new();
-        io::copy(&mut decompress(&layer.path)?, &mut hasher)?;
+        limit.count(&layer.path, &mut hasher)?;
         if format!("sha256:{:x}", hasher.finalize()) != layer.diff_id {
             return Err(io::Error::other("it is damaged: its content has another digest"));
         }
@@ -57,11 +102,40 @@ fn decompress(path: &Path) -> io::Result<Stream> {
     let mut file = BufReader::with_capacity(1 << 16, File::open(path)?);
     Ok(match file.fill_buf()? {
         [0x1f, 0x8b, ..] => Box::new(flate2::bufread::MultiGzDecoder::new(file)),
-        [0x28, 0xb5, 0x2f, 0xfd, ..] => {
-            Box::new(ruzstd::decoding::StreamingDecoder::new(file).map_err(io::Error::other)?)
+        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
+            Box::new(ZstdFrames { file, frame: FrameDecoder::new() })
         }
         _ => Box::new(file),
     })
+}
+
+/// Decodes all frames of a Zstandard file (RFC 8878, 3.1); the library stops after the first. The format `zstd:chunked` of Podman has
+/// frames for each file, and its index in skippable frames.
+struct ZstdFrames {
+    file: BufReader<File>,
+    frame: FrameDecoder,
+}
+
+impl Read for ZstdFrames {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.frame.can_collect() == 0 {
+            if !self.frame.is_finished() {
+                let one_block = BlockDecodingStrategy::UptoBlocks(1);
+                self.frame.decode_blocks(&mut self.file, one_block).map_err(io::Error::other)?;
+            } else if self.file.fill_buf()?.is_empty() {
+                return Ok(0);
+            } else {
+                match self.frame.init(&mut self.file) {
+                    Err(FrameDecoderError::ReadFrameHeaderError(ReadFrameHeaderError::SkipFrame {
+                        length,
+                        ..
+                    })) => self.file.seek_relative(length.into())?,
+                    begun => begun.map_err(io::Error::other)?,
+                }
+            }
+        }
+        self.frame.read(buffer)
+    }
 }
 
 /// Calls `visit` with each entry and its relative path.
@@ -131,13 +205,18 @@ fn unpack(entry: &mut Entry<'_, Stream>, name: &Path, root: &Path) -> io::Result
     Ok(())
 }
 
-/// Returns the place of an entry, without a link on the way to it. Links are followed as a process in the image would follow them, so
-/// an absolute one begins at `root`. Fails if `..` leads above `root`.
+/// Returns the place of an entry, which may be a link itself.
 fn inside(root: &Path, name: &Path) -> io::Result<PathBuf> {
+    Ok(resolve(root, name.parent().ok_or_else(outside)?)?.join(name.file_name().ok_or_else(outside)?))
+}
+
+/// Returns the place of a path of the image, without any link. Links are followed as a process in the image would follow them, so
+/// an absolute one begins at `root`. Fails if `..` leads above `root`.
+pub(super) fn resolve(root: &Path, path: &Path) -> io::Result<PathBuf> {
     let (mut resolved, mut links) = (PathBuf::new(), 0);
     // The parts that are still to be resolved, with the next one last.
     let reversed = |path: &Path| Vec::from_iter(path.iter().rev().map(PathBuf::from));
-    let mut pending = reversed(name.parent().ok_or_else(outside)?);
+    let mut pending = reversed(path);
     while let Some(part) = pending.pop() {
         match part.components().next() {
             Some(Component::RootDir) => resolved.clear(),
@@ -153,7 +232,7 @@ fn inside(root: &Path, name: &Path) -> io::Result<PathBuf> {
             _ => {}
         }
     }
-    Ok(root.join(resolved).join(name.file_name().ok_or_else(outside)?))
+    Ok(root.join(resolved))
 }
 
 fn remove(path: &Path) -> io::Result<()> {
@@ -202,7 +281,7 @@ mod tests {
             let bytes = builder.into_inner().expect("it is in memory");
             fs::write(&path, &bytes).expect("it is ours");
             let layer = Layer { path: path.clone(), diff_id: format!("sha256:{}", sha256_of(&bytes)) };
-            apply(&layer, &root, &mut BTreeMap::new())
+            apply(&layer, &root, &mut BTreeMap::new(), &mut SizeLimit::new()?)
         });
         (scratch, result)
     }

@@ -74,9 +74,12 @@ pub(crate) fn file_of(path: PathBuf) -> PathBuf {
 ///
 /// Fails if a file cannot be read, or if the new image is damaged.
 pub fn renew(program: &mut Program) -> Result<bool> {
-    let has_changed = program.renew()?;
-    if has_changed && program.image.is_some() {
-        program.image = Some(Image::unpack(&program.path)?.0.id);
+    let mut has_changed = program.renew()?;
+    if let Some(known) = &mut program.image {
+        // A layout can change although its index does not.
+        let id = Image::unpack(&program.path)?.0.id;
+        has_changed |= id != *known;
+        *known = id;
     }
     Ok(has_changed)
 }
@@ -86,14 +89,18 @@ impl Image {
     ///
     /// # Errors
     ///
-    /// Fails if it is no image for this machine, if it is damaged, or if a layer tries to write outside its directory.
+    /// Fails if it is no image for this machine, if it is damaged or too large, or if a layer tries to write outside its directory.
     pub(crate) fn unpack(path: &Path) -> Result<(Self, PathBuf)> {
         let refuse = |reason| Error::usage(format!("node.image: {}: {reason}", path.display())).help(HELP);
         let layout = path.parent().filter(|_| path.ends_with(INDEX));
-        // The hash of an index says nothing about what has happened to the files beside it since they were unpacked.
-        layout.map(manifest::read).transpose().map_err(refuse)?;
+        // The key must determine the content. The ID does, by the digests of the layers. The hash of an index does not, because a
+        // `manifest.json` beside it takes precedence.
+        let key = match layout {
+            Some(layout) => manifest::read(layout).map_err(refuse)?.id.replace(':', "-"),
+            None => sha256(path)?,
+        };
         let images = file::cache()?.join("images");
-        let directory = images.join(sha256(path)?);
+        let directory = images.join(key);
         let failed = |error| Error::file("create", &directory, &error);
         fs::create_dir_all(&images).map_err(failed)?;
         let lock = File::create(directory.with_extension("lock")).map_err(failed)?;
@@ -113,8 +120,9 @@ impl Image {
             }
             let manifest = manifest::read(layout.unwrap_or(extracted.path()))?;
             let mut owners = BTreeMap::new();
+            let mut limit = layers::SizeLimit::new()?;
             for layer in &manifest.layers {
-                layers::apply(layer, &directory.join(ROOT), &mut owners)?;
+                layers::apply(layer, &directory.join(ROOT), &mut owners, &mut limit)?;
             }
             Ok(Self { id: manifest.id, config: manifest.config, owners })
         };

@@ -110,11 +110,15 @@ fn redis_clients_follow_moved() {
 }
 
 /// Returns a checkout with the files of `image.py`, the ID of its image, and the path of its upper layer in the layout.
-fn with_image(name: &str) -> (Checkout, String, String) {
+/// `change` is the argument of that script.
+fn with_image(name: &str, change: &str) -> (Checkout, String, String) {
     require(Needs::Disks);
     test_runner::require_program("ldd");
     let checkout = Checkout::new(name);
-    let made = std::process::Command::new("python3").arg("image.py").current_dir(checkout.path("")).output();
+    let made = std::process::Command::new("python3")
+        .args(["image.py", change])
+        .current_dir(checkout.path(""))
+        .output();
     let printed = String::from_utf8(made.expect("it starts").stdout).expect("text");
     let (id, layer) = printed.trim().split_once(' ').expect("the script has ended");
     let steps = r"until 10 answers\npower-loss all\nuntil injected";
@@ -126,7 +130,7 @@ const IMAGE: &str = "test --system image.toml --nodes 1 --seed 1 --scenario ./po
 
 #[apply(case)]
 fn a_node_runs_as_its_image_says_with_its_volume_on_the_faulty_disk() {
-    let (checkout, id, _) = with_image("image-runs");
+    let (checkout, id, _) = with_image("image-runs", "");
     for (options, arguments) in [("", "usual"), ("--binary image.tar", "n1")] {
         let text = checkout.run(0, &format!("{IMAGE} {options}"));
         // A system that can only write is accepted, and the verdict says what that leaves out.
@@ -148,7 +152,7 @@ fn a_node_runs_as_its_image_says_with_its_volume_on_the_faulty_disk() {
 
 #[apply(case)]
 fn a_damaged_image_is_refused() {
-    let (checkout, _, layer) = with_image("image-damaged");
+    let (checkout, _, layer) = with_image("image-damaged", "");
     let damage = |name: &str, text: &[u8]| {
         let mut bytes = std::fs::read(checkout.path(name)).expect("it exists");
         let at = bytes.windows(text.len()).position(|window| window == text).expect("it has the text");
@@ -160,5 +164,66 @@ fn a_damaged_image_is_refused() {
     for options in ["", "--binary image.tar"] {
         let text = checkout.run(254, &format!("{IMAGE} {options}"));
         assert!(text.contains("is damaged"), "{text}");
+    }
+}
+
+/// Runs the image with a cache of its own and this limit on its size, requires the exit status, and returns the standard error.
+#[track_caller]
+fn run_image(checkout: &Checkout, status: i32, options: &str, limit_mib: &str) -> String {
+    let mut command = checkout.command(&format!("{IMAGE} {options}"));
+    command.env("HARNESS_CACHE", checkout.path("cache")).env("HARNESS_IMAGE_LIMIT_MIB", limit_mib);
+    let output = command.output().expect("the harness starts");
+    assert_eq!(output.status.code(), Some(status), "{output:?}");
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+#[apply(case)]
+fn a_layer_may_have_many_zstd_frames() {
+    let (checkout, ..) = with_image("image-frames", "compress = zstd_frames");
+    run_image(&checkout, 0, "", "100");
+}
+
+#[apply(case)]
+fn an_image_whose_layers_together_exceed_the_limit_is_refused() {
+    let (checkout, ..) = with_image("image-large", "base = upper = {'zeros': bytes(600_000)}");
+    for options in ["", "--binary image.tar"] {
+        let text = run_image(&checkout, 254, options, "1");
+        assert!(text.contains("HARNESS_IMAGE_LIMIT_MIB"), "{text}");
+    }
+    for entry in std::fs::read_dir(checkout.path("cache/images")).expect("it has the locks") {
+        assert!(entry.expect("an entry").path().is_file());
+    }
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn an_image_with_the_index_of_another_does_not_take_its_place_in_the_cache() {
+    let (good, ..) = with_image("image-good", "");
+    let (bad, ..) = with_image("image-bad", "upper['start'] = b'exit 1'");
+    let mut extract = std::process::Command::new("tar");
+    extract.args(["-xf", "image.tar", "-C", "layout"]).current_dir(bad.path(""));
+    assert!(extract.status().expect("it starts").success());
+    bad.write("layout/index.json", &good.read("layout/index.json"));
+    run_image(&good, 255, &format!("--binary {}", bad.path("layout").display()), "100");
+    run_image(&good, 0, "", "100");
+}
+
+#[apply(case)]
+#[ignore = "second tier"]
+fn the_start_of_a_node_changes_nothing_outside_its_image() {
+    use std::os::unix::fs::MetadataExt;
+
+    for (status, change) in [
+        (0, "upper['etc/hosts'] = f'/.host{os.getcwd()}/made'"),
+        (255, "upper['volume'] = f'{os.getcwd()}/made'"),
+        (255, "settings['WorkingDir'] = f'{os.getcwd()}/made'"),
+        (0, "settings['User'] = '0'; upper[f'{os.getcwd()}/layout'] = 77"),
+    ] {
+        let (checkout, ..) = with_image("image-outside", change);
+        // With this placeholder, the checkout is mounted in the container.
+        checkout.write("image.toml", &checkout.read("image.toml").replace("square", "{here}"));
+        run_image(&checkout, status, "", "100");
+        assert!(!checkout.path("made").exists(), "{change}");
+        assert_ne!(checkout.path("layout").metadata().expect("it exists").uid(), 77);
     }
 }
