@@ -96,6 +96,7 @@ fn packets(sandbox: &doctor::Report) -> Result<String, ProbeError> {
 }
 
 fn steps(sandbox: &doctor::Report) -> Result<String, ProbeError> {
+    clock::stepped::check_architecture()?;
     require_namespaces(sandbox)?;
     sandbox.no_stepping.clone().map_or(Ok(()), Err)?;
     clocks(sandbox)

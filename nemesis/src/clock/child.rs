@@ -6,9 +6,8 @@
 
 use std::io;
 use std::process::{ChildStdin, ChildStdout, Command, ExitStatus};
-use std::sync::{Arc, Mutex, OnceLock};
-#[cfg(target_arch = "x86_64")]
-use std::{sync::PoisonError, time::Duration};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -30,12 +29,7 @@ pub struct Child {
 #[derive(Debug)]
 enum Reaper {
     Direct(std::process::Child),
-    #[cfg_attr(not(target_arch = "x86_64"), expect(dead_code, reason = "waits are traced only on x86-64"))]
-    Tracer {
-        exit_status: Arc<SharedExitStatus>,
-        pidfd: Pidfd,
-        restarter: WaitRestarter,
-    },
+    Tracer { exit_status: Arc<SharedExitStatus>, pidfd: Pidfd, restarter: WaitRestarter },
 }
 
 impl Child {
@@ -55,7 +49,6 @@ impl Child {
     }
 
     /// Wraps a traced child process. The tracer stores the exit status of the process in `exit_status`.
-    #[cfg(target_arch = "x86_64")]
     pub(super) fn traced(
         mut child: std::process::Child,
         exit_status: Arc<SharedExitStatus>,
@@ -125,7 +118,6 @@ impl Child {
     }
 
     /// Returns the handle that restarts the waits of this process, or `None` if the waits are not traced.
-    #[cfg(target_arch = "x86_64")]
     pub(super) fn restarter(&self) -> Option<WaitRestarter> {
         match &self.reaper {
             Reaper::Direct(_) => None,
@@ -137,10 +129,8 @@ impl Child {
 /// Makes a tracer restart all waits that it traces, so that the waits use the current state of the clock. The tracer
 /// is blocked in `waitpid`, so it is notified by a signal to one of the traced processes, which it intercepts.
 #[derive(Clone, Debug)]
-#[cfg_attr(not(target_arch = "x86_64"), expect(dead_code, reason = "waits are traced only on x86-64"))]
 pub(super) struct WaitRestarter(Arc<Mutex<Pidfd>>);
 
-#[cfg(target_arch = "x86_64")]
 impl WaitRestarter {
     /// Creates a restarter that sends its signals to this process until the tracer chooses another process.
     pub(super) fn new(process: Pidfd) -> Self {

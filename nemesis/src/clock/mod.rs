@@ -19,7 +19,7 @@
 //! **Reads.** Programs read the time through functions of the vDSO, a small library that the kernel maps into every
 //! process. When the harness starts a program, ptrace stops the program before its first instruction. The harness then
 //! gives the program the address of a modified copy of the vDSO. The clock functions in this copy are called the
-//! *hook*. The hook calls the original clock functions and converts their results. The conversion rules are in the
+//! *hook*. The hook reads the clocks of the machine and converts the results. The conversion rules are in the
 //! *control page*: memory that the harness writes and the process can only read. When the harness changes the control
 //! page, the next clock reading of the process already shows the change.
 //!
@@ -31,7 +31,7 @@
 //!
 //! # Rules for maintainers
 //!
-//! - Three files in `node/` depend on the format of the control page: `page.rs` defines its layout, `hook.rs` reads it
+//! - Three places in `node/` depend on the format of the control page: `page.rs` defines its layout, `arch/` reads it
 //!   in assembly, and `mapping.rs` contains the arithmetic.
 //! - Read a clock and convert the reading within the same read section of the control page's sequence lock. Otherwise a
 //!   monotonic clock could go backward.
@@ -44,7 +44,7 @@
 //! - Direct system calls for the time, the CPU's time-stamp counter and file timestamps show the real time, and
 //!   their use cannot be noticed. Whatever else does not follow the clocks must be reported by `node/unhooked.rs`.
 //! - An assumption about undocumented behaviour of the kernel or of a runtime belongs in `node/assumptions.rs`, with a test.
-//! - `node/` supports only x86-64; other machines use `elsewhere.rs`.
+//! - What differs between x86-64 and aarch64 belongs in `node/arch/`. After a change in `node/`, run `.ci/arm`.
 //!
 //! # Where to start reading
 //!
@@ -62,16 +62,12 @@ use std::io;
 use nix::sys::time::TimeValLike;
 
 mod child;
-#[cfg_attr(not(target_arch = "x86_64"), path = "elsewhere.rs")]
 mod node;
 pub mod probe;
-#[cfg(target_arch = "x86_64")]
 pub mod stepped;
 
 pub use child::Child;
 pub use node::NodeClock;
-#[cfg(not(target_arch = "x86_64"))]
-pub use node::stepped;
 pub use probe::test;
 
 /// A clock that processes read. Each value includes all variants of the clock, for instance the coarse clock.

@@ -8,6 +8,7 @@
 //! far apart. The harness draws only conclusions that are valid for every difference within the bounds.
 //!
 //! ```text
+//! ping                 → done
 //! realtime, monotonic  → NS      the reading of that clock
 //! wait NS              → done    after this time: half of it in a sleep, half in a futex wait with a deadline
 //! ```
@@ -23,9 +24,6 @@ use crate::os::{Defect, MissingCapability, ProbeError};
 
 /// The first command-line argument that makes the binary of the harness run as a probe.
 pub const ARGUMENT: &str = "clock-probe";
-
-/// The error message on machines other than x86-64.
-pub(super) const UNSUPPORTED: &str = "clock faults are supported on x86-64 only";
 
 /// The step of REALTIME in a self-test: one hour. Delays on a slow machine cannot cause such a large difference.
 const STEP_NS: i64 = 3_600_000_000_000;
@@ -73,6 +71,7 @@ fn respond(requests: impl BufRead, mut responses: impl Write) -> io::Result<()> 
                 }
                 writeln!(responses, "done")?;
             }
+            _ if request == "ping" => writeln!(responses, "done")?,
             _ => return Err(io::Error::other(format!("unknown request `{request}`"))),
         }
         responses.flush()?;
@@ -112,7 +111,10 @@ impl ProbeProcess {
         let (Some(requests), Some(responses)) = (child.stdin.take(), child.stdout.take()) else {
             unreachable!("both are pipes")
         };
-        Ok(Self { child, requests, responses: BufReader::new(responses), time: clock.time() })
+        let mut probe = Self { child, requests, responses: BufReader::new(responses), time: clock.time() };
+        // Otherwise the bounds of the first reading would include the start of the program, which can be longer than a step.
+        probe.query("ping")?;
+        Ok(probe)
     }
 
     /// The command that starts a probe. `/proc/self/exe` refers to the running binary, even if a build has replaced the
@@ -218,10 +220,6 @@ impl ClockReading {
 ///
 /// The machine cannot skew the clocks of a process at this level, or the clock hook has a defect.
 pub fn test(level: ClockLevel) -> Result<(), ProbeError> {
-    if !cfg!(target_arch = "x86_64") {
-        let help = "use an x86-64 machine, or run without clock faults";
-        return Err(MissingCapability::new(&UNSUPPORTED, help).into());
-    }
     let mut command = ProbeProcess::command();
     command.arg(if level == ClockLevel::Waits { "waits" } else { "reads" });
     let output = command.stdin(Stdio::null()).output().map_err(|error| missing(level, &error))?;

@@ -31,7 +31,6 @@ impl Pidfd {
     /// # Errors
     ///
     /// The process has ended (ESRCH), the descriptor is not open (EBADF), or this process may not trace the other.
-    #[cfg(target_arch = "x86_64")]
     pub(crate) fn copy_descriptor(&self, descriptor: RawFd) -> io::Result<OwnedFd> {
         // SAFETY: the call takes three integers and accesses no memory of this process.
         let copy = unsafe { libc::syscall(libc::SYS_pidfd_getfd, self.0.as_raw_fd(), descriptor, 0) };
@@ -66,7 +65,6 @@ impl Pidfd {
     /// # Errors
     ///
     /// As for [`signal`](Self::signal).
-    #[cfg(target_arch = "x86_64")]
     pub(crate) fn queue(&self, signal: Signal, value: usize) -> io::Result<()> {
         // SAFETY: a `siginfo_t` in which all bytes are zero is valid.
         let mut info: libc::siginfo_t = unsafe { std::mem::zeroed() };
@@ -107,7 +105,6 @@ impl Pidfd {
     /// # Errors
     ///
     /// There are too many open descriptors.
-    #[cfg(target_arch = "x86_64")]
     pub(crate) fn try_clone(&self) -> io::Result<Self> {
         self.0.try_clone().map(Self)
     }

@@ -3,9 +3,8 @@
 //! A [`SystemCall`] has the arguments in the order of the manual page. So its users name them in a slice pattern, such as
 //! `[clock, flags, ..]`, and need not know the registers.
 
+use super::arch::Registers;
 use super::tracee::Tracee;
-
-pub(crate) type Registers = libc::user_regs_struct;
 
 pub(crate) const SECOND_NS: i64 = 1_000_000_000;
 
@@ -18,29 +17,18 @@ pub(crate) struct SystemCall {
     /// One of `libc::SYS_*`.
     pub(crate) number: i64,
     pub(crate) arguments: Arguments,
-    return_address: u64,
-    stack_pointer: u64,
+    pub(super) return_address: u64,
+    pub(super) stack_pointer: u64,
 }
 
 impl SystemCall {
-    /// Decodes the registers by the calling convention of x86-64: see syscall(2).
-    pub(crate) fn of(registers: &Registers) -> Self {
-        let &Registers { orig_rax, rdi, rsi, rdx, r10, r8, rip, rsp, .. } = registers;
-        Self {
-            number: orig_rax as i64,
-            arguments: [rdi, rsi, rdx, r10, r8],
-            return_address: rip,
-            stack_pointer: rsp,
-        }
-    }
-
     /// Returns the registers with the arguments of this call.
-    pub(crate) fn with_arguments(&self, registers: Registers) -> Registers {
-        let [rdi, rsi, rdx, r10, r8] = self.arguments;
-        Registers { rdi, rsi, rdx, r10, r8, ..registers }
+    pub(crate) fn with_arguments(&self, mut registers: Registers) -> Registers {
+        registers.set_arguments(&self.arguments);
+        registers
     }
 
-    /// Returns the address of 128 unused bytes for new arguments. They lie below the red zone of the ABI, which is the 128 bytes
+    /// Returns the address of 128 unused bytes for new arguments. They lie below the red zone of x86-64, which is the 128 bytes
     /// below the stack pointer that the program may use.
     pub(crate) fn scratch(&self) -> u64 {
         (self.stack_pointer - 256) & !15

@@ -53,7 +53,7 @@ pub(crate) fn woken_by(wchan: &str) -> Option<WokenBy> {
 pub(crate) const DISK_THREADS: [&str; 4] = ["fuser-", "disk-requests", "disk-replies", "disk-delay"];
 
 // The next three values are results of interrupted system calls, from the kernel's internal `include/linux/errno.h`. A tracer sees
-// them in `rax`, but the kernel replaces them before the program continues. With a wrong value, a wait would keep its old
+// them in a register, but the kernel replaces them before the program continues. With a wrong value, a wait would keep its old
 // deadline, or fail with an unknown error.
 //
 // Tests: `current_waits_are_adjusted_after_a_change` and `ignored_signals_neither_restart_nor_end_a_wait` in

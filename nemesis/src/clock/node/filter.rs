@@ -2,7 +2,7 @@
 //! with a timeout.
 //!
 //! ```text
-//! architecture is not x86-64       → allow
+//! call of a 32-bit program         → allow
 //! system call is in waits::TRACED  → trace if it always has a timeout, if its pointer argument ≠ 0,
 //!                                    or if its signed argument > 0; else allow
 //! futex                            → trace if it is a wait with a timeout, else allow
@@ -15,7 +15,7 @@ use std::io;
 
 use nix::errno::Errno;
 
-use super::waits;
+use super::{arch, waits};
 
 /// The condition under which a system call is a wait with a timeout.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +31,8 @@ pub(crate) enum Timed {
     Skipped,
 }
 
-const ARCHITECTURE_X86_64: u32 = 0xc000_003e;
+/// This machine, with the flags for 64 bits and little endian (`linux/audit.h`).
+const OWN_ARCHITECTURE: u32 = 0xc000_0000 | arch::ELF_MACHINE as u32;
 const TRACE: u32 = libc::SECCOMP_RET_TRACE;
 const ALLOW: u32 = libc::SECCOMP_RET_ALLOW;
 
@@ -65,12 +66,13 @@ fn jump(code: u16, k: u32, then: u8, otherwise: u8) -> libc::sock_filter {
 pub(crate) fn program(further: &[(i64, Timed)]) -> Vec<libc::sock_filter> {
     let mut program = vec![
         op(LOAD, ARCHITECTURE),
-        jump(IF_EQUAL, ARCHITECTURE_X86_64, 1, 0),
+        jump(IF_EQUAL, OWN_ARCHITECTURE, 1, 0),
         op(RETURN, ALLOW),
         op(LOAD, NUMBER),
     ];
     for &(number, timed) in waits::TRACED.iter().chain(further) {
-        let number = u32::try_from(number).expect("system calls have small numbers");
+        // A call that this architecture lacks has a negative number.
+        let Ok(number) = u32::try_from(number) else { continue };
         // If the system call is `number`, the filter program runs this block, which decides whether the system call is
         // traced. Otherwise the program skips the block and compares the next number.
         let block = match timed {
@@ -140,7 +142,7 @@ mod tests {
     fn run(number: i64, arguments: [u64; 6]) -> bool {
         let mut data = [0; 64];
         data[0..4].copy_from_slice(&(number as u32).to_le_bytes());
-        data[4..8].copy_from_slice(&ARCHITECTURE_X86_64.to_le_bytes());
+        data[4..8].copy_from_slice(&OWN_ARCHITECTURE.to_le_bytes());
         for (nth, argument) in arguments.iter().enumerate() {
             data[16 + 8 * nth..24 + 8 * nth].copy_from_slice(&argument.to_le_bytes());
         }
@@ -169,10 +171,9 @@ mod tests {
         const SOME: u64 = 0x7fff_0000_0000;
         const NEVER: u64 = u32::MAX as u64;
         assert!(run(libc::SYS_nanosleep, [SOME, 0, 0, 0, 0, 0]));
-        assert!(run(libc::SYS_epoll_wait, [3, SOME, 8, 250, 0, 0]));
-        assert!(!run(libc::SYS_epoll_wait, [3, SOME, 8, 0, 0, 0]));
-        assert!(!run(libc::SYS_epoll_wait, [3, SOME, 8, NEVER, 0, 0]));
-        assert!(run(libc::SYS_poll, [SOME, 1, 5, 0, 0, 0]));
+        assert!(run(libc::SYS_epoll_pwait, [3, SOME, 8, 250, 0, 0]));
+        assert!(!run(libc::SYS_epoll_pwait, [3, SOME, 8, 0, 0, 0]));
+        assert!(!run(libc::SYS_epoll_pwait, [3, SOME, 8, NEVER, 0, 0]));
         assert!(run(libc::SYS_ppoll, [SOME, 1, SOME, 0, 0, 0]));
         assert!(!run(libc::SYS_ppoll, [SOME, 1, 0, 0, 0, 0]));
         assert!(!run(libc::SYS_read, [SOME, 1, SOME, SOME, SOME, SOME]));

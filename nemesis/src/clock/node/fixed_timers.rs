@@ -8,7 +8,8 @@
 
 use nix::unistd::Pid;
 
-use super::arguments::{Registers, SECOND_NS, SystemCall, read_timespec, read_timeval, timespec, timeval};
+use super::arch::{Registers, legacy};
+use super::arguments::{SECOND_NS, SystemCall, read_timespec, read_timeval, timespec, timeval};
 use super::page::Page;
 use super::tracee::Tracee;
 use crate::clock::{Clock, now_ns};
@@ -19,7 +20,7 @@ const TIME_BYTES: u64 = 16;
 
 /// Replaces the arguments of a system call that sets such a timer. Returns `None` if they stay as they are.
 pub(super) fn begin(tracee: Tracee, process: Pid, page: &Page, mut registers: Registers) -> Option<()> {
-    let mut call = SystemCall::of(&registers);
+    let mut call = registers.call();
     // The program may use its own setting again, so the converted one goes into unused memory.
     let setting_at = call.scratch();
     let (name, value_ns, setting) = match (call.number, &mut call.arguments) {
@@ -54,11 +55,11 @@ pub(super) fn begin(tracee: Tracee, process: Pid, page: &Page, mut registers: Re
             *new_value = setting_at;
             ("setitimer", value_ns, real_setting(page, [interval_ns, value_ns]).map(timeval).concat())
         }
-        (libc::SYS_alarm, arguments) => {
+        (legacy::ALARM, arguments) => {
             // The call becomes `setitimer(ITIMER_REAL, new, old)`, which sets the same timer, and takes fractions of a second.
             let [seconds, ..] = *arguments;
             let value_ns = i64::from(seconds as u32) * SECOND_NS;
-            registers.orig_rax = libc::SYS_setitimer as u64;
+            registers.set_number(libc::SYS_setitimer);
             arguments[..3].copy_from_slice(&[libc::ITIMER_REAL as u64, setting_at, setting_at]);
             ("alarm", value_ns, real_setting(page, [0, value_ns]).map(timeval).concat())
         }
@@ -88,7 +89,7 @@ pub(super) fn set_timerfd(
     if setting_ns[1] > 0 {
         page.unhooked.add_fixed_timer(process, "timerfd_create, and this machine forbids pidfd_getfd");
     }
-    let mut call = SystemCall::of(&registers);
+    let mut call = registers.call();
     let setting_at = call.scratch();
     let [_descriptor, flags, new_value, ..] = &mut call.arguments;
     (*flags, *new_value) = (0, setting_at);
@@ -109,12 +110,21 @@ fn real_ns(speed: u32, ns: i64) -> i64 {
     ns.saturating_add(speed - 1) / speed
 }
 
-/// Gives `alarm` its result: the seconds that were left of the previous alarm.
+/// Converts the previous setting of the timer, which `alarm` and `setitimer` return, to the time of the node. On aarch64, the C library
+/// implements the first with the second.
 pub(super) fn end(tracee: Tracee, page: &Page, original: &SystemCall, registers: &mut Registers) {
-    if original.number == libc::SYS_alarm {
-        let real_ns = read_timeval(tracee, original.scratch() + TIME_BYTES).unwrap_or(0);
-        let left_ns = real_ns.saturating_mul(page.shown.lock().speed.into());
-        registers.rax = left_ns.cast_unsigned().div_ceil(SECOND_NS.cast_unsigned());
+    let fake_ns =
+        |address| read_timeval(tracee, address).unwrap_or(0).saturating_mul(page.shown.lock().speed.into());
+    match (original.number, original.arguments) {
+        (legacy::ALARM, _) => {
+            let left_ns = fake_ns(original.scratch() + TIME_BYTES);
+            registers.set_result(left_ns.saturating_add(SECOND_NS - 1) / SECOND_NS);
+        }
+        (libc::SYS_setitimer, [_, _, old_value, ..]) if old_value != 0 && registers.result() == 0 => {
+            let setting = [timeval(fake_ns(old_value)), timeval(fake_ns(old_value + TIME_BYTES))];
+            let _has_ended = tracee.write(old_value, setting.as_flattened());
+        }
+        _ => {}
     }
 }
 

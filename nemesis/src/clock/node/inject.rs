@@ -18,22 +18,14 @@ use std::os::fd::{AsRawFd, RawFd};
 
 use nix::sys::socket::{ControlMessage, MsgFlags, sendmsg};
 
-use super::hook::Hook;
 use super::page::{PAGE_BYTES, Page};
 use super::tracee::Tracee;
 use super::vdso::{HEADER_BYTES, Vdso, length};
+use super::{arch, hook};
 use crate::os::Pidfd;
 
-/// The functions of the original vDSO that the hook calls.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Originals {
-    pub(crate) clock_gettime: u64,
-    pub(crate) gettimeofday: u64,
-}
-
-/// The size of a thunk: the instruction `jmp [rip]`, the target address, and two unused bytes.
-const THUNK_BYTES: usize = 16;
-const PAGE: u64 = PAGE_BYTES as u64;
+/// The unit of the layout, so that each part can have its own protection on every kernel.
+const PAGE: u64 = arch::PAGE_BYTES_MAX;
 /// The number of memory pages after the copied vDSO: one for the hook, two for thunks, and one for the control page.
 const PAGES_BEHIND_COPY: u64 = 4;
 /// The maximum number of words that are read from the stack. The limit ends the search for the vDSO if the stack is
@@ -63,7 +55,7 @@ pub(crate) fn hook(tracee: Tracee, page: &Page, once: bool) -> io::Result<()> {
 
 /// Finds an entry of the auxiliary vector on the initial stack. Returns the position of its value, and the value.
 pub(crate) fn find_auxiliary(tracee: Tracee, kind: u64) -> io::Result<(u64, u64)> {
-    let mut at = tracee.registers()?.rsp;
+    let mut at = tracee.registers()?.stack_pointer();
     let limit = at + 8 * WORDS_MAX;
     let arguments = tracee.read_u64(at).context("read the stack of the process")?;
     // The stack contains the number of arguments, the arguments, a null, the environment, a null, and the auxiliary
@@ -106,9 +98,9 @@ impl<'a> MemoryLayout<'a> {
     fn new(tracee: Tracee, vdso_address: u64, vdso: &'a Vdso) -> io::Result<Self> {
         let instruction = vdso
             .syscall_instruction()
-            .ok_or_else(|| io::Error::other("the kernel's vDSO contains no `syscall` instruction"))?;
+            .ok_or_else(|| io::Error::other("the kernel's vDSO contains no system call instruction"))?;
         let instruction = vdso_address + instruction;
-        let length = vdso.image.len() as u64 + PAGES_BEHIND_COPY * PAGE;
+        let length = (vdso.image.len() as u64).next_multiple_of(PAGE) + PAGES_BEHIND_COPY * PAGE;
         let (protection, flags) =
             (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
         let arguments = [0, length, protection as u64, flags as u64, u64::MAX, 0];
@@ -121,27 +113,27 @@ impl<'a> MemoryLayout<'a> {
     /// Writes the copied vDSO, the hook and the thunks into the process, and maps the control page. Returns the address
     /// of the copied vDSO.
     fn build(&self, page: &Page) -> io::Result<u64> {
-        let length = self.vdso.image.len() as u64;
+        let length = (self.vdso.image.len() as u64).next_multiple_of(PAGE);
         let hook_at = self.base + length;
         let thunks_at = hook_at + PAGE;
         let page_at = self.base + length + (PAGES_BEHIND_COPY - 1) * PAGE;
-        let hook = Hook::new(page_at, self.originals()?);
-        assert!(hook.code.len() <= PAGE_BYTES, "the hook fits into one page");
+        let mut addresses = vec![page_at];
+        for name in arch::ORIGINALS {
+            let missing = || io::Error::other(format!("the kernel's vDSO has no {name}"));
+            addresses.push(self.vdso_address + self.vdso.find(name).ok_or_else(missing)?);
+        }
+        let code = hook::code(&addresses);
+        assert!(code.len() <= PAGE_BYTES, "the hook fits into one page");
 
         let mut image = self.vdso.image.clone();
         let mut thunks = Vec::new();
         for symbol in &self.vdso.symbols {
-            let target = match symbol.name.as_str() {
-                "clock_gettime" => hook_at + hook.clock_gettime,
-                "gettimeofday" => hook_at + hook.gettimeofday,
-                "time" => hook_at + hook.time,
-                // The stepper must see the system call, so that the random bytes come from the seed.
-                "getrandom" if page.is_stepped() => hook_at + hook.no_function,
-                _ => {
+            let target = match hook::replacement(&symbol.name, page.is_stepped()) {
+                Some(offset) => hook_at + offset,
+                None => {
                     let thunk = thunks_at + thunks.len() as u64;
-                    thunks.extend([0xff, 0x25, 0, 0, 0, 0]);
+                    thunks.extend(arch::THUNK);
                     thunks.extend((self.vdso_address + symbol.offset).to_le_bytes());
-                    thunks.resize(thunks.len().next_multiple_of(THUNK_BYTES), 0xcc);
                     thunk
                 }
             };
@@ -152,7 +144,7 @@ impl<'a> MemoryLayout<'a> {
         }
         let stage = "write the hook into the process";
         self.tracee.write(self.base, &image).context(stage)?;
-        self.tracee.write(hook_at, &hook.code).context(stage)?;
+        self.tracee.write(hook_at, &code).context(stage)?;
         self.tracee.write(thunks_at, &thunks).context(stage)?;
         self.map_control_page(page_at, page).context("map the control page in the process")?;
         self.protect(self.base, length, libc::PROT_READ)?;
@@ -167,12 +159,13 @@ impl<'a> MemoryLayout<'a> {
         // In a stepped run, the hook counts its readings in the page, so it needs write access.
         let protection = if page.is_stepped() { libc::PROT_READ | libc::PROT_WRITE } else { libc::PROT_READ };
         let shared = (libc::MAP_SHARED | libc::MAP_FIXED) as u64;
-        let map = |file| self.call(libc::SYS_mmap, [at, PAGE, protection as u64, shared, file, 0]);
+        let map =
+            |file| self.call(libc::SYS_mmap, [at, PAGE_BYTES as u64, protection as u64, shared, file, 0]);
         map(descriptor as u64).or_else(|_| {
             let harness = std::fs::canonicalize("/proc/self")?;
             self.tracee.write(at, format!("{}/fd/{descriptor}\0", harness.display()).as_bytes())?;
-            let arguments = [at, libc::O_RDWR as u64, 0, 0, 0, 0];
-            let open = || self.tracee.system_call(self.instruction, libc::SYS_open, arguments);
+            let arguments = [libc::AT_FDCWD as u64, at, libc::O_RDWR as u64, 0, 0, 0];
+            let open = || self.tracee.system_call(self.instruction, libc::SYS_openat, arguments);
             let file = self.pass_descriptor(at + PAGE / 2, descriptor).or_else(|_| open())?;
             map(file).and(self.call(libc::SYS_close, [file, 0, 0, 0, 0, 0]))
         })
@@ -208,16 +201,6 @@ impl<'a> MemoryLayout<'a> {
             self.call(libc::SYS_close, [socket, 0, 0, 0, 0, 0])?;
         }
         passed
-    }
-
-    fn originals(&self) -> io::Result<Originals> {
-        let find = |name| {
-            let offset = self.vdso.find(name);
-            let offset =
-                offset.ok_or_else(|| io::Error::other(format!("the kernel's vDSO has no {name}")))?;
-            Ok::<_, io::Error>(self.vdso_address + offset)
-        };
-        Ok(Originals { clock_gettime: find("clock_gettime")?, gettimeofday: find("gettimeofday")? })
     }
 
     fn protect(&self, address: u64, length: u64, protection: i32) -> io::Result<()> {

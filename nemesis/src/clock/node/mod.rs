@@ -6,6 +6,7 @@
 //! returns to normal, but the running process keeps the accumulated offset. The next process of the node starts without
 //! this offset.
 
+pub(super) mod arch;
 pub(super) mod arguments;
 pub(super) mod assumptions;
 pub(super) mod filter;

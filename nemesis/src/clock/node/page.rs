@@ -33,12 +33,13 @@ use std::time::Duration;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::mman::{MapFlags, ProtFlags, mmap};
 
+use super::arch;
 use super::mapping::{RATE_ONE, TimeMapping};
 use super::unhooked::UnhookedClocks;
 use crate::clock::{Clock, ClusterTime, Notice, now_ns};
 
 const CLOCKS: usize = 16;
-/// The size of the control page in bytes: one memory page of x86-64.
+/// The size of the control page in bytes: the smallest memory page.
 pub(crate) const PAGE_BYTES: usize = 4096;
 /// Stepped time passes in whole milliseconds.
 pub(crate) const TICK_NS: i64 = 1_000_000;
@@ -294,7 +295,7 @@ impl Page {
         let layout = self.layout();
         let seq = layout.seq.load(Ordering::Relaxed) | 1;
         layout.seq.store(seq, Ordering::Relaxed);
-        fence(Ordering::SeqCst);
+        arch::complete_stores();
         change(layout);
         fence(Ordering::SeqCst);
         layout.seq.store(seq.wrapping_add(1), Ordering::Release);

@@ -1,7 +1,7 @@
 //! Accesses a traced process while the process is stopped: reads and writes its memory and registers, and makes it
 //! execute system calls.
 //!
-//! To make a process execute a system call, the harness sets the instruction pointer of the process to a `syscall`
+//! To make a process execute a system call, the harness sets the instruction pointer of the process to a system call
 //! instruction in the vDSO. The process then executes only this instruction. The code of the process is not modified.
 //! If signals arrive during the system call, the harness sends them again afterwards.
 
@@ -14,8 +14,7 @@ use nix::sys::uio::{RemoteIoVec, process_vm_readv, process_vm_writev};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
-/// The value of the code segment register in 64-bit processes.
-const CODE_SEGMENT_64: u64 = 0x33;
+use super::arch::Registers;
 
 /// A stopped thread.
 #[derive(Clone, Copy, Debug)]
@@ -39,28 +38,30 @@ impl Tracee {
         Ok(u64::from_le_bytes(bytes))
     }
 
-    pub(crate) fn registers(self) -> io::Result<libc::user_regs_struct> {
-        Ok(ptrace::getregs(self.0)?)
+    pub(crate) fn registers(self) -> io::Result<Registers> {
+        Ok(Registers(ptrace::getregs(self.0)?))
     }
 
-    pub(crate) fn set_registers(self, registers: libc::user_regs_struct) -> io::Result<()> {
-        Ok(ptrace::setregs(self.0, registers)?)
+    pub(crate) fn set_registers(self, registers: Registers) -> io::Result<()> {
+        Ok(ptrace::setregs(self.0, registers.0)?)
     }
 
     pub(crate) fn is_64_bit(self) -> io::Result<bool> {
-        Ok(self.registers()?.cs == CODE_SEGMENT_64)
+        let mut bytes = [0_u8; size_of::<Registers>()];
+        let mut buffer = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
+        // SAFETY: the kernel writes at most `iov_len` bytes, and then stores their number there.
+        Errno::result(unsafe {
+            libc::ptrace(libc::PTRACE_GETREGSET, self.0.as_raw(), libc::NT_PRSTATUS as usize, &raw mut buffer)
+        })?;
+        // The registers of a 32-bit program take less room.
+        Ok(buffer.iov_len == bytes.len())
     }
 
-    /// Makes the process execute a system call. `instruction` is the address of a `syscall` instruction in the process.
+    /// Makes the process execute a system call. `instruction` is the address of a system call instruction in the process.
     pub(crate) fn system_call(self, instruction: u64, number: i64, arguments: [u64; 6]) -> io::Result<u64> {
         let before = self.registers()?;
         let mut registers = before;
-        registers.rip = instruction;
-        registers.rax = number as u64;
-        // The process may be stopped in another system call. The value `u64::MAX` prevents the kernel from restarting
-        // that system call now.
-        registers.orig_rax = u64::MAX;
-        [registers.rdi, registers.rsi, registers.rdx, registers.r10, registers.r8, registers.r9] = arguments;
+        registers.prepare_call(instruction, number, &arguments);
         self.set_registers(registers)?;
         let mut signals = Vec::new();
         loop {
@@ -76,15 +77,15 @@ impl Tracee {
                 }
             }
         }
-        let result = self.registers()?.rax;
+        let result = self.registers()?.result();
         self.set_registers(before)?;
         for signal in signals {
             // SAFETY: the call takes only integers. `tkill` fails only if the process was killed in the meantime.
             unsafe { libc::syscall(libc::SYS_tkill, self.0.as_raw(), signal as i32) };
         }
-        match i32::try_from(result.cast_signed()) {
+        match i32::try_from(result) {
             Ok(error @ -4095..=-1) => Err(io::Error::from_raw_os_error(-error)),
-            _ => Ok(result),
+            _ => Ok(result.cast_unsigned()),
         }
     }
 

@@ -84,7 +84,7 @@ pub(crate) struct TracedThread {
 impl TracedThread {
     /// Whether the thread must stop at the end of its current system call.
     fn must_stop_at_syscall_exit(&self) -> bool {
-        self.in_exec || self.wait.is_some_and(|wait| wait.is_rewritten || wait.timer.is_some())
+        self.in_exec || self.wait.is_some_and(|wait| wait.needs_end || wait.timer.is_some())
     }
 }
 
@@ -160,7 +160,7 @@ impl Tracer {
                     if let Some((id, timer)) = wait.timer.take() {
                         self.timers.insert(id, timer);
                     }
-                    if wait.is_rewritten {
+                    if wait.needs_end {
                         wait.end(tracee, &self.page)?;
                     }
                 }

@@ -6,8 +6,9 @@
 
 use std::ops::Range;
 
+use super::arch::{ELF_MACHINE, INSTRUCTION_ALIGNMENT, SYSTEM_CALL, VDSO_PREFIX};
+
 const ELF_MAGIC_64: [u8; 5] = *b"\x7fELF\x02";
-const MACHINE_X86_64: u16 = 62;
 const PT_LOAD: u32 = 1;
 const PT_DYNAMIC: u32 = 2;
 const DT_HASH: u64 = 4;
@@ -30,8 +31,7 @@ pub(crate) struct Vdso {
 /// A function of the vDSO.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Symbol {
-    /// The name without the prefix `__vdso_`. Most functions have two symbols: one with this prefix and one without a
-    /// prefix.
+    /// The name without [`VDSO_PREFIX`]. A function may have two symbols: one with this prefix and one without.
     pub(crate) name: String,
     /// The offset of the function in the image.
     pub(crate) offset: u64,
@@ -42,7 +42,7 @@ pub(crate) struct Symbol {
 /// Why an image cannot be used as a vDSO.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(crate) enum InvalidImage {
-    #[error("it is not a library for x86-64")]
+    #[error("it is not a library for this architecture")]
     OtherMachine,
     #[error("it ends too early")]
     Truncated,
@@ -93,7 +93,7 @@ impl Vdso {
             }
             let name = image.get(name_at..).ok_or(short)?.split(|&byte| byte == 0).next().unwrap_or_default();
             let name = String::from_utf8_lossy(name);
-            let name = name.strip_prefix("__vdso_").unwrap_or(&name).to_owned();
+            let name = name.strip_prefix(VDSO_PREFIX).unwrap_or(&name).to_owned();
             symbols.push(Symbol { name, offset: value.wrapping_sub(bias), value_at: at + 8 });
         }
         Ok(Self { image, symbols, bias })
@@ -104,9 +104,10 @@ impl Vdso {
         self.symbols.iter().find(|symbol| symbol.name == name).map(|symbol| symbol.offset)
     }
 
-    /// The offset of a `syscall` instruction in the image.
+    /// The offset of a [`SYSTEM_CALL`] instruction in the image.
     pub(crate) fn syscall_instruction(&self) -> Option<u64> {
-        self.image.windows(2).position(|bytes| bytes == [0x0f, 0x05]).map(|at| at as u64)
+        let mut offsets = (0..self.image.len()).step_by(INSTRUCTION_ALIGNMENT);
+        offsets.find(|&at| self.image[at..].starts_with(SYSTEM_CALL)).map(|at| at as u64)
     }
 
     /// Makes the symbol of a copy refer to the address `distance` bytes after the beginning of this copy.
@@ -125,7 +126,7 @@ struct ElfHeader {
 
 fn headers(image: &[u8]) -> Result<impl Iterator<Item = ElfHeader> + '_, InvalidImage> {
     let machine = bytes_at(image, 18).map(u16::from_le_bytes);
-    if !image.starts_with(&ELF_MAGIC_64) || machine != Some(MACHINE_X86_64) {
+    if !image.starts_with(&ELF_MAGIC_64) || machine != Some(ELF_MACHINE) {
         return Err(InvalidImage::OtherMachine);
     }
     let short = InvalidImage::Truncated;
@@ -174,7 +175,7 @@ mod tests {
     #[test]
     fn this_kernels_vdso_has_the_clocks() {
         let vdso = Vdso::parse(own()).expect("the kernel's own library is well formed");
-        for name in ["clock_gettime", "gettimeofday", "time"] {
+        for name in ["clock_gettime", "gettimeofday"] {
             let offset = vdso.find(name).expect(name);
             assert!((offset as usize) < vdso.image.len(), "{name}");
         }

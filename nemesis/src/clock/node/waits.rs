@@ -18,7 +18,8 @@ use std::io;
 
 use nix::unistd::Pid;
 
-use super::arguments::{Registers, SystemCall, read_timespec, read_timeval, timespec, timeval};
+use super::arch::{REWINDS_BEFORE_STOP, Registers, SYSTEM_CALL, legacy};
+use super::arguments::{SystemCall, read_timespec, read_timeval, timespec, timeval};
 use super::assumptions::{ERESTART_RESTARTBLOCK, ERESTARTNOHAND, ERESTARTSYS, GO_IDLE_CALL, GO_SYSMON_SLEEP};
 use super::filter::Timed;
 use super::fixed_timers;
@@ -32,12 +33,12 @@ use crate::os::proc;
 /// The traced system calls, each with the condition under which it is traced. `futex` is also traced, but is not in
 /// this list, because only some of its commands wait.
 pub(crate) const TRACED: &[(i64, Timed)] = &[
-    (libc::SYS_epoll_wait, Timed::IfPositive(3)),
+    (legacy::EPOLL_WAIT, Timed::IfPositive(3)),
     (libc::SYS_epoll_pwait, Timed::IfPositive(3)),
     (libc::SYS_epoll_pwait2, Timed::IfPointer(3)),
-    (libc::SYS_poll, Timed::IfPositive(2)),
+    (legacy::POLL, Timed::IfPositive(2)),
     (libc::SYS_ppoll, Timed::IfPointer(2)),
-    (libc::SYS_select, Timed::IfPointer(4)),
+    (legacy::SELECT, Timed::IfPointer(4)),
     (libc::SYS_pselect6, Timed::IfPointer(4)),
     (libc::SYS_nanosleep, Timed::Always),
     (libc::SYS_clock_nanosleep, Timed::Always),
@@ -51,7 +52,7 @@ pub(crate) const TRACED: &[(i64, Timed)] = &[
     (libc::SYS_timerfd_settime, Timed::Always),
     (libc::SYS_timer_settime, Timed::Always),
     (libc::SYS_setitimer, Timed::IfEqual(0, libc::ITIMER_REAL)),
-    (libc::SYS_alarm, Timed::Always),
+    (legacy::ALARM, Timed::Always),
     (libc::SYS_setsockopt, Timed::IfEqual(2, libc::SO_RCVTIMEO)),
 ];
 
@@ -67,8 +68,8 @@ const RING_ABS_TIMER: u64 = 32;
 /// The offset of the pointer to the timeout, which is the last field of that struct.
 const RING_TIMEOUT_AT: u64 = 16;
 
-/// The length of the instruction `syscall`.
-const SYSCALL_BYTES: u64 = 2;
+/// The result of a call that a signal has ended.
+const EINTR: i64 = -libc::EINTR as i64;
 
 const MILLISECOND_NS: i64 = 1_000_000;
 
@@ -87,10 +88,12 @@ pub(crate) struct Wait {
     pub(crate) is_expired: bool,
     /// Whether the wait was interrupted and the kernel will restart it.
     is_interrupted: bool,
+    /// Whether the wait has failed with EINTR, and only the tracer makes the kernel restart it.
+    hides_eintr: bool,
     /// Whether the process was stopped during the wait. Some waits then fail with EINTR, also without a tracer.
     pub(crate) was_stopped: bool,
-    /// Whether the arguments of the wait were replaced.
-    pub(crate) is_rewritten: bool,
+    /// Whether [`end`](Self::end) must be called when the system call returns, usually because its arguments were replaced.
+    pub(crate) needs_end: bool,
     /// The timer that the system call sets or disarms, until the call has returned.
     pub(crate) timer: Option<(TimerId, Timer)>,
 }
@@ -100,9 +103,9 @@ impl Wait {
     /// the same thread, which belongs to `process`.
     pub(crate) fn begin(tracee: Tracee, process: Pid, page: &Page, last: Option<&Self>) -> io::Result<Self> {
         let registers = tracee.registers()?;
-        let original = SystemCall::of(&registers);
         // The kernel restarts an interrupted call with its full timeout. Such a call must keep the deadline that it had.
-        let resumed = last.filter(|last| last.is_interrupted && last.original == original);
+        let resumed = last.filter(|last| last.is_interrupted && last.is_same(registers.call()));
+        let original = resumed.map_or(registers.call(), |last| last.original);
         let mut wait = Self {
             original,
             deadline_fake_ns: None,
@@ -110,16 +113,17 @@ impl Wait {
             is_expired: false,
             is_sysmon_sleep: false,
             is_interrupted: false,
+            hides_eintr: false,
             was_stopped: false,
-            is_rewritten: false,
+            needs_end: false,
             timer: None,
         };
         let Some(timeout) = Timeout::of(tracee, &original) else {
-            wait.is_rewritten = fixed_timers::begin(tracee, process, page, registers).is_some();
+            wait.needs_end = fixed_timers::begin(tracee, process, page, registers).is_some();
             return Ok(wait);
         };
         let mut call = original;
-        wait.is_rewritten = match timeout {
+        let is_rewritten = match timeout {
             Timeout::Relative { ns, slot } => {
                 let mapping = page.mapping_of_timers(libc::CLOCK_MONOTONIC);
                 let now = now_ns(libc::CLOCK_MONOTONIC)?;
@@ -164,7 +168,7 @@ impl Wait {
                 if !timers::can_be_adjusted() {
                     let left_ns = if value_ns == 0 { 0 } else { deadline_ns.saturating_sub(fake_now).max(1) };
                     fixed_timers::set_timerfd(tracee, process, page, registers, [interval_ns, left_ns])?;
-                    return Ok(Self { is_rewritten: true, ..wait });
+                    return Ok(Self { needs_end: true, ..wait });
                 }
                 wait.timer = Some((id, Timer { clock, deadline_ns, interval_ns, mapping }));
                 if let Some(mapping) = mapping {
@@ -173,17 +177,20 @@ impl Wait {
                 mapping.is_some()
             }
         };
-        if wait.is_rewritten {
+        wait.needs_end = is_rewritten || REWINDS_BEFORE_STOP;
+        if is_rewritten || resumed.is_some() {
             tracee.set_registers(call.with_arguments(registers))?;
         }
         Ok(wait)
     }
 
-    /// Called when a wait with replaced arguments ends. Restores the arguments that the program passed.
+    /// Called when the system call returns. Restores the arguments that the program passed.
     pub(crate) fn end(&mut self, tracee: Tracee, page: &Page) -> io::Result<()> {
+        let returned = tracee.registers()?;
         // The program relies on the kernel to preserve these registers, and a restart of the call reads them again.
-        let mut registers = self.original.with_arguments(tracee.registers()?);
-        self.is_rewritten = false;
+        let mut registers = self.original.with_arguments(returned);
+        registers.set_result(returned.result());
+        self.needs_end = false;
         self.due = None;
         if self.is_expired {
             self.time_out(&mut registers);
@@ -200,16 +207,31 @@ impl Wait {
     /// real time.
     pub(crate) fn interrupt(&mut self, tracee: Tracee) -> io::Result<()> {
         let mut registers = tracee.registers()?;
-        if SystemCall::of(&registers) == self.original {
-            // Calls such as `epoll_wait` are never restarted, but fail with EINTR: see signal(7). Without a tracer, neither
-            // an interruption by ptrace nor an ignored signal would have woken the thread, so these must not make the call fail.
-            if registers.rax.cast_signed() == -i64::from(libc::EINTR) && !self.was_stopped {
-                registers.rax = ERESTARTNOHAND as u64;
-            }
-            self.restart(&mut registers);
-            tracee.set_registers(registers)?;
+        let mut call = registers.call();
+        if REWINDS_BEFORE_STOP {
+            call.return_address += SYSTEM_CALL.len() as u64;
         }
-        Ok(())
+        if !self.is_same(call) {
+            return Ok(());
+        }
+        if self.is_interrupted && self.hides_eintr && self.was_stopped {
+            // Only now is it known that the call would have failed without a tracer too.
+            self.is_interrupted = false;
+            registers.set_instruction_pointer(call.return_address);
+            registers.set_result(EINTR);
+        } else if !REWINDS_BEFORE_STOP {
+            self.restart(&mut registers);
+        }
+        tracee.set_registers(registers)
+    }
+
+    /// Whether a call is this wait. On aarch64, the result overwrites the first argument, so the kernel restarts a call with a copy of
+    /// its own. We do not rely on whether that is the argument of the program or of the tracer.
+    fn is_same(&self, mut call: SystemCall) -> bool {
+        if call.arguments[0] == self.original.scratch() {
+            call.arguments[0] = self.original.arguments[0];
+        }
+        call == self.original
     }
 
     /// Called when a signal is delivered to the program. After a handler, the kernel does not restart the interrupted
@@ -229,33 +251,37 @@ impl Wait {
 
     /// Gives an interrupted wait the result of a timeout.
     fn time_out(&mut self, registers: &mut Registers) {
-        let result = registers.rax.cast_signed();
+        let result = registers.result();
         // The call may have completed before the interruption arrived. Its result must then stay.
-        if result != -i64::from(libc::EINTR) && result > ERESTARTSYS {
+        if result != EINTR && result > ERESTARTSYS {
             return;
         }
-        registers.rax = match self.original.number {
-            libc::SYS_futex => -libc::ETIMEDOUT as u64,
-            libc::SYS_epoll_wait
+        match self.original.number {
+            libc::SYS_futex => registers.set_result((-libc::ETIMEDOUT).into()),
+            legacy::EPOLL_WAIT
             | libc::SYS_epoll_pwait
             | libc::SYS_epoll_pwait2
-            | libc::SYS_poll
+            | legacy::POLL
             | libc::SYS_nanosleep
-            | libc::SYS_clock_nanosleep => 0,
+            | libc::SYS_clock_nanosleep => registers.set_result(0),
             // Other calls also write to memory at a timeout, or have other results. So the kernel must produce the timeout: the
-            // thread executes `syscall` again, which takes its number from `rax`, and `begin` then finds that no time is left.
-            _ => {
-                registers.rip -= SYSCALL_BYTES;
+            // thread makes the call again, and `begin` then finds that no time is left.
+            number => {
+                let instruction = self.original.return_address - SYSTEM_CALL.len() as u64;
+                registers.prepare_call(instruction, number, &self.original.arguments);
                 self.is_interrupted = true;
-                self.original.number as u64
             }
-        };
+        }
     }
 
     /// If the call was interrupted, makes the kernel repeat it from its beginning, where the tracer sees it again.
     fn restart(&mut self, registers: &mut Registers) {
-        if matches!(registers.rax.cast_signed(), ERESTART_RESTARTBLOCK | ERESTARTNOHAND) {
-            registers.rax = ERESTARTNOHAND as u64;
+        // Calls such as `epoll_wait` are never restarted, but fail with EINTR: see signal(7). Without a tracer, neither
+        // an interruption by ptrace nor an ignored signal would have woken the thread, so these must not make the call fail.
+        let hides_eintr = registers.result() == EINTR && !self.was_stopped;
+        if hides_eintr || matches!(registers.result(), ERESTART_RESTARTBLOCK | ERESTARTNOHAND) {
+            registers.set_result(ERESTARTNOHAND);
+            self.hides_eintr |= hides_eintr;
             self.is_interrupted = true;
         }
     }
@@ -267,7 +293,7 @@ impl Wait {
         let rest_at = match (number, arguments) {
             (libc::SYS_nanosleep, [_, remaining, ..]) if self.is_interrupted => remaining,
             (libc::SYS_clock_nanosleep, [_, _, _, remaining, _]) if self.is_interrupted => remaining,
-            (libc::SYS_select | libc::SYS_pselect6, [_, _, _, _, timeout]) => timeout,
+            (legacy::SELECT | libc::SYS_pselect6, [_, _, _, _, timeout]) => timeout,
             (libc::SYS_ppoll, [_, _, timeout, ..]) => timeout,
             _ => 0,
         };
@@ -279,7 +305,7 @@ impl Wait {
         let fake_now =
             page.mapping_of_timers(libc::CLOCK_MONOTONIC).map_or(now, |mapping| mapping.fake_ns(now));
         let rest_ns = deadline.saturating_sub(fake_now).max(0);
-        let rest = if number == libc::SYS_select { timeval(rest_ns) } else { timespec(rest_ns) };
+        let rest = if number == legacy::SELECT { timeval(rest_ns) } else { timespec(rest_ns) };
         tracee.write(rest_at, &rest)
     }
 }
@@ -356,13 +382,13 @@ impl Timeout {
             Some(Self::Relative { ns, slot: Slot::Milliseconds(nth) })
         };
         match (call.number, call.arguments) {
-            (libc::SYS_epoll_wait | libc::SYS_epoll_pwait, _) => in_ms(3),
-            (libc::SYS_poll, _) => in_ms(2),
+            (legacy::EPOLL_WAIT | libc::SYS_epoll_pwait, _) => in_ms(3),
+            (legacy::POLL, _) => in_ms(2),
             (libc::SYS_epoll_pwait2 | libc::SYS_semtimedop, _) => relative(3),
             (libc::SYS_ppoll | libc::SYS_rt_sigtimedwait, _) => relative(2),
             (libc::SYS_pselect6 | libc::SYS_io_getevents, _) => relative(4),
             (libc::SYS_nanosleep, _) => relative(0),
-            (libc::SYS_select, [.., timeout]) => {
+            (legacy::SELECT, [.., timeout]) => {
                 Some(Self::Relative { ns: read_timeval(tracee, timeout)?, slot: Slot::Timeval(4) })
             }
             (libc::SYS_clock_nanosleep, [clock, flags, ..]) if flags & libc::TIMER_ABSTIME as u64 != 0 => {

@@ -26,6 +26,7 @@ use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
 use super::symbols::{BREAKPOINT, Symbols};
+use crate::clock::node::arch::legacy;
 use crate::clock::node::tracee::Tracee;
 
 /// The system calls before which a program without symbols can be paused. In a run that pauses threads, all nodes stop at each.
@@ -35,8 +36,8 @@ pub(super) const CALLS: [(i64, &str); 7] = [
     (libc::SYS_writev, "writev"),
     (libc::SYS_sendto, "sendto"),
     (libc::SYS_sendmsg, "sendmsg"),
-    (libc::SYS_rename, "rename"),
-    (libc::SYS_unlink, "unlink"),
+    (legacy::RENAME, "rename"),
+    (legacy::UNLINK, "unlink"),
 ];
 
 /// The thread is paused within this number of [`CALLS`]. A node makes fewer for one request of a client.
@@ -190,11 +191,12 @@ impl Breakpoints {
         }
         let mut registers = tracee.registers()?;
         // `int3` is a trap, so the instruction pointer has already passed it.
-        registers.rip = registers.rip.wrapping_sub(1);
+        let address = registers.instruction_pointer().wrapping_sub(1);
+        registers.set_instruction_pointer(address);
         let position = |symbols: &Symbols, shift: u64| {
             symbols
                 .functions
-                .binary_search_by_key(&registers.rip.wrapping_sub(shift), |function| function.address)
+                .binary_search_by_key(&address.wrapping_sub(shift), |function| function.address)
                 .ok()
         };
         let target = self.target.as_mut().filter(|target| target.process == process);
@@ -206,7 +208,7 @@ impl Breakpoints {
             return Ok(false);
         };
         // Restore the first byte of the function, and let the thread execute it from there.
-        let address = registers.rip as ptrace::AddressType;
+        let address = address as ptrace::AddressType;
         ptrace::write(
             tracee.0,
             address,

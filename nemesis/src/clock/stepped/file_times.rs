@@ -12,14 +12,15 @@ use std::io;
 use std::mem::offset_of;
 
 use crate::clock::Clock;
-use crate::clock::node::arguments::{SystemCall, read_timespec, timespec};
+use crate::clock::node::arch::legacy;
+use crate::clock::node::arguments::{read_timespec, timespec};
 use crate::clock::node::tracee::Tracee;
 
 /// The system calls that read or set the times of a file.
 pub(super) const CALLS: [i64; 6] = [
-    libc::SYS_stat,
+    legacy::STAT,
     libc::SYS_fstat,
-    libc::SYS_lstat,
+    legacy::LSTAT,
     libc::SYS_newfstatat,
     libc::SYS_statx,
     libc::SYS_utimensat,
@@ -48,10 +49,10 @@ impl FileTimes {
     /// Converts the times in the result of one of the [`CALLS`], unless the call has failed.
     pub(super) fn convert(&mut self, tracee: Tracee) -> io::Result<()> {
         let registers = tracee.registers()?;
-        let call = SystemCall::of(&registers);
+        let call = registers.call();
         // The address of the first time, and the number of times that follow each other there.
         let (first, count) = match (call.number, call.arguments) {
-            _ if registers.rax != 0 => return Ok(()),
+            _ if registers.result() != 0 => return Ok(()),
             (libc::SYS_utimensat, [_, _, times, ..]) => (times, 2),
             (libc::SYS_statx, [.., result]) => (result + STATX_TIMES_AT, 4),
             (libc::SYS_newfstatat, [_, _, result, ..]) => (result + STAT_TIMES_AT, 3),

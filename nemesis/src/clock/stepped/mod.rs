@@ -56,7 +56,7 @@ use crate::clock::node::inject::read_vdso;
 use crate::clock::node::page::{Page, TICK_NS};
 use crate::clock::node::tracee::Tracee;
 use crate::clock::{Child, Clock, ClusterTime};
-use crate::os::thread_count;
+use crate::os::{MissingCapability, thread_count};
 pub use breakpoints::{ThreadCommand, ThreadReport};
 use request::StepperRequest;
 use stepper::Stepper;
@@ -85,6 +85,15 @@ static SKIPS_SYNCS: AtomicBool = AtomicBool::new(false);
 /// Whether nodes are started with what the fault `pause-thread` needs.
 static PAUSES_THREADS: AtomicBool = AtomicBool::new(false);
 
+/// Fails unless this is x86-64. The breakpoints, the clock of the harness and the stepped time in the hook exist only in its machine code.
+pub(crate) fn check_architecture() -> Result<(), MissingCapability> {
+    if cfg!(target_arch = "x86_64") {
+        return Ok(());
+    }
+    let help = "use --mode real-time, in which clock faults and --speed work, or an x86-64 machine";
+    Err(MissingCapability::new(&"stepped runs need x86-64", help))
+}
+
 /// Forks, and returns in the child, whose time is stepped. The calling process becomes the stepper, and exits with the status of
 /// the child. The stepper logs to the `tracing` subscriber that is current during this call.
 ///
@@ -103,6 +112,7 @@ pub fn enter(nodes: usize, seed: u64, date: u64, has_disks: bool) -> io::Result<
             "stepping must begin before any thread, but the process has {threads}"
         )));
     }
+    check_architecture().map_err(|missing| io::Error::other(missing.reason))?;
     let page = |machine| Page::new(ClusterTime { machine, ..ClusterTime::new(1) }).map(Arc::new);
     let pages = (0..=nodes).map(page).collect::<io::Result<Vec<_>>>()?;
     let stepper = Stepper::new(&pages, seed, date);

@@ -39,7 +39,8 @@ use super::request::StepperRequest;
 use super::switches::ContextSwitches;
 use super::{HARNESS, ThreadMessage};
 use crate::Rng;
-use crate::clock::node::arguments::{Registers, SECOND_NS, SystemCall, timespec};
+use crate::clock::node::arch::Registers;
+use crate::clock::node::arguments::{SECOND_NS, timespec};
 use crate::clock::node::inject::find_auxiliary;
 use crate::clock::node::page::{Page, TICK_NS};
 use crate::clock::node::timers::TimerId;
@@ -479,7 +480,7 @@ impl Stepper {
             // The seccomp filter has stopped the thread at the beginning of a system call.
             libc::PTRACE_EVENT_SECCOMP => {
                 let registers = tracee.registers()?;
-                let call = SystemCall::of(&registers);
+                let call = registers.call();
                 match (call.number, call.arguments) {
                     (libc::SYS_getppid, arguments) => {
                         return self.serve(tracee, StepperRequest::decode(arguments));
@@ -828,9 +829,11 @@ fn has_event() -> bool {
 
 /// Continues a thread that seccomp has stopped. With a `result`, the kernel skips the call, because its number becomes -1: see
 /// `SECCOMP_RET_TRACE` in seccomp(2). Without one, the kernel performs the call, and so reports a bad address to the program.
-fn answer(tracee: Tracee, registers: Registers, result: Option<u64>) -> io::Result<()> {
-    if let Some(rax) = result {
-        tracee.set_registers(Registers { orig_rax: u64::MAX, rax, ..registers })?;
+fn answer(tracee: Tracee, mut registers: Registers, result: Option<u64>) -> io::Result<()> {
+    if let Some(result) = result {
+        registers.set_number(-1);
+        registers.set_result(result.cast_signed());
+        tracee.set_registers(registers)?;
     }
     Ok(ptrace::cont(tracee.0, None)?)
 }

@@ -24,6 +24,7 @@ tests!(
     waits_last_as_long_as_on_the_skewed_clock,
     current_waits_are_adjusted_after_a_change,
     ignored_signals_neither_restart_nor_end_a_wait,
+    a_handler_or_a_pause_ends_a_wait_as_without_a_tracer,
     a_wait_on_a_stopped_clock_ends_after_a_change_of_its_rate,
     monotonic_cannot_be_skewed_if_waits_are_not_traced,
     a_program_that_is_executed_by_another_is_hooked,
@@ -149,6 +150,31 @@ fn ignored_signals_neither_restart_nor_end_a_wait() {
         let mut waiter = Waiter::start(&clock, way);
         eventually(way, || waiter.child.signal(Signal::SIGCHLD).is_err());
         assert!(waiter.end() >= LENGTH, "{way}: ended early");
+    }
+}
+
+/// signal(7) lists the calls that fail with EINTR after a pause.
+fn a_handler_or_a_pause_ends_a_wait_as_without_a_tracer() {
+    for is_skewed in [false, true] {
+        let clock = clock(ClockLevel::Waits);
+        if is_skewed {
+            clock.skew(Clock::Monotonic, ClockChange::Rate { percent: 50 }).expect("the clock can be skewed");
+        }
+        for way in ["nanosleep", "epoll", "sigtimedwait"] {
+            let mut waiter = Waiter::waiting(&clock, way);
+            waiter.child.signal(Signal::SIGUSR1).expect("it is our child");
+            assert!(waiter.end() < LENGTH, "{way}");
+        }
+        let mut waiter = Waiter::waiting(&clock, "epoll");
+        let pid = waiter.child.pid();
+        waiter.child.signal(Signal::SIGSTOP).expect("it is our child");
+        // SIGCONT would discard a SIGSTOP that is still pending.
+        eventually("it takes the signal", || {
+            let status = proc::text(pid, "status").expect("readable").expect("it is running");
+            status.contains("ShdPnd:\t0000000000000000")
+        });
+        waiter.child.signal(Signal::SIGCONT).expect("it is our child");
+        assert!(waiter.end() < LENGTH);
     }
 }
 

@@ -11,15 +11,15 @@ use test_runner::{Needs, apply, case, ignore, require, require_program, tests};
 tests!(Clocks, OnHost: c_dynamic, c_static, rust_static, python);
 
 fn c_dynamic() {
-    compiled("clocks.c", "cc", &["-o"]);
+    compiled("c_dynamic", "clocks.c", "cc", &["-o"]);
 }
 
 fn c_static() {
-    compiled("clocks.c", "cc", &["-static", "-o"]);
+    compiled("c_static", "clocks.c", "cc", &["-static", "-o"]);
 }
 
 fn rust_static() {
-    compiled("clocks.rs", "rustc", &["-Ctarget-feature=+crt-static", "-o"]);
+    compiled("rust_static", "clocks.rs", "rustc", &["-Ctarget-feature=+crt-static", "-o"]);
 }
 
 /// On a fresh machine, Go first compiles its standard library.
@@ -27,7 +27,7 @@ fn rust_static() {
 #[ignore = "second tier"]
 fn go_static() {
     require(Needs::Clocks);
-    compiled("clocks.go", "go", &["build", "-o"]);
+    compiled("go_static", "clocks.go", "go", &["build", "-o"]);
 }
 
 #[apply(case)]
@@ -49,7 +49,11 @@ fn source(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sandbox/clock/programs").join(name)
 }
 
-fn compiled(name: &str, compiler: &str, arguments: &[&str]) {
+fn compiled(test: &str, name: &str, compiler: &str, arguments: &[&str]) {
+    // The emulated machine of `.ci/arm` has no compilers.
+    if let Some(directory) = std::env::var_os("HARNESS_TESTS_PROGRAMS") {
+        return run(Command::new(Path::new(&directory).join(test)));
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let program = directory.path().join("clocks");
     let mut command = Command::new(compiler);

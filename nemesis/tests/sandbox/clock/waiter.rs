@@ -26,10 +26,11 @@ pub(crate) const LENGTH: Duration = Duration::from_secs(3_600);
 /// A clock rate at which a wait of [`LENGTH`] takes 36 ms.
 pub(crate) const FAST: ClockChange = ClockChange::Rate { percent: 10_000_000 };
 
-/// The ways to wait: a relative sleep, two futex waits with a deadline, four system calls with a
+/// The ways to wait: two relative sleeps, two futex waits with a deadline, four system calls with a
 /// timeout, and three settings of a timer.
-pub(crate) const WAYS: [&str; 10] = [
+pub(crate) const WAYS: [&str; 11] = [
     "sleep",
+    "nanosleep",
     "park",
     "condvar",
     "poll",
@@ -42,12 +43,21 @@ pub(crate) const WAYS: [&str; 10] = [
 ];
 
 pub(crate) fn main(way: &str) -> ExitCode {
+    extern "C" fn handler(_signal: i32) {}
+    // SAFETY: the handler does nothing.
+    unsafe { libc::signal(libc::SIGUSR1, handler as *const () as usize) };
     print("began");
     let began = Instant::now();
     let left = || LENGTH.saturating_sub(began.elapsed());
     let timeout_ms = |left: Duration| i32::try_from(left.as_millis()).expect("seconds") + 1;
     match way {
         "sleep" => thread::sleep(LENGTH),
+        // Go makes this call, which the C library avoids. Only here is the timeout the first argument.
+        "nanosleep" => {
+            let timeout = nix::sys::time::TimeSpec::from(LENGTH);
+            // SAFETY: the kernel only reads the timeout.
+            unsafe { libc::syscall(libc::SYS_nanosleep, timeout.as_ref(), 0_usize) };
+        }
         "park" => {
             let (_sender, receiver) = mpsc::channel::<()>();
             let _nobody = receiver.recv_timeout(LENGTH);

@@ -1,0 +1,17 @@
+//! What the clocks need to know about a processor: its registers, its system calls, and the code of the [hook](super::hook).
+//!
+//! Each architecture has one file, and all of them define the same names. The calling conventions are those of syscall(2).
+
+#[cfg_attr(target_arch = "x86_64", path = "x86_64.rs")]
+#[cfg_attr(target_arch = "aarch64", path = "aarch64.rs")]
+mod native;
+
+pub(crate) use native::legacy;
+pub(super) use native::{
+    ELF_MACHINE, INSTRUCTION_ALIGNMENT, ORIGINALS, PAGE_BYTES_MAX, REWINDS_BEFORE_STOP, SYSTEM_CALL, THUNK,
+    VDSO_PREFIX, complete_stores, replacement,
+};
+
+/// The registers of a stopped thread. The file of the architecture has its methods.
+#[derive(Clone, Copy)]
+pub(crate) struct Registers(pub(super) libc::user_regs_struct);
