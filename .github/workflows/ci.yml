@@ -29,7 +29,7 @@ jobs:
       - run: sudo chown -R "$USER" target ~/.cargo
         if: always()
 
-  # As an ordinary user on ARM, so with the relay and without clock faults.
+  # As an ordinary user on ARM, so with the relay and without stepped runs.
   arm:
     runs-on: ubuntu-24.04-arm
     timeout-minutes: 40

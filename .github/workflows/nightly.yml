@@ -105,6 +105,21 @@ jobs:
         if: ${{ !cancelled() }}
         run: sudo -E env "PATH=$PATH" "HOME=$HOME" cargo run --release --locked -- suite finds
 
+  # The clocks on an emulated ARM machine. The compiler is the oldest that Cargo.toml allows.
+  arm:
+    runs-on: ubuntu-24.04
+    container: rust:1.94-bookworm
+    timeout-minutes: 90
+    env:
+      RUSTUP_TOOLCHAIN: 1.94.0
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target aarch64-unknown-linux-gnu
+      - run: apt-get update && apt-get install --yes qemu-system-arm gcc-aarch64-linux-gnu cpio golang-go
+      - run: bash .ci/arm
+
   # Every planted bug must be found, and the correct system must cause no alarm.
   bugs:
     needs: build

@@ -10,14 +10,14 @@ jobs:
     strategy:
       matrix:
         include:
-          - { runner: ubuntu-24.04, machine: x86_64, faults: "kill,partition,torn-write,clock-step" }
-          - { runner: ubuntu-24.04-arm, machine: aarch64, faults: "kill,partition,torn-write" }
+          - { runner: ubuntu-24.04, machine: x86_64 }
+          - { runner: ubuntu-24.04-arm, machine: aarch64 }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     env:
       RUSTUP_TOOLCHAIN: 1.95.0
       TARGET: ${{ matrix.machine }}-unknown-linux-gnu
-      FAULTS: ${{ matrix.faults }}
+      FAULTS: kill,partition,torn-write,clock-step
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
