@@ -272,8 +272,8 @@ impl FaultyDisk for Disk {
     }
 
     fn file(&self, path: &str) -> Option<FileId> {
-        let walked = self.shared.lock().tree.walk();
-        walked.into_iter().find(|(found, _)| found == path).map(|(_, number)| FileId(number))
+        let tree = &self.shared.lock().tree;
+        path.split('/').try_fold(ROOT, |parent, name| tree.lookup(parent, OsStr::new(name)).ok()).map(FileId)
     }
 
     fn path(&self, file: FileId) -> Option<String> {
