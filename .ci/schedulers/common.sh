@@ -1,7 +1,7 @@
 # What the tests share. Each begins in an empty directory, with the program under test in $HARNESS.
 
 cp "$HARNESS" harness
-cp "$examples/black-box/black-box.toml" mykv.toml
+cp "$examples/../cluster-under-test/systems/bundled/black-box/black-box.toml" mykv.toml
 # A night ends after these runs, not after its budget. A shard performs its two runs in turn, so it can be killed between them.
 echo 'entries = [{ name = "search", search = "guided", runs = 6, run.system = "mykv.toml" }]' > nightly.toml
 export XDG_CACHE_HOME=$PWD/cache

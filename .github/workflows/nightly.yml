@@ -168,7 +168,7 @@ jobs:
           path: target/release
       - run: |
           chmod +x target/release/*
-          target/release/harness report results/saved/*/
+          target/release/harness report harness/tests/records/*/
           # The planted bugs leave examples of most kinds of violations.
           for bug in $(target/release/harness list bugs | awk '/^  [a-z]/ { print $1 }'); do
             target/release/self-test simulate --bug "$bug" --runs 30 || [ $? -le 2 ]

@@ -1,5 +1,5 @@
 //! Tests two counters of the saved failures: the time without a leader, and the time with two leaders. The script
-//! `results/saved/leadership.py` computes the expected values from the same files, independently of the checkers.
+//! `harness/tests/records/leadership.py` computes the expected values from the same files, independently of the checkers.
 
 use std::fs;
 use std::path::Path;
@@ -24,7 +24,8 @@ const EXPECTED: [(&str, f64, f64); 8] = [
 #[test]
 fn saved_failures_have_the_leaders_that_their_traces_show() {
     for (name, leaderless_ms, two_leaders_ms) in EXPECTED {
-        let evidence = read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../results/saved").join(name));
+        let evidence =
+            read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../harness/tests/records").join(name));
         let counters = history_checker::counters(&evidence);
         assert_eq!(
             [counters["leaderless_ms"], counters["two_leaders_ms"]],

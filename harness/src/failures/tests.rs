@@ -1,4 +1,4 @@
-//! The states of violations under committed files, on made-up occurrences and on the runs in `results/saved`.
+//! The states of violations under committed files, on made-up occurrences and on the runs in `tests/records`.
 
 use std::path::Path;
 
@@ -33,7 +33,7 @@ pub(crate) fn occurrence(night: &str, keys: &[&str], faults: &[&str]) -> Occurre
 }
 
 fn recorded(name: &str) -> Occurrence {
-    let run = Path::new(env!("CARGO_MANIFEST_DIR")).join("../results/saved").join(name);
+    let run = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/records").join(name);
     Named::open(&run).expect(name).occurrence().expect(name).clone()
 }
 

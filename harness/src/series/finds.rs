@@ -57,9 +57,8 @@ mod tests {
     #[test]
     fn saved_failures_resemble_only_their_finds() {
         let find_in = |name: &str, edit: &dyn Fn(&mut Plan)| {
-            let run =
-                RunDir::open(format!("{}/../results/saved/{name}", env!("CARGO_MANIFEST_DIR")).as_ref())
-                    .expect(name);
+            let run = RunDir::open(format!("{}/tests/records/{name}", env!("CARGO_MANIFEST_DIR")).as_ref())
+                .expect(name);
             let (evidence, _) = crate::results::evidence::read_evidence(&run).expect(name);
             let mut plan = run.read_plan().expect(name);
             edit(&mut plan);

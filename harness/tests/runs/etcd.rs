@@ -66,7 +66,7 @@ fn etcd_survives_compactions_changes_of_version_and_a_restoration() {
 #[ignore = "downloads a system; runs every night"]
 fn the_stale_read_of_etcd_is_found_through_grpc() {
     let scratch = Scratch::new("etcd-grpc");
-    let system = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/etcd/grpc.toml");
+    let system = concat!(env!("CARGO_MANIFEST_DIR"), "/../cluster-under-test/systems/bundled/etcd/grpc.toml");
     let args = ["test", "--system", system, "--scenario", "late-responses-to-old-leader", "--runs", "5"];
     let text = shown(&harness(scratch.path(), &args).output().expect("the harness starts"));
     assert!(text.contains("like the known bug etcd-stale-read"), "{text}");

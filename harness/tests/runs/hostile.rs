@@ -293,10 +293,7 @@ fn tempfile(directory: &Path) -> (PathBuf, File) {
 fn prepare(at: &Path) {
     let write = |name: &str, text: &str| fs::write(at.join(name), text).expect("a scratch file");
     write_run(&at.join("valid"));
-    copy(
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("../results/saved/ack-before-commit"),
-        &at.join("invalid"),
-    );
+    copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/records/ack-before-commit"), &at.join("invalid"));
     decompress_history(&at.join("invalid"));
     for run in ["damaged", "truncated", "foreign", "piped"] {
         copy(&at.join("valid"), &at.join(run));

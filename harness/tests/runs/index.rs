@@ -17,7 +17,7 @@ fn text(path: &Path) -> &str {
 
 /// Copies a saved failure to `results` as a run with this date.
 fn add_run(results: &Path, saved: &str, date: &str) -> PathBuf {
-    let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("../results/saved").join(saved);
+    let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/records").join(saved);
     let run = results.join("raft-kv-register").join(format!("{date}-1"));
     fs::create_dir_all(run.join("nodes")).expect("a new directory");
     for file in ["plan.json", "history.jsonl.gz", "findings.json"] {

@@ -302,7 +302,7 @@ fn a_violation_shows_the_response_that_counted_as_a_refusal() {
 
 #[apply(case)]
 fn the_actions_of_a_description_work_under_other_faults() {
-    let actions = include_str!("../../../examples/raft-kv/raft-kv.toml");
+    let actions = include_str!("../../../cluster-under-test/systems/bundled/raft-kv/raft-kv.toml");
     let actions = &actions[actions.find("[actions]").expect("it has actions")..];
     let node = NODE.replace(r#""--seed","#, r#""--trace", "{trace}", "--seed","#);
     let steps = r#"[actions]

@@ -24,7 +24,7 @@ fn every_version_and_every_example_is_valid_without_faults() {
         names.push(name.to_owned());
         names.extend(packages.iter().skip(1).map(|package| format!("{name}@{}", package.version)));
     }
-    // The descriptions in subdirectories are bundled.
+    // The descriptions in subdirectories need a build or other preparation.
     let examples =
         fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples")).expect("a directory");
     let paths = examples.map(|entry| entry.expect("an entry").path());

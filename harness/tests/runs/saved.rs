@@ -11,13 +11,13 @@ use harness::results::run_dir::RunDir;
 
 use crate::common::{Scratch, copy};
 
-fn results() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../results")
+fn records() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/records")
 }
 
 #[apply(case)]
 fn saved_failures_have_the_same_findings_as_when_they_were_saved() {
-    let places = saved::all(&results().join("saved")).expect("the saved failures can be read");
+    let places = saved::all(&records()).expect("the saved failures can be read");
     assert!(!places.is_empty(), "without saved failures, this test checks nothing");
     // Judging writes files into the directory of a run.
     let scratch = Scratch::new("saved");
@@ -37,7 +37,7 @@ fn saved_failures_have_the_same_findings_as_when_they_were_saved() {
 /// The explanation must contain the active faults, the leaders, the values that were read, and the violated rule.
 #[apply(case)]
 fn a_saved_stale_read_is_explained() {
-    let place = results().join("saved").join("stale-read-of-a-cut-off-leader");
+    let place = records().join("stale-read-of-a-cut-off-leader");
     let found = read_findings(&place).expect("findings are saved with the failure");
     let run = RunDir::open(&place).expect("it has a history");
     let (evidence, _) = read_evidence(&run).expect("it can be read");

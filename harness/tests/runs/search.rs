@@ -48,7 +48,7 @@ fn a_fault_on_the_leader_waits_for_its_successor_on_fast_clocks() {
 fn a_scenario_with_a_learner_is_refused_for_a_system_without_learners() {
     let scratch = Scratch::new("scenarios-learner");
     let file = scratch.path().join("mine.toml");
-    let lines = include_str!("../../../examples/black-box/black-box.toml").lines();
+    let lines = include_str!("../../../cluster-under-test/systems/bundled/black-box/black-box.toml").lines();
     let kept = Vec::from_iter(lines.filter(|line| !line.starts_with("promote =")));
     fs::write(&file, kept.join("\n").replace("\"black-box\"", "\"mine\"")).expect("the file is ours");
     let system = file.to_str().expect("UTF-8");

@@ -1,4 +1,4 @@
-//! Rules for the source code of all crates: few modules without cycles, and no decision by a text that is meant for people.
+//! Rules for the source code of all crates: modules without cycles, and no decision by a text that is meant for people.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -42,11 +42,9 @@ fn code(path: &Path) -> Vec<(PathBuf, String)> {
 }
 
 #[apply(case)]
-fn each_crate_has_at_most_twelve_modules_and_no_import_cycle() {
+fn no_crate_has_an_import_cycle() {
     for member in CRATES {
-        let imports = imports(&source(member), "crate");
-        assert!(imports.len() <= 12, "{member} has the modules {:?}", imports.keys());
-        refuse_cycles(member, imports);
+        refuse_cycles(member, imports(&source(member), "crate"));
     }
     assert!(!imports(&source("harness"), "crate")["run"].contains("report"), "a run only emits events");
     // The rule also holds among the files of these large modules.

@@ -39,7 +39,8 @@ fn zookeeper_survives_the_death_of_its_leader() {
 #[ignore = "downloads a system; runs every night"]
 fn client_elections_are_valid_although_a_deposed_client_may_still_believe_it_leads() {
     let scratch = Scratch::new("zookeeper-election");
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/zookeeper/zookeeper.toml");
+    let file = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../cluster-under-test/systems/bundled/zookeeper/zookeeper.toml");
     let args = ["test", "--nodes", "3", "--workload", "election", "--faults", "none", "--time-limit", "12"];
     let rest = ["--recovery-limit", "90", "--seed", "1", "--json", "--system", file.to_str().expect("ours")];
     let output = harness(scratch.path(), &[&args[..], &rest].concat()).output().expect("the harness starts");

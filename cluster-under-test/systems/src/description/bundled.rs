@@ -1,6 +1,6 @@
-//! The descriptions in `examples/` that are part of the harness program, so that `--system NAME` selects them.
+//! The descriptions in `bundled/` that are part of the harness program, so that `--system NAME` selects them.
 //!
-//! The path of a bundled description is relative to `examples/`, and is the same on every machine. Before a run, the
+//! The path of a bundled description is relative to `bundled/`, and is the same on every machine. Before a run, the
 //! harness writes their files into its cache, where nodes and client programs read them.
 
 use std::fs;
@@ -13,7 +13,7 @@ use crate::file;
 use crate::node::program::sha256_of;
 
 // The paths of the bundled descriptions as `BUNDLED`, and the path and the contents of each file beside them as `FILES`.
-include!(concat!(env!("OUT_DIR"), "/examples.rs"));
+include!(concat!(env!("OUT_DIR"), "/bundled.rs"));
 
 /// Returns the bundled descriptions.
 pub(crate) fn all() -> impl Iterator<Item = &'static DescriptionFile> + Clone {
@@ -42,7 +42,7 @@ pub(super) fn text(path: &Path) -> Option<&'static str> {
 /// harness can share the cache.
 pub(crate) fn directory() -> Result<PathBuf> {
     static HASH: LazyLock<String> = LazyLock::new(|| sha256_of(format!("{FILES:?}").as_bytes()));
-    Ok(file::cache()?.join(format!("examples-{}", &HASH[..8])))
+    Ok(file::cache()?.join(format!("bundled-{}", &HASH[..8])))
 }
 
 /// Writes the files that are missing in the cache or were changed there.
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_description_in_the_examples_is_valid() {
+    fn every_description_that_is_bundled_is_valid() {
         let is_description = |name: &str, text: &str| name.ends_with(".toml") && text.contains("\n[node]");
         for (name, text) in FILES.iter().filter(|(name, text)| is_description(name, text)) {
             DescriptionFile::parse(Path::new(name), text).expect("the example is valid");

@@ -63,7 +63,7 @@ pub const MAIN_PROCESS: &str = "main";
 #[serde(deny_unknown_fields)]
 pub struct DescriptionFile {
     /// The absolute path of the description file. Relative paths in the description are relative to the directory of
-    /// this file. The path of a bundled description is relative to `examples/`.
+    /// this file. The path of a bundled description is relative to `bundled/`.
     pub path: PathBuf,
     /// The contents of the file.
     pub description: Description,

@@ -136,15 +136,6 @@ fn an_error_names_a_program_that_does_not_exist() {
 #[test]
 fn every_example_is_valid() {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples");
-    for name in [
-        "consul/consul.toml",
-        "vault/vault.toml",
-        "mongodb/mongodb.toml",
-        "mysql/mysql.toml",
-        "etcd/grpc.toml",
-    ] {
-        DescriptionFile::read(&examples.join(name)).expect("it is valid");
-    }
     for name in ["hashicorp-raft", "etcd-raft", "openraft"] {
         DescriptionFile::read(&examples.join(name).join("kv.toml")).expect("it is valid");
     }

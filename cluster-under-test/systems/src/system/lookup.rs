@@ -13,7 +13,7 @@ use crate::names;
 /// The bundled descriptions whose nodes are hidden subcommands of the harness.
 const BUILT_IN: [&str; 2] = ["raft-kv", "bully"];
 
-/// Returns all systems that have a name: the bundled descriptions of `examples/`.
+/// Returns all systems that have a name: the descriptions in `bundled/`.
 pub fn all() -> impl Iterator<Item = &'static System> + Clone {
     bundled::all().map(|file| described(file).expect("a bundled description is valid"))
 }

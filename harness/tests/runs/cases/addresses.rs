@@ -1,7 +1,7 @@
 //! Nodes that return with their names at new addresses.
 
 use super::Checkout;
-use super::links::{effects, with_example};
+use super::links::{effects, with_system};
 
 /// Moves n2 and n3 of a store that resolves a name for each connection. n1 needs one of them for a quorum.
 #[track_caller]
@@ -18,7 +18,7 @@ fn move_two_replicas(checkout: &Checkout, status: i32, options: &str) {
 
 #[apply(case)]
 fn the_old_address_of_a_node_is_dead_and_its_name_leads_to_the_new_one() {
-    let checkout = with_example("new-address", "quorum");
+    let checkout = with_system("new-address", "quorum");
     move_two_replicas(&checkout, 0, "");
     let faults = checkout.events("fault");
     let evidence = faults[0]["receipt"]["evidence"].as_array().expect("a list");
@@ -30,7 +30,7 @@ fn the_old_address_of_a_node_is_dead_and_its_name_leads_to_the_new_one() {
 #[apply(case)]
 #[ignore = "second tier"]
 fn a_server_that_resolves_its_peers_only_once_does_not_recover() {
-    let checkout = with_example("resolves-once", "quorum");
+    let checkout = with_system("resolves-once", "quorum");
     checkout.edit(
         "quorum.py",
         "\nW, R =",
@@ -49,7 +49,7 @@ fn a_server_that_resolves_its_peers_only_once_does_not_recover() {
 #[ignore = "downloads a system; runs every night"]
 fn etcd_with_host_names_survives_new_addresses() {
     crate::common::fetch("etcd");
-    let checkout = with_example("etcd-names", "etcd");
+    let checkout = with_system("etcd-names", "etcd");
     checkout.edit(
         "etcd.toml",
         r#"advertise-peer-urls", "http://{address}"#,

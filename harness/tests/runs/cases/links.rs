@@ -9,12 +9,12 @@ use super::Checkout;
 
 const TEST: &str = "test --seed 1 --nodes 3 --rate 20";
 
-/// Returns a checkout that also has the files of this directory of `examples/`.
-pub(super) fn with_example(name: &str, example: &str) -> Checkout {
+/// Returns a checkout that also has the files of this bundled system.
+pub(super) fn with_system(name: &str, system: &str) -> Checkout {
     require(Needs::Packets);
     let checkout = Checkout::new(name);
-    for file in fs::read_dir(format!("{}/../examples/{example}", env!("CARGO_MANIFEST_DIR"))).expect(example)
-    {
+    let bundled = concat!(env!("CARGO_MANIFEST_DIR"), "/../cluster-under-test/systems/bundled");
+    for file in fs::read_dir(format!("{bundled}/{system}")).expect(system) {
         let file = file.expect("an entry");
         if file.path().is_file() {
             fs::copy(file.path(), checkout.0.path().join(file.file_name())).expect("a temporary file");
@@ -90,7 +90,7 @@ fn faults_on_a_port_and_on_its_whole_link_overlap() {
 #[apply(case)]
 #[ignore = "second tier"]
 fn a_cut_of_one_of_two_ports_leaves_the_other_open() {
-    let checkout = with_example("two-ports", "quorum");
+    let checkout = with_system("two-ports", "quorum");
     // Each node also sends datagrams to n1, from a port that it has bound.
     let gossip = "import socket, time\ns = socket.socket(type=socket.SOCK_DGRAM)\ns.bind(('', 7946))\n\
               while True: s.sendto(b'alive', ('n1', 7946)); time.sleep(0.1)";

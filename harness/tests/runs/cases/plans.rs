@@ -169,7 +169,10 @@ fn a_rule_whose_events_the_log_lacks_is_not_checked() {
     let patterns = r"leader.term = 'became \S+ at term ([1-9]\d*)'
 leader.leader = 'became leader'
 leader.follower = 'became follower'";
-    checkout.write("mine.toml", include_str!("../../../../examples/black-box/black-box.toml"));
+    checkout.write(
+        "mine.toml",
+        include_str!("../../../../cluster-under-test/systems/bundled/black-box/black-box.toml"),
+    );
     checkout.edit("mine.toml", "library = \"etcd-raft\"", patterns);
     checkout.edit("mine.toml", "name = \"black-box\"", "name = 'mine'");
     let summary = summary(&checkout, "suite pre-vote former-leader --system mine.toml --runs 1");

@@ -62,7 +62,7 @@ fn a_night_continues_the_visits_of_the_one_before() {
 #[apply(case)]
 fn a_phase_that_no_log_shows_does_not_raise_the_load() {
     let checkout = Checkout::without_python("search-invisible");
-    let description = include_str!("../../../../examples/black-box/black-box.toml");
+    let description = include_str!("../../../../cluster-under-test/systems/bundled/black-box/black-box.toml");
     checkout.write(
         "mine.toml",
         &description.replace("leader.snapshot_taken", "# ").replace(r#"["--bug={bug}"],"#, ""),
