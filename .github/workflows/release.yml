@@ -35,7 +35,7 @@ jobs:
         env:
           RUSTFLAGS: -C target-feature=+crt-static
           CARGO_PROFILE_RELEASE_STRIP: symbols
-        run: cargo build --release --locked --package harness --target "$TARGET"
+        run: cargo build --release --locked --package raft-harness --target "$TARGET"
 
       - name: Test
         run: |

@@ -1,7 +1,7 @@
 //! Compares the performance of raft-kv and etcd. Each cluster has three nodes and receives the same requests.
 //!
 //! ```text
-//! cargo bench -p harness --bench beside_etcd
+//! cargo bench --bench beside_etcd
 //! ```
 //!
 //! Each system is started with the options that a run of the harness uses: raft-kv writes its trace, and etcd writes

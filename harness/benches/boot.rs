@@ -3,12 +3,12 @@
 //! processes on loopback.
 //!
 //! ```text
-//! cargo bench -p harness --bench boot
+//! cargo bench --bench boot
 //! ```
 //!
 //! The two variants are measured alternately. They use the same seeds for their election timeouts, because the first election
 //! takes most of the boot time.
-//! `cargo bench -p nemesis --bench round_trip` measures the overhead of the network switch per round trip.
+//! `cargo bench --bench round_trip` measures the overhead of the network switch per round trip.
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -2,7 +2,7 @@
 //! without the hook, with the hook, and with the hook and traced waits. No clock is skewed during the measurement.
 //!
 //! ```text
-//! cargo bench -p harness --bench clock_put
+//! cargo bench --bench clock_put
 //! ```
 //!
 //! Each round measures all variants in order and then in reverse order, so that other load on the machine affects all

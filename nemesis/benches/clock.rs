@@ -2,7 +2,7 @@
 //! process.
 //!
 //! ```text
-//! cargo bench -p nemesis --bench clock
+//! cargo bench --bench clock
 //! ```
 //! The benchmark starts this binary again as the measured program: without a hook, and with each [`ClockLevel`], both with
 //! normal and with skewed clocks. The benchmark measures these configurations in turn. The result is the fastest batch

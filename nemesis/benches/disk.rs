@@ -1,7 +1,7 @@
 //! Measures the overhead of the faulty disk. The benchmark compares writes of 4 KiB to the faulty disk, to the disk of
 //! the temporary directory and to tmpfs, each with and without a sync.
 //!
-//! Run the benchmark with `cargo bench -p nemesis --bench disk`. The temporary directory is `TMPDIR`, or `/tmp` if this
+//! Run the benchmark with `cargo bench --bench disk`. The temporary directory is `TMPDIR`, or `/tmp` if this
 //! variable is not set. The output contains the file system type of the temporary directory.
 
 use std::fs::File;

@@ -1,6 +1,6 @@
 //! Measures how soon an established TCP connection with one request in flight continues after its links are healed.
 //!
-//! Run the benchmark with `cargo bench -p nemesis --bench heal`. If the TUN device is not `/dev/net/tun`, set
+//! Run the benchmark with `cargo bench --bench heal`. If the TUN device is not `/dev/net/tun`, set
 //! `HARNESS_TUN` to its path. The benchmark takes 45 s, because it cuts links three times for 15 s. If the
 //! switch did not redeliver dropped segments, TCP would wait for about another 15 s after each heal.
 

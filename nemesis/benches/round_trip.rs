@@ -7,7 +7,7 @@
 //! CPU. The second result shows the work that the switch adds.
 //!
 //! Only one request is in flight at a time. Requests and replies have 128 bytes, and Nagle's algorithm is disabled. Run
-//! the benchmark with `cargo bench -p nemesis --bench round_trip`. If the TUN device is not `/dev/net/tun`, set
+//! the benchmark with `cargo bench --bench round_trip`. If the TUN device is not `/dev/net/tun`, set
 //! `HARNESS_TUN` to its path.
 
 use std::io::{self, Read, Write};
