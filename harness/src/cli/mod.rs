@@ -20,6 +20,7 @@ use crate::spec::left_out::LeftOut;
 use crate::spec::refuse_unused;
 
 mod check;
+mod child;
 mod clean;
 mod compare;
 #[cfg(test)]
@@ -35,6 +36,7 @@ mod replay;
 mod report;
 mod series;
 mod shrink;
+mod single_run;
 mod suite;
 mod test;
 mod up;
@@ -84,6 +86,9 @@ enum Command {
     /// Print the manual page
     #[command(hide = true)]
     Man(generate::Man),
+    /// Perform one run for another harness
+    #[command(hide = true)]
+    Child(child::ChildArgs),
 }
 
 /// Runs the command line of this process.
@@ -139,6 +144,7 @@ fn run(command: &Command) -> Result<ExitCode> {
         Command::Doctor(args) => doctor::run(args),
         Command::Completions(args) => generate::completions(args),
         Command::Man(args) => generate::man(args),
+        Command::Child(args) => child::run(args),
     }
 }
 

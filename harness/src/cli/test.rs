@@ -1,24 +1,22 @@
 //! `harness test`: runs one plan and prints the verdict, or starts a series of runs.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use checkers::text::count;
 use checkers::{Consistency, Verdict};
 use systems::Reads;
 
-use crate::error::{Error, Result};
-use crate::os::stop::StopRequest;
+use super::single_run::{SingleRun, with_current_programs, with_derived_expectations};
+use crate::error::Result;
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, Planner};
 use crate::report::{self, JudgedRun, files, print_labelled};
 use crate::reproduce::local::{Replacements, localize};
 use crate::results::judgement::Judgement;
-use crate::results::run_dir::{Purpose, RunDir};
-use crate::results::signature::Problem;
+use crate::results::run_dir::RunDir;
 use crate::run::calibrate::Calibrator;
-use crate::run::event::{self, RunEvent};
-use crate::run::{self, EndedRun, RunOptions};
+use crate::run::{self, RunOptions};
 use crate::series::suite::{Suite, SuiteEntry};
 use crate::spec::RunSpec;
 
@@ -36,15 +34,6 @@ pub(super) struct TestArgs {
     /// Allow this plan to start programs that you have not run before
     #[arg(long, requires = "plan", help_heading = super::series::OUTPUT)]
     allow_programs: bool,
-    /// Another harness has started this run, and reads its events. It has checked this machine, and found the programs of the plan
-    #[arg(long, hide = true, requires = "plan")]
-    localized: bool,
-    /// It also notices a change of these programs, whose hashes can cost a tenth of a run
-    #[arg(long, hide = true, requires = "localized")]
-    watched: bool,
-    /// End the run when it has this violation, given as JSON
-    #[arg(long, hide = true, requires = "localized", value_parser = |text: &str| serde_json::from_str::<Problem>(text))]
-    until: Option<Problem>,
     /// Continue until the time limit when a violation has been found
     #[arg(long)]
     keep_going: bool,
@@ -56,38 +45,64 @@ impl TestArgs {
         Suite::single("test", entry)
     }
 
-    /// Judges a run that has just ended, and writes its findings and its page.
-    fn judge(
-        &self,
-        EndedRun { record, error }: EndedRun,
-        directory: &RunDir,
-        plan: &Plan,
-    ) -> Result<Judgement> {
-        let mut judgement = files::judge_record(&record, false);
-        match (judgement.verdict, error) {
-            // The recorded events prove a violation, whatever went wrong afterwards.
-            (Verdict::Invalid, Some(Error { message, help, .. })) => {
-                event::warn(message);
-                help.iter().flat_map(|help| help.lines()).for_each(|line| print_labelled("", line));
-            }
-            (_, Some(error)) => return Err(error),
-            (Verdict::Valid, None) => {
-                // The page comes second, because it links to the files that exist.
-                run::warn(run::remove_unneeded_files(directory, plan, self.series.keep_files));
-                if !self.series.json {
-                    files::add_page(&record, directory, &mut judgement);
-                }
-            }
-            (_, None) => {}
+    /// Draws a plan from the options, after the calibration that it needs, and runs it.
+    fn run_options(&self) -> Result<ExitCode> {
+        let results = &self.series.locations.results;
+        let seed = self.series.seed.unwrap_or_else(super::fresh_seed);
+        let mut planner = Planner::new(&Admitted::spec(self.spec.clone().or_tour(), true)?, false)?;
+        // A mistake in the options is reported before any trial.
+        planner.plan(seed)?;
+        // Printing starts no cluster, and uses only stored results.
+        let calibrator = Calibrator { results, is_anew: false, is_over: &|| self.series.print_spec };
+        let calibrated = calibrator.calibrate(&planner, &planner.open_trials())?;
+        if let Some(failed) = calibrated.failures.into_iter().next() {
+            let run = failed?.run;
+            report::print_progress("the system failed in that calibration run, which has no faults");
+            run::warn(run.make_latest(results));
+            return self.conclude(&files::judge_run(&run)?, &run, &run.read_plan()?);
         }
-        Ok(judgement)
+        planner.calibrate(calibrated.calibration)?;
+        if self.series.print_spec {
+            return super::print(&planner.to_toml()).map(|()| ExitCode::SUCCESS);
+        }
+        self.run_plan(&planner.base.admit(planner.plan(seed)?)?)
+    }
+
+    /// Reads the plan of `--plan`, with the programs of this checkout.
+    fn read_plan(&self, path: &Path) -> Result<Admitted<Plan>> {
+        let mut spec = self.spec.clone();
+        let named = Replacements {
+            system: spec.cluster.system.take(),
+            binary: spec.cluster.binary.take(),
+            other_version: spec.other_version.take(),
+        };
+        let others = spec.to_options();
+        super::refuse_unused(
+            "with --plan",
+            &[(&others, !others.is_empty()), ("--seed", self.series.seed.is_some())],
+        )?;
+        let (plan, local) = localize(&Plan::read(path)?, path, &named, self.allow_programs)?;
+        for line in local.to_text().lines() {
+            report::print_progress(line.trim_start());
+        }
+        with_current_programs(&with_derived_expectations(&plan)?)
+    }
+
+    fn run_plan(&self, plan: &Admitted<Plan>) -> Result<ExitCode> {
+        plan.check_machine()?;
+        let run = SingleRun::enter(plan, &self.series.locations)?;
+        announce(plan, self.plan.is_some());
+        print_labelled("sandbox", &run.sandbox.kind().to_string());
+        let options = RunOptions { keep_going: self.keep_going, until: None, until_step: None };
+        let (record, mut judgement) = run.perform(options, self.series.keep_files)?;
+        if judgement.verdict == Verdict::Valid && !self.series.json {
+            // The page of a valid run comes last, because it links to the files that were kept.
+            files::add_page(&record, &run.directory, &mut judgement);
+        }
+        self.conclude(&judgement, &run.directory, plan)
     }
 
     fn conclude(&self, judgement: &Judgement, run: &RunDir, plan: &Plan) -> Result<ExitCode> {
-        if self.localized {
-            event::emit(RunEvent::Ended(Ok(super::short_path(run.path()).into())));
-            return Ok(ExitCode::SUCCESS);
-        }
         // The run adds to its plan what the nodes have missed.
         let plan = &run.read_plan().unwrap_or_else(|_| plan.clone());
         let text = if self.series.json {
@@ -101,107 +116,17 @@ impl TestArgs {
 }
 
 pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
-    if args.localized {
-        event::listen(run::child::tell_parent);
-    }
-    test(args).inspect_err(|error| event::emit(RunEvent::Ended(Err(error.clone()))))
-}
-
-fn test(args: &TestArgs) -> Result<ExitCode> {
-    let (series, locations) = (&args.series, &args.series.locations);
+    let series = &args.series;
     if series.runs.is_some() || series.budget.is_some() {
         let of_one = [("--keep-going", args.keep_going), ("--plan", args.plan.is_some())];
         super::refuse_unused("in a series of runs", &of_one)?;
         return series.run(args.suite(), &series.options());
     }
     super::refuse_unused("without --runs or --budget", &[("--jobs", series.jobs.is_some())])?;
-    let seed = series.seed.unwrap_or_else(super::fresh_seed);
-    // The plan is drawn before the sandbox is created, so that usage errors are reported first.
-    let admitted = match &args.plan {
-        Some(path) => {
-            let mut spec = args.spec.clone();
-            let named = Replacements {
-                system: spec.cluster.system.take(),
-                binary: spec.cluster.binary.take(),
-                other_version: spec.other_version.take(),
-            };
-            let options = spec.to_options();
-            super::refuse_unused(
-                "with --plan",
-                &[(&options, !options.is_empty()), ("--seed", series.seed.is_some())],
-            )?;
-            let recorded = Plan::read(path)?;
-            let plan = if args.localized {
-                Admitted::plan(recorded, args.allow_programs)?
-            } else {
-                let (plan, local) = localize(&recorded, path, &named, args.allow_programs)?;
-                for line in local.to_text().lines() {
-                    report::print_progress(line.trim_start());
-                }
-                plan
-            };
-            plan.check_system()?;
-            // The settings may have been edited, so derive the expectations that depend on them again.
-            plan.admit(Plan::clone(&plan).with_raft_settings())?
-        }
-        None => {
-            let mut planner = Planner::new(&Admitted::spec(args.spec.clone().or_tour(), true)?, false)?;
-            // A mistake in the options is reported before any trial.
-            planner.plan(seed)?;
-            // Printing starts no cluster, and uses only stored results.
-            let calibrator =
-                Calibrator { results: &locations.results, is_anew: false, is_over: &|| series.print_spec };
-            let calibrated = calibrator.calibrate(&planner, &planner.open_trials())?;
-            if let Some(failed) = calibrated.failures.into_iter().next() {
-                let run = failed?.run;
-                report::print_progress("the system failed in that calibration run, which has no faults");
-                let _is_linked = run.make_latest(&locations.results);
-                return args.conclude(&files::judge_run(&run)?, &run, &run.read_plan()?);
-            }
-            planner.calibrate(calibrated.calibration)?;
-            if series.print_spec {
-                return super::print(&planner.to_toml()).map(|()| ExitCode::SUCCESS);
-            }
-            planner.base.admit(planner.plan(seed)?)?
-        }
-    };
-    // The program file may have changed since the plan was drawn.
-    let (mut plan, mut rebuilt) = (Plan::clone(&admitted), false);
-    for program in plan
-        .program
-        .iter_mut()
-        .chain(&mut plan.other_program)
-        .filter(|_| args.plan.is_some() && !args.watched)
-    {
-        match plan.described.as_ref().filter(|_| program.package.is_none()) {
-            // For a user's own system, a changed program file is allowed: the run shows whether the new build still fails.
-            Some(_) => rebuilt |= systems::image::renew(program)?,
-            None => program.verify()?,
-        }
+    match &args.plan {
+        Some(path) => args.run_plan(&args.read_plan(path)?),
+        None => args.run_options(),
     }
-    let plan = admitted.admit(plan)?;
-    if !args.localized {
-        plan.check_machine()?;
-    }
-    let (sandbox, directory) = locations.enter(&plan, Purpose::Test, Vec::new())?;
-    run::warn(directory.make_latest(&locations.results));
-    if !args.localized {
-        announce(&plan, args.plan.is_some());
-        print_labelled("sandbox", &sandbox.kind().to_string());
-    }
-    if rebuilt {
-        event::warn("the program file has changed since this plan was made");
-    }
-    sandbox.warnings.iter().for_each(event::warn);
-    let _span = tracing::info_span!("run", system = plan.system, seed = plan.seed).entered();
-    let runtime = crate::os::runtime()?;
-    let stop = StopRequest::on_signals(&runtime)?;
-    let options = RunOptions { keep_going: args.keep_going, until: args.until.as_ref(), until_step: None };
-    let ended = runtime.block_on(run::run(&plan, &directory, &sandbox, options, &stop));
-    let judgement = ended.and_then(|ended| args.judge(ended, &directory, &plan));
-    directory.free_space(&plan);
-    let run = Some(super::short_path(directory.path()).into());
-    args.conclude(&judgement.map_err(|error| Error { run, ..error })?, &directory, &plan)
 }
 
 /// Says what is about to run. A plan from a file may start any program, so its commands are shown.

@@ -1,4 +1,4 @@
-//! Runs a plan in a child process: the harness starts itself as `harness test --plan`.
+//! Runs a plan in a child process: the harness starts itself with a hidden command (`cli/child.rs`).
 //!
 //! All commands that execute many runs use this module. Each run needs its own process, because a run enters Linux
 //! namespaces. A process can enter namespaces only once, and only before it starts threads. Separate processes also
@@ -174,13 +174,12 @@ impl Runner {
 
     fn run_child(&self, children: &ChildProcesses, plan: &Admitted<Plan>) -> Result<RunResult> {
         let mut command = this_program();
-        command.args(["test", "--json", "--allow-programs", "--localized", "--plan", "/dev/stdin"]);
-        command.arg("--results").arg(&self.results);
+        command.args(["child", "--results"]).arg(&self.results);
         command
             .args(self.keep_going.then_some("--keep-going"))
             .args(self.until.as_ref().map(|sought| format!("--until={}", serde_json::json!(sought))))
             .args(self.keep_files.then_some("--keep-files"))
-            .args(self.watches_programs.then_some("--watched"));
+            .args(self.watches_programs.then_some("--watches-programs"));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         // SAFETY: prctl is async-signal-safe and allocates no memory. The kernel sends SIGTERM to the child process
         // when the thread that started the child process ends. This thread waits for the child process, so the thread

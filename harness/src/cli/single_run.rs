@@ -1,0 +1,84 @@
+//! One run in this process, from its sandbox to its verdict: for `harness test`, or as the child of a series.
+
+use checkers::Verdict;
+use nemesis::net::Sandbox;
+
+use super::locations::Locations;
+use crate::error::{Error, Result};
+use crate::os::stop::StopRequest;
+use crate::plan::Plan;
+use crate::plan::consent::Admitted;
+use crate::report::{files, print_labelled};
+use crate::results::judgement::Judgement;
+use crate::results::record::Record;
+use crate::results::run_dir::{Purpose, RunDir};
+use crate::run::{self, EndedRun, RunOptions, event};
+
+/// A run that has its sandbox and its directory, but no nodes yet.
+pub(super) struct SingleRun<'a> {
+    plan: &'a Admitted<Plan>,
+    pub sandbox: Sandbox,
+    pub directory: RunDir,
+}
+
+impl<'a> SingleRun<'a> {
+    /// Enters the sandbox. A process can do that only once, and only before it starts threads.
+    pub(super) fn enter(plan: &'a Admitted<Plan>, locations: &Locations) -> Result<Self> {
+        let (sandbox, directory) = locations.enter(plan, Purpose::Test, Vec::new())?;
+        run::warn(directory.make_latest(&locations.results));
+        Ok(Self { plan, sandbox, directory })
+    }
+
+    /// Runs the cluster and judges its record. Writes the findings, and also the page unless the run is valid.
+    pub(super) fn perform(&self, options: RunOptions<'_>, keeps_files: bool) -> Result<(Record, Judgement)> {
+        let Self { plan, sandbox, directory } = self;
+        sandbox.warnings.iter().for_each(event::warn);
+        let _span = tracing::info_span!("run", system = plan.system, seed = plan.seed).entered();
+        let runtime = crate::os::runtime()?;
+        let stop = StopRequest::on_signals(&runtime)?;
+        let ended = runtime.block_on(run::run(plan, directory, sandbox, options, &stop));
+        let judged = ended.and_then(|ended| self.judge(ended, keeps_files));
+        directory.free_space(plan);
+        judged.map_err(|error| Error { run: Some(super::short_path(directory.path()).into()), ..error })
+    }
+
+    fn judge(&self, EndedRun { record, error }: EndedRun, keeps_files: bool) -> Result<(Record, Judgement)> {
+        let judgement = files::judge_record(&record, false);
+        match (judgement.verdict, error) {
+            // The recorded events prove a violation, whatever went wrong afterwards.
+            (Verdict::Invalid, Some(Error { message, help, .. })) => {
+                event::warn(message);
+                for line in help.unwrap_or_default().lines() {
+                    print_labelled("", line);
+                }
+            }
+            (_, Some(error)) => return Err(error),
+            (Verdict::Valid, None) => {
+                run::warn(run::remove_unneeded_files(&self.directory, self.plan, keeps_files))
+            }
+            (_, None) => {}
+        }
+        Ok((record, judgement))
+    }
+}
+
+/// The settings of a plan may have been edited. Checks them, and derives the expectations that depend on them again.
+pub(super) fn with_derived_expectations(plan: &Admitted<Plan>) -> Result<Admitted<Plan>> {
+    plan.check_system()?;
+    plan.admit(Plan::clone(plan).with_raft_settings())
+}
+
+/// The program files may have changed since the plan was drawn. That is an error for a downloaded one. A user's own program may
+/// change: the run then shows whether the new build still fails.
+pub(super) fn with_current_programs(admitted: &Admitted<Plan>) -> Result<Admitted<Plan>> {
+    let mut plan = Plan::clone(admitted);
+    for program in plan.program.iter_mut().chain(&mut plan.other_program) {
+        let is_own = plan.described.is_some() && program.package.is_none();
+        if !is_own {
+            program.verify()?;
+        } else if systems::image::renew(program)? {
+            event::warn("the program file has changed since this plan was made");
+        }
+    }
+    admitted.admit(plan)
+}
