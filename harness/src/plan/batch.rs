@@ -10,7 +10,7 @@
 //!
 //! All answers are functions of the options, the calibration, the visits and the seed. The caches only save time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use checkers::timeline::Counter;
@@ -46,6 +46,30 @@ pub(crate) struct Space {
     pub possible: Vec<(Combination, Option<String>)>,
     /// The rows and the faults that are in no possible combination.
     pub left_out: LeftOut,
+}
+
+impl Space {
+    fn has_fault_of(&self, combination: &Combination) -> bool {
+        self.possible.iter().any(|(other, _)| other.fault() == combination.fault())
+    }
+
+    /// Hundreds of combinations may be impossible, so this reports a missing row or fault once, with its first reason.
+    fn leave_out(&mut self, mut refused: Vec<(&Combination, Error)>) {
+        // Faults that work in other rows come first: their error is about the row, and not about the fault.
+        refused.sort_by_cached_key(|(combination, _)| !self.has_fault_of(combination));
+        let mut named = BTreeSet::new();
+        for (combination, error) in &refused {
+            let has_row = self.possible.iter().any(|(other, _)| other.row == combination.row);
+            let (kind, name) = match combination.fault() {
+                _ if !has_row => (Omitted::Scenario, &*combination.row),
+                Some(fault) if !self.has_fault_of(combination) => (Omitted::Fault, fault.name),
+                _ => (Omitted::Scenario, &*combination.name),
+            };
+            if named.insert(name) {
+                self.left_out.refuse(kind, name, error);
+            }
+        }
+    }
 }
 
 /// What the scripts of one run have in common.
@@ -107,13 +131,12 @@ impl Planner {
             if space.possible.iter().any(|(known, _)| known.name == combination.name) {
                 continue;
             }
-            let visit = Visit::of(combination, None);
-            let requirements = self.requirements(&visit).inspect_err(|error| {
-                tracing::trace!(combination = %combination.name, reason = %error.message, "left out of the search");
-            });
-            match requirements {
+            match self.requirements(&Visit::of(combination, None)) {
                 Ok(_) => space.possible.push((combination.clone(), self.lacks(combination))),
-                Err(error) => refused.push((combination, error)),
+                Err(error) => {
+                    tracing::trace!(combination = %combination.name, reason = %error.message, "left out of the search");
+                    refused.push((combination, error));
+                }
             }
         }
         // A workload that the clients do not support needs no mention. One that only lacks a declaration gets a hint.
@@ -124,25 +147,7 @@ impl Planner {
                 space.left_out.add(Omitted::Preference, workload.name, reason);
             }
         }
-        // Hundreds of cells may be impossible, so report a missing row or column once, with the reason of its first cell.
-        // Faults that work in other rows are sorted first: their error is about the row, and not about the fault.
-        let has_fault = |combination: &Combination| {
-            space.possible.iter().any(|(other, _)| other.fault() == combination.fault())
-        };
-        refused.sort_by_cached_key(|(combination, _)| !has_fault(combination));
-        let mut named = Vec::new();
-        for (combination, error) in &refused {
-            let has_row = space.possible.iter().any(|(other, _)| other.row == combination.row);
-            let (kind, name) = match combination.fault() {
-                _ if !has_row => (Omitted::Scenario, &*combination.row),
-                Some(fault) if !has_fault(combination) => (Omitted::Fault, fault.name),
-                _ => (Omitted::Scenario, &*combination.name),
-            };
-            if !named.contains(&name) {
-                named.push(name);
-                space.left_out.refuse(kind, name, error);
-            }
-        }
+        space.leave_out(refused);
         space
     }
 
@@ -214,14 +219,16 @@ impl Planner {
         // `context.rs`). The visit then falls back to the system's default Raft settings.
         let mut usual = preferred.clone();
         (usual.cluster.pre_vote, usual.cluster.check_quorum, usual.cluster.reads) = (None, None, None);
-        let mut result = Err(Error::usage("no cluster size suits it"));
+        let mut refusal = Error::usage("no cluster size suits it");
         for nodes in sizes {
             for prefers in [&preferred, &usual] {
-                result =
-                    result.or_else(|_| self.requirements_with(visit, scenario.as_deref(), prefers, nodes));
+                match self.requirements_with(visit, scenario.as_deref(), prefers, nodes) {
+                    Ok(requirements) => return Ok(requirements),
+                    Err(error) => refusal = error,
+                }
             }
         }
-        result
+        Err(refusal)
     }
 
     /// Like [`requirements`](Self::requirements), for one size of the cluster and one set of preferred options.
@@ -232,64 +239,74 @@ impl Planner {
         prefers: &RunSpec,
         nodes: Option<u16>,
     ) -> Result<RunRequirements<Setup>> {
-        if let Some(nodes @ ..3) = nodes.filter(|_| self.given.cluster.nodes.is_none()) {
+        if self.given.cluster.nodes.is_none()
+            && let Some(nodes @ ..3) = nodes
+        {
             self.check_small_cluster()?;
-            self.base
-                .calibration
-                .obstacle_to_size(nodes)
-                .map_or(Ok(()), |reason| Err(Error::usage(reason)))?;
-        }
-        let candidates = self.candidates(prefers, nodes.unwrap_or(3));
-        // Most preferences may be dropped. But the row of large values would test nothing without its option.
-        let Candidates { wanted, plans, refusal } = &*candidates;
-        let is_missing = |plan: &Plan| plan.value_bytes < prefers.value_bytes;
-        // Draw the script in each mode. The scripts are discarded: they only show which modes work, and what the run needs.
-        let mut drawn = Vec::new();
-        let mut error = Error::usage(refusal.as_deref().unwrap_or("the options do not allow it"));
-        for plan in plans.iter().filter(|plan| !is_missing(plan)) {
-            match self.context(plan).visit(visit, scenario) {
-                Ok(script) => drawn.push((plan.stepped, script)),
-                Err(reason) => error = reason,
+            if let Some(reason) = self.base.calibration.obstacle_to_size(nodes) {
+                return Err(Error::usage(reason));
             }
         }
-        let Some((is_stepped, script)) = drawn.first() else { return Err(error) };
-        let is_burst = visit.combination.fault().is_some()
-            && script
-                .steps
-                .iter()
-                .any(|step| matches!(step, Instruction::StepCommand(StepCommand::Write(..))));
-        if is_burst && self.base.system().client.is_program() {
+        let candidates = self.candidates(prefers, nodes.unwrap_or(3));
+        let (script, is_stepped) = self.sample_script(visit, scenario, prefers, &candidates)?;
+        let has_burst =
+            script.steps.iter().any(|step| matches!(step, Instruction::StepCommand(StepCommand::Write(..))));
+        if has_burst && visit.combination.fault().is_some() && self.base.system().client.is_program() {
             return Err(Error::usage("each write of a burst would need its own client program"));
         }
 
         // Faulty disks separate runs only among the many scripts with default options. Scripts with other options are too few
         // to fill two kinds of runs, and the basics should need few boots.
-        let is_usual = *wanted == RunSpec::default() && !visit.is_basic;
-        let costly = [Needs::Threads, Needs::Steps]
-            .into_iter()
-            .chain(is_usual.then_some(Needs::Disks))
-            .filter(|&costly| needs(script, costly));
+        let mut costly = vec![Needs::Threads, Needs::Steps];
+        if candidates.wanted == RunSpec::default() && !visit.is_basic {
+            costly.push(Needs::Disks);
+        }
+        costly.retain(|&mechanism| needs(&script, mechanism));
         // A change of version restricts all later faults, assertions are about a whole run, and a raised load takes long.
-        let is_alone = needs(script, Needs::Versions)
+        let is_alone = needs(&script, Needs::Versions)
             || scenario.is_some_and(Scenario::has_assertions)
             || visit.load_level > Some(0);
-        let run_ms = self
-            .given
-            .time_limit
-            .map_or(SEARCH_TIMEOUTS * self.base.settings.election_ms, |_| self.base.time_limit_ms);
         Ok(RunRequirements {
-            setup: Setup {
-                nodes,
-                wanted: wanted.clone(),
-                is_stepped: (drawn.len() == 1).then_some(*is_stepped),
-                costly: costly.collect(),
-            },
-            length: if is_alone {
-                1.0
-            } else {
-                script.length_ms(self.base.settings.election_ms) as f64 / run_ms as f64
-            },
+            setup: Setup { nodes, wanted: candidates.wanted.clone(), is_stepped, costly },
+            length: if is_alone { 1.0 } else { self.share_of_run(&script) },
         })
+    }
+
+    /// Draws the script of a visit in each possible mode. Returns one, which shows what the run needs, and if only one mode
+    /// works, whether that is the stepped one.
+    fn sample_script(
+        &self,
+        visit: &Visit,
+        scenario: Option<&Scenario>,
+        prefers: &RunSpec,
+        candidates: &Candidates,
+    ) -> Result<(Script, Option<bool>)> {
+        let mut refusal =
+            Error::usage(candidates.refusal.as_deref().unwrap_or("the options do not allow it"));
+        let mut sample = None;
+        for plan in &candidates.plans {
+            // Most preferences may be dropped. But the row of large values would test nothing without its option.
+            if plan.value_bytes < prefers.value_bytes {
+                continue;
+            }
+            match (self.context(plan).visit(visit, scenario), &mut sample) {
+                (Ok(script), None) => sample = Some((script, Some(plan.stepped))),
+                (Ok(_), Some((_, only_mode))) => *only_mode = None,
+                (Err(error), _) => refusal = error,
+            }
+        }
+        sample.ok_or(refusal)
+    }
+
+    /// The part of a run's time that a script takes.
+    fn share_of_run(&self, script: &Script) -> f64 {
+        let election_ms = self.base.settings.election_ms;
+        let run_ms = if self.given.time_limit.is_some() {
+            self.base.time_limit_ms
+        } else {
+            SEARCH_TIMEOUTS * election_ms
+        };
+        script.length_ms(election_ms) as f64 / run_ms as f64
     }
 
     /// Resolves preferred options for a cluster of this size, in each mode.
@@ -401,7 +418,6 @@ impl Planner {
             combination: combination.name.clone(),
             visit: visit.number,
             effort: visit.load_level,
-
             injections: injections.map(|(nth, _)| nth).collect(),
             is_provable: self.lacks(combination).is_none(),
             counters,

@@ -75,48 +75,33 @@ pub(crate) fn localize(
         None => (find_system(recorded, record)?, None),
     };
 
-    let mut plan = with_system(recorded, system);
-
     // Until the plan is admitted, only paths are looked up, because asking a program for its version starts it.
-    let own = |path: PathBuf| Program { path, ..Program::default() };
-    let absolute = |path: &String| std::path::absolute(path).map_err(Error::usage);
+    let mut plan = with_system(recorded, system);
     let keeps_version = version.is_none() && plan.system == recorded.system;
-    // Naming a program on the command line is consent to start it. That lapses below if any path comes from the record.
-    let mut is_named = named.system.is_some()
-        || (named.binary.is_some() && system.recorded().is_none_or(DescriptionFile::is_bundled));
-    plan.program = match (&named.binary, &recorded.program, system.recorded()) {
-        (Some(path), ..) => Some(own(absolute(path)?)),
-        (None, _, None) => None,
-        (None, Some(program), _) if keeps_version && was_given(recorded, program) => {
-            is_named = false;
-            Some(own(find_program(&program.path, record)?))
-        }
-        (None, _, Some(file)) if system.download.is_empty() => {
-            Some(own(file.program_path().map_err(|error| error.help(HELP))?))
-        }
-        (None, Some(program), _) if keeps_version && named.system.is_none() => Some(program.clone()),
-        (None, Some(program), _) if keeps_version => fetch::program(system, Some(&program.version))?,
-        (None, ..) => fetch::program(system, version)?,
+    let kept =
+        recorded.program.as_ref().filter(|_| keeps_version && named.binary.is_none() && !system.is_built_in);
+    let from_record = kept.filter(|program| was_given(recorded, program));
+    plan.program = if let Some(path) = &named.binary {
+        Some(program_at(path)?)
+    } else if let Some(program) = from_record {
+        Some(program_at(find_program(&program.path, record)?)?)
+    } else if system.is_built_in {
+        None
+    } else if system.download.is_empty() {
+        Some(program_at(system.file.program_path().map_err(|error| error.help(HELP))?)?)
+    } else if kept.is_some() && named.system.is_none() {
+        kept.cloned()
+    } else {
+        fetch::program(system, kept.map(|program| &*program.version).or(version))?
     };
-    match (&named.other_version, &mut plan.other_program) {
-        (Some(_), None) => {
-            return Err(Error::usage("--other-version has no effect on a run with one version"));
-        }
-        (Some(path), Some(other)) => *other = own(absolute(path)?),
-        (None, Some(other)) => {
-            is_named = false;
-            if other.package.is_none() {
-                *other = own(find_program(&other.path, record)?);
-                if plan.program.as_ref().is_some_and(|program| program.path == other.path) {
-                    let message =
-                        format!("both versions of the record would be {}", shell::quoted(&other.path));
-                    return Err(Error::usage(message).help("name them with --binary and --other-version"));
-                }
-            }
-        }
-        (None, None) => {}
-    }
-    let admitted = Admitted::plan(plan, allows_programs || is_named)?;
+    plan.other_program = other_program(&plan, record, named)?;
+
+    // Naming the programs on the command line is consent to start them, unless the record adds one.
+    let is_bundled = system.recorded().is_none_or(DescriptionFile::is_bundled);
+    let is_named = named.system.is_some() || (named.binary.is_some() && is_bundled);
+    let record_adds_one =
+        from_record.is_some() || (plan.other_program.is_some() && named.other_version.is_none());
+    let admitted = Admitted::plan(plan, allows_programs || (is_named && !record_adds_one))?;
 
     // The programs may start now, so fill in their versions and digests.
     let mut plan = Plan::clone(&admitted);
@@ -142,6 +127,29 @@ pub(crate) fn localize(
         differences: differences(recorded, &plan),
     };
     Ok((admitted.admit(plan)?, local))
+}
+
+/// A program of which only the path is known.
+fn program_at(path: impl AsRef<Path>) -> Result<Program> {
+    Ok(Program { path: std::path::absolute(path).map_err(Error::usage)?, ..Program::default() })
+}
+
+/// Finds the other version of a plan that already has its local program.
+fn other_program(plan: &Plan, record: &Path, named: &Replacements) -> Result<Option<Program>> {
+    match (&plan.other_program, &named.other_version) {
+        (None, None) => Ok(None),
+        (None, Some(_)) => Err(Error::usage("--other-version has no effect on a run with one version")),
+        (Some(_), Some(path)) => program_at(path).map(Some),
+        (Some(downloaded), None) if downloaded.package.is_some() => Ok(Some(downloaded.clone())),
+        (Some(other), None) => {
+            let path = find_program(&other.path, record)?;
+            if plan.program.as_ref().is_some_and(|program| program.path == path) {
+                let message = format!("both versions of the record would be {}", shell::quoted(&path));
+                return Err(Error::usage(message).help("name them with --binary and --other-version"));
+            }
+            program_at(path).map(Some)
+        }
+    }
 }
 
 /// Admits the plan of the run directory `record` with the description of this checkout, in order to run its `workload.check`.
