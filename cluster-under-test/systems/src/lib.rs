@@ -34,4 +34,4 @@ pub use node::{NodeSpec, parameters, program};
 pub use protocol::etcd::{Posted, simulated_client};
 
 pub use protocol::{BoxFuture, Client, ClientOptions, Guard, Lease, Padding, RequestError};
-pub use system::{System, all, find, find_version, of, rules};
+pub use system::{System, all, find, find_version, of};

@@ -73,7 +73,7 @@ impl Selection {
 /// Refuses a name that no bug has, and suggests the nearest one.
 fn check_names(names: &[String]) -> Result<()> {
     for name in names {
-        systems::rules(Some(name))?;
+        harness::plan::raft_kv_rules(Some(name))?;
     }
     Ok(())
 }

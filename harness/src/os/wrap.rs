@@ -2,6 +2,8 @@
 
 use std::os::fd::AsFd;
 
+use textwrap::{Options, WordSplitter};
+
 /// The column at which the text after a label begins.
 const TEXT_COLUMN: usize = 11;
 /// A narrower terminal breaks the lines itself.
@@ -33,18 +35,15 @@ fn wrap(line: &str, width: usize, indent: usize) -> String {
     // The row of a table continues in its last column, if that leaves enough space.
     let last_column = line.trim_end().rfind("  ").map_or(0, |gap| line[..gap].chars().count() + 2);
     let indent = if (TEXT_COLUMN..=width * 3 / 5).contains(&last_column) { last_column } else { indent };
-    let (mut wrapped, mut column) = (String::new(), 0);
-    for word in line.split_inclusive(' ') {
-        let length = word.trim_end().chars().count();
-        if length > 0 && column > indent && column + length > width {
-            wrapped.truncate(wrapped.trim_end().len());
-            wrapped += &format!("\n{:indent$}", "");
-            column = indent;
-        }
-        wrapped += word;
-        column += word.chars().count();
+    if line.chars().count() <= width {
+        return line.to_owned();
     }
-    wrapped
+    // The label stays on the line of the first word, however long that is.
+    let start = line.char_indices().take(indent).filter(|(_, character)| *character == ' ').last();
+    let (label, text) = line.split_at(start.map_or(0, |(space, _)| space + 1));
+    let spaces = " ".repeat(indent);
+    let options = Options::new(width).break_words(false).word_splitter(WordSplitter::NoHyphenation);
+    textwrap::fill(text, options.initial_indent(label).subsequent_indent(&spaces))
 }
 
 #[cfg(test)]

@@ -50,6 +50,7 @@ pub(crate) use options::{FaultSource, OPERATION_TIMEOUT_MS};
 pub use planner::Planner;
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
+pub use validate::raft_kv_rules;
 
 use nemesis::actor::{Execution, Failover};
 use nemesis::faults::Needs;

@@ -10,6 +10,8 @@ use checkers::{Consistency, Topology};
 use nemesis::faults::{BEFORE, Fault, NAMED_PROCESS, Needs, Params};
 use nemesis::script::{Injection, Instruction, Script};
 use nemesis::target::{Target, TargetError};
+use raft_kv::bugs::BUGS;
+use raft_kv::raft::rules::{PAPER, Rules};
 use systems::names::is_plain_name;
 use systems::{Action, Guard, MAIN_PROCESS, NODES_MAX, TIMEOUT_MAX_MS};
 
@@ -29,6 +31,18 @@ const TCP_RTO_MIN_MAX_MS: u64 = 60_000;
 const TCP_WINDOW_MAX: u64 = 5000;
 const TCP_NAME_BYTES_MAX: usize = 15;
 
+/// Returns the rules of raft-kv with this planted bug, or without one, those of the Raft paper.
+///
+/// # Errors
+///
+/// Fails if there is no such bug.
+pub fn raft_kv_rules(bug: Option<&str>) -> Result<&'static Rules> {
+    match bug {
+        None => Ok(&PAPER),
+        Some(name) => Ok(&systems::names::find("bug", name, BUGS.iter().copied(), |bug| bug.name)?.rules),
+    }
+}
+
 impl Plan {
     /// Checks the values of the plan like options of the command line, because a plan may have been edited. Does not
     /// check whether this machine and the system can run the plan, because some commands read a plan without starting
@@ -44,7 +58,7 @@ impl Plan {
     fn check_fields(&self) -> Result<()> {
         // The names of the system and of the bug must be known, because they are used as names of directories.
         let name = &systems::of(&self.system, self.described.as_ref())?.name;
-        systems::rules(self.settings.bug.as_deref())?;
+        raft_kv_rules(self.settings.bug.as_deref())?;
         self.check_ranges()?;
         if *name != self.system {
             let message =
@@ -178,6 +192,7 @@ impl Plan {
                 ("--speed", self.stepped && self.speed() > 1),
             ],
         )?;
+        raft_kv_rules(self.settings.bug.as_deref())?;
         system.check(self.nodes, self.program.as_ref(), &self.settings)?;
         let mut kinds = Vec::new();
         for workload in self.workloads() {

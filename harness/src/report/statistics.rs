@@ -1,6 +1,8 @@
 //! Statistics of a sample of runs: medians and rates, each with a confidence interval. No distribution is assumed.
 
 use serde::Serialize;
+use statrs::distribution::{Binomial, DiscreteCDF};
+use statrs::function::beta::inv_beta_reg;
 
 /// An estimate with its confidence interval of at least 95 %.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
@@ -22,32 +24,23 @@ impl std::fmt::Display for Estimate {
 /// The maximum probability that the true value is below the interval. The same maximum applies to the probability that
 /// the true value is above the interval.
 const TAIL: f64 = 0.025;
+
 /// The median of the values, with the interval between two order statistics (sign test interval). With fewer than six
 /// values, no interval between order statistics has 95 % confidence, so the interval is the whole range of the values.
 /// Returns `None` if there are no values.
 pub fn median(values: &[f64]) -> Option<Estimate> {
+    if values.is_empty() {
+        return None;
+    }
     let mut sorted = values.to_vec();
     sorted.sort_unstable_by(f64::total_cmp);
-    let (first, last) = (*sorted.first()?, *sorted.last()?);
-    let (n, middle) = (sorted.len(), sorted.len() / 2);
-    let value = if n % 2 == 1 { sorted[middle] } else { f64::midpoint(sorted[middle - 1], sorted[middle]) };
+    let n = sorted.len();
+    let value = f64::midpoint(sorted[(n - 1) / 2], sorted[n / 2]);
     // The number of values below the true median has a binomial distribution with p = ½. At each end, the interval
     // excludes as many values as possible, provided that their cumulative probability is at most `TAIL`.
-    let mut excluded = 0;
-    let (mut probability, mut below) = (0.5_f64.powi(i32::try_from(n).unwrap_or(i32::MAX)), 0.0);
-    while excluded < middle {
-        below += probability;
-        if below > TAIL {
-            break;
-        }
-        probability *= (n - excluded) as f64 / (excluded + 1) as f64;
-        excluded += 1;
-    }
-    let (low, high) = match excluded {
-        0 => (first, last),
-        _ => (sorted[excluded - 1], sorted[n - excluded]),
-    };
-    Some(Estimate { value, low, high })
+    let below = Binomial::new(0.5, n as u64).expect("½ is a probability");
+    let excluded = (1..).take_while(|&count| below.cdf(count) <= TAIL).count();
+    Some(Estimate { value, low: sorted[excluded], high: sorted[n - 1 - excluded] })
 }
 
 /// The rate of `hits` in `tries`, with the exact interval of Clopper and Pearson (1934). Returns `None` if there were no
@@ -57,31 +50,10 @@ pub(crate) fn rate(hits: usize, tries: usize) -> Option<Estimate> {
         return None;
     }
     // The smallest rate with which at least `hits` hits have the probability `TAIL`. The upper end follows by symmetry.
-    let lowest = |hits: usize| {
-        let (mut low, mut high) = (0.0, 1.0);
-        for _ in 0..50 {
-            let middle = f64::midpoint(low, high);
-            if hits == 0 || 1.0 - cumulative(hits - 1, tries, middle) > TAIL {
-                high = middle;
-            } else {
-                low = middle;
-            }
-        }
-        low
-    };
+    let lowest =
+        |hits| if hits == 0 { 0.0 } else { inv_beta_reg(hits as f64, (tries - hits + 1) as f64, TAIL) };
     let (low, high) = (lowest(hits), 1.0 - lowest(tries - hits));
     Some(Estimate { value: hits as f64 / tries as f64, low, high })
-}
-
-/// The probability of at most `hits` hits in `tries`, if each has the probability `p`. Takes time linear in `hits`.
-fn cumulative(hits: usize, tries: usize, p: f64) -> f64 {
-    // The sum is over logarithms, because the first terms can be too small for a number.
-    let (mut logarithm, mut sum) = (tries as f64 * (1.0 - p).ln(), 0.0);
-    for k in 0..=hits {
-        sum += logarithm.exp();
-        logarithm += ((tries - k) as f64).ln() - ((k + 1) as f64).ln() + p.ln() - (1.0 - p).ln();
-    }
-    sum
 }
 
 /// Whether the differences within successive pairs show that one side is higher more often than the other. Differences of
@@ -109,6 +81,7 @@ pub fn differs(differences: &[f64], measures: usize) -> bool {
 mod tests {
     use rand::{RngExt, SeedableRng};
     use rand_pcg::Pcg64Mcg;
+    use statrs::distribution::Discrete;
 
     use super::*;
 
@@ -125,6 +98,8 @@ mod tests {
         assert_eq!(of(6), Some((3.5, 1.0, 6.0)));
         assert_eq!(of(10), Some((5.5, 2.0, 9.0)));
         assert_eq!(of(20), Some((10.5, 6.0, 15.0)));
+        // From 1,075 values on, ½ⁿ is too small for an `f64`.
+        assert_eq!(of(2000), Some((1000.5, 956.0, 1045.0)));
     }
 
     #[test]
@@ -145,10 +120,8 @@ mod tests {
             let rates = Vec::from_iter((0..=tries).map(|hits| rate(hits, tries)));
             for percent in 1..100 {
                 let truth = f64::from(percent) / 100.0;
-                let probability = |hits| {
-                    cumulative(hits, tries, truth)
-                        - if hits == 0 { 0.0 } else { cumulative(hits - 1, tries, truth) }
-                };
+                let outcomes = Binomial::new(truth, tries as u64).expect("a probability");
+                let probability = |hits| outcomes.pmf(hits as u64);
                 let covers =
                     |hits: &usize| rates[*hits].is_some_and(|rate| rate.low <= truth && truth <= rate.high);
                 let coverage = (0..=tries).filter(covers).map(probability).sum::<f64>();

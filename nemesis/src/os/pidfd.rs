@@ -1,12 +1,13 @@
 //! A handle to a process. Unlike a pid, a handle always refers to the same process, even after the pid was reused.
 
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
+use rustix::process::{self, PidfdFlags, PidfdGetfdFlags};
 
 /// A handle to a process, which may have ended.
 #[derive(Debug)]
@@ -19,11 +20,8 @@ impl Pidfd {
     ///
     /// There is no process with this pid (ESRCH), or the system refuses the handle.
     pub(crate) fn open(pid: Pid) -> io::Result<Self> {
-        // SAFETY: the call takes two integers and accesses no memory of this process.
-        let opened = unsafe { libc::syscall(libc::SYS_pidfd_open, pid.as_raw(), 0) };
-        let number = i32::try_from(nix::errno::Errno::result(opened)?).expect("descriptors fit an i32");
-        // SAFETY: the kernel has just returned this descriptor, and no other code owns it.
-        Ok(Self(unsafe { OwnedFd::from_raw_fd(number) }))
+        let pid = process::Pid::from_raw(pid.as_raw()).ok_or(rustix::io::Errno::INVAL)?;
+        Ok(Self(process::pidfd_open(pid, PidfdFlags::empty())?))
     }
 
     /// Duplicates a descriptor of the process into this process, as pidfd_getfd(2) does.
@@ -32,11 +30,7 @@ impl Pidfd {
     ///
     /// The process has ended (ESRCH), the descriptor is not open (EBADF), or this process may not trace the other.
     pub(crate) fn copy_descriptor(&self, descriptor: RawFd) -> io::Result<OwnedFd> {
-        // SAFETY: the call takes three integers and accesses no memory of this process.
-        let copy = unsafe { libc::syscall(libc::SYS_pidfd_getfd, self.0.as_raw_fd(), descriptor, 0) };
-        let number = i32::try_from(nix::errno::Errno::result(copy)?).expect("descriptors fit an i32");
-        // SAFETY: the kernel has just returned this descriptor, and no other code owns it.
-        Ok(unsafe { OwnedFd::from_raw_fd(number) })
+        Ok(process::pidfd_getfd(&self.0, descriptor, PidfdGetfdFlags::empty())?)
     }
 
     /// Sends a signal, as kill(2) does.
@@ -45,7 +39,8 @@ impl Pidfd {
     ///
     /// The process has ended (ESRCH), or the system refuses the signal.
     pub(crate) fn signal(&self, signal: Signal) -> io::Result<()> {
-        self.send(signal, std::ptr::null())
+        let signal = process::Signal::from_named_raw(signal as i32).ok_or(rustix::io::Errno::INVAL)?;
+        Ok(process::pidfd_send_signal(&self.0, signal)?)
     }
 
     /// Sends a signal unless the process has ended.
@@ -60,7 +55,7 @@ impl Pidfd {
         }
     }
 
-    /// Sends a signal with a value.
+    /// Sends a signal with a value, for which rustix has no function.
     ///
     /// # Errors
     ///
@@ -74,13 +69,9 @@ impl Pidfd {
         let value_at = (&raw mut info).cast::<u8>().wrapping_add(24).cast::<usize>();
         // SAFETY: the struct has 128 bytes, and the offset is aligned for a `usize`.
         unsafe { value_at.write(value) };
-        self.send(signal, &raw const info)
-    }
-
-    fn send(&self, signal: Signal, info: *const libc::siginfo_t) -> io::Result<()> {
         let (descriptor, number) = (self.0.as_raw_fd(), signal as libc::c_int);
-        // SAFETY: the descriptor is open for the whole call, and the kernel only reads `info`, which is null or valid.
-        match unsafe { libc::syscall(libc::SYS_pidfd_send_signal, descriptor, number, info, 0) } {
+        // SAFETY: the descriptor is open for the whole call, and the kernel only reads `info`.
+        match unsafe { libc::syscall(libc::SYS_pidfd_send_signal, descriptor, number, &raw const info, 0) } {
             0 => Ok(()),
             _ => Err(io::Error::last_os_error()),
         }

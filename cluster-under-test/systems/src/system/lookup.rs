@@ -2,9 +2,6 @@
 
 use std::path::Path;
 
-use raft_kv::bugs::BUGS;
-use raft_kv::raft::rules::{PAPER, Rules};
-
 use super::System;
 use crate::description::{DescriptionFile, bundled};
 use crate::error::{Error, Result};
@@ -53,18 +50,6 @@ fn described(file: &DescriptionFile) -> Result<&'static System> {
     let system = Box::leak(Box::new(System::new(file.clone(), is_built_in)));
     KNOWN.lock().push(system);
     Ok(system)
-}
-
-/// Returns the rules of raft-kv with this planted bug, or without one, those of the Raft paper.
-///
-/// # Errors
-///
-/// Fails if there is no such bug.
-pub fn rules(bug: Option<&str>) -> Result<&'static Rules> {
-    match bug {
-        None => Ok(&PAPER),
-        Some(name) => Ok(&names::find("bug", name, BUGS.iter().copied(), |bug| bug.name)?.rules),
-    }
 }
 
 /// Parses `NAME[@VERSION]` or `FILE.toml[@VERSION]` into a system and a version.

@@ -10,7 +10,7 @@ use evidence::{Expectations, NodeGroup, Observable, TraceCoverage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
-pub use lookup::{all, find, find_version, of, rules};
+pub use lookup::{all, find, find_version, of};
 
 /// The default time for a failover, in election timeouts: six for the election, and six for the nodes to reconnect.
 const FAILOVER_TIMEOUTS: u64 = 12;

@@ -49,7 +49,6 @@ impl System {
             return Err(Error::usage(format!("--reads serializable: {system} has only one kind of read"))
                 .help("add `local_read` to the table of the client, or pass {local_reads} to the client program"));
         }
-        super::rules(requested.bug.as_deref())?;
         if requested.bug.is_some() && !self.passes("bug") {
             return Err(Error::usage(format!("--bug: {system} has no planted bugs; only raft-kv has them")));
         }

@@ -161,7 +161,11 @@ impl World {
         Ok(Self {
             shared: SimContext {
                 agenda: EventQueue::default(),
-                network: SimNetwork::new(plan, environment, systems::rules(plan.settings.bug.as_deref())?),
+                network: SimNetwork::new(
+                    plan,
+                    environment,
+                    harness::plan::raft_kv_rules(plan.settings.bug.as_deref())?,
+                ),
                 environment,
                 generator: (workload::find(&plan.workload)?.generator)(),
                 rng: Pcg64Mcg::seed_from_u64(plan.seed_of(RandomStream::Nodes)),
