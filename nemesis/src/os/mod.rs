@@ -1,6 +1,7 @@
 //! Finds, observes and signals OS processes. The sandbox, the disks, the clocks and the faults use this module.
 
 pub mod cpus;
+pub mod go_functions;
 mod mark;
 pub mod memory;
 mod node_processes;

@@ -9,6 +9,8 @@
 use object::read::elf::ElfFile64;
 use object::{LittleEndian, Object, ObjectSection, ObjectSymbol, SymbolKind};
 
+use crate::os::go_functions::FunctionTable;
+
 type Elf<'a> = ElfFile64<'a, LittleEndian>;
 
 /// The instruction `int3`, which is a breakpoint. Go's linker also fills the gaps between functions with it.
@@ -101,32 +103,15 @@ fn of_symbol_table(elf: &Elf<'_>) -> Vec<Function> {
     functions
 }
 
-/// Reads the `pclntab` of Go, without the functions of its standard library. `debug/gosym/pclntab.go` defines the layouts.
+/// Reads the `pclntab` of Go, without the functions of its standard library.
 fn of_go(elf: &Elf<'_>, table: &[u8]) -> Option<Vec<Function>> {
-    let number = |at: usize, width: usize| {
-        let bytes = table.get(at..at.checked_add(width)?)?;
-        Some(bytes.iter().rfold(0, |number, &byte| number << 8 | usize::from(byte)))
-    };
-    let header = |word: usize| number(8 + 8 * word, 8);
-    // The positions of the names, of the index of pairs (entry, record), and of the records; and the width of an entry.
-    let (names, index, records, width) = match number(0, 4)? {
-        // Go 1.2 to 1.15.
-        0xffff_fffb => (0, 16, 0, 8),
-        // Go 1.16 and 1.17.
-        0xffff_fffa => (header(2)?, header(6)?, header(6)?, 8),
-        0xffff_fff0 | 0xffff_fff1 => (header(3)?, header(7)?, header(7)?, 4),
-        _ => return None,
-    };
-    let first = number(index, width)?;
+    let table = FunctionTable::parse(table)?;
+    let first = table.functions.first()?.address;
     let mut functions = Vec::new();
-    for nth in 0..header(0)? {
-        let pair = index.checked_add(2 * width * nth)?;
-        let record = records.checked_add(number(pair + width, width)?)?;
-        let name = table.get(names.checked_add(number(record.checked_add(width)?, 4)?)?..)?;
-        let name = String::from_utf8_lossy(name.split(|&byte| byte == 0).next()?).into_owned();
+    for function in table.functions {
         functions.push(Function {
-            address: number(pair, width)?.checked_sub(first)? as u64,
-            name,
+            address: function.address.checked_sub(first)? as u64,
+            name: function.name.into_owned(),
             first_byte: BREAKPOINT,
         });
     }
