@@ -81,9 +81,14 @@ impl<I: Injector> Nemesis<'_, I> {
             }
             StepCommand::Read(_) => nodes[0].iter().for_each(|&node| steps.request(node, Request::Read)),
             StepCommand::Advance(time_ms, _) => {
-                // If advancing one node has advanced all clocks, `any` skips the other nodes, which would otherwise advance twice.
                 for _ in 0..time_ms.div_ceil(heartbeat_ms) {
-                    let _has_passed_for_all = nodes[0].iter().any(|&node| driver.advance_heartbeat(node));
+                    for &node in &nodes[0] {
+                        // If all clocks have advanced, the other nodes must not advance again.
+                        let has_advanced_all = driver.advance_heartbeat(node);
+                        if has_advanced_all {
+                            break;
+                        }
+                    }
                 }
             }
         }

@@ -327,7 +327,8 @@ fn become_guardian(parent_alive: &OwnedFd, mark: ProcessMark) -> io::Result<()> 
         // The guardian must survive a SIGKILL for the process group of the harness, or for its name.
         setpgid(Pid::this(), Pid::this())?;
         set_name(c"guardian")?;
-        let _keeps_its_arguments = erase_arguments();
+        // If this fails, the guardian still works, but a kill by command line hits it too.
+        let _ = erase_arguments();
         supervise::leave_with(child, Some(mark));
     }
     set_pdeathsig(Signal::SIGKILL)?;

@@ -13,7 +13,8 @@ pub fn watch() {
 /// Makes the kernel kill this process and its descendants before their supervisor, which must survive to name the reason. See
 /// proc_pid_oom_score_adj(5).
 pub(crate) fn volunteer() {
-    let _has_no_such_file = fs::write("/proc/self/oom_score_adj", "1000");
+    // Where this file is missing, the kernel chooses by size alone.
+    let _ = fs::write("/proc/self/oom_score_adj", "1000");
 }
 
 /// The likely reason for a SIGKILL that the harness has not sent; `None` if the kernel has killed nothing since [`watch`].

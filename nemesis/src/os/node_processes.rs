@@ -63,7 +63,8 @@ impl NodeProcesses {
     pub fn reap_orphans(&self) -> io::Result<()> {
         if let Inherited::Mark(mark) = self.0 {
             for number in proc::numbers()?.into_iter().filter(|&number| mark.is_on(number)) {
-                let _has_another_parent = waitpid(Pid::from_raw(number), Some(WaitPidFlag::WNOHANG));
+                // This fails for the child of another process, which reaps it.
+                let _ = waitpid(Pid::from_raw(number), Some(WaitPidFlag::WNOHANG));
             }
         }
         Ok(())

@@ -188,7 +188,8 @@ impl Container {
 
 impl Drop for Container {
     fn drop(&mut self) {
-        let _was_not_mounted = umount2(&self.0, MntFlags::MNT_DETACH);
+        // This fails if the container was never mounted.
+        let _ = umount2(&self.0, MntFlags::MNT_DETACH);
         let _ = fs::remove_dir(&self.0);
     }
 }

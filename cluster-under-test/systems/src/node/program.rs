@@ -118,7 +118,8 @@ fn cached_sha256(path: &Path, hashes: Option<&Path>) -> io::Result<String> {
     if let Some(hashes) = hashes
         && fs::create_dir_all(hashes).is_ok()
     {
-        let _costs_only_time = crate::file::replace(&hashes.join(name), (stamp + &hash).as_bytes());
+        // Without this file, the hash is only computed again.
+        let _ = crate::file::replace(&hashes.join(name), (stamp + &hash).as_bytes());
     }
     Ok(hash)
 }

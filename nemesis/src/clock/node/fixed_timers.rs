@@ -122,7 +122,8 @@ pub(super) fn end(tracee: Tracee, page: &Page, original: &SystemCall, registers:
         }
         (libc::SYS_setitimer, [_, _, old_value, ..]) if old_value != 0 && registers.result() == 0 => {
             let setting = [timeval(fake_ns(old_value)), timeval(fake_ns(old_value + TIME_BYTES))];
-            let _has_ended = tracee.write(old_value, setting.as_flattened());
+            // This fails only if the thread has ended.
+            let _ = tracee.write(old_value, setting.as_flattened());
         }
         _ => {}
     }

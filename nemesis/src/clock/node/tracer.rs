@@ -97,7 +97,7 @@ pub(crate) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus
         if libc::WIFSTOPPED(status) {
             // `stopped` fails only if the thread was killed in the meantime. A killed thread does not have to be
             // continued.
-            let _has_ended = tracer.stopped(pid, libc::WSTOPSIG(status), status >> 16);
+            let _ = tracer.stopped(pid, libc::WSTOPSIG(status), status >> 16);
         } else {
             tracer.ended(pid, status);
             // The restarter needs another process to signal if its current process has just ended.
@@ -223,7 +223,7 @@ impl Tracer {
     fn interrupt_all(&self, but: Pid) {
         for &pid in self.threads.keys().filter(|&&pid| pid != but) {
             // `interrupt` fails only if the thread has ended. A thread that has ended has no wait.
-            let _has_ended = ptrace::interrupt(pid);
+            let _ = ptrace::interrupt(pid);
         }
     }
 }

@@ -198,7 +198,7 @@ impl Wait {
         self.restart(&mut registers);
         fixed_timers::end(tracee, page, &self.original, &mut registers);
         // Like the kernel, ignore a timeout in memory that cannot be written.
-        let _is_read_only = self.write_remaining_time(tracee, page);
+        let _ = self.write_remaining_time(tracee, page);
         tracee.set_registers(registers)
     }
 

@@ -149,7 +149,8 @@ impl Breakpoints {
             ThreadCommand::Survey | ThreadCommand::Look => {}
             ThreadCommand::Release => {
                 self.countdown = None;
-                let _has_ended = target.set(|_| false);
+                // This fails only if the process has ended.
+                let _ = target.set(|_| false);
             }
             ThreadCommand::PauseInUsualCode(draw) | ThreadCommand::PauseInRareCode(draw)
                 if functions.is_empty() =>

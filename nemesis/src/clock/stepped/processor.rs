@@ -92,7 +92,8 @@ impl Processor {
         let mut one = CpuSet::new();
         one.set(processor).expect("it came from such a set");
         for thread in threads.chain([Pid::this()]) {
-            let _costs_only_speed = sched_setaffinity(thread, &one);
+            // A thread that stays on another CPU only slows the run.
+            let _ = sched_setaffinity(thread, &one);
         }
         self.current = Some(processor);
         self.claim = Some(claim);

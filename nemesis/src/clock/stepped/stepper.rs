@@ -210,7 +210,8 @@ impl Stepper {
             self.table.processes.keys().copied().chain(ended.is_err().then_some(child)).collect();
         loop {
             for &process in &left {
-                let _has_ended = kill(process, Signal::SIGKILL);
+                // This fails only if the process has ended.
+                let _ = kill(process, Signal::SIGKILL);
             }
             let Some(events) = pending_events(true) else { break };
             left = events
@@ -244,7 +245,8 @@ impl Stepper {
                 self.cpu_limit = CPU_PER_TICK_MAX;
                 // The signals of a terminal come from the kernel, and reach the run directly. It must not get them twice.
                 if signal.ssi_code != libc::SI_KERNEL {
-                    let _has_ended = kill(self.root, Signal::try_from(signal.ssi_signo as i32).ok());
+                    // This fails only if the process has ended.
+                    let _ = kill(self.root, Signal::try_from(signal.ssi_signo as i32).ok());
                 }
             } else if is_idle {
                 if self.contended > 0 {
@@ -343,7 +345,7 @@ impl Stepper {
             for (thread, status) in pending_events(false).unwrap_or_default() {
                 let is_over_cpu_limit = self.table.is_over_cpu_limit(thread);
                 // This fails if the thread was killed meanwhile. Its exit is then a later event.
-                let _has_ended = self.handle(thread, status);
+                let _ = self.handle(thread, status);
                 has_woken |= !is_over_cpu_limit;
             }
             // A thread that has just been continued is runnable, so the costly check for idleness would fail.
@@ -460,7 +462,8 @@ impl Stepper {
         match event {
             // The kernel reports the return of a call before any signal, so this stop is that return.
             0 if self.in_file_call.remove(&thread) => {
-                let _is_unmapped = self.machines[machine].file_times.convert(tracee);
+                // If the buffer is no longer mapped, the node cannot read the times either.
+                let _ = self.machines[machine].file_times.convert(tracee);
                 return Ok(ptrace::cont(thread, None)?);
             }
             0 if signal == libc::SIGTRAP && self.machines[machine].breakpoints.hit(tracee, pid)? => {
@@ -557,7 +560,8 @@ impl Stepper {
         if let Some(thread) = released {
             tracing::debug!(machine, %thread, "a paused thread continues");
             self.table.wake(thread);
-            let _has_ended = self.machines[machine].tracer.resume(thread, 0);
+            // This fails only if the thread has ended.
+            let _ = self.machines[machine].tracer.resume(thread, 0);
         }
         caller.write(address, postcard::to_slice(&report, &mut message).map_err(io::Error::other)?)
     }
@@ -643,7 +647,8 @@ impl Stepper {
             (_, Some(&thread)) => {
                 self.idle_waiters.pop_front();
                 self.table.wake(thread);
-                let _has_ended = ptrace::cont(thread, None);
+                // This fails only if the thread has ended.
+                let _ = ptrace::cont(thread, None);
             }
             // A machine over its CPU limit must compute more before the next timer is due. The sleep gives it the CPU.
             (Some(timer), None) if timer.ticks > self.ticks_allowed() => {
@@ -746,7 +751,8 @@ impl Stepper {
                     wait.is_expired = true;
                 }
                 self.table.wake(thread);
-                let _has_ended = ptrace::interrupt(thread);
+                // This fails only if the thread has ended.
+                let _ = ptrace::interrupt(thread);
             }
         }
     }

@@ -79,7 +79,8 @@ fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut 
     }
     let kill_after = injection.params.millis("kill_after_ms");
     if !kill_after.is_zero() && !places.is_empty() {
-        let _is_aborted = cx.wait(kill_after);
+        // An abort of the run only shortens the wait.
+        let _ = cx.wait(kill_after);
         for &node in places.keys() {
             kill(cx, node)?;
         }

@@ -202,7 +202,7 @@ impl Relay {
 impl Drop for Relay {
     fn drop(&mut self) {
         // This fails only if the thread has already stopped.
-        let _has_failed = self.state.stop.send(());
+        let _ = self.state.stop.send(());
     }
 }
 
@@ -229,7 +229,8 @@ impl RelayState {
     /// faults that the history does not record.
     fn fail(&self, error: &io::Error) {
         tracing::error!(%error, "the relay has failed");
-        let _has_failed = self.stop.send(());
+        // This fails only if the thread has already stopped.
+        let _ = self.stop.send(());
     }
 
     /// Returns a socket at a public address. `SO_REUSEADDR` allows a port whose earlier connections are still in `TIME_WAIT`.
@@ -328,7 +329,8 @@ impl RelayState {
         if is_reset {
             // With a linger time of zero, closing a socket sends a RST instead of a FIN.
             for side in outgoing.iter().chain([&accepted]) {
-                let _has_ended = SockRef::from(side).set_linger(Some(Duration::ZERO));
+                // A connection that has already ended needs no RST.
+                let _ = SockRef::from(side).set_linger(Some(Duration::ZERO));
             }
         }
     }
