@@ -18,11 +18,6 @@ pub trait Maintenance {
     /// Takes a backup through this node, and deletes it.
     fn copy(&mut self, asked: NodeId) -> Answer<()>;
 
-    /// Does what the system requires before a running node changes its version.
-    fn prepare_version(&mut self, _node: NodeId) -> Answer<()> {
-        Answer::known(Ok(()))
-    }
-
     /// Selects the version of the run that the node does not run now, for all later starts of the node.
     fn change_version(&mut self, node: NodeId) -> Result<VersionChange, ClusterError>;
     /// Takes a backup of the cluster through this node.

@@ -173,11 +173,6 @@ fn ask_each(
 fn replace(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
     for &node in injection.targets {
         let Some(_) = running_target(cx, node)? else { continue };
-        let prepared = maintenance(cx.cluster)?.prepare_version(node);
-        if let Err(reason) = cx.answered(prepared) {
-            cx.proof.note(Response.saw(reason.to_string()).on(node));
-            continue;
-        }
         match maintenance(cx.cluster)?.change_version(node) {
             Ok(change) => {
                 cx.proof.note(Nemesis.saw(format!("changes from {} to {}", change.from, change.to)).on(node));

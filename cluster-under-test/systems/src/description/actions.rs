@@ -38,7 +38,6 @@ pub enum Action {
     Defragment,
     Backup,
     Restore,
-    ChangeVersion,
     Status,
     Digest,
     Settings,
@@ -152,7 +151,7 @@ impl DescriptionFile {
             let values = Placeholders { file: self, node, own: &all.saved };
             if spec.r#if.as_ref().is_none_or(|condition| values.holds(condition)) {
                 let limit_s = match action {
-                    Action::Defragment | Action::Backup | Action::Restore | Action::ChangeVersion => 60,
+                    Action::Defragment | Action::Backup | Action::Restore => 60,
                     _ if spec.command.is_some() => 10,
                     _ => 3,
                 };

@@ -65,8 +65,7 @@ impl DescriptionFile {
         let write = checked(["write", "body"], Some(&store.write), &store.body)?;
         let cas =
             checked(["cas", "cas_body"], store.cas.as_ref(), store.cas_body.as_ref().unwrap_or(&store.body))?;
-        let local_body = store.local_read_body.as_ref().unwrap_or(&store.read_body);
-        checked(["local_read", "local_read_body"], store.local_read.as_ref(), local_body)?;
+        checked(["local_read", "read_body"], store.local_read.as_ref(), &store.read_body)?;
         let has_refusal = store.not_leader.is_some() || store.refused != HttpKvOptions::default().refused;
         if write.is_some() && !has_refusal && store.redirect.iter().flat_map(Pattern::pointers).count() > 0 {
             return Err(Problem::at(&self.description.client.field("redirect"))(

@@ -43,9 +43,6 @@ const OF_ONE_NODE: [&str; 5] =
 pub struct CommandSpec {
     /// The program and its arguments.
     pub(crate) command: Option<Vec<CommandArgument>>,
-    /// Whether the command runs on this machine, although the node has an image.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) on_host: bool,
     /// The method, the port if it is not that of the clients, and the path.
     pub(crate) request: Option<RequestLine>,
     /// The body of the request.

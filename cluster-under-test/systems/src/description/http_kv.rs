@@ -50,8 +50,6 @@ pub struct HttpKvOptions {
     pub(crate) read_body: String,
     /// The request that reads the node's own copy of a key, for `--reads serializable`.
     pub(crate) local_read: Option<RequestLine>,
-    /// Its body; by default, that of a read.
-    pub(crate) local_read_body: Option<String>,
     /// The request that writes a key.
     pub(crate) write: RequestLine,
     /// Its body.
@@ -90,7 +88,6 @@ impl Default for HttpKvOptions {
             read: RequestLine("GET /{key}".to_owned()),
             read_body: String::new(),
             local_read: None,
-            local_read_body: None,
             write: RequestLine("PUT /{key}".to_owned()),
             body: "{value}".to_owned(),
             cas: None,
@@ -256,10 +253,8 @@ impl HttpKv {
 
     async fn read(&mut self, own: &Values, reads: Reads) -> OpResult<(Option<Value>, Response)> {
         let store = self.store;
-        let request = match store.local_read.as_ref().filter(|_| reads == Reads::Serializable) {
-            Some(line) => (line, store.local_read_body.as_deref().unwrap_or(&store.read_body)),
-            None => (&store.read, &*store.read_body),
-        };
+        let local_read = store.local_read.as_ref().filter(|_| reads == Reads::Serializable);
+        let request = (local_read.unwrap_or(&store.read), &*store.read_body);
         let response = self.send(request, own, None, true).await.or_else(|error| fail(error.reason))?;
         Ok((store.value(&response)?, response))
     }

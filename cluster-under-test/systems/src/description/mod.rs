@@ -608,14 +608,6 @@ impl Description {
         commands.map(|(field, command)| (field.to_owned(), command))
     }
 
-    /// Returns whether this one of its [`tools`](Self::tools) runs in the image of the node.
-    pub(crate) fn is_in_image(&self, command: &[CommandArgument]) -> bool {
-        let is_on_host = |spec: &CommandSpec| {
-            spec.on_host && spec.command.as_deref().is_some_and(|own| std::ptr::eq(own, command))
-        };
-        self.node.image.is_some() && !self.all_specs().any(|(.., spec)| is_on_host(spec))
-    }
-
     /// Returns whether this command belongs to an action.
     pub(crate) fn is_action(&self, command: &[CommandArgument]) -> bool {
         self.all_specs().any(|(_, action, spec)| action.is_some() && spec.command.as_deref() == Some(command))

@@ -18,7 +18,7 @@ use crate::image::{self, Image};
 use crate::node::program::{Program, sha256};
 
 /// The directories with programs in downloaded packages.
-const PROGRAM_DIRECTORIES: [&str; 5] = ["usr/bin", "usr/sbin", "bin", "sbin", "node_modules/.bin"];
+const PROGRAM_DIRECTORIES: [&str; 4] = ["usr/bin", "usr/sbin", "bin", "sbin"];
 
 impl DescriptionFile {
     /// Returns a program that is not downloaded, with its current SHA-256. If `given` is `None`, the description
@@ -285,7 +285,7 @@ impl Placeholders<'_> {
 
     /// Creates a command with the working directory and the environment of the node, and in its image if it has one.
     pub(crate) fn command(&self, field: &str, arguments: &[CommandArgument]) -> io::Result<Command> {
-        if self.file.description.is_in_image(arguments) {
+        if self.file.description.node.image.is_some() {
             // Like `docker exec`, it bypasses the entry point.
             self.image_command(Some(Vec::new()), arguments)
         } else {

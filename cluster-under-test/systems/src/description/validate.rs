@@ -188,11 +188,10 @@ impl Description {
             }
             Protocol::HttpKv(store) | Protocol::Grpc(store) => {
                 let cas = &["key", "value", "from", "revision"][..3 + usize::from(store.revision.is_some())];
-                let fields: [(_, _, &[_]); 8] = [
+                let fields: [(_, _, &[_]); 7] = [
                     ("read", Some(&store.read.0), &["key"]),
                     ("read_body", Some(&store.read_body), &["key"]),
                     ("local_read", store.local_read.as_ref().map(|line| &line.0), &["key"]),
-                    ("local_read_body", store.local_read_body.as_ref(), &["key"]),
                     ("write", Some(&store.write.0), &["key", "value"]),
                     ("body", Some(&store.body), &["key", "value"]),
                     ("cas", store.cas.as_ref().map(|line| &line.0), cas),
@@ -332,13 +331,9 @@ impl Description {
     fn check_image(&self) -> Checked {
         let node = &self.node;
         let Some(image) = &node.image else {
-            let of_image =
-                [("node.entrypoint", node.entrypoint.is_some()), ("node.volume", node.volume.is_some())];
-            let on_host = self.all_specs().map(|(field, _, spec)| (field + ".on_host", spec.on_host));
-            let mut fields =
-                of_image.map(|(field, is_set)| (field.to_owned(), is_set)).into_iter().chain(on_host);
-            return fields
-                .try_for_each(|(field, is_set)| require(!is_set, &field, "this field needs `node.image`"));
+            let help = "this field needs `node.image`";
+            require(node.entrypoint.is_none(), "node.entrypoint", help)?;
+            return require(node.volume.is_none(), "node.volume", help);
         };
         Template::new("node.image", image, &[]).check(&["here"])?;
         let is_below_root = |path: &std::path::PathBuf| path.is_absolute() && path.parent().is_some();
@@ -632,11 +627,6 @@ impl Description {
             store.headers.keys().all(|name| name.parse::<HeaderName>().is_ok()),
             &field("headers"),
             "a header has an invalid name",
-        )?;
-        require(
-            store.local_read.is_some() || store.local_read_body.is_none(),
-            &field("local_read_body"),
-            "it needs `local_read`",
         )?;
         let Some(cas) = &store.cas else {
             return require(

@@ -140,17 +140,26 @@ fn download(system: &System, package: &Package, directory: &Path, lock: File) ->
 
 /// Downloads and unpacks the packages of all sources. Returns the value of [`Program::package`].
 fn unpack(package: &Package, download: &Download<'_>) -> Result<String> {
-    let [conda, maven, pypi, npm] =
-        [&package.conda, &package.maven, &package.pypi, &package.npm].map(|names| package.filled(names));
     // Conda comes first, because it creates the root itself.
-    (!conda.is_empty()).then(|| download.conda(&conda)).transpose()?;
+    if !package.conda.is_empty() {
+        download.conda(&package.filled(&package.conda))?;
+    }
     create_directory(&download.root)?;
-    let debian = package.debian.as_ref().map(|wanted| debian::unpack(wanted, &package.version, download));
-    let debian = debian.transpose()?;
-    (!maven.is_empty()).then(|| download.maven(&maven)).transpose()?;
-    package.go.iter().try_for_each(|(name, module)| download.go(name, &package.fill(module)))?;
-    (!pypi.is_empty()).then(|| download.pypi(&pypi)).transpose()?;
-    (!npm.is_empty()).then(|| download.npm(&npm)).transpose()?;
-    package.archive.iter().try_for_each(|archive| download.archive(archive))?;
-    Ok(debian.unwrap_or_else(|| package.source()))
+    let source = match &package.debian {
+        Some(wanted) => debian::unpack(wanted, &package.version, download)?,
+        None => package.source(),
+    };
+    if !package.maven.is_empty() {
+        download.maven(&package.filled(&package.maven))?;
+    }
+    for (name, module) in &package.go {
+        download.go(name, &package.fill(module))?;
+    }
+    if !package.pypi.is_empty() {
+        download.pypi(&package.filled(&package.pypi))?;
+    }
+    if let Some(archive) = &package.archive {
+        download.archive(archive)?;
+    }
+    Ok(source)
 }

@@ -122,20 +122,6 @@ impl Download<'_> {
         self.run(pip("install").args(["--no-deps", "--target"]).arg(&self.root).args(added))
     }
 
-    /// Unpacks packages into `root/node_modules`, without running their scripts. The pinned file has their checksums.
-    pub(super) fn npm(&self, packages: &[String]) -> Result<()> {
-        let options =
-            "--ignore-scripts --no-audit --no-fund --package-lock --omit-lockfile-registry-resolved";
-        let mut npm = Command::new("npm");
-        self.run(
-            npm.args(["install", "--prefix", "."])
-                .args(options.split(' '))
-                .args(packages)
-                .current_dir(&self.root),
-        )?;
-        self.run(Command::new("mv").arg(self.root.join("package-lock.json")).arg(&self.packages))
-    }
-
     /// Unpacks a tar or zip file into `root`, and copies any other file there.
     pub(super) fn archive(&self, archive: &Archive) -> Result<()> {
         let (name, file) = (archive.name(), self.packages.join(archive.name()));

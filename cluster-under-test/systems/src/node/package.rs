@@ -32,9 +32,6 @@ pub struct Package {
     /// The packages from PyPI, each as `NAME==VERSION` or `NAME[EXTRA]==VERSION`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) pypi: Vec<String>,
-    /// The packages from npm, each as `NAME@VERSION`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) npm: Vec<String>,
     /// A file from any server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) archive: Option<Archive>,
@@ -99,7 +96,6 @@ impl Package {
             ("maven", "mvn", self.filled(&self.maven)),
             ("go", "go", self.filled(self.go.values())),
             ("pypi", "python3", self.filled(&self.pypi)),
-            ("npm", "npm", self.filled(&self.npm)),
             ("archive", "curl", self.archive.iter().map(|archive| archive.url.clone()).collect()),
         ];
         sources.into_iter().filter(|(.., names)| !names.is_empty())
@@ -132,7 +128,7 @@ impl Package {
         if self.sources().next().is_none() || debian.as_ref().is_some_and(|debian| debian.packages.is_empty())
         {
             return Err(Error::usage(
-                "debian: no package is named; use `conda`, `maven`, `go`, `pypi`, `npm`, `archive` or `debian`",
+                "debian: no package is named; use `conda`, `maven`, `go`, `pypi`, `archive` or `debian`",
             ));
         }
         if archive.as_ref().is_some_and(|it| {
@@ -153,7 +149,6 @@ impl Package {
                 "pypi" => ("NAME==VERSION or NAME[EXTRA]==VERSION", r"N(\[N(,N)*\])?==N"),
                 "maven" => ("GROUP:NAME:VERSION", "N:N:N"),
                 "go" => ("PACKAGE@vVERSION", "N(/N)+@vN"),
-                "npm" => ("NAME@VERSION", "(@N/)?N@N"),
                 "archive" => ("https://HOST/FILE", r"(https?|file)://[^\s?#{]*/\w[\w.+%-]*([?#]\S*)?"),
                 _ => continue,
             };
@@ -193,13 +188,12 @@ mod tests {
             let package: Package = toml::from_str(&format!("version = '1.0'\n{text}")).expect("valid TOML");
             package.check().err().and_then(|problem| Some(problem.message.split_once(':')?.0.to_owned()))
         };
-        assert_eq!(invalid_field("program = 'a'\nnpm = ['@a/b@{version}']\npypi = ['a[b,c]==2']"), None);
+        assert_eq!(invalid_field("program = 'a'\npypi = ['a[b,c]=={version}']"), None);
         for (field, text) in [
             ("program", "program = '../a'\npypi = ['a==1']"),
             ("debian", "program = 'a'"),
             ("debian", "program = 'a'\ndebian = { suite = 'sid', packages = ['-oX'] }"),
             ("pypi", "program = 'a'\npypi = ['a']"),
-            ("npm", "program = 'a'\nnpm = ['user/repository@1']"),
             ("conda", "program = 'a'\nconda = ['other::a==1']"),
             ("maven", "program = 'a'\nmaven = ['a:<b>:1']"),
             ("go", "program = 'a'\ngo.a = 'a.org/b@latest'"),

@@ -104,7 +104,7 @@ impl System {
             Protocol::Lines(options) => Some(("client.lines.command".to_owned(), &options.command[..])),
             _ => None,
         };
-        let tools = description.tools().filter(|(_, command)| !description.is_in_image(command));
+        let tools = description.tools().filter(|_| description.node.image.is_none());
         for (field, command) in
             main.into_iter().chain(client).chain(tools).chain(description.workload_commands())
         {

@@ -35,15 +35,6 @@ impl Maintenance for RunningCluster {
         })
     }
 
-    fn prepare_version(&mut self, node: NodeId) -> Answer<()> {
-        match self.system().action(Action::ChangeVersion) {
-            Some(_) => {
-                self.request("prepare", node, |api, spec| api.maintain(Action::ChangeVersion, spec, None))
-            }
-            None => Answer::known(Ok(())),
-        }
-    }
-
     fn change_version(&mut self, node: NodeId) -> Result<VersionChange, ClusterError> {
         let action = "change the version of";
         let refused = |reason: &str| ClusterError::Refused { action, node, reason: reason.to_owned() };
