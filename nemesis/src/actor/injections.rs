@@ -264,11 +264,13 @@ impl<'a, I: Injector> Injections<'a, I> {
     /// Returns why a membership change or the pause of a thread cannot begin while the other faults are open.
     fn conflict(&mut self, fault: &Fault, nodes: &[NodeId]) -> Option<String> {
         if fault.needs == Needs::Threads {
-            let mut others = self.open.values().filter(|(_, stage)| !matches!(stage, Stage::Retrying(_)));
-            let is_taken = others.any(|(other, _)| {
-                other.injection.fault == fault && other.nodes.iter().any(|node| nodes.contains(node))
-            });
-            return is_taken.then(|| "a node can have only one paused thread".to_owned());
+            for (other, stage) in self.open.values() {
+                let is_injected = !matches!(stage, Stage::Retrying(_));
+                let overlaps = other.nodes.iter().any(|node| nodes.contains(node));
+                if is_injected && overlaps && other.injection.fault == fault {
+                    return Some("a node can have only one paused thread".to_owned());
+                }
+            }
         }
         if fault.needs != Needs::Membership {
             return None;

@@ -5,7 +5,7 @@ use evidence::text::joined;
 use super::http_kv::HttpKvOptions;
 use super::pattern::Pattern;
 use super::request::RequestLine;
-use super::validate::{Checked, Problem};
+use super::validate::{Checked, FieldError};
 use super::{DescriptionFile, fill};
 use crate::protocol::grpc::{Call, GrpcError, Schema};
 
@@ -29,9 +29,9 @@ impl DescriptionFile {
         }
         for (field, _, spec) in self.description.all_specs() {
             let Some(line) = &spec.request else { continue };
-            let Some(call) = self.call(line).map_err(Problem::at(&field))? else { continue };
+            let Some(call) = self.call(line).map_err(FieldError::at(&field))? else { continue };
             // A placeholder outside of quotes can have any type, so only the names are checked.
-            call.parse(&example(&spec.body)).map_err(Problem::at(&field))?;
+            call.parse(&example(&spec.body)).map_err(FieldError::at(&field))?;
             let own = spec.expect.iter().chain(spec.save.values()).flat_map(Pattern::pointers);
             let mut pointers = Vec::from_iter(own.chain(&spec.list).cloned());
             if let Some(list) = &spec.list {
@@ -41,10 +41,10 @@ impl DescriptionFile {
             pointers
                 .iter()
                 .try_for_each(|pointer| call.check_pointer(pointer))
-                .map_err(Problem::at(&field))?;
+                .map_err(FieldError::at(&field))?;
             for table in self.description.leader.iter().filter(|table| table.status_spec() == Some(spec)) {
                 for (name, pattern) in table.patterns() {
-                    check_pointers(pattern, &[&call]).map_err(Problem::at(&format!("leader.{name}")))?;
+                    check_pointers(pattern, &[&call]).map_err(FieldError::at(&format!("leader.{name}")))?;
                 }
             }
         }
@@ -52,7 +52,7 @@ impl DescriptionFile {
     }
 
     fn check_client_calls(&self, store: &HttpKvOptions) -> Checked {
-        let at = |name: &str| Problem::at(&self.description.client.field(name));
+        let at = |name: &str| FieldError::at(&self.description.client.field(name));
         if store.proto.is_some() {
             self.schema().map_err(at("proto"))?;
         }
@@ -68,7 +68,7 @@ impl DescriptionFile {
         checked(["local_read", "read_body"], store.local_read.as_ref(), &store.read_body)?;
         let has_refusal = store.not_leader.is_some() || store.refused != HttpKvOptions::default().refused;
         if write.is_some() && !has_refusal && store.redirect.iter().flat_map(Pattern::pointers).count() > 0 {
-            return Err(Problem::at(&self.description.client.field("redirect"))(
+            return Err(FieldError::at(&self.description.client.field("redirect"))(
                 "a response with the status OK is no redirect; add `not_leader`",
             ));
         }

@@ -478,7 +478,7 @@ impl DescriptionFile {
         // The path of the description file must be absolute, because nodes are started in other directories.
         let absolute = path.canonicalize().map_err(|error| Error::file("find", path, &error))?;
         let file = Self { path: absolute, ..Self::parse(path, &text)? };
-        file.check_calls().map_err(|problem| problem.in_file(path, &text))?;
+        file.check_calls().map_err(|error| error.in_file(path, &text))?;
         Ok(file)
     }
 
@@ -489,7 +489,7 @@ impl DescriptionFile {
         let description: Description = toml::from_str(text).map_err(|error| {
             Error::usage(format!("{shown}: {}", error.to_string().trim_end())).help(MANUAL)
         })?;
-        description.check().map_err(|problem| problem.in_file(path, text))?;
+        description.check().map_err(|error| error.in_file(path, text))?;
         Ok(Self { path: path.to_owned(), description })
     }
 

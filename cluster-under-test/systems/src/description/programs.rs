@@ -29,7 +29,6 @@ impl DescriptionFile {
     /// Fails if the program does not exist or cannot be read.
     pub(crate) fn program(&self, given: Option<&Path>) -> Result<Program> {
         let description = &self.description;
-        let named = |field, name: &str| self.find(field, &[CommandArgument::One(name.to_owned())], None);
         let path = match given {
             Some(path) => std::path::absolute(path).map_err(|error| Error::file("find", path, &error))?,
             None => self.program_path()?,
@@ -43,32 +42,56 @@ impl DescriptionFile {
             program.image = Some(Image::unpack(&program.path)?.0.id);
         }
 
+        let executed = self.executed_by_shell();
+        for path in self.further_files(&program).into_iter().chain(executed.clone()) {
+            if path != program.path
+                && let Ok(hash) = sha256(&path)
+            {
+                program.others.insert(path, hash);
+            }
+        }
         // A shell is not the program under test, but the program that replaces it is.
-        let script =
-            words(&description.node.command).flat_map(|text| text.split_whitespace()).collect::<Vec<_>>();
-        let executed = script
-            .windows(2)
-            .rfind(|pair| pair[0] == "exec")
-            .and_then(|pair| named("", pair[1]).ok())
-            .filter(|_| program.image.is_none());
-        let beside = description
-            .processes
-            .values()
-            .filter(|_| program.image.is_none())
-            .filter_map(|process| self.find("", &process.command, Some(&program)).ok());
-        let own = if self.path.is_relative() { Vec::new() } else { self.own_files() };
-        let of_groups = self.groups().filter_map(|(_, group)| match group.description.node.image {
-            Some(_) => group.program_path().ok(),
-            None => group.find("", &group.description.node.command, Some(&program)).ok(),
-        });
-        let others =
-            beside.chain(own).chain(of_groups).chain(executed.clone()).filter(|path| *path != program.path);
-        program.others = others.filter_map(|path| Some((path.clone(), sha256(&path).ok()?))).collect();
-        let wrapped =
-            executed.filter(|_| description.program.is_none()).and_then(|path| program.others.get(&path));
-        let digits = wrapped.unwrap_or(&program.sha256)[..8].to_owned();
+        let hash = match executed {
+            Some(path) if description.program.is_none() => {
+                program.others.get(&path).unwrap_or(&program.sha256)
+            }
+            _ => &program.sha256,
+        };
+        let digits = hash[..8].to_owned();
         program.version = self.version_of(&program)?.or(description.version.clone()).unwrap_or(digits);
         Ok(program)
+    }
+
+    /// Returns the program of this machine that follows the last `exec` in `node.command`.
+    fn executed_by_shell(&self) -> Option<PathBuf> {
+        let node = &self.description.node;
+        if node.image.is_some() {
+            return None;
+        }
+        let script = Vec::from_iter(words(&node.command).flat_map(|text| text.split_whitespace()));
+        let name = script.windows(2).rfind(|pair| pair[0] == "exec")?[1];
+        self.find("", &[CommandArgument::One(name.to_owned())], None).ok()
+    }
+
+    /// Returns the programs of the further processes and groups, and the files that a user's description names.
+    fn further_files(&self, program: &Program) -> Vec<PathBuf> {
+        let mut files = Vec::new();
+        if program.image.is_none() {
+            for process in self.description.processes.values() {
+                files.extend(self.find("", &process.command, Some(program)).ok());
+            }
+        }
+        if self.path.is_absolute() {
+            files.extend(self.own_files());
+        }
+        for (_, group) in self.groups() {
+            let found = match group.description.node.image {
+                Some(_) => group.program_path(),
+                None => group.find("", &group.description.node.command, Some(program)),
+            };
+            files.extend(found.ok());
+        }
+        files
     }
 
     /// Finds the program that the description names, without starting it.
@@ -164,16 +187,22 @@ impl DescriptionFile {
     /// Returns the `PATH` of a node: the downloaded programs, the `PATH` of the harness, and the directory of the harness
     /// program, so that a script can run `harness raft-kv`.
     fn search_path(&self, program: Option<&Program>) -> OsString {
-        let root = program.and_then(|program| self.root(program));
-        let downloaded = root.into_iter().flat_map(|root| PROGRAM_DIRECTORIES.map(|name| root.join(name)));
-        // The tools of a system are beside its program.
-        let beside = program
-            .filter(|_| !self.description.download.is_empty())
-            .and_then(|program| program.path.parent());
-        let downloaded = beside.map(Path::to_owned).into_iter().chain(downloaded);
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let own = std::env::current_exe().ok().and_then(|own| own.parent().map(Path::to_owned));
-        std::env::join_paths(downloaded.chain(std::env::split_paths(&path)).chain(own)).unwrap_or(path)
+        let mut directories: Vec<PathBuf> = Vec::new();
+        if let Some(program) = program {
+            // The tools of a system are beside its program.
+            if !self.description.download.is_empty() {
+                directories.extend(program.path.parent().map(Path::to_owned));
+            }
+            if let Some(root) = self.root(program) {
+                directories.extend(PROGRAM_DIRECTORIES.map(|name| root.join(name)));
+            }
+        }
+        let inherited = std::env::var_os("PATH").unwrap_or_default();
+        directories.extend(std::env::split_paths(&inherited));
+        if let Ok(harness) = std::env::current_exe() {
+            directories.extend(harness.parent().map(Path::to_owned));
+        }
+        std::env::join_paths(directories).unwrap_or(inherited)
     }
 
     /// Finds the program of a command. A program name without a slash is searched for on the `PATH` of the nodes. A path

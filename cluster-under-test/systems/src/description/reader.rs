@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use evidence::history::NodeId;
 use evidence::text::log_lines::without_colours;
 use evidence::trace::{
     Digest, PreVoteAnswer, Progress, Role, SnapshotOrigin, Term, TraceEvent, TransferPhase,
@@ -273,6 +274,12 @@ fn term_in(groups: &Groups, is_first: bool) -> Option<Term> {
     hexadecimal.or_else(|| groups.named("term").or(groups.first().filter(|_| is_first))?.parse().ok())
 }
 
+/// The term and the index of the last entry of the voter, and those of the candidate.
+fn log_ends_in(groups: &Groups) -> Option<[(Term, u64); 2]> {
+    let number = |name: &str| groups.named(name)?.parse::<u64>().ok();
+    Some([(number("own_term")?, number("own_index")?), (number("log_term")?, number("log_index")?)])
+}
+
 impl LogReader {
     /// Returns the events about terms and roles in a line, and the Raft group if it is not the main one.
     fn roles(&mut self, table: usize, line: &Subject<'_>) -> Option<(Vec<TraceEvent>, Option<String>)> {
@@ -331,62 +338,88 @@ impl LogReader {
     /// Returns the events about votes and PreVotes in a line of the main group. `term` is the term of the node.
     fn votes(&mut self, line: &Subject<'_>, term: Term) -> Vec<TraceEvent> {
         let table = &self.tables[0].1;
-        let this = &self.node;
-        self.requester =
-            table.vote_request.as_ref().and_then(|pattern| pattern.extract(line)).or(self.requester.take());
-        let mut events = Vec::new();
-        let mut add = |pattern: &Option<Pattern>, event: &dyn Fn(&Groups) -> Option<TraceEvent>| {
-            events.extend(pattern.as_ref().and_then(|pattern| event(&pattern.find(line)?)));
-        };
-        let node = |groups: &Groups| Some(this.member_in(groups.get("node")?)?.0);
-        let requester =
-            |groups: &Groups| node(groups).or_else(|| Some(this.member_in(self.requester.as_ref()?)?.0));
+        if let Some(pattern) = &table.vote_request
+            && let Some(requester) = pattern.extract(line)
+        {
+            self.requester = Some(requester);
+        }
+        let find = |pattern: &Option<Pattern>| pattern.as_ref()?.find(line);
         let term_of = |groups: &Groups| term_in(groups, false).unwrap_or(term);
-        let end = |groups: &Groups, names: [&str; 2]| {
-            let [term, index] = names.map(|name| groups.named(name)?.parse::<u64>().ok());
-            term.zip(index)
-        };
-        let ends = |groups: &Groups| {
-            end(groups, ["own_term", "own_index"]).zip(end(groups, ["log_term", "log_index"]))
-        };
-        // The term of this node says nothing about that of the candidate, so it is unknown unless the line has it.
-        let answer = |groups: &Groups, answer| {
-            Some(TraceEvent::PreVoteAnswer {
-                term: term_in(groups, false).unwrap_or(0),
-                candidate: requester(groups)?,
-                answer,
-            })
-        };
+        let mut events = Vec::new();
 
-        add(&table.own_vote, &|groups| {
-            let vote = groups.named("node").map(|text| this.member_in(text).map(|(node, _)| node).ok_or(()));
-            Some(TraceEvent::VoteShown { term: term_of(groups), vote: vote.transpose().ok()? })
-        });
-        add(&table.pre_vote_received, &|groups| Some(TraceEvent::PreVoteReceived { from: node(groups)? }));
-        // The line of a campaign already stands for the node's own vote.
-        add(&table.vote_granted, &|groups| {
-            Some(TraceEvent::Vote {
-                term: term_of(groups),
-                candidate: requester(groups).filter(|node| *node != this.id)?,
-            })
-        });
-        add(&table.vote_granted, &|groups| {
-            ends(groups).map(|(own, candidate)| TraceEvent::LogsCompared { own, candidate })
-        });
-        add(&table.vote_refused, &|groups| Some(TraceEvent::VoteRefused { candidate: requester(groups)? }));
-        add(&table.vote_received, &|groups| {
-            let voter = groups.get("node")?.to_owned();
-            let own = self.own_id.as_ref().map_or(node(groups) == Some(this.id), |id| *id == voter);
-            let voter = node(groups).map_or(voter, |node| node.to_string());
-            Some(TraceEvent::VoteReceived { term: term_of(groups), voter, own })
-        });
-        add(&table.pre_vote_granted, &|groups| answer(groups, PreVoteAnswer::Granted));
-        add(&table.pre_vote_refused, &|groups| answer(groups, PreVoteAnswer::LeaderAlive));
-        add(&table.pre_vote_outdated, &|groups| match ends(groups) {
-            Some((own, candidate)) if candidate >= own => answer(groups, PreVoteAnswer::TermPassed),
-            _ => answer(groups, PreVoteAnswer::LogBehind),
-        });
+        if let Some(groups) = find(&table.own_vote) {
+            let term = term_of(&groups);
+            if groups.named("node").is_none() {
+                events.push(TraceEvent::VoteShown { term, vote: None });
+            } else if let Some(node) = self.node_in(&groups) {
+                events.push(TraceEvent::VoteShown { term, vote: Some(node) });
+            }
+        }
+        if let Some(groups) = find(&table.pre_vote_received)
+            && let Some(from) = self.node_in(&groups)
+        {
+            events.push(TraceEvent::PreVoteReceived { from });
+        }
+        if let Some(groups) = find(&table.vote_granted) {
+            // The line of a campaign already stands for the node's own vote.
+            if let Some(candidate) = self.candidate_in(&groups)
+                && candidate != self.node.id
+            {
+                events.push(TraceEvent::Vote { term: term_of(&groups), candidate });
+            }
+            if let Some([own, candidate]) = log_ends_in(&groups) {
+                events.push(TraceEvent::LogsCompared { own, candidate });
+            }
+        }
+        if let Some(groups) = find(&table.vote_refused)
+            && let Some(candidate) = self.candidate_in(&groups)
+        {
+            events.push(TraceEvent::VoteRefused { candidate });
+        }
+        if let Some(groups) = find(&table.vote_received) {
+            events.extend(self.vote_received(&groups, term_of(&groups)));
+        }
+        if let Some(groups) = find(&table.pre_vote_granted) {
+            events.extend(self.pre_vote_answer(&groups, PreVoteAnswer::Granted));
+        }
+        if let Some(groups) = find(&table.pre_vote_refused) {
+            events.extend(self.pre_vote_answer(&groups, PreVoteAnswer::LeaderAlive));
+        }
+        if let Some(groups) = find(&table.pre_vote_outdated) {
+            let answer = match log_ends_in(&groups) {
+                Some([own, candidate]) if candidate >= own => PreVoteAnswer::TermPassed,
+                _ => PreVoteAnswer::LogBehind,
+            };
+            events.extend(self.pre_vote_answer(&groups, answer));
+        }
         events
+    }
+
+    /// The node that a line names.
+    fn node_in(&self, groups: &Groups) -> Option<NodeId> {
+        Some(self.node.member_in(groups.get("node")?)?.0)
+    }
+
+    /// The node that a line names, or else the last one that has requested a vote.
+    fn candidate_in(&self, groups: &Groups) -> Option<NodeId> {
+        self.node_in(groups).or_else(|| Some(self.node.member_in(self.requester.as_ref()?)?.0))
+    }
+
+    fn vote_received(&self, groups: &Groups, term: Term) -> Option<TraceEvent> {
+        let logged = groups.get("node")?.to_owned();
+        let node = self.node_in(groups);
+        let own = match &self.own_id {
+            Some(id) => *id == logged,
+            None => node == Some(self.node.id),
+        };
+        let voter = node.map_or(logged, |node| node.to_string());
+        Some(TraceEvent::VoteReceived { term, voter, own })
+    }
+
+    fn pre_vote_answer(&self, groups: &Groups, answer: PreVoteAnswer) -> Option<TraceEvent> {
+        // The term of this node says nothing about that of the candidate, so it is unknown unless the line has it.
+        let term = term_in(groups, false).unwrap_or(0);
+        Some(TraceEvent::PreVoteAnswer { term, candidate: self.candidate_in(groups)?, answer })
     }
 
     /// Returns the remaining events in such a line: those about the log, snapshots, transfers and members.

@@ -219,17 +219,31 @@ impl Session {
             let subject = Subject::new(&text);
             let location = head.headers.get("location").filter(|_| head.status.is_redirection());
             let location = location.and_then(|location| location.to_str().ok()?.parse::<Uri>().ok());
-            // The status of a follower may look like its refusal.
-            let not_leader =
-                store.filter(|_| self.follows_redirects).and_then(|store| store.not_leader.as_ref());
-            let is_not_leader = not_leader.is_some_and(|pattern| pattern.is_match(&subject));
-            let is_refused = is_not_leader || store.is_some_and(|store| store.refused.is_match(&subject));
-            // A success may name the leader too.
-            let named = || store.filter(|_| is_refused || !is_success)?.redirect.as_ref()?.extract(&subject);
-            let host = location.as_ref().and_then(|uri| Some(uri.host()?.to_owned())).or_else(named);
-            let node = host.and_then(|host| values.node.member_in(&host)).filter(|_| self.follows_redirects);
-            let Some((_, address)) = node.filter(|_| (may_repeat || is_refused) && redirects < REDIRECTS_MAX)
-            else {
+            let mut host = location.as_ref().and_then(Uri::host).map(str::to_owned);
+            let mut is_not_leader = false;
+            let mut is_refused = false;
+            if let Some(store) = store {
+                // The status of a follower may look like its refusal.
+                if self.follows_redirects
+                    && let Some(pattern) = &store.not_leader
+                {
+                    is_not_leader = pattern.is_match(&subject);
+                }
+                is_refused = is_not_leader || store.refused.is_match(&subject);
+                // A success may name the leader too.
+                if host.is_none()
+                    && (is_refused || !is_success)
+                    && let Some(pattern) = &store.redirect
+                {
+                    host = pattern.extract(&subject);
+                }
+            }
+            let node = match host {
+                Some(host) if self.follows_redirects => values.node.member_in(&host),
+                _ => None,
+            };
+            let may_follow = (may_repeat || is_refused) && redirects < REDIRECTS_MAX;
+            let Some((_, address)) = node.filter(|_| may_follow) else {
                 let is_success = is_success && !is_not_leader;
                 return Ok(Response {
                     is_redirect: node.is_some(),

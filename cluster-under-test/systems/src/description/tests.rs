@@ -502,8 +502,8 @@ fn a_wrong_name_in_a_call_is_an_error_with_the_names_that_exist() {
         ("kv.proto", "edition.proto", "editions are not supported"),
         ("kv.proto", "other.proto", "proto: cannot read"),
     ] {
-        let problem = grpc(from, to).check_calls().expect_err(to).to_string();
-        assert!(problem.contains(expected), "{problem}");
+        let error = grpc(from, to).check_calls().expect_err(to).to_string();
+        assert!(error.contains(expected), "{error}");
     }
 }
 

@@ -83,9 +83,9 @@ mod tests {
     #[test]
     fn an_unknown_placeholder_is_reported_with_the_valid_ones() {
         assert_eq!(unknown("{id} { x }", &["id"]), None);
-        let problem = unknown("{id} {adress}", &["id", "address"]).expect("the placeholder is misspelled");
+        let error = unknown("{id} {adress}", &["id", "address"]).expect("the placeholder is misspelled");
         assert_eq!(
-            problem,
+            error,
             "unknown placeholder {adress}; valid here: {id}, {address}; for the literal text {adress}, write {{adress}}"
         );
     }

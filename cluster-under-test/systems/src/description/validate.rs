@@ -31,25 +31,25 @@ pub(super) const MANUAL: &str =
 
 /// What is wrong with a field.
 #[derive(Debug)]
-pub(crate) struct Problem {
+pub(crate) struct FieldError {
     /// The keys that lead to the field, joined by dots. The elements of a list are counted from 1.
     field: String,
     text: String,
 }
 
-pub(super) type Checked = Result<(), Problem>;
+pub(super) type Checked = Result<(), FieldError>;
 
 pub(super) fn require(holds: bool, field: &str, text: impl fmt::Display) -> Checked {
-    if holds { Ok(()) } else { Err(Problem { field: field.to_owned(), text: text.to_string() }) }
+    if holds { Ok(()) } else { Err(FieldError { field: field.to_owned(), text: text.to_string() }) }
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for FieldError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.field, self.text)
     }
 }
 
-impl Problem {
+impl FieldError {
     /// Returns a function that attaches an error to this field.
     pub(super) fn at<E: fmt::Display>(field: &str) -> impl FnOnce(E) -> Self + use<E> {
         let field = field.to_owned();
@@ -114,8 +114,26 @@ impl<'a> Template<'a> {
         } else {
             self.text.to_owned()
         };
-        let problem = text::unknown(&text, &[&self.own, everywhere].concat());
-        require(problem.is_none(), &self.field, problem.unwrap_or_default())
+        let error = text::unknown(&text, &[&self.own, everywhere].concat());
+        require(error.is_none(), &self.field, error.unwrap_or_default())
+    }
+}
+
+/// Collects the templates of a description, field by field.
+#[derive(Default)]
+struct Templates<'a>(Vec<Template<'a>>);
+
+impl<'a> Templates<'a> {
+    /// Adds the texts of a field that has no placeholders of its own.
+    fn add(&mut self, field: &str, texts: impl IntoIterator<Item = &'a String>) {
+        self.add_with(field, texts, &[]);
+    }
+
+    /// Adds the texts of a field in which the placeholders `own` are valid too.
+    fn add_with(&mut self, field: &str, texts: impl IntoIterator<Item = &'a String>, own: &[&'a str]) {
+        for text in texts {
+            self.0.push(Template::new(field, text, own));
+        }
     }
 }
 
@@ -123,88 +141,107 @@ impl Description {
     /// Returns the texts and conditions that are needed to start a node.
     pub(super) fn node_templates(&self) -> Vec<Template<'_>> {
         let node = &self.node;
-        let mut all =
-            Vec::from_iter(words(&node.command).map(|text| Template::new("node.command", text, &[])));
-        all.extend(node.entrypoint.iter().flatten().map(|text| Template::new("node.entrypoint", text, &[])));
-        all.extend(node.directory.iter().map(|text| Template::new("node.directory", text, &[])));
-        all.extend(node.logs.iter().flat_map(Texts::all).map(|text| Template::new("node.logs", text, &[])));
-        all.push(Template::new("node.member", &node.member, &[]));
-        all.extend(node.env.iter().map(|(name, text)| Template::new(&format!("node.env.{name}"), text, &[])));
-        for (field, files) in [("node.files", &node.files), ("node.initial_files", &node.initial_files)] {
-            all.extend(files.iter().flat_map(|(path, text)| {
-                [path, text].map(|text| Template::new(&format!("{field}.{path}"), text, &[]))
-            }));
+        let mut all = Templates::default();
+        all.add("node.command", words(&node.command));
+        all.add("node.entrypoint", node.entrypoint.iter().flatten());
+        all.add("node.directory", &node.directory);
+        all.add("node.logs", node.logs.iter().flat_map(Texts::all));
+        all.add("node.member", [&node.member]);
+        for (name, text) in &node.env {
+            all.add(&format!("node.env.{name}"), [text]);
+        }
+        for (path, text) in &node.files {
+            all.add(&format!("node.files.{path}"), [path, text]);
+        }
+        for (path, text) in &node.initial_files {
+            all.add(&format!("node.initial_files.{path}"), [path, text]);
         }
         for prepare in &node.prepare {
-            all.extend(words(&prepare.command).map(|text| Template::new("node.prepare.command", text, &[])));
-            all.push(Template::new("node.prepare.creates", &prepare.creates, &[]));
+            all.add("node.prepare.command", words(&prepare.command));
+            all.add("node.prepare.creates", [&prepare.creates]);
         }
         for (name, process) in &self.processes {
-            let texts = words(&process.command).chain(process.env.values());
-            all.extend(texts.map(|text| Template::new(&format!("processes.{name}"), text, &[])));
+            all.add(&format!("processes.{name}"), words(&process.command).chain(process.env.values()));
         }
         for (name, value) in &self.values {
             let field = format!("values.{name}");
             let (texts, conditions) = value.parts();
-            all.extend(texts.into_iter().map(|text| Template::new(&field, text, &[])));
-            all.extend(conditions.into_iter().map(|condition| Template::condition(&field, condition, &[])));
+            for text in texts {
+                all.0.push(Template::new(&field, text, &[]));
+            }
+            for condition in conditions {
+                all.0.push(Template::condition(&field, condition, &[]));
+            }
         }
-        all
+        all.0
     }
 
     /// Returns all texts and conditions that reach the nodes.
     pub(super) fn templates(&self) -> Vec<Template<'_>> {
         let mut all = self.node_templates();
-
         for (field, action, spec) in self.all_specs() {
-            let mut own = action.map_or(&[][..], Action::placeholders).to_vec();
-            let earlier =
-                action.into_iter().chain((action == Some(Action::Compacted)).then_some(Action::Compact));
-            let earlier = earlier
-                .filter_map(|action| self.actions.get(&action))
-                .flat_map(|specs| specs.0.iter().take_while(|other| !std::ptr::eq(*other, spec)));
-            own.extend(earlier.flat_map(|spec| spec.save.keys().map(String::as_str)));
-            all.extend(spec.texts().map(|text| Template::new(&field, text, &own)));
-            all.extend(spec.r#if.iter().map(|condition| Template::condition(&field, condition, &own)));
+            let own = match action {
+                Some(action) => self.placeholders_in_action(action, spec),
+                None => Vec::new(),
+            };
+            for text in spec.texts() {
+                all.push(Template::new(&field, text, &own));
+            }
+            if let Some(condition) = &spec.r#if {
+                all.push(Template::condition(&field, condition, &own));
+            }
         }
+        all.extend(self.client_templates());
+        all
+    }
+
+    /// Returns the placeholders that only this command has: those of its action, and the values that earlier commands save.
+    fn placeholders_in_action(&self, action: Action, spec: &CommandSpec) -> Vec<&str> {
+        let mut own: Vec<&str> = action.placeholders().to_vec();
+        let mut sources = vec![action];
+        if action == Action::Compacted {
+            sources.push(Action::Compact);
+        }
+        for source in sources {
+            let Some(specs) = self.actions.get(&source) else { continue };
+            for earlier in &specs.0 {
+                if std::ptr::eq(earlier, spec) {
+                    break;
+                }
+                own.extend(earlier.save.keys().map(String::as_str));
+            }
+        }
+        own
+    }
+
+    fn client_templates(&self) -> Vec<Template<'_>> {
+        let mut all = Templates::default();
         match &self.client {
             Protocol::EtcdV3 { .. } => {}
-            Protocol::Redis(options) => all.extend(
-                options
-                    .wait_replicas
-                    .iter()
-                    .map(|text| Template::new("client.redis.wait_replicas", text, &[])),
-            ),
+            Protocol::Redis(options) => all.add("client.redis.wait_replicas", &options.wait_replicas),
             Protocol::Lines(options) => {
-                all.extend(
-                    words(&options.command).map(|text| Template::new("client.lines.command", text, &[])),
-                );
-                all.extend(
-                    options
-                        .env
-                        .iter()
-                        .map(|(name, text)| Template::new(&format!("client.lines.env.{name}"), text, &[])),
-                );
+                all.add("client.lines.command", words(&options.command));
+                for (name, text) in &options.env {
+                    all.add(&format!("client.lines.env.{name}"), [text]);
+                }
             }
             Protocol::HttpKv(store) | Protocol::Grpc(store) => {
-                let cas = &["key", "value", "from", "revision"][..3 + usize::from(store.revision.is_some())];
-                let fields: [(_, _, &[_]); 7] = [
-                    ("read", Some(&store.read.0), &["key"]),
-                    ("read_body", Some(&store.read_body), &["key"]),
-                    ("local_read", store.local_read.as_ref().map(|line| &line.0), &["key"]),
-                    ("write", Some(&store.write.0), &["key", "value"]),
-                    ("body", Some(&store.body), &["key", "value"]),
-                    ("cas", store.cas.as_ref().map(|line| &line.0), cas),
-                    ("cas_body", store.cas_body.as_ref(), cas),
-                ];
-                let headers = store.headers.values().map(|text| ("headers", Some(text), &[][..]));
-                let fields = fields.into_iter().chain(headers);
-                all.extend(fields.filter_map(|(name, text, own)| {
-                    Some(Template::new(&self.client.field(name), text?, own))
-                }));
+                let field = |name: &str| self.client.field(name);
+                let mut of_cas = vec!["key", "value", "from"];
+                if store.revision.is_some() {
+                    of_cas.push("revision");
+                }
+                all.add_with(&field("read"), [&store.read.0], &["key"]);
+                all.add_with(&field("read_body"), [&store.read_body], &["key"]);
+                all.add_with(&field("local_read"), store.local_read.iter().map(|line| &line.0), &["key"]);
+                all.add_with(&field("write"), [&store.write.0], &["key", "value"]);
+                all.add_with(&field("body"), [&store.body], &["key", "value"]);
+                all.add_with(&field("cas"), store.cas.iter().map(|line| &line.0), &of_cas);
+                all.add_with(&field("cas_body"), &store.cas_body, &of_cas);
+                all.add(&field("headers"), store.headers.values());
             }
         }
-        all
+        all.0
     }
 
     /// Checks the description.
@@ -229,7 +266,7 @@ impl Description {
         for (index, package) in self.download.iter().enumerate() {
             package
                 .check()
-                .or_else(|problem| require(false, &format!("download.{}", index + 1), problem.message))?;
+                .or_else(|error| require(false, &format!("download.{}", index + 1), error.message))?;
         }
         for (field, time_ms) in [
             ("settings.failover_ms", self.settings.failover_ms),
@@ -248,10 +285,8 @@ impl Description {
         for (name, group) in self.further_groups() {
             let own = self.of_group(group);
             let checked = own.check_nodes().and_then(|()| own.check_templates(&known));
-            checked.map_err(|problem| Problem {
-                field: format!("groups.{name}.{}", problem.field),
-                ..problem
-            })?;
+            checked
+                .map_err(|error| FieldError { field: format!("groups.{name}.{}", error.field), ..error })?;
         }
         self.check_actions()?;
         self.check_client()?;
@@ -289,7 +324,7 @@ impl Description {
         {
             for (fault, reason) in faults {
                 let field = format!("{table}.{fault}");
-                nemesis::faults::find(fault).map(drop).or_else(|error| require(false, &field, error))?;
+                nemesis::faults::find(fault).map_err(FieldError::at(&field))?;
                 require(
                     !reason.trim().is_empty(),
                     &field,
@@ -304,9 +339,7 @@ impl Description {
             format!("use 1 to {SPEED_MAX}"),
         )?;
         for fault in &defaults.tolerates {
-            nemesis::faults::find(fault)
-                .map(drop)
-                .or_else(|error| require(false, "defaults.tolerates", error))?;
+            nemesis::faults::find(fault).map_err(FieldError::at("defaults.tolerates"))?;
         }
         for (exception, declaration) in &self.exceptions {
             let field = &format!("exceptions.{exception}");
@@ -396,7 +429,7 @@ impl Description {
     }
 
     /// Returns the placeholders that are valid everywhere.
-    fn check_placeholders(&self) -> Result<Vec<&str>, Problem> {
+    fn check_placeholders(&self) -> Result<Vec<&str>, FieldError> {
         let saved = self.steps.iter().enumerate().flat_map(|(index, spec)| {
             spec.save.keys().map(move |name| (format!("steps.{}.save", index + 1), name))
         });
@@ -441,21 +474,25 @@ impl Description {
 
     fn check_templates(&self, known: &[&str]) -> Checked {
         let mut templates = self.templates();
-        templates
-            .extend(self.requires.keys().map(|condition| Template::condition("requires", condition, &[])));
-        for table in self.leader.iter().chain(self.elections.values()) {
-            let conditions = table.patterns().into_iter().flat_map(|(_, pattern)| pattern.conditions());
-            templates.extend(conditions.map(|condition| Template::condition("leader", condition, &[])));
+        for condition in self.requires.keys() {
+            templates.push(Template::condition("requires", condition, &[]));
         }
-        templates.iter().try_for_each(|template| template.check(known))?;
-        let examples = self.client.examples().iter().map(|text| Template::new("client", text, &[]));
-        let version = self
-            .version_command
-            .iter()
-            .flat_map(|command| words(command))
-            .map(|text| Template::new("version_command", text, &[]));
-        examples.chain(version).try_for_each(|template| template.check(OF_EXAMPLES))?;
-
+        for table in self.leader.iter().chain(self.elections.values()) {
+            for (_, pattern) in table.patterns() {
+                for condition in pattern.conditions() {
+                    templates.push(Template::condition("leader", condition, &[]));
+                }
+            }
+        }
+        for template in &templates {
+            template.check(known)?;
+        }
+        for text in self.client.examples() {
+            Template::new("client", text, &[]).check(OF_EXAMPLES)?;
+        }
+        for text in words(self.version_command.as_deref().unwrap_or_default()) {
+            Template::new("version_command", text, &[]).check(OF_EXAMPLES)?;
+        }
         self.check_cycles(&templates)
     }
 

@@ -136,10 +136,22 @@ impl<'a> Placeholders<'a> {
     /// Replaces the placeholders in the arguments of a command. A group of arguments is omitted if one of its
     /// placeholders is empty.
     pub(crate) fn arguments(&self, command: &[CommandArgument]) -> Vec<String> {
-        let is_empty = |name: &str| self.get(name).is_none_or(|value| value.is_empty());
-        let is_omitted = |argument: &CommandArgument| matches!(argument, CommandArgument::Group(texts) if texts.iter().flat_map(|text| names(text)).any(is_empty));
-        let kept = command.iter().filter(|argument| !is_omitted(argument));
-        kept.flat_map(CommandArgument::texts).map(|text| self.fill(text)).collect()
+        let mut filled = Vec::new();
+        for argument in command {
+            if let CommandArgument::Group(texts) = argument
+                && texts.iter().any(|text| self.has_empty_placeholder(text))
+            {
+                continue;
+            }
+            for text in argument.texts() {
+                filled.push(self.fill(text));
+            }
+        }
+        filled
+    }
+
+    fn has_empty_placeholder(&self, text: &str) -> bool {
+        names(text).any(|name| self.get(name).unwrap_or_default().is_empty())
     }
 
     fn get(&self, name: &str) -> Option<String> {
@@ -210,11 +222,18 @@ impl<'a> Placeholders<'a> {
             "first" => listed.truncate(1),
             _ => {}
         }
-        let members = self.node.members.iter().filter(|(id, _)| listed.contains(id));
-        let texts = members.map(|&(id, address)| {
-            Placeholders { own: &[self.own, &of_node("", id, address)].concat(), ..*self }.fill(each)
-        });
-        texts.filter(|text| !text.is_empty()).collect::<Vec<_>>().join(separator)
+        let mut texts = Vec::new();
+        for &(id, address) in &self.node.members {
+            if !listed.contains(&id) {
+                continue;
+            }
+            let own = [self.own, &of_node("", id, address)].concat();
+            let text = Placeholders { own: &own, ..*self }.fill(each);
+            if !text.is_empty() {
+                texts.push(text);
+            }
+        }
+        texts.join(separator)
     }
 }
 

@@ -103,18 +103,26 @@ impl NodeSpec {
     /// Returns the member that a text identifies: by the first address in it, by a name such as `n2`, by an ID that a node
     /// has logged as its own, or by its number.
     pub(crate) fn member_in(&self, text: &str) -> Option<(NodeId, Ipv4Addr)> {
-        let member = |is_meant: &dyn Fn(NodeId, Ipv4Addr) -> bool| {
-            self.members.iter().copied().find(|&(id, address)| is_meant(id, address))
-        };
-        let mut addresses = text
-            .split(|c: char| !c.is_ascii_digit() && c != '.')
-            .filter_map(|word| word.parse::<Ipv4Addr>().ok());
-        let mut words = text.split(|c: char| !c.is_ascii_alphanumeric());
+        for word in text.split(|c: char| !c.is_ascii_digit() && c != '.') {
+            let Ok(named) = word.parse::<Ipv4Addr>() else { continue };
+            for &(id, address) in &self.members {
+                if address == nemesis::net::first_address(named) {
+                    return Some((id, address));
+                }
+            }
+        }
+        for word in text.split(|c: char| !c.is_ascii_alphanumeric()) {
+            for &(id, address) in &self.members {
+                if id.to_string() == word {
+                    return Some((id, address));
+                }
+            }
+        }
         let logged = self.run.lock().ids.get(text).copied();
-        addresses
-            .find_map(|named| member(&|_, address| address == nemesis::net::first_address(named)))
-            .or_else(|| words.find_map(|word| member(&|id, _| id.to_string() == word)))
-            .or_else(|| member(&|id, _| logged.map_or(id.0.to_string() == text, |logged| logged == id)))
+        self.members.iter().copied().find(|&(id, _)| match logged {
+            Some(logged) => id == logged,
+            None => id.0.to_string() == text,
+        })
     }
 
     /// Returns the directory that all nodes of the run share. No fault affects it.

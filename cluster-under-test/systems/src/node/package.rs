@@ -186,7 +186,7 @@ mod tests {
     fn options_and_paths_are_not_accepted_as_packages() {
         let invalid_field = |text: &str| {
             let package: Package = toml::from_str(&format!("version = '1.0'\n{text}")).expect("valid TOML");
-            package.check().err().and_then(|problem| Some(problem.message.split_once(':')?.0.to_owned()))
+            package.check().err().and_then(|error| Some(error.message.split_once(':')?.0.to_owned()))
         };
         assert_eq!(invalid_field("program = 'a'\npypi = ['a[b,c]=={version}']"), None);
         for (field, text) in [

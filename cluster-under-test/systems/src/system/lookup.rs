@@ -39,8 +39,8 @@ fn described(file: &DescriptionFile) -> Result<&'static System> {
     if let Some(known) = KNOWN.lock().iter().find(|known| known.file == *file) {
         return Ok(known);
     }
-    let invalid = |problem: String| Error::usage(format!("{}: {problem}", file.path.display()));
-    file.description.check().map_err(|problem| invalid(problem.to_string()))?;
+    let invalid = |error: String| Error::usage(format!("{}: {error}", file.path.display()));
+    file.description.check().map_err(|error| invalid(error.to_string()))?;
     let name = &*file.description.name;
     let is_built_in = BUILT_IN.contains(&name);
     if is_built_in && !file.is_bundled() {

@@ -683,31 +683,9 @@ impl Stepper {
     /// Returns the timer that fires next. With `solo`, only the timers on the MONOTONIC clock of that machine count.
     fn next_timer(&self, solo: Option<usize>) -> Option<PendingTimer> {
         let mut pending = Vec::from_iter(self.alarm().filter(|_| solo.is_none()));
-        for (machine, Machine { tracer: Tracer { page, threads, timers }, .. }) in
-            self.machines.iter().enumerate()
-        {
-            let process_of = |thread| self.table.threads.get(&thread).map(|known| known.process);
-            let waits = threads.iter().filter_map(|(&thread, traced)| {
-                let wait = traced.wait.as_ref().filter(|wait| !wait.is_expired)?;
-                let (clock, mut due_ns) = wait.due?;
-                // Go's `sysmon` thread sleeps for 20 µs after each wakeup of its program, and these sleeps would be a third of all
-                // timers. It is needed when a goroutine blocks in a system call, so that others can run. If the scheduler waits in
-                // epoll, and no faulty disk blocks a call, there is nothing to run, and the sleep can last longer.
-                let is_runtime_idle = || {
-                    threads.iter().any(|(&other, traced)| {
-                        traced.wait.as_ref().is_some_and(Wait::is_go_idle_call)
-                            && process_of(other) == process_of(thread)
-                    })
-                };
-                if wait.is_sysmon_sleep && !self.table.waits_for_faulty_disk && is_runtime_idle() {
-                    due_ns += SYSMON_DELAY_NS;
-                }
-                let serial = self.table.threads.get(&thread)?.serial;
-                Some((TimerKind::Wait { serial, thread }, (clock, due_ns)))
-            });
-            for (kind, (clock, fake_ns)) in
-                waits.chain(timers.due().map(|(id, due)| (TimerKind::TimerFd(id), due)))
-            {
+        for (machine, Machine { tracer, .. }) in self.machines.iter().enumerate() {
+            let page = &tracer.page;
+            for (kind, clock, fake_ns) in self.deadlines(tracer) {
                 // Deadlines are in the fake time of the node. They are converted each time, because a fault may have changed its
                 // clock since the wait began. In a stepped run, the "real" side of a mapping is the stepped time.
                 let due_ns = page.mapping(clock).map_or(fake_ns, |mapping| mapping.real_ns(fake_ns));
@@ -723,6 +701,38 @@ impl Stepper {
             }
         }
         pending.into_iter().min()
+    }
+
+    /// Returns the waits and timers of one machine, each with the ID of its clock and its deadline on that clock.
+    fn deadlines(&self, tracer: &Tracer) -> Vec<(TimerKind, i32, i64)> {
+        let mut deadlines = Vec::new();
+        for (&thread, traced) in &tracer.threads {
+            let Some(wait) = traced.wait.as_ref().filter(|wait| !wait.is_expired) else { continue };
+            let Some((clock, mut due_ns)) = wait.due else { continue };
+            let Some(known) = self.table.threads.get(&thread) else { continue };
+            // Go's `sysmon` thread sleeps for 20 µs after each wakeup of its program, and these sleeps would be a third of all
+            // timers. It is needed when a goroutine blocks in a system call, so that others can run. If the scheduler waits in
+            // epoll, and no faulty disk blocks a call, there is nothing to run, and the sleep can last longer.
+            if wait.is_sysmon_sleep
+                && !self.table.waits_for_faulty_disk
+                && self.is_go_idle(tracer, known.process)
+            {
+                due_ns += SYSMON_DELAY_NS;
+            }
+            deadlines.push((TimerKind::Wait { serial: known.serial, thread }, clock, due_ns));
+        }
+        for (id, (clock, due_ns)) in tracer.timers.due() {
+            deadlines.push((TimerKind::TimerFd(id), clock, due_ns));
+        }
+        deadlines
+    }
+
+    /// Whether the scheduler of this Go process waits in epoll.
+    fn is_go_idle(&self, tracer: &Tracer, process: Pid) -> bool {
+        tracer.threads.iter().any(|(thread, traced)| {
+            traced.wait.as_ref().is_some_and(Wait::is_go_idle_call)
+                && self.table.threads.get(thread).is_some_and(|known| known.process == process)
+        })
     }
 
     /// Fires a timer. The caller has moved the clock to its deadline.

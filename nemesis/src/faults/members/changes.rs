@@ -80,14 +80,20 @@ impl MemberSurvey {
     /// Searches for a configuration for which `wanted` returns true. A majority of the voters in this configuration
     /// must also report a configuration for which `wanted` returns true. Returns these voters and the configuration.
     fn majority(&self, wanted: impl Fn(&Members) -> bool) -> Option<(Vec<NodeId>, &Members)> {
-        let agreeing = || self.by_members().filter(|(_, members)| wanted(members));
-        let voters =
-            |members: &Members| members.values().filter(|suffrage| **suffrage == Suffrage::Voter).count();
-        agreeing().find_map(|(_, members)| {
-            let by = agreeing().map(|(by, _)| by).filter(|by| members.get(by) == Some(&Suffrage::Voter));
-            let by = by.collect::<Vec<_>>();
-            (2 * by.len() > voters(members)).then_some((by, members))
-        })
+        let agreeing = Vec::from_iter(self.by_members().filter(|(_, members)| wanted(members)));
+        for &(_, members) in &agreeing {
+            let mut agreeing_voters = Vec::new();
+            for (node, _) in &agreeing {
+                if members.get(node) == Some(&Suffrage::Voter) {
+                    agreeing_voters.push(*node);
+                }
+            }
+            let voters = members.values().filter(|suffrage| **suffrage == Suffrage::Voter).count();
+            if 2 * agreeing_voters.len() > voters {
+                return Some((agreeing_voters, members));
+            }
+        }
+        None
     }
 
     /// The configuration that a majority of its voters report. The report of a single node is not sufficient, because a
