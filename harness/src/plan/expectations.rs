@@ -193,7 +193,7 @@ impl Plan {
                 format!("updates of {} fail without a lease, also in a healthy cluster", self.workload)
             }
             None if system.settings.failover_timeouts.is_none() => {
-                "the description states neither `settings.election_ms` nor `settings.failover_ms`".to_owned()
+                "the description does not state `settings.election_ms`".to_owned()
             }
             None => format!("{} has no documented limit for a failover; see --unavailable-max", system.name),
             Some(limit) => {

@@ -254,9 +254,6 @@ pub struct NodeTable {
     pub restart: bool,
     /// A pattern for the last line of a node that exits because it cannot join yet. It is started again, a limited number of times.
     pub retry: Option<String>,
-    /// A pattern for the line that the node logs when one of its threads panics. It adds to the forms of common runtimes
-    /// and sanitizers, which are always recognized.
-    pub panic: Option<String>,
     /// The exit status after a panic. By default, that of Rust: 101.
     #[serde(default = "default_panic_status")]
     pub panic_status: i32,
@@ -343,10 +340,8 @@ pub struct NodeSettings {
     pub(crate) heartbeat_ms: Option<u64>,
     /// The default of `--election-timeout`. The durations of faults are multiples of the election timeout.
     pub election_ms: Option<u64>,
-    /// The time within which a connected majority serves clients again after a fault begins, in milliseconds. The default
-    /// is 12 election timeouts.
-    pub(crate) failover_ms: Option<u64>,
-    /// The same time in election timeouts; 0 if the system promises no limit.
+    /// The time within which a connected majority serves clients again after a fault begins, in election timeouts. The
+    /// default is 12; 0 if the system promises no limit.
     pub failover_timeouts: Option<u64>,
     /// The default of `--snapshot-entries`.
     pub(crate) snapshot_entries: Option<u64>,

@@ -268,15 +268,10 @@ impl Description {
                 .check()
                 .or_else(|error| require(false, &format!("download.{}", index + 1), error.message))?;
         }
-        for (field, time_ms) in [
-            ("settings.failover_ms", self.settings.failover_ms),
-            ("settings.step_down_ms", self.settings.step_down_ms),
-        ] {
-            let is_in_range = time_ms.is_none_or(|time_ms| (1..=TIMEOUT_MAX_MS).contains(&time_ms));
-            require(is_in_range, field, format!("use 1 to {TIMEOUT_MAX_MS} milliseconds"))?;
+        if let Some(time_ms) = self.settings.step_down_ms {
+            let help = format!("use 1 to {TIMEOUT_MAX_MS} milliseconds");
+            require((1..=TIMEOUT_MAX_MS).contains(&time_ms), "settings.step_down_ms", help)?;
         }
-        let has_both = self.settings.failover_ms.is_some() && self.settings.failover_timeouts.is_some();
-        require(!has_both, "settings.failover_timeouts", "remove this field or `failover_ms`")?;
         self.check_tolerances()?;
         self.check_groups()?;
         self.check_program()?;
@@ -297,9 +292,8 @@ impl Description {
     fn check_nodes(&self) -> Checked {
         let range = format!("use 1 to {LIMIT_MAX_S} seconds");
         require((1..=LIMIT_MAX_S).contains(&self.node.boot_limit_s), "node.boot_limit_s", &range)?;
-        for (field, pattern) in [("node.panic", &self.node.panic), ("node.retry", &self.node.retry)] {
-            let error = pattern.as_deref().and_then(|pattern| regex::Regex::new(pattern).err());
-            error.map_or(Ok(()), |error| require(false, field, error))?;
+        if let Some(pattern) = &self.node.retry {
+            regex::Regex::new(pattern).map_err(FieldError::at("node.retry"))?;
         }
         require(self.node.disk_mib > 0, "node.disk_mib", "use at least 1")?;
         let is_in_name =

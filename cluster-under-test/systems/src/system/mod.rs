@@ -110,9 +110,7 @@ impl System {
     pub fn failover_ms(&self, election_ms: u64) -> Option<u64> {
         let has_timeout = self.settings.election_ms.is_some() || self.passes("election_ms");
         let timeouts = self.settings.failover_timeouts.unwrap_or(FAILOVER_TIMEOUTS);
-        self.settings
-            .failover_ms
-            .or((has_timeout && timeouts > 0).then_some(election_ms.saturating_mul(timeouts)))
+        (has_timeout && timeouts > 0).then_some(election_ms.saturating_mul(timeouts))
     }
 
     /// Returns what the runs of this system show to the checkers, with defaults for all other expectations.

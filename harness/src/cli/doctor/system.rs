@@ -95,7 +95,8 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
         let missing = OPERATIONS.iter().find(|(name, kind)| *name == checker.name && !system.supports(*kind));
         let of_clients = missing.map(|_| "clients with further operations; see [client.lines]".to_owned());
         let is_unlimited = checker.name == "availability" && system.failover_ms(1).is_none();
-        let of_settings = is_unlimited.then(|| "`settings.election_ms` or `settings.failover_ms`".to_owned());
+        let of_settings = is_unlimited
+            .then(|| "`settings.election_ms`, with `settings.failover_timeouts` above 0".to_owned());
         checker
             .lacks(&plan.expectations)
             .or(of_clients)

@@ -243,33 +243,27 @@ fn groups(text: &str, pattern: &Regex) -> Vec<String> {
 
 /// The lines of a report, as far as they have been read.
 pub(super) struct CrashReport {
-    /// The position in [`FORMS`]; `None` for a line that only `node.panic` matches.
-    form: Option<usize>,
+    /// The position in [`FORMS`].
+    form: usize,
     lines: String,
 }
 
 impl CrashReport {
-    /// Returns the report that begins with this line, if one does. `own` is the pattern `node.panic`.
-    pub(super) fn beginning_with(line: &str, own: Option<&Regex>) -> Option<Self> {
+    /// Returns the report that begins with this line, if one does.
+    pub(super) fn beginning_with(line: &str) -> Option<Self> {
         static STARTS: LazyLock<RegexSet> = LazyLock::new(|| {
             RegexSet::new(FORMS.iter().map(|form| form.start)).expect("a test compiles all patterns")
         });
-        let mut form = STARTS.matches(line).into_iter().next();
-        if own.is_some_and(|own| own.is_match(line)) {
-            form =
-                form.filter(|&form| !matches!(FORMS[form].severity, Severity::Fatal | Severity::Traceback));
-        } else {
-            form?;
-        }
+        let form = STARTS.matches(line).into_iter().next()?;
         Some(Self { form, lines: format!("{line}\n") })
     }
 
     pub(super) fn severity(&self) -> Severity {
-        self.form.map_or(Severity::Panic, |form| FORMS[form].severity)
+        FORMS[self.form].severity
     }
 
     pub(super) fn lacks_message(&self) -> bool {
-        self.form.is_some_and(|form| !PARTS[form][0].is_match(&self.lines))
+        !PARTS[self.form][0].is_match(&self.lines)
     }
 
     pub(super) fn add(&mut self, line: &str) {
@@ -284,9 +278,10 @@ impl CrashReport {
     /// Returns the message and the place as one line, and whether both have been read.
     pub(super) fn describe(&self) -> (String, bool) {
         let first_line = self.lines.lines().next().unwrap_or_default();
-        let Some(form) = self.form.filter(|&form| !FORMS[form].message.is_empty()) else {
+        let form = self.form;
+        if FORMS[form].message.is_empty() {
             return (message_of(first_line), true);
-        };
+        }
         let [message, frame] = &PARTS[form];
         let Some(message) = groups(&self.lines, message).into_iter().next() else {
             return (message_of(first_line), false);
@@ -414,7 +409,7 @@ mod tests {
         for example in include_str!("crash_reports.txt").split("=> ").skip(1) {
             let mut lines = example.lines();
             let expected = lines.next().expect("a description");
-            let mut report = lines.find_map(|line| CrashReport::beginning_with(line, None)).expect(expected);
+            let mut report = lines.find_map(|line| CrashReport::beginning_with(line)).expect(expected);
             while !report.describe().1 {
                 report.add(lines.next().expect(expected));
             }
@@ -432,7 +427,7 @@ mod tests {
             "recovered from panic: none",
             "LOG_FATAL_ONLY=0",
         ] {
-            assert!(CrashReport::beginning_with(line, None).is_none(), "{line}");
+            assert!(CrashReport::beginning_with(line).is_none(), "{line}");
         }
     }
 

@@ -11,7 +11,6 @@ use checkers::STOP_LIMIT_NS;
 use checkers::log_lines::{is_logged_error, printable};
 use checkers::text::identity;
 use nix::sys::signal::Signal;
-use regex::Regex;
 use systems::{NodeSpec, System};
 
 use super::crash_report::{CrashReport, Severity, last_message};
@@ -62,8 +61,6 @@ struct OutputStream {
 pub(super) struct Errors {
     /// The standard error comes last, because it is more likely to explain an end.
     streams: [OutputStream; 2],
-    /// The pattern `node.panic`.
-    own_panic: Option<Regex>,
     aborts_on_disk_error: bool,
     /// The number of operations that the disk of the node has refused.
     disk_errors: u64,
@@ -85,12 +82,9 @@ pub(super) struct Errors {
 
 impl Errors {
     pub(super) fn new(node: &NodeSpec, system: &System) -> Self {
-        let own_panic = system.node.panic.as_deref();
         let stream = |path| OutputStream { tail: Tail::new(path), open: None, recent: VecDeque::new() };
         Self {
             streams: [node.stdout(), node.stderr()].map(stream),
-            own_panic: own_panic
-                .map(|pattern| Regex::new(pattern).expect("descriptions are checked when they are read")),
             aborts_on_disk_error: !system.node.handles_disk_errors,
             disk_errors: 0,
             disk_error_at: None,
@@ -144,7 +138,7 @@ impl Errors {
         });
 
         // A shell reports a signal on the standard error. Elsewhere, `Aborted` is only a word.
-        let new = CrashReport::beginning_with(line, self.own_panic.as_ref()).filter(|new| {
+        let new = CrashReport::beginning_with(line).filter(|new| {
             new.severity() != Severity::Signal || stream == STANDARD_ERROR || line != "Aborted"
         });
         // The message of a panic may contain `FATAL`, and a traceback follows the exception of a thread.
