@@ -40,9 +40,7 @@ enum ListKind {
     Parameters,
     Workloads,
     Scenarios,
-
     Suites,
-
     Bugs,
     Models,
     Levels,
@@ -119,7 +117,6 @@ fn about(system: &System) -> String {
 }
 
 fn items(kind: ListKind, system: &System) -> Vec<(String, String)> {
-    let item = |name: &str, about: &str| (name.to_owned(), about.to_owned());
     match kind {
         ListKind::Faults => FAULTS.iter().map(|fault| item(fault.name, fault.about)).collect(),
         ListKind::Groups => GROUPS.iter().map(|(name, about)| item(name, about)).collect(),
@@ -131,47 +128,13 @@ fn items(kind: ListKind, system: &System) -> Vec<(String, String)> {
             checkers::COUNTERS.iter().map(|counter| item(counter.name, counter.about)).collect()
         }
         ListKind::Systems => systems::all().map(|system| item(&system.name, &about(system))).collect(),
-        ListKind::Versions => {
-            let packages = systems::all()
-                .flat_map(|system| system.download.iter().map(move |package| (system, package)));
-            let version = |(system, package): (&System, &systems::fetch::Package)| {
-                let place = match systems::fetch::cached(system, package) {
-                    Ok(program) => program
-                        .map_or("not downloaded".to_owned(), |program| program.path.display().to_string()),
-                    Err(error) => format!("damaged: {}", error.message),
-                };
-                (format!("{}@{}", system.name, package.version), format!("{}; {place}", package.source()))
-            };
-            packages.map(version).collect()
-        }
+        ListKind::Versions => versions(),
         ListKind::Suites => {
             Suite::names().filter_map(|name| Some(item(name, &Suite::find(name).ok()?.about))).collect()
         }
-
-        ListKind::Parameters if system.parameters.is_empty() => {
-            vec![item(&system.name, "has no parameters; choose a system with --system")]
-        }
-        ListKind::Parameters => system
-            .parameters
-            .iter()
-            .map(|(name, Parameter { about, values, default, tries })| {
-                let tried = Vec::from_iter(tries.iter().map(|value| &*value.0)).join(", ");
-                let tried = if tried.is_empty() { tried } else { format!("; a search tries {tried}") };
-                item(name, &format!("{about} ({values}; default: {}{tried})", default.0))
-            })
-            .collect(),
+        ListKind::Parameters => parameters(system),
         ListKind::Workloads => WORKLOADS.iter().map(|workload| item(workload.name, workload.about)).collect(),
-        ListKind::Scenarios => {
-            let mut rows = Vec::new();
-            for (topic, scenarios) in scenario::by_topic() {
-                rows.push(item(&format!("{topic}:"), ""));
-                rows.extend(scenarios.iter().map(|scenario| item(&scenario.name, &scenario.about)));
-            }
-            rows.push(item("phases of the search:", ""));
-            rows.extend(crate::search::phases().map(|(phase, about)| item(&format!("{phase}+FAULT"), about)));
-            rows
-        }
-
+        ListKind::Scenarios => scenarios(),
         ListKind::Bugs => raft_kv::bugs::BUGS
             .iter()
             .map(|bug| item(bug.name, &format!("{} (breaks {})", bug.about, bug.breaks.join(", "))))
@@ -179,4 +142,51 @@ fn items(kind: ListKind, system: &System) -> Vec<(String, String)> {
         ListKind::Models => MODELS.iter().map(|(_, name, _, about)| item(name, about)).collect(),
         ListKind::Levels => Level::all().map(|level| item(&level.name(), &level.about())).collect(),
     }
+}
+
+fn item(name: &str, about: &str) -> (String, String) {
+    (name.to_owned(), about.to_owned())
+}
+
+/// Lists each version that can be downloaded, with its place in the cache.
+fn versions() -> Vec<(String, String)> {
+    let mut rows = Vec::new();
+    for system in systems::all() {
+        for package in &system.download {
+            let place = match systems::fetch::cached(system, package) {
+                Ok(Some(program)) => program.path.display().to_string(),
+                Ok(None) => "not downloaded".to_owned(),
+                Err(error) => format!("damaged: {}", error.message),
+            };
+            rows.push((
+                format!("{}@{}", system.name, package.version),
+                format!("{}; {place}", package.source()),
+            ));
+        }
+    }
+    rows
+}
+
+fn parameters(system: &System) -> Vec<(String, String)> {
+    if system.parameters.is_empty() {
+        return vec![item(&system.name, "has no parameters; choose a system with --system")];
+    }
+    let mut rows = Vec::new();
+    for (name, Parameter { about, values, default, tries }) in &system.parameters {
+        let tried = Vec::from_iter(tries.iter().map(|value| &*value.0)).join(", ");
+        let tried = if tried.is_empty() { tried } else { format!("; a search tries {tried}") };
+        rows.push(item(name, &format!("{about} ({values}; default: {}{tried})", default.0)));
+    }
+    rows
+}
+
+fn scenarios() -> Vec<(String, String)> {
+    let mut rows = Vec::new();
+    for (topic, scenarios) in scenario::by_topic() {
+        rows.push(item(&format!("{topic}:"), ""));
+        rows.extend(scenarios.iter().map(|scenario| item(&scenario.name, &scenario.about)));
+    }
+    rows.push(item("phases of the search:", ""));
+    rows.extend(crate::search::phases().map(|(phase, about)| item(&format!("{phase}+FAULT"), about)));
+    rows
 }

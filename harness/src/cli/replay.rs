@@ -18,10 +18,10 @@ use crate::report::{Task, files, labelled, print_progress};
 use crate::reproduce::local::{LocalSystem, Replacements, localize, programs_for, with_programs};
 use crate::reproduce::named::Named;
 use crate::reproduce::replay::{
-    REPLAYS, ReplayOutcome, Replays, Sought, in_normal_time, neighbours, nth_replay,
+    REPLAYS, Replay, ReplayOutcome, Replays, Sought, in_normal_time, neighbours, nth_replay,
 };
 use crate::reproduce::scenario;
-use crate::results::run_dir::Purpose;
+use crate::results::run_dir::{Purpose, RunDir};
 use crate::results::steps::{self, ReplayMatch, StepRecord};
 use crate::run::RunOptions;
 use crate::run::child::{Runner, cancel_on_signals, is_interrupted};
@@ -123,139 +123,224 @@ struct Plans {
 pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     let path = args.locations.or_latest(args.run.as_ref());
     let named = Named::open(&path)?;
-    let (record, failure) = (named.record.as_ref(), named.occurrence());
-    // A history that shows no failure may have had one in its logs, and a single run may miss that.
-    let may_hide_failure =
-        failure.is_none() && record.is_some_and(|record| record.evidence.expectations.lacks_logs);
-    let recorded_steps = record.and_then(|record| record.run.as_ref()).map_or(Ok(Vec::new()), steps::read)?;
-    let Plans { recorded, targeted, sought, local } = args.plans(&named, &path)?;
+    let recorded_steps = match named.record.as_ref().and_then(|record| record.run.as_ref()) {
+        Some(run) => steps::read(run)?,
+        None => Vec::new(),
+    };
+    let plans = args.plans(&named, &path)?;
     super::refuse_unused(
         "unless the run was stepped",
-        &[("--until", args.until.is_some() && !recorded.stepped)],
+        &[("--until", args.until.is_some() && !plans.recorded.stepped)],
     )?;
-    recorded.commands().iter().for_each(|command| print_progress(command));
+    for command in plans.recorded.commands() {
+        print_progress(&command);
+    }
     if let Some(step) = args.until {
-        return freeze_time(&recorded_steps, &recorded, step, &args.locations);
+        return freeze_time(&recorded_steps, &plans.recorded, step, &args.locations);
     }
     let mut runner = Runner::new(args.locations.results.join("replay"), args.jobs);
     runner.keep_going = args.keep_going || !named.failures.first().is_some_and(|failure| failure.ends_early);
 
-    // Only one of the neighbouring crash points may be the right one, so each needs the whole number of replays.
-    let measured = failure.and_then(|failure| failure.reproduction.rate?.passes_needed(CHANCE));
-    let needed = measured.unwrap_or(REPLAYS).max(PASSES_MIN) * neighbours(&targeted);
-    let runs = args.runs.unwrap_or(match failure {
-        Some(_) => u32::MAX,
-        None if may_hide_failure => 1 + REPLAYS,
-        None => 1,
-    });
-    let plans = (0..runs).map(|nth| (nth > 0, nth_replay(if nth > 0 { &targeted } else { &recorded }, nth)));
-    let mut replays = Replays::default();
-    let mut verdict = Verdict::Valid;
-    let mut failed = None;
-    let mut agreement = None;
-    print_progress(&recorded.summary());
-    cancel_on_signals()?;
-    let task = Task::begin("replay", Some(args.runs.unwrap_or(runs.min(needed + 1)).into()), None);
-    runner.run_each(&recorded, plans, &|| false, &mut |is_varied, ran| {
-        let replay = sought.replay(&targeted, is_varied, &ran);
-        print_progress(&format!("run {} · {}", replays.0.len() + 1, replay.to_text()));
-        replays.0.push(replay);
-        task.count(ran.as_ref().is_ok_and(|ran| ran.found.has_failure()));
-        if let Ok(ran) = &ran
-            && ran.found.has_failure()
-        {
-            failed.get_or_insert_with(|| ran.run.clone());
-        }
-        verdict = verdict.max(ran.as_ref().map_or(Verdict::Unknown, |ran| ran.found.verdict));
-        if let Ok(ran) = ran
-            && !is_varied
-            && recorded.stepped
-            && !recorded_steps.is_empty()
-        {
-            agreement = Some(ReplayMatch::of(&recorded_steps, &steps::read(&ran.run)?));
-        }
-        let is_answered = match failure {
-            Some(_) => replays.has_recurred() || replays.rate().runs >= needed,
-            None => failed.is_some(),
-        };
-        Ok(args.runs.is_some() || !(is_answered || replays.are_mostly_inconclusive()))
-    })?;
-    drop(task);
-    if is_interrupted() {
-        verdict = verdict.max(Verdict::Unknown);
-    }
-    let mut normal = None;
-    if let Some(plan) = failure
-        .filter(|_| replays.has_recurred() && !is_interrupted())
-        .and_then(|failure| in_normal_time(&failure.lead().key, &targeted))
+    let goal = ReplayGoal::new(&named, &plans, args.runs);
+    let mut results = run_replays(&runner, &plans, &goal, &recorded_steps)?;
+    if let Some(failure) = goal.failure
+        && results.replays.has_recurred()
+        && !is_interrupted()
+        && let Some(plan) = in_normal_time(&failure.lead().key, &plans.targeted)
     {
         print_progress("once more, in real time at normal speed");
-        normal = Some(sought.replay(&targeted, false, &runner.run(&targeted.admit(plan)?)));
+        let ran = runner.run(&plans.targeted.admit(plan)?);
+        results.at_normal_speed = Some(plans.sought.replay(&plans.targeted, false, &ran));
+    }
+    print_results(&plans, &goal, &results, args.json)
+}
+
+/// What the replays look for, and how many it takes.
+struct ReplayGoal<'a> {
+    failure: Option<&'a Occurrence>,
+    /// A history that shows no failure may have had one in its logs, and a single run may miss that.
+    may_hide_failure: bool,
+    /// The number of replays that must pass to show that the failure is gone.
+    needed: u32,
+    /// The value of `--runs`.
+    chosen_runs: Option<u32>,
+}
+
+impl<'a> ReplayGoal<'a> {
+    fn new(named: &'a Named, plans: &Plans, chosen_runs: Option<u32>) -> Self {
+        let failure = named.occurrence();
+        let lacks_logs = named.record.as_ref().is_some_and(|record| record.evidence.expectations.lacks_logs);
+        let measured = failure.and_then(|failure| failure.reproduction.rate?.passes_needed(CHANCE));
+        // Only one of the neighbouring crash points may be the right one, so each needs the whole number of replays.
+        let needed = measured.unwrap_or(REPLAYS).max(PASSES_MIN) * neighbours(&plans.targeted);
+        Self { failure, may_hide_failure: failure.is_none() && lacks_logs, needed, chosen_runs }
     }
 
-    // Real time never repeats the order of events, so only a stepped run can be exact.
-    let exactness = agreement.as_ref().map(|steps| match steps.difference {
-        None => format!("the replay with the recorded randomness: {steps}"),
-        Some(_) => format!("no: {steps}"),
-    });
-    // Without a recorded failure, the run of a new one is what the user can examine.
-    let new = failed.as_ref().filter(|_| failure.is_none()).map(|run| super::path_argument(run.path()));
-    let command = |name| Vec::from_iter(new.iter().map(|run| format!("{} {name} {run}", super::program())));
-    let (status, word, answer) = match (failure, verdict) {
-        _ if is_interrupted() && failed.is_none() && !replays.has_recurred() => (
-            255,
-            "UNKNOWN",
-            format!("interrupted; no failure in {} so far", count(replays.0.len(), "replay")),
-        ),
-        (Some(_), _) => answer(&replays, failed.is_some(), args.runs.is_none().then_some(needed)),
-        (None, Verdict::Valid) => (0, "VALID", "no replay has failed".to_owned()),
-        (None, Verdict::Invalid) if may_hide_failure => (
-            1,
-            "INVALID",
-            "a replay has failed; the history alone does not show whether its run failed in the same way"
-                .to_owned(),
-        ),
-        (None, Verdict::Invalid) => {
-            (1, "INVALID", "a replay has failed, although the recorded run had not".to_owned())
+    fn runs_max(&self) -> u32 {
+        match self.chosen_runs {
+            Some(runs) => runs,
+            None if self.failure.is_some() => u32::MAX,
+            None if self.may_hide_failure => 1 + REPLAYS,
+            None => 1,
         }
-        (None, Verdict::Unknown) => (2, "UNKNOWN", "a replay could not be judged".to_owned()),
+    }
+
+    /// Whether the replays go on after these results, up to [`Self::runs_max`].
+    fn needs_more(&self, ReplayResults { replays, failed, .. }: &ReplayResults) -> bool {
+        let is_answered = match self.failure {
+            Some(_) => replays.has_recurred() || replays.rate().runs >= self.needed,
+            None => failed.is_some(),
+        };
+        self.chosen_runs.is_some() || !(is_answered || replays.are_mostly_inconclusive())
+    }
+
+    /// Returns the exit status, with a word and a sentence.
+    fn conclusion(&self, results: &ReplayResults) -> (u8, &'static str, String) {
+        let ReplayResults { replays, failed, verdict, .. } = results;
+        if is_interrupted() && failed.is_none() && !replays.has_recurred() {
+            let done = count(replays.0.len(), "replay");
+            return (255, "UNKNOWN", format!("interrupted; no failure in {done} so far"));
+        }
+        if self.failure.is_some() {
+            return answer(replays, failed.is_some(), self.chosen_runs.is_none().then_some(self.needed));
+        }
+        let (status, word, sentence) = match verdict {
+            Verdict::Valid => (0, "VALID", "no replay has failed"),
+            Verdict::Invalid if self.may_hide_failure => (
+                1,
+                "INVALID",
+                "a replay has failed; the history alone does not show whether its run failed in the same way",
+            ),
+            Verdict::Invalid => (1, "INVALID", "a replay has failed, although the recorded run had not"),
+            Verdict::Unknown => (2, "UNKNOWN", "a replay could not be judged"),
+        };
+        (status, word, sentence.to_owned())
+    }
+
+    /// Returns a warning if these replays may have passed by chance.
+    fn warning(&self, replays: &Replays) -> Option<String> {
+        let Some(rate) = self.failure?.reproduction.rate else {
+            let warning = "its failure rate was never measured, so this may be chance; \
+                `harness shrink` measures it on a build that fails";
+            return Some(warning.to_owned());
+        };
+        let needed = self.needed;
+        if replays.rate().runs >= needed {
+            return None;
+        }
+        Some(format!("it failed in {rate} runs before, so fewer than {needed} replays may pass by chance"))
+    }
+}
+
+struct ReplayResults {
+    replays: Replays,
+    /// The worst verdict of the replays.
+    verdict: Verdict,
+    /// The first replay with any failure.
+    failed: Option<RunDir>,
+    /// Real time never repeats the order of events, so only a stepped run is compared with its record.
+    agreement: Option<ReplayMatch>,
+    at_normal_speed: Option<Replay>,
+}
+
+/// Runs the recorded plan once, and then the targeted one with new randomness.
+fn run_replays(
+    runner: &Runner,
+    plans: &Plans,
+    goal: &ReplayGoal<'_>,
+    recorded_steps: &[StepRecord],
+) -> Result<ReplayResults> {
+    let Plans { recorded, targeted, sought, .. } = plans;
+    let runs = goal.runs_max();
+    let queue = (0..runs).map(|nth| {
+        let is_varied = nth > 0;
+        let plan = if is_varied { targeted } else { recorded };
+        (is_varied, nth_replay(plan, nth))
+    });
+    let mut results = ReplayResults {
+        replays: Replays::default(),
+        verdict: Verdict::Valid,
+        failed: None,
+        agreement: None,
+        at_normal_speed: None,
     };
-    let warning = match failure.filter(|_| status == 0).map(|failure| failure.reproduction.rate) {
-        Some(None) => Some("its failure rate was never measured, so this may be chance; `harness shrink` measures it on a build that fails".to_owned()),
-        Some(Some(rate)) if replays.rate().runs < needed => Some(format!("it failed in {rate} runs before, so fewer than {needed} replays may pass by chance")),
-        _ => None,
-    };
-    let sections = [
-        ("failure", Vec::from_iter(failure.map(Occurrence::title))),
-        ("replays", replays.lines()),
-        ("exact", Vec::from_iter(exactness)),
-        (
-            "speed 1",
-            Vec::from_iter(normal.iter().map(|replay| format!("in real time, {}", replay.to_text()))),
-        ),
-        (word, vec![answer]),
-        ("warning", Vec::from_iter(warning.clone())),
-        ("explain", command("explain")),
-        ("shrink", command("shrink")),
-    ];
-    let text: String = sections.iter().map(|(label, lines)| labelled(label, 9, lines)).collect();
+    print_progress(&recorded.summary());
+    cancel_on_signals()?;
+    let expected_runs = goal.chosen_runs.unwrap_or(runs.min(goal.needed + 1));
+    let task = Task::begin("replay", Some(expected_runs.into()), None);
+    runner.run_each(recorded, queue, &|| false, &mut |is_varied, ran| {
+        let replay = sought.replay(targeted, is_varied, &ran);
+        print_progress(&format!("run {} · {}", results.replays.0.len() + 1, replay.to_text()));
+        results.replays.0.push(replay);
+        task.count(ran.as_ref().is_ok_and(|ran| ran.found.has_failure()));
+        if let Ok(ran) = ran {
+            results.verdict = results.verdict.max(ran.found.verdict);
+            if ran.found.has_failure() && results.failed.is_none() {
+                results.failed = Some(ran.run.clone());
+            }
+            if !is_varied && recorded.stepped && !recorded_steps.is_empty() {
+                results.agreement = Some(ReplayMatch::of(recorded_steps, &steps::read(&ran.run)?));
+            }
+        } else {
+            results.verdict = results.verdict.max(Verdict::Unknown);
+        }
+        Ok(goal.needs_more(&results))
+    })?;
+    if is_interrupted() {
+        results.verdict = results.verdict.max(Verdict::Unknown);
+    }
+    Ok(results)
+}
+
+fn print_results(
+    plans: &Plans,
+    goal: &ReplayGoal<'_>,
+    results: &ReplayResults,
+    as_json: bool,
+) -> Result<ExitCode> {
+    let ReplayResults { replays, verdict, failed, agreement, at_normal_speed } = results;
+    let (status, word, sentence) = goal.conclusion(results);
+    let warning = if status == 0 { goal.warning(replays) } else { None };
+
+    let mut text = String::new();
+    let mut add = |label: &str, lines: &[String]| text.push_str(&labelled(label, 9, lines));
+    if let Some(failure) = goal.failure {
+        add("failure", &[failure.title()]);
+    }
+    add("replays", &replays.lines());
+    if let Some(steps) = agreement {
+        let exact = if steps.difference.is_none() { "the replay with the recorded randomness" } else { "no" };
+        add("exact", &[format!("{exact}: {steps}")]);
+    }
+    if let Some(replay) = at_normal_speed {
+        add("speed 1", &[format!("in real time, {}", replay.to_text())]);
+    }
+    add(word, &[sentence]);
+    add("warning", warning.as_slice());
+    // Without a recorded failure, the run of a new one is what the user can examine.
+    if let Some(run) = failed
+        && goal.failure.is_none()
+    {
+        let run = super::path_argument(run.path());
+        for command in ["explain", "shrink"] {
+            add(command, &[format!("{} {command} {run}", super::program())]);
+        }
+    }
+    let text =
+        plans.local.as_ref().map(LocalSystem::to_text).unwrap_or_default() + &checkers::plain::lines(&text);
+
     let reproduced = replays.0.iter().filter(|replay| replay.outcome == ReplayOutcome::Recurred).count();
     let object = json!({
         "format": 2, "verdict": verdict, "reproduced": reproduced, "rate": replays.rate(), "runs": replays, "steps": agreement,
-        "speed": recorded.speed(), "at_normal_speed": normal, "ran": local, "warning": warning,
+        "speed": plans.recorded.speed(), "at_normal_speed": at_normal_speed, "ran": plans.local, "warning": warning,
     });
-    match super::print_report(
-        args.json,
-        object,
-        &(local.as_ref().map(LocalSystem::to_text).unwrap_or_default() + &checkers::plain::lines(&text)),
-        &recorded.left_out,
-    ) {
+    match super::print_report(as_json, object, &text, &plans.recorded.left_out) {
         Err(error) if status != 1 => Err(error),
         _ => Ok(ExitCode::from(status)),
     }
 }
 
-/// Returns the exit status, with a word and a sentence. `needed` replays with new randomness must have passed, unless the user
+/// Returns the conclusion about a recorded failure. `needed` replays with new randomness must have passed, unless the user
 /// has chosen their number.
 fn answer(replays: &Replays, has_other_failure: bool, needed: Option<u32>) -> (u8, &'static str, String) {
     if replays.has_recurred() {

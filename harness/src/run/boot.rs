@@ -60,7 +60,11 @@ pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> 
     let late = plan.schedule.late_founder();
     nodes.retain(|&node| Some(node) != late);
     let in_order = |node| cluster.system_of(node).starts_in_order();
-    nodes.iter().filter(|&&node| !in_order(node)).try_for_each(|&node| cluster.start_first(node))?;
+    for &node in &nodes {
+        if !in_order(node) {
+            cluster.start_first(node)?;
+        }
+    }
     let serve = async |nodes: &[NodeId]| {
         for &node in nodes {
             if in_order(node) {
@@ -91,13 +95,7 @@ pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> 
         }
     }
     let first = *servers.iter().find(|node| nodes.contains(node)).unwrap_or(&servers[0]);
-    for workload in plan.workloads() {
-        let mut client = cluster.client(first, plan.client_options_for(workload));
-        client.prepare().await.map_err(|reason| {
-            Error::harness(format!("all nodes serve, but the preparation of the clients failed: {reason}"))
-                .help(log_excerpts(cluster.specs(), first))
-        })?;
-    }
+    prepare_clients(plan, cluster, first).await?;
     // The observer reads the leader from the traces, so it finds the leader with a short delay.
     let waiting_since = Instant::now();
     while cluster.observer().leader().is_none() && waiting_since.elapsed() < OBSERVER_LIMIT {
@@ -110,6 +108,18 @@ pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> 
         leader: leader(cluster),
     });
     cluster.set_speed(plan.speed())
+}
+
+/// Lets a client of each workload prepare the system, through this node.
+async fn prepare_clients(plan: &Plan, cluster: &RunningCluster, node: NodeId) -> Result<()> {
+    for workload in plan.workloads() {
+        let mut client = cluster.client(node, plan.client_options_for(workload));
+        client.prepare().await.map_err(|reason| {
+            Error::harness(format!("all nodes serve, but the preparation of the clients failed: {reason}"))
+                .help(log_excerpts(cluster.specs(), node))
+        })?;
+    }
+    Ok(())
 }
 
 pub(super) fn leader(cluster: &RunningCluster) -> Option<Leader> {
@@ -138,7 +148,6 @@ async fn wait_until_serving(
     stop: &StopRequest,
 ) -> Result<()> {
     let limit_s = cluster.system().of_each_group().map(|group| group.node.boot_limit_s).max().unwrap_or(0);
-    let voters = plan.topology().voters();
     let mut client = cluster.client(node, plan.client_options());
     let (mut last_death, mut deaths) = (None::<Death>, BTreeMap::<NodeId, usize>::new());
     event::enter(Stage::Booting { node, obstacle: None });
@@ -162,53 +171,77 @@ async fn wait_until_serving(
             *deaths.entry(death.node).or_default() += 1;
             last_death = Some(death);
         }
-        // A crash loop of another node is not fatal yet, because that node may be waiting for this one. It is fatal once the
-        // looping nodes leave no majority.
-        let looping = deaths
-            .iter()
-            .filter(|(_, times)| **times >= CRASH_LOOP)
-            .map(|(node, _)| *node)
-            .collect::<Vec<_>>();
-        let is_loop = looping.contains(&node)
-            || 2 * looping.iter().filter(|node| voters.contains(node)).count() >= voters.len();
-        if let Some(death) = last_death.as_ref().filter(|death| {
-            !cluster.system_of(death.node).node.restart && death.intent != Some(ExitIntent::Retry)
-                || is_loop && looping.contains(&death.node)
-        }) {
-            let system = cluster.system_of(death.node);
-            let times =
-                if system.node.restart { format!(" {} times", deaths[&death.node]) } else { String::new() };
-            let message = format!("{} ended{times} while booting: {}", death.node, death.status);
-            let origin = if death.crash { ErrorOrigin::Machine } else { ErrorOrigin::ExitAtBoot };
-            let has_one_user = system.node.image.is_some() && cluster.network().kind() == SandboxKind::User;
-            let hint = if has_one_user && system.node.user.is_none() { ONE_USER } else { "" };
-            return Err(Error { origin, ..Error::harness(message) }
-                .help(cluster.unsupported().to_text() + hint + &log_excerpts(cluster.specs(), death.node)));
+        if let Some(death) = &last_death
+            && is_fatal(plan, cluster, death, &deaths, node)
+        {
+            return Err(exit_error(cluster, death, deaths[&death.node]));
         }
         if stop.requested() {
             return Err(Error::harness("stopped while booting"));
         }
         if began.elapsed().as_secs() >= limit_s {
             let message = format!("{node} did not serve within {limit_s} s; {obstacle}");
-            let ended =
-                last_death.map(|death| format!("{} ended and was restarted: {}\n", death.node, death.status));
-            let refusal =
-                if serves_elsewhere(plan, cluster, probe, node).await { REFUSING_FOLLOWERS } else { "" };
-            let origin =
-                if cluster.has_failed_while_booting() { ErrorOrigin::Machine } else { ErrorOrigin::SlowBoot };
-            return Err(Error { origin, ..Error::harness(message) }.help(
-                cluster.unsupported().to_text()
-                    + &memory::limit()
-                        .map(|limit| format!("the nodes may lack memory within {limit}\n"))
-                        .unwrap_or_default()
-                    + refusal
-                    + &ended.unwrap_or_default()
-                    + &log_excerpts(cluster.specs(), node),
-            ));
+            let others_serve = serves_elsewhere(plan, cluster, probe, node).await;
+            return Err(timeout_error(cluster, node, message, others_serve, last_death.as_ref()));
         }
         sleep(RETRY_PERIOD).await;
     }
     Ok(())
+}
+
+/// Whether the boot cannot succeed after this exit. `exits` counts those of each node during the wait for the node `awaited`.
+fn is_fatal(
+    plan: &Plan,
+    cluster: &RunningCluster,
+    death: &Death,
+    exits: &BTreeMap<NodeId, usize>,
+    awaited: NodeId,
+) -> bool {
+    if !cluster.system_of(death.node).node.restart && death.intent != Some(ExitIntent::Retry) {
+        return true;
+    }
+    // A crash loop of another node is not fatal yet, because that node may be waiting for the awaited one. It is fatal once the
+    // looping nodes leave no majority.
+    let is_looping = |node: NodeId| exits.get(&node).is_some_and(|&times| times >= CRASH_LOOP);
+    let voters = plan.topology().voters();
+    let looping_voters = voters.iter().filter(|&&voter| is_looping(voter)).count();
+    is_looping(death.node) && (is_looping(awaited) || 2 * looping_voters >= voters.len())
+}
+
+/// The error for a node that has ended while booting.
+fn exit_error(cluster: &RunningCluster, death: &Death, exits: usize) -> Error {
+    let system = cluster.system_of(death.node);
+    let times = if system.node.restart { format!(" {exits} times") } else { String::new() };
+    let message = format!("{} ended{times} while booting: {}", death.node, death.status);
+    let origin = if death.crash { ErrorOrigin::Machine } else { ErrorOrigin::ExitAtBoot };
+    let has_one_user = system.node.image.is_some() && cluster.network().kind() == SandboxKind::User;
+    let hint = if has_one_user && system.node.user.is_none() { ONE_USER } else { "" };
+    Error { origin, ..Error::harness(message) }
+        .help(cluster.unsupported().to_text() + hint + &log_excerpts(cluster.specs(), death.node))
+}
+
+/// The error for a node that does not serve in time, with the possible causes.
+fn timeout_error(
+    cluster: &RunningCluster,
+    node: NodeId,
+    message: String,
+    others_serve: bool,
+    last_death: Option<&Death>,
+) -> Error {
+    let origin =
+        if cluster.has_failed_while_booting() { ErrorOrigin::Machine } else { ErrorOrigin::SlowBoot };
+    let mut help = cluster.unsupported().to_text();
+    if let Some(limit) = memory::limit() {
+        help += &format!("the nodes may lack memory within {limit}\n");
+    }
+    if others_serve {
+        help += REFUSING_FOLLOWERS;
+    }
+    if let Some(death) = last_death {
+        help += &format!("{} ended and was restarted: {}\n", death.node, death.status);
+    }
+    help += &log_excerpts(cluster.specs(), node);
+    Error { origin, ..Error::harness(message) }.help(help)
 }
 
 /// Whether another node serves while the description has no `not_leader` pattern. This node is then probably a follower that

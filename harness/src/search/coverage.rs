@@ -48,6 +48,19 @@ pub struct CoverageGoal {
     pub(crate) is_provable: bool,
 }
 
+impl CoverageGoal {
+    /// Whether the receipts of its script show that the required injections have taken effect.
+    fn is_installed(&self, receipts: &[(usize, &Receipt)]) -> bool {
+        let mut installed = BTreeSet::new();
+        for &(nth, receipt) in receipts {
+            if receipt.outcome == Outcome::Installed {
+                installed.insert(nth);
+            }
+        }
+        !installed.is_empty() && self.injections.iter().all(|nth| installed.contains(nth))
+    }
+}
+
 /// What some runs of a search have covered. `add` is commutative, so runs and shards can be merged in any order.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -131,14 +144,7 @@ impl Coverage {
         // Then compare each goal with the receipts of its script, and with the counters at both ends of its window.
         for (position, (goal, (from, until))) in goals.iter().zip(&windows).enumerate() {
             let receipts = &records[position].receipts;
-            let installed = BTreeSet::from_iter(
-                receipts
-                    .iter()
-                    .filter(|(_, receipt)| receipt.outcome == Outcome::Installed)
-                    .map(|(nth, _)| *nth),
-            );
-            let is_installed =
-                !installed.is_empty() && goal.injections.iter().all(|nth| installed.contains(nth));
+            let is_installed = goal.is_installed(receipts);
             let has_risen = |counter: &String| {
                 checkers::Counter::find(counter).is_some_and(|counter| {
                     counts[until].get(counter.name, None) > counts[from].get(counter.name, None)

@@ -134,34 +134,42 @@ impl Expect {
         // A fault after the violation has not caused it. For example, a run of a search may end with a crash of all nodes.
         let mut shown_at = Time::MAX;
         for finding in findings {
-            let expected = finding.violations().filter(|anomaly| is_meant(&Problem::of(finding, anomaly)));
-            shown_at = expected
-                .filter_map(|anomaly| checkers::completed_at(evidence, anomaly))
-                .fold(shown_at, Time::min);
-        }
-        let injections = evidence.history.incidents().iter().filter_map(|(_, event)| match event {
-            Event::Fault { began, fault, phase: FaultPhase::Inject, receipt, effect, .. }
-                if receipt.outcome != Outcome::Skipped && *began <= shown_at =>
-            {
-                Some((fault, effect))
+            for anomaly in finding.violations() {
+                if is_meant(&Problem::of(finding, anomaly))
+                    && let Some(time) = checkers::completed_at(evidence, anomaly)
+                {
+                    shown_at = shown_at.min(time);
+                }
             }
-            _ => None,
-        });
-        let has_logged = |text: &String| {
-            // `evidence.expectations` is what the checkers assume about the run, and is unrelated to `Expect`.
-            let nodes = evidence.expectations.nodes.iter();
-            let mut logs =
-                nodes.filter_map(|&node| record::read(run.path(), &run.node(node).join("stderr.log")).ok());
-            logs.any(|log| String::from_utf8_lossy(&log).contains(text))
-        };
-        let is_listed = |fault: &String| self.faults.iter().any(|start| fault.starts_with(start));
-        (self.faults.is_empty() || injections.clone().any(|(fault, _)| is_listed(fault)))
-            && self.lost_unsynced.is_none_or(|lost| {
-                lost == injections.clone().any(|(_, effect)| !effect.lost_unsynced.is_empty())
-            })
+        }
+        let mut has_listed_fault = false;
+        let mut has_lost_unsynced = false;
+        for (_, event) in evidence.history.incidents() {
+            if let Event::Fault { began, fault, phase: FaultPhase::Inject, receipt, effect, .. } = event
+                && receipt.outcome != Outcome::Skipped
+                && *began <= shown_at
+            {
+                has_listed_fault |= self.faults.iter().any(|start| fault.starts_with(start));
+                has_lost_unsynced |= !effect.lost_unsynced.is_empty();
+            }
+        }
+        (self.faults.is_empty() || has_listed_fault)
+            && self.lost_unsynced.is_none_or(|lost| lost == has_lost_unsynced)
             && self.nodes.is_none_or(|nodes| nodes == evidence.expectations.nodes.len())
-            && self.log.as_ref().is_none_or(has_logged)
+            && self.log.as_ref().is_none_or(|text| has_logged(evidence, run, text))
     }
+}
+
+/// Whether a node has written this text to its standard error.
+fn has_logged(evidence: &Evidence, run: &RunDir, text: &str) -> bool {
+    for &node in &evidence.expectations.nodes {
+        if let Ok(log) = record::read(run.path(), &run.node(node).join("stderr.log"))
+            && String::from_utf8_lossy(&log).contains(text)
+        {
+            return true;
+        }
+    }
+    false
 }
 
 /// A rule of the protocol that a suite entry tests, with the evidence that breaks or confirms it.

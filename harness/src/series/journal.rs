@@ -321,36 +321,47 @@ pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, 
     let path = directory.join(FILE);
     let refuse = |reason: String| Error::usage(format!("{}: {reason}", path.display()));
     let bytes = record::read(directory, &path).map_err(|error| refuse(error.to_string()))?;
-    let complete = bytes.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n"));
-    let parse = |(nth, line)| {
-        serde_json::from_slice(line).map_err(|error| refuse(format!("line {} is damaged: {error}", nth + 1)))
-    };
-    let mut lines =
-        complete.clone().enumerate().map(parse).collect::<Result<Vec<JournalLine>>>()?.into_iter();
+    let mut lines = Vec::<JournalLine>::new();
+    let mut end = 0;
+    for text in bytes.split_inclusive(|byte| *byte == b'\n') {
+        if !text.ends_with(b"\n") {
+            break;
+        }
+        match serde_json::from_slice(text) {
+            Ok(line) => lines.push(line),
+            Err(error) => return Err(refuse(format!("line {} is damaged: {error}", lines.len() + 1))),
+        }
+        end += text.len() as u64;
+    }
+    let mut lines = lines.into_iter();
     let Some(JournalLine::Header(header)) = lines.next() else {
         return Err(refuse("the header is missing".to_owned()));
     };
     let count = cases(&header.entries).map_err(|error| error.within(path.display()))?.len();
-    let is_inside = |path: &PathBuf| path.components().all(|part| matches!(part, Component::Normal(_)));
-    let is_wrong = |line: &JournalLine| match line {
-        JournalLine::Work(record) => {
-            record.case >= count
-                || !record.tally.samples.values().flat_map(|sample| &sample.run).all(is_inside)
-        }
-        JournalLine::Header(_) => true,
-        JournalLine::Grid(case, _) => *case >= count,
-        JournalLine::Failures(_) | JournalLine::End(_) => false,
-    };
     let is_digest = header.label.len() == 8 && header.label.bytes().all(|digit| digit.is_ascii_hexdigit());
     // Reports use these names in paths and these numbers as indexes, so a forged journal must not get any further.
     if !is_plain_name(&header.suite)
         || header.night().is_none() && !is_digest
         || !header.shard.is_valid()
-        || lines.as_slice().iter().any(is_wrong)
+        || lines.as_slice().iter().any(|line| is_forged(line, count))
     {
         return Err(refuse("this is not a shard that the harness has written".to_owned()));
     }
-    Ok((header, lines.collect(), complete.map(|line| line.len() as u64).sum()))
+    Ok((header, lines.collect(), end))
+}
+
+/// Whether a line is a second header, or refers to an unknown case or to a path outside its shard.
+fn is_forged(line: &JournalLine, case_count: usize) -> bool {
+    let is_inside = |path: &PathBuf| path.components().all(|part| matches!(part, Component::Normal(_)));
+    match line {
+        JournalLine::Work(record) => {
+            record.case >= case_count
+                || !record.tally.samples.values().flat_map(|sample| &sample.run).all(is_inside)
+        }
+        JournalLine::Header(_) => true,
+        JournalLine::Grid(case, _) => *case >= case_count,
+        JournalLine::Failures(_) | JournalLine::End(_) => false,
+    }
 }
 
 impl SeriesHeader {

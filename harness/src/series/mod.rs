@@ -72,7 +72,7 @@ use case::PreparedCase;
 use checkers::text::count;
 pub(crate) use compare::DECISIVE;
 pub(crate) use journal::{FILE as JOURNAL, Shard};
-use journal::{JournalLine, SeriesHeader, SeriesJournal};
+use journal::{JournalLine, SeriesEnd, SeriesHeader, SeriesJournal};
 use nemesis::faults::FAULTS;
 use nightly_state::NightlyState;
 use observations::Observation;
@@ -172,19 +172,30 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
             print_progress("a program under test has changed");
             continue;
         };
-        worker.collect_interrupted(is_interrupted())?;
-        triage.shrink_open()?;
-        // Shrinking also ends runs early, and those may have recorded further failures.
-        worker.collect_interrupted(is_interrupted())?;
-        end.is_interrupted |= is_interrupted();
-        if let Some(saved) = &suite.saved {
-            end.problems.extend(saved::check_all(saved).unwrap_or_else(|error| vec![error.message]));
-        }
+        finish_attempt(suite, &worker, &triage, &mut end)?;
         journal.append(&JournalLine::End(end))?;
         let shards = std::slice::from_ref(&directory);
         return write_report(shards, Some(&directory), &options.results, &options.history_options);
     }
     Err(Error::harness("the programs under test keep changing").help("test a copy of them"))
+}
+
+/// After the last run: collects and shrinks the remaining failures, and checks the committed files.
+fn finish_attempt(
+    suite: &Suite,
+    worker: &Worker<'_>,
+    triage: &Triage<'_>,
+    end: &mut SeriesEnd,
+) -> Result<()> {
+    worker.collect_interrupted(is_interrupted())?;
+    triage.shrink_open()?;
+    // Shrinking also ends runs early, and those may have recorded further failures.
+    worker.collect_interrupted(is_interrupted())?;
+    end.is_interrupted |= is_interrupted();
+    if let Some(saved) = &suite.saved {
+        end.problems.extend(saved::check_all(saved).unwrap_or_else(|error| vec![error.message]));
+    }
+    Ok(())
 }
 
 /// Journals what a night begins with. The machine that merges the shards needs neither the committed files nor the history.

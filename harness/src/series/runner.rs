@@ -30,6 +30,7 @@ use super::work::{RunJob, Worker};
 use crate::error::{Error, Result};
 use crate::os::pool::{cores, measure_idle_cores};
 use crate::plan::Plan;
+use crate::plan::consent::Admitted;
 use crate::report::{Task, print_labelled};
 use crate::run::child::is_interrupted;
 use crate::search::{CoverageGoal, Queue};
@@ -152,19 +153,7 @@ impl<'a> SeriesRunner<'a> {
         // The thread of one run. It must leave `running` and signal the loop below even after a panic, or that would wait
         // forever.
         let perform = |job: RunJob, plan, planned: Vec<CoverageGoal>| {
-            let perform = AssertUnwindSafe(|| {
-                let mut may_have_failed = true;
-                if let Some((subject, nth)) = job.replay {
-                    triage.replay(&triage.subjects[subject], nth)?;
-                } else {
-                    let record = self.worker.perform(&job, plan, &|| self.is_over(job.case))?;
-                    may_have_failed = !record.tally.failures.is_empty();
-                    task.count(record.tally.failures.len() > record.tally.doubts().count());
-                    self.finish(&job, &planned, record)?;
-                }
-                self.state().is_triaged &= !may_have_failed;
-                Ok(())
-            });
+            let perform = AssertUnwindSafe(|| self.perform(&job, plan, &planned, triage, &task));
             let finished = catch_unwind(perform)
                 .unwrap_or_else(|_| Err(Error::harness("a thread of the series has panicked")));
             let mut state = self.state();
@@ -203,14 +192,7 @@ impl<'a> SeriesRunner<'a> {
                 }
                 // Wait for a run to end. That frees room, and may create work even if none is left now: a comparison gets a
                 // further seed for each pair of runs that turns out to be unusable.
-                state.has_idle_core = false;
-                let running = state.running.len();
-                while state.running.len() == running && !state.has_idle_core {
-                    let idle_cores = measure_idle_cores();
-                    let has_waited = has_ended.wait_for(&mut state, IDLE_PERIOD).timed_out();
-                    state.has_idle_core =
-                        has_waited && self.may_fill_idle_cores(&state) && idle_cores() >= IDLE_CORES_MIN;
-                }
+                self.wait_for_room(&mut state, &has_ended);
             }
         });
         let mut state = self.state();
@@ -218,6 +200,40 @@ impl<'a> SeriesRunner<'a> {
             Some(error) => Err(error),
             None if state.has_changed && !is_interrupted() => Ok(None),
             None => Ok(Some(self.end(&state))),
+        }
+    }
+
+    /// Performs a run or a replay, and records its result.
+    fn perform(
+        &self,
+        job: &RunJob,
+        plan: Result<Admitted<Plan>>,
+        planned: &[CoverageGoal],
+        triage: &Triage<'_>,
+        task: &Task,
+    ) -> Result<()> {
+        let mut may_have_failed = true;
+        if let Some((subject, nth)) = job.replay {
+            triage.replay(&triage.subjects[subject], nth)?;
+        } else {
+            let record = self.worker.perform(job, plan, &|| self.is_over(job.case))?;
+            may_have_failed = !record.tally.failures.is_empty();
+            task.count(record.tally.failures.len() > record.tally.doubts().count());
+            self.finish(job, planned, record)?;
+        }
+        self.state().is_triaged &= !may_have_failed;
+        Ok(())
+    }
+
+    /// Waits until a run ends, or until idle cores allow a further one.
+    fn wait_for_room(&self, state: &mut MutexGuard<'_, RunnerState>, has_ended: &Condvar) {
+        state.has_idle_core = false;
+        let running = state.running.len();
+        while state.running.len() == running && !state.has_idle_core {
+            let idle_cores = measure_idle_cores();
+            let has_waited = has_ended.wait_for(state, IDLE_PERIOD).timed_out();
+            state.has_idle_core =
+                has_waited && self.may_fill_idle_cores(state) && idle_cores() >= IDLE_CORES_MIN;
         }
     }
 

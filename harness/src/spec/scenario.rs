@@ -263,14 +263,8 @@ impl Scenario {
                 continue;
             }
             for line in &lines {
-                let has_own_faults = |line: &Line| matches!(line, Line::Rounds(_) | Line::BareMajority);
-                let is_late = line.is_fault() && self.lines.iter().any(|earlier| has_own_faults(&earlier[0]));
-                if is_late || (has_own_faults(line) && lines.len() > 1) {
-                    return Err(source.error(start, &"`rounds` and `bare-majority` have their own faults, so they can be no alternative, and no fault can follow them"));
-                }
-                if line.is_fault() != lines[0].is_fault() || matches!(line, Line::Expect(_)) {
-                    return Err(source
-                        .error(start, &"a choice is either among faults and `-`, or among heals and waits"));
+                if let Some(reason) = self.misplacement(line, &lines) {
+                    return Err(source.error(start, &reason));
                 }
                 if let Some(step) = line.draw(1, &mut nemesis::Rng::new(0, 0)) {
                     script.check(&step, faults, u16::MAX).map_err(|error| source.error(start, &error))?;
@@ -284,11 +278,29 @@ impl Scenario {
                 .error(self.steps.span().start, &"`steps` of the scenario is empty")
                 .help(NOTATION));
         }
-        let needs_steps = |line: &Line| matches!(line, Line::Inject(injection, _) if matches!(injection.fault.needs, Needs::Steps | Needs::Threads));
-        if self.lines.iter().any(|lines| needs_steps(&lines[0])) {
-            self.prefers.mode = Some(Mode::Stepped);
+        for lines in &self.lines {
+            if let Line::Inject(injection, _) = &lines[0]
+                && matches!(injection.fault.needs, Needs::Steps | Needs::Threads)
+            {
+                self.prefers.mode = Some(Mode::Stepped);
+            }
         }
         Ok(())
+    }
+
+    /// Says why `line`, which is one of the `choices` for the next step, is not allowed there.
+    fn misplacement(&self, line: &Line, choices: &[Line]) -> Option<&'static str> {
+        let has_own_faults = |line: &Line| matches!(line, Line::Rounds(_) | Line::BareMajority);
+        let is_late = line.is_fault() && self.lines.iter().any(|earlier| has_own_faults(&earlier[0]));
+        if is_late || (has_own_faults(line) && choices.len() > 1) {
+            return Some(
+                "`rounds` and `bare-majority` have their own faults, so they can be no alternative, and no fault can follow them",
+            );
+        }
+        if line.is_fault() != choices[0].is_fault() || matches!(line, Line::Expect(_)) {
+            return Some("a choice is either among faults and `-`, or among heals and waits");
+        }
+        None
     }
 }
 

@@ -101,10 +101,11 @@ impl World {
             }
             FaultModel::Stop => {
                 machine.stop(shared);
-                self.clients
-                    .iter_mut()
-                    .filter(|client| client.node == node)
-                    .for_each(|client| client.run(machine, shared));
+                for client in &mut self.clients {
+                    if client.node == node {
+                        client.run(machine, shared);
+                    }
+                }
                 &mut effect.down
             }
             FaultModel::Reset(links) => {
@@ -120,7 +121,9 @@ impl World {
                 &mut effect.impaired
             }
             FaultModel::Clocks(changes) => {
-                changes.iter().for_each(|&(clock, change)| machine.set_clock(clock, Some(change), shared));
+                for &(clock, change) in changes {
+                    machine.set_clock(clock, Some(change), shared);
+                }
                 effect.clock_step_ms = nemesis::clock::step_ms(changes.iter().copied());
                 effect.clock_rate_percent =
                     nemesis::clock::rate_percent(changes.iter().map(|&(_, change)| change));
@@ -134,13 +137,8 @@ impl World {
             }
             FaultModel::BitFlip(pattern, spared) => {
                 machine.kill(shared);
-                flips.extend(
-                    machine
-                        .disk
-                        .lock()
-                        .flip(pattern, *spared as usize, &mut shared.rng)
-                        .map(|flip| (node, flip)),
-                );
+                let flipped = machine.disk.lock().flip(pattern, *spared as usize, &mut shared.rng);
+                flips.extend(flipped.map(|flip| (node, flip)));
                 self.revive(node);
                 &mut effect.faulty_disk
             }
@@ -149,9 +147,10 @@ impl World {
                 return machine.failpoints.arm(format!("{}=crash@{nth}", point.as_deref().unwrap_or(usual)));
             }
             FaultModel::PowerLoss { after, .. } => {
-                return rules.extend(
-                    after.iter().map(|(rule, _)| (node, machine.disk.lock().rules.arm(rule.clone()))),
-                );
+                if let Some((rule, _)) = after {
+                    rules.push((node, machine.disk.lock().rules.arm(rule.clone())));
+                }
+                return;
             }
             FaultModel::Links(..)
             | FaultModel::Ramp(..)
@@ -202,17 +201,9 @@ impl World {
                 active.model = FaultModel::Links(then.clone(), Rule::BLOCK);
             }
             FaultModel::CrashAt { wait: limit, .. } => {
-                effect.down.extend(
-                    targets
-                        .iter()
-                        .filter(|&&node| self.machines[index(node)].crashed_at >= Some(active.began)),
-                );
-                if effect.down.is_empty() {
+                if !self.keep_crashed_down(targets, active.began, effect) {
                     return wait(nanos(*limit), Outcome::Skipped, "no target reached the failpoint");
                 }
-                targets.iter().for_each(|&node| self.machines[index(node)].failpoints.arm(String::new()));
-                // The heal of another fault may have started the node again.
-                effect.down.iter().for_each(|&node| self.machines[index(node)].kill(&mut self.shared));
             }
             FaultModel::PowerLoss { after, mode, unsynced } => {
                 let hits = rules
@@ -230,52 +221,23 @@ impl World {
                     let machine = &mut self.machines[index(node)];
                     machine.kill(&mut self.shared);
                     effect.down.insert(node);
-                    if unsynced.is_some_and(|unsynced| {
-                        machine.disk.lock().lose_power(*mode, unsynced, &mut self.shared.rng)
-                    }) {
+                    if let Some(unsynced) = *unsynced
+                        && machine.disk.lock().lose_power(*mode, unsynced, &mut self.shared.rng)
+                    {
                         effect.lost_unsynced.insert(node);
                     }
                 }
             }
             FaultModel::Remove | FaultModel::Demote | FaultModel::Wipe => {
-                for &node in &*targets {
-                    if !active.removed.contains(&node) && self.remove(node) {
-                        active.removed.insert(node);
-                    }
-                    if !active.removed.contains(&node)
-                        || (matches!(active.model, FaultModel::Demote) && !self.make_learner(node))
-                    {
-                        let seen = "the cluster has not applied the change";
-                        return wait(Time::MAX, Outcome::Indeterminate, seen);
-                    }
-                }
-                if matches!(active.model, FaultModel::Demote) {
-                    effect.learners.extend(targets.iter().copied());
-                }
-                for &node in targets.iter().filter(|_| matches!(active.model, FaultModel::Wipe)) {
-                    let machine = &mut self.machines[index(node)];
-                    machine.kill(&mut self.shared);
-                    machine.disk.lock().wipe();
-                    machine.settings.joins = true;
-                    effect.down.insert(node);
-                    effect.wiped.insert(node);
+                if !self.change_members(active) {
+                    return wait(Time::MAX, Outcome::Indeterminate, "the cluster has not applied the change");
                 }
             }
             FaultModel::Abandoned(model) => {
-                let is_done = match &**model {
-                    FaultModel::Transfer { from, to } => {
-                        if waited == 0 {
-                            self.transfer(from, to);
-                        }
-                        // Later, the others may elect the successor by themselves.
-                        self.leader().is_some_and(|leader| to.contains(&leader)) && waited < TRANSFER_WITHIN
-                    }
-                    _ => targets.iter().any(|&node| self.remove(node)),
-                };
-                return match is_done {
-                    true => InjectionState::Ended(Outcome::Indeterminate, "the request has taken effect"),
-                    false => wait(Time::MAX, Outcome::Installed, "the request was abandoned"),
-                };
+                if self.continue_request(model, targets, waited) {
+                    return InjectionState::Ended(Outcome::Indeterminate, "the request has taken effect");
+                }
+                return wait(Time::MAX, Outcome::Installed, "the request was abandoned");
             }
             FaultModel::Transfer { from, to } if !self.transfer(from, to) => {
                 return wait(Time::MAX, Outcome::Indeterminate, "no other node has become the leader");
@@ -284,6 +246,66 @@ impl World {
         }
         active.note_links();
         APPLIED
+    }
+
+    /// Returns whether a target has crashed since `began`. If so, disarms the failpoints, and keeps the crashed nodes down.
+    fn keep_crashed_down(&mut self, targets: &[NodeId], began: Time, effect: &mut FaultEffect) -> bool {
+        for &node in targets {
+            if self.machines[index(node)].crashed_at >= Some(began) {
+                effect.down.insert(node);
+            }
+        }
+        if effect.down.is_empty() {
+            return false;
+        }
+        for &node in targets {
+            self.machines[index(node)].failpoints.arm(String::new());
+        }
+        // The heal of another fault may have started the node again.
+        for &node in &effect.down {
+            self.machines[index(node)].kill(&mut self.shared);
+        }
+        true
+    }
+
+    /// Continues to remove, demote or wipe the targets. Returns whether the cluster has applied all changes.
+    fn change_members(&mut self, Active { model, targets, effect, removed, .. }: &mut Active) -> bool {
+        let is_demotion = matches!(model, FaultModel::Demote);
+        for &node in &*targets {
+            if !removed.contains(&node) && !self.remove(node) {
+                return false;
+            }
+            removed.insert(node);
+            if is_demotion && !self.make_learner(node) {
+                return false;
+            }
+        }
+        if is_demotion {
+            effect.learners.extend(targets.iter().copied());
+        }
+        if matches!(model, FaultModel::Wipe) {
+            for &node in &*targets {
+                let machine = &mut self.machines[index(node)];
+                machine.kill(&mut self.shared);
+                machine.disk.lock().wipe();
+                machine.settings.joins = true;
+                effect.down.insert(node);
+                effect.wiped.insert(node);
+            }
+        }
+        true
+    }
+
+    /// Continues a transfer or a removal that is meant to be abandoned. Returns whether it has taken effect all the same.
+    fn continue_request(&mut self, request: &FaultModel, targets: &[NodeId], waited: Time) -> bool {
+        let FaultModel::Transfer { from, to } = request else {
+            return targets.iter().any(|&node| self.remove(node));
+        };
+        if waited == 0 {
+            self.transfer(from, to);
+        }
+        // Later, the others may elect the successor by themselves.
+        self.leader().is_some_and(|leader| to.contains(&leader)) && waited < TRANSFER_WITHIN
     }
 
     pub(super) fn effect(&self, fault: usize) -> FaultEffect {

@@ -44,43 +44,13 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
         Runner { keep_going: true, keep_files: true, ..Runner::new(locations.results.clone(), None) };
     let (mut plan, mut ran) = trial(&config, &spec, &runner)?;
 
-    let all_logs =
-        plan.topology().members().into_iter().map(|node| read(&ran.run.logs(node))).collect::<Vec<_>>();
-    let (recognized, is_blind) = (systems::recognize_library(&all_logs), !plan.system().shows_leader);
-    let stated = plan.described.as_ref().and_then(|file| file.description.library.clone());
-    let near_misses = plan.system().file.near_misses(&all_logs.concat());
-    let library = match (stated, recognized, &mut config.described) {
-        (Some(stated), Some(found), _) if stated != found => {
-            format!("{stated} is stated, but the log is that of {found}")
-        }
-        (Some(stated), None, _) if !near_misses.is_empty() => format!(
-            "{stated} is stated, but its preset finds no leader in the log; replace these patterns under [leader]"
-        ),
-        (Some(stated), None, _) if plan.system().leader.as_ref().is_none_or(|own| own.leader.is_none()) => {
-            format!("{stated} is stated, but its preset finds no leader in the log; raise the log level")
-        }
-        (Some(stated), ..) => stated,
-        (None, Some(found), file) => {
-            file.iter_mut().for_each(|file| file.description.library = is_blind.then(|| found.to_owned()));
-            let assumed = if is_blind { ", as the rest of this report assumes" } else { "" };
-            format!(
-                "{found} is recognized; write library = \"{found}\" at the top of the description{assumed}"
-            )
-        }
-        (None, None, _) => format!(
-            "none of {} is recognized in the log",
-            systems::PRESETS.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")
-        ),
-    };
-    line("library", &library)?;
-    for (field, nearest, lacks) in &near_misses {
-        line(
-            "almost",
-            &format!(
-                "{field} needs {lacks}, which this line lacks: {}",
-                printable(nearest, 4 * EXAMPLE_CHARS)
-            ),
-        )?;
+    let is_blind = !plan.system().shows_leader;
+    let recognized = library(&plan, &ran)?;
+    if is_blind
+        && let Some(file) = &mut config.described
+        && file.description.library.is_none()
+    {
+        file.description.library = recognized.map(str::to_owned);
     }
     let lacks_library = config.described != plan.described && is_blind;
     if lacks_library {
@@ -91,34 +61,18 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
     patterns(system, &plan, &ran)?;
     let verdict = ran.found.verdict.max(calibrate(&plan, &spec, locations)?);
 
-    let lacks_checker = |checker: &Checker| {
-        let missing = OPERATIONS.iter().find(|(name, kind)| *name == checker.name && !system.supports(*kind));
-        let of_clients = missing.map(|_| "clients with further operations; see [client.lines]".to_owned());
-        let is_unlimited = checker.name == "availability" && system.failover_ms(1).is_none();
-        let of_settings = is_unlimited
-            .then(|| "`settings.election_ms`, with `settings.failover_timeouts` above 0".to_owned());
-        checker
-            .lacks(&plan.expectations)
-            .or(of_clients)
-            .or(of_settings)
-            .map(|fields| format!("needs {fields}"))
-    };
     availability(
         "checkers",
-        CHECKERS.iter().map(|checker| (checker.name.to_owned(), lacks_checker(checker))),
+        CHECKERS.iter().map(|checker| (checker.name.to_owned(), checker_needs(checker, &plan))),
     )?;
-    let lacks_fault = |fault| {
-        check_support(fault, system)
-            .and(check_machine(fault))
-            .err()
-            .map(|error| error.help.unwrap_or(error.message))
-    };
-
-    availability("faults", FAULTS.iter().map(|fault| (fault.name.to_owned(), lacks_fault(fault))))?;
+    faults(system)?;
     phases(&plan)?;
 
-    let mut problems = ran.found.findings.iter().filter(|finding| finding.verdict() != Verdict::Valid);
-    problems.try_for_each(|finding| line("problem", &format!("{}: {}", finding.checker, finding.summary)))?;
+    for finding in &ran.found.findings {
+        if finding.verdict() != Verdict::Valid {
+            line("problem", &format!("{}: {}", finding.checker, finding.summary))?;
+        }
+    }
     line("run", &short_path(ran.run.path()))?;
     let search = format!("harness test --system {} --budget 10m", systems::shell::quoted(name));
     let (conclusion, next) = match verdict {
@@ -139,6 +93,74 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
     line(&verdict.to_string().to_uppercase(), &conclusion)?;
     line("next", &next)?;
     crate::cli::conclude(verdict, Ok(()))
+}
+
+/// Prints how the logs fit the stated Raft library, and returns the library that they show.
+fn library(plan: &Plan, ran: &RunResult) -> Result<Option<&'static str>> {
+    let all_logs =
+        plan.topology().members().into_iter().map(|node| read(&ran.run.logs(node))).collect::<Vec<_>>();
+    let recognized = systems::recognize_library(&all_logs);
+    let stated = plan.described.as_ref().and_then(|file| file.description.library.clone());
+    let near_misses = plan.system().file.near_misses(&all_logs.concat());
+    let library = match (stated, recognized) {
+        (Some(stated), Some(found)) if stated != found => {
+            format!("{stated} is stated, but the log is that of {found}")
+        }
+        (Some(stated), None) if !near_misses.is_empty() => format!(
+            "{stated} is stated, but its preset finds no leader in the log; replace these patterns under [leader]"
+        ),
+        (Some(stated), None) if plan.system().leader.as_ref().is_none_or(|own| own.leader.is_none()) => {
+            format!("{stated} is stated, but its preset finds no leader in the log; raise the log level")
+        }
+        (Some(stated), _) => stated,
+        (None, Some(found)) => {
+            let assumed =
+                if plan.system().shows_leader { "" } else { ", as the rest of this report assumes" };
+            format!(
+                "{found} is recognized; write library = \"{found}\" at the top of the description{assumed}"
+            )
+        }
+        (None, None) => format!(
+            "none of {} is recognized in the log",
+            systems::PRESETS.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")
+        ),
+    };
+    line("library", &library)?;
+    for (field, nearest, lacks) in &near_misses {
+        line(
+            "almost",
+            &format!(
+                "{field} needs {lacks}, which this line lacks: {}",
+                printable(nearest, 4 * EXAMPLE_CHARS)
+            ),
+        )?;
+    }
+    Ok(recognized)
+}
+
+/// Says what the description lacks for a checker, if anything.
+fn checker_needs(checker: &Checker, plan: &Plan) -> Option<String> {
+    let system = plan.system();
+    if let Some(fields) = checker.lacks(&plan.expectations) {
+        return Some(format!("needs {fields}"));
+    }
+    if OPERATIONS.iter().any(|(name, kind)| *name == checker.name && !system.supports(*kind)) {
+        return Some("needs clients with further operations; see [client.lines]".to_owned());
+    }
+    if checker.name == "availability" && system.failover_ms(1).is_none() {
+        return Some("needs `settings.election_ms`, with `settings.failover_timeouts` above 0".to_owned());
+    }
+    None
+}
+
+/// Prints which faults this system and this machine support.
+fn faults(system: &System) -> Result<()> {
+    let mut items = Vec::new();
+    for fault in FAULTS {
+        let refusal = check_support(fault, system).and(check_machine(fault)).err();
+        items.push((fault.name.to_owned(), refusal.map(|error| error.help.unwrap_or(error.message))));
+    }
+    availability("faults", items.into_iter())
 }
 
 /// Returns the missing part of a description that would add most. `library` is one that the log shows, but the description lacks.

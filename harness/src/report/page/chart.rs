@@ -402,9 +402,7 @@ fn faults(evidence: &Evidence, active: &[Disturbance], last: Time, focus: (Time,
             _ => continue,
         };
         let disturbance = active.iter().find(|disturbance| disturbance.event == index);
-        let heal = disturbance.and_then(|disturbance| disturbance.heal).and_then(|heal| {
-            evidence.history.incidents().iter().find(|(index, _)| *index == heal).map(|(_, event)| event)
-        });
+        let heal = disturbance.and_then(|fault| heal_event(evidence, fault));
         let healed = match heal {
             Some(Event::Fault { receipt, .. }) => lines(receipt, "heal: "),
             _ => Vec::new(),
@@ -422,20 +420,14 @@ fn faults(evidence: &Evidence, active: &[Disturbance], last: Time, focus: (Time,
             None => ("exited on its own", Some("exits by itself".to_owned())),
         };
         let length = ms(until.saturating_sub(began)) * f64::from(evidence.expectations.speed.unwrap_or(1));
-        let clock = disturbance.and_then(|fault| {
-            match (fault.effect.clock_rate_percent, fault.effect.clock_step_ms) {
-                (Some(percent), _) => Some([0.0, (percent as f64 / 100.0 - 1.0) * length]),
-                (None, step) => step.filter(|ms| *ms != 0).map(|ms| [ms as f64; 2]),
-            }
-        });
+        let clock = disturbance.and_then(|fault| clock_offsets(fault, length));
         // The effect of a strobe, or of a step of the monotonic clock, has no offset. Its settings have.
         let lacks_offset =
             clock.is_none() && disturbance.is_some_and(|fault| !fault.effect.skewed.is_empty());
-        let settings = receipt
-            .iter()
-            .flat_map(|own| &own.evidence)
-            .filter(|seen| lacks_offset && seen.source == Source::Params);
-        let settings = String::from_iter(settings.map(|seen| format!(" · {}", seen.seen)));
+        let settings = match receipt {
+            Some(receipt) if lacks_offset => fault_settings(receipt),
+            _ => String::new(),
+        };
         faults.push(ShownFault {
             outcome,
             is_exit: receipt.is_none(),
@@ -447,13 +439,46 @@ fn faults(evidence: &Evidence, active: &[Disturbance], last: Time, focus: (Time,
             },
         });
     }
+    drop_distant_evidence(&mut faults, focus);
+    faults
+}
+
+fn heal_event<'a>(evidence: &'a Evidence, fault: &Disturbance) -> Option<&'a Event> {
+    let heal = fault.heal?;
+    let (_, event) = evidence.history.incidents().iter().find(|(index, _)| *index == heal)?;
+    Some(event)
+}
+
+/// The offsets of a skewed clock at the start and at the end of a fault, in milliseconds.
+fn clock_offsets(fault: &Disturbance, length_ms: f64) -> Option<[f64; 2]> {
+    match (fault.effect.clock_rate_percent, fault.effect.clock_step_ms) {
+        (Some(percent), _) => Some([0.0, (percent as f64 / 100.0 - 1.0) * length_ms]),
+        (None, None | Some(0)) => None,
+        (None, Some(step_ms)) => Some([step_ms as f64; 2]),
+    }
+}
+
+/// The settings of an injection, as a suffix for its label.
+fn fault_settings(receipt: &Receipt) -> String {
+    let mut text = String::new();
+    for observation in &receipt.evidence {
+        if observation.source == Source::Params {
+            text += &format!(" · {}", observation.seen);
+        }
+    }
+    text
+}
+
+/// Keeps the evidence of only the [`EVIDENCE_MAX`] faults that are nearest to `focus`.
+fn drop_distant_evidence(faults: &mut [ShownFault], focus: (Time, Time)) {
     let distance = |Span { from, until, .. }: &Span| {
         focus.0.saturating_sub(ns(until.unwrap_or(*from))).max(ns(*from).saturating_sub(focus.1))
     };
     let mut by_distance = Vec::from_iter(faults.iter_mut().map(|fault| &mut fault.span));
     by_distance.sort_by_key(|span| distance(span));
-    by_distance.into_iter().skip(EVIDENCE_MAX).for_each(|span| span.text.clear());
-    faults
+    for span in by_distance.into_iter().skip(EVIDENCE_MAX) {
+        span.text.clear();
+    }
 }
 
 /// Says for each target what a fault did to it. A cut link between two other nodes is shown at its sender.

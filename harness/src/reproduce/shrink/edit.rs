@@ -33,109 +33,25 @@ impl Candidate {
     /// Returns all edits: first those that make later runs much cheaper, then those that find the cause, and last those that
     /// only make the result easier to read.
     pub(super) fn edits(&self, system: &System) -> Vec<Edit> {
-        let mut edits = Vec::new();
         // An `assert` holds only for the exact lines of its scenario. After an edit, a correct system may break it too.
         if !self.assertions.is_empty() {
-            return edits;
-        }
-        let mut add = |about: String, removes: Option<&String>, change: &dyn Fn(&mut Self)| {
-            let mut candidate = self.clone();
-            change(&mut candidate);
-            let is_too_short = !candidate.schedule.0.iter().any(waits_for_event)
-                && candidate.schedule.length_ms(0) < WAIT_MIN_MS
-                && (candidate.schedule.length_ms(0) < self.schedule.length_ms(0)
-                    || self.schedule.0.iter().any(waits_for_event));
-            if candidate != *self && !candidate.schedule.0.is_empty() && !is_too_short {
-                edits.push(Edit { about, removes: removes.cloned(), candidate });
-            }
-        };
-        let scripts = &self.schedule.0;
-        // Remove half of the scripts first (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input", 2002).
-        // The last script stays, because it is the one that failed.
-        for part in [0..scripts.len() / 2, scripts.len() / 2..scripts.len().saturating_sub(1)] {
-            let about =
-                format!("without the scenarios {} to {} of {}", part.start + 1, part.end, scripts.len());
-            add(about, None, &|own| drop(own.schedule.0.drain(part.clone())));
-        }
-        // Most failures need only one kind of fault, probably a late one. Duplicates are harmless, because the shrinker
-        // identifies edits by `about` and does not retry a refused one.
-        let injections = Vec::from_iter(self.schedule.injections().filter(|_| self.faults().len() > 2));
-        for name in injections.iter().rev().map(|injection| injection.fault.name) {
-            add(format!("with only {name}"), None, &|own| {
-                remove_faults(&mut own.schedule, &|other| other != name);
-            });
-        }
-        for (position, option) in self.options.iter().enumerate() {
-            let workloads =
-                Vec::from_iter(option.strip_prefix("workload=").into_iter().flat_map(|list| list.split('+')));
-            let with = |names: &[&str]| format!("workload={}", names.join("+"));
-            if let [main, _, _, ..] = workloads[..] {
-                add(format!("with only the workload {main}"), None, &|own| {
-                    own.options[position] = with(&[main])
-                });
-            }
-            for name in workloads.iter().skip(1) {
-                let others = Vec::from_iter(workloads.iter().copied().filter(|other| other != name));
-                add(format!("without the workload {name}"), None, &|own| {
-                    own.options[position] = with(&others)
-                });
-            }
+            return Vec::new();
         }
         let limits = Vec::from_iter(self.options.iter().filter(|option| is_small_limit(option, system)));
-        if limits.len() > 1 {
-            add("with the default limits".to_owned(), None, &|own| {
-                own.options.retain(|option| !limits.contains(&option))
-            });
-        }
-        // A cluster of 4 nodes tolerates no more crashes than one of 3. Parameters, such as quorums, may be meant for the size.
-        if !self.options.iter().any(|option| option.starts_with("param") && !limits.contains(&option)) {
-            add("on 3 nodes".to_owned(), None, &|own| own.nodes = own.nodes.min(3));
-        }
-        for name in &self.faults() {
-            if let Some(simpler) = simpler_fault(name) {
-                add(format!("with {simpler} in place of {name}"), None, &|own| {
-                    replace_fault(&mut own.schedule, name, simpler);
-                });
-            }
-        }
-        for name in &self.faults() {
-            add(format!("without {name}"), Some(name), &|own| {
-                remove_faults(&mut own.schedule, &|other| other == name);
-            });
-        }
-        for &limit in &limits {
-            add(format!("without {limit}"), None, &|own| own.options.retain(|option| option != limit));
-        }
-        // Remove whole scripts, then halves of a script, then single lines. An edit applies to all repetitions of its script.
-        let mut different = scripts.clone();
-        different.dedup();
-        for script in &different {
-            add(format!("without the scenario {}", script.name), None, &|own| {
-                own.schedule.0.retain(|other| other != script);
-            });
-            let has_last_wait = script.steps.last() == Some(&Instruction::Wait(LAST_WAIT_MS));
-            let length = script.steps.len() - usize::from(has_last_wait);
-            let halves = [0..length / 2, length / 2..length].into_iter().filter(|half| half.len() > 3);
-            for part in halves.chain((0..length).map(|position| position..position + 1)) {
-                let steps = &script.steps[part.clone()];
-                // Number equal lines, so that each edit has its own `about`.
-                let nth = script.steps[..part.end].windows(steps.len()).filter(|same| *same == steps).count();
-                let nth = if nth > 1 { format!(" number {nth}") } else { String::new() };
-                let about = format!("without `{}`{nth} of {}", joined(steps, "; "), script.name);
-                add(about, None, &|own| own.replace(script, &without(script, part.clone())));
-            }
-        }
-        for script in &different {
-            for (position, step) in script.steps.iter().enumerate() {
-                let Some(simpler) = simpler(step) else { continue };
-                let mut changed = script.clone();
-                changed.steps[position] = simpler;
-                add(format!("with `{}`", changed.steps[position]), None, &|own| {
-                    own.replace(script, &changed);
-                });
-            }
-        }
-        edits
+        // An edit applies to all repetitions of its script.
+        let mut scripts = self.schedule.0.clone();
+        scripts.dedup();
+
+        let mut list = EditList { original: self, edits: Vec::new() };
+        list.halve_schedule();
+        list.keep_one_fault();
+        list.remove_workloads();
+        list.simplify_cluster(&limits);
+        list.weaken_or_remove_faults();
+        list.remove_limits(&limits);
+        list.remove_lines(&scripts);
+        list.simplify_lines(&scripts);
+        list.edits
     }
 
     /// Lowers the time limit of each `until` to at most `limit_ms`.
@@ -152,6 +68,142 @@ impl Candidate {
     fn replace(&mut self, old: &Script, new: &Script) {
         for script in self.schedule.0.iter_mut().filter(|script| *script == old) {
             script.clone_from(new);
+        }
+    }
+}
+
+/// Collects the edits of one candidate, in the order in which they are tried.
+struct EditList<'a> {
+    original: &'a Candidate,
+    edits: Vec<Edit>,
+}
+
+impl EditList<'_> {
+    /// Adds an edit, unless it changes nothing or leaves too little to test.
+    fn add(&mut self, about: String, removes: Option<&String>, change: &dyn Fn(&mut Candidate)) {
+        let mut candidate = self.original.clone();
+        change(&mut candidate);
+        let (before, after) = (&self.original.schedule, &candidate.schedule);
+        let is_too_short = !after.0.iter().any(waits_for_event)
+            && after.length_ms(0) < WAIT_MIN_MS
+            && (after.length_ms(0) < before.length_ms(0) || before.0.iter().any(waits_for_event));
+        if candidate != *self.original && !after.0.is_empty() && !is_too_short {
+            self.edits.push(Edit { about, removes: removes.cloned(), candidate });
+        }
+    }
+
+    fn halve_schedule(&mut self) {
+        let original = self.original;
+        let scripts = &original.schedule.0;
+        // Remove half of the scripts first (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input", 2002).
+        // The last script stays, because it is the one that failed.
+        for part in [0..scripts.len() / 2, scripts.len() / 2..scripts.len().saturating_sub(1)] {
+            let about =
+                format!("without the scenarios {} to {} of {}", part.start + 1, part.end, scripts.len());
+            self.add(about, None, &|own| drop(own.schedule.0.drain(part.clone())));
+        }
+    }
+
+    fn keep_one_fault(&mut self) {
+        let original = self.original;
+        if original.faults().len() <= 2 {
+            return;
+        }
+        // Most failures need only one kind of fault, probably a late one. Duplicates are harmless, because the shrinker
+        // identifies edits by `about` and does not retry a refused one.
+        let injections = Vec::from_iter(original.schedule.injections());
+        for name in injections.iter().rev().map(|injection| injection.fault.name) {
+            self.add(format!("with only {name}"), None, &|own| {
+                remove_faults(&mut own.schedule, &|other| other != name);
+            });
+        }
+    }
+
+    fn remove_workloads(&mut self) {
+        let original = self.original;
+        for (position, option) in original.options.iter().enumerate() {
+            let Some(list) = option.strip_prefix("workload=") else { continue };
+            let workloads = Vec::from_iter(list.split('+'));
+            let with = |names: &[&str]| format!("workload={}", names.join("+"));
+            if let [main, _, _, ..] = workloads[..] {
+                self.add(format!("with only the workload {main}"), None, &|own| {
+                    own.options[position] = with(&[main]);
+                });
+            }
+            for name in workloads.iter().skip(1) {
+                let others = Vec::from_iter(workloads.iter().copied().filter(|other| other != name));
+                self.add(format!("without the workload {name}"), None, &|own| {
+                    own.options[position] = with(&others);
+                });
+            }
+        }
+    }
+
+    fn simplify_cluster(&mut self, limits: &[&String]) {
+        let original = self.original;
+        if limits.len() > 1 {
+            self.add("with the default limits".to_owned(), None, &|own| {
+                own.options.retain(|option| !limits.contains(&option));
+            });
+        }
+        // A cluster of 4 nodes tolerates no more crashes than one of 3. Parameters, such as quorums, may be meant for the size.
+        if !original.options.iter().any(|option| option.starts_with("param") && !limits.contains(&option)) {
+            self.add("on 3 nodes".to_owned(), None, &|own| own.nodes = own.nodes.min(3));
+        }
+    }
+
+    fn weaken_or_remove_faults(&mut self) {
+        let original = self.original;
+        for name in &original.faults() {
+            if let Some(simpler) = simpler_fault(name) {
+                self.add(format!("with {simpler} in place of {name}"), None, &|own| {
+                    replace_fault(&mut own.schedule, name, simpler);
+                });
+            }
+        }
+        for name in &original.faults() {
+            self.add(format!("without {name}"), Some(name), &|own| {
+                remove_faults(&mut own.schedule, &|other| other == name);
+            });
+        }
+    }
+
+    fn remove_limits(&mut self, limits: &[&String]) {
+        for &limit in limits {
+            self.add(format!("without {limit}"), None, &|own| own.options.retain(|option| option != limit));
+        }
+    }
+
+    /// Removes a whole script, then its halves, then single lines.
+    fn remove_lines(&mut self, scripts: &[Script]) {
+        for script in scripts {
+            self.add(format!("without the scenario {}", script.name), None, &|own| {
+                own.schedule.0.retain(|other| other != script);
+            });
+            let has_last_wait = script.steps.last() == Some(&Instruction::Wait(LAST_WAIT_MS));
+            let length = script.steps.len() - usize::from(has_last_wait);
+            let halves = [0..length / 2, length / 2..length].into_iter().filter(|half| half.len() > 3);
+            for part in halves.chain((0..length).map(|position| position..position + 1)) {
+                let steps = &script.steps[part.clone()];
+                // Number equal lines, so that each edit has its own `about`.
+                let nth = script.steps[..part.end].windows(steps.len()).filter(|same| *same == steps).count();
+                let nth = if nth > 1 { format!(" number {nth}") } else { String::new() };
+                let about = format!("without `{}`{nth} of {}", joined(steps, "; "), script.name);
+                self.add(about, None, &|own| own.replace(script, &without(script, part.clone())));
+            }
+        }
+    }
+
+    fn simplify_lines(&mut self, scripts: &[Script]) {
+        for script in scripts {
+            for (position, step) in script.steps.iter().enumerate() {
+                let Some(simpler) = simpler(step) else { continue };
+                let mut changed = script.clone();
+                changed.steps[position] = simpler;
+                self.add(format!("with `{}`", changed.steps[position]), None, &|own| {
+                    own.replace(script, &changed);
+                });
+            }
         }
     }
 }

@@ -264,29 +264,7 @@ impl RunningCluster {
                 cluster.reap();
             }
             for node in cluster.node_ids() {
-                let mut errors = cluster.errors(node, is_last);
-                for text in errors.take_crashed_children(is_last) {
-                    recorder.record(|time| Event::ChildCrash { time, node, text });
-                }
-                let lines = errors.take(is_last);
-                drop(errors);
-                for (panic, text) in lines {
-                    if panic && cluster.may_be_from_relay(&text) {
-                        // A part of the node has ended, so the run is neither valid nor a proof of a crash.
-                        let status = format!("a panic of one of its threads or processes{FROM_RELAY}");
-                        recorder.record(|time| Event::Death {
-                            time,
-                            node,
-                            status,
-                            crash: false,
-                            cause: text,
-                            intent: None,
-                            log: Vec::new(),
-                        });
-                    } else {
-                        recorder.record(|time| Event::NodeError { time, node, panic, text });
-                    }
-                }
+                cluster.record_errors(node, &recorder, is_last);
             }
             let earlier = std::mem::take(&mut cluster.states().boot_deaths);
             for Death { node, status, crash, cause, intent, after_disk_error, log, .. } in
@@ -307,9 +285,38 @@ impl RunningCluster {
             let is_healed = |node: &mut NodeId| {
                 !is_last && recorder.in_force().iter().all(|(_, nodes)| !nodes.contains(node))
             };
-            stopped.extract_if(.., is_healed).for_each(|node| cluster.restart(node));
+            for node in stopped.extract_if(.., is_healed) {
+                cluster.restart(node);
+            }
         };
         Periodic::start("supervisor", SUPERVISION_PERIOD, Box::new(check))
+    }
+
+    /// Records the errors that a node has logged since the previous call, and the crashes of its children.
+    fn record_errors(&self, node: NodeId, recorder: &Recorder, is_last: bool) {
+        let mut errors = self.errors(node, is_last);
+        for text in errors.take_crashed_children(is_last) {
+            recorder.record(|time| Event::ChildCrash { time, node, text });
+        }
+        let lines = errors.take(is_last);
+        drop(errors);
+        for (panic, text) in lines {
+            if panic && self.may_be_from_relay(&text) {
+                // A part of the node has ended, so the run is neither valid nor a proof of a crash.
+                let status = format!("a panic of one of its threads or processes{FROM_RELAY}");
+                recorder.record(|time| Event::Death {
+                    time,
+                    node,
+                    status,
+                    crash: false,
+                    cause: text,
+                    intent: None,
+                    log: Vec::new(),
+                });
+            } else {
+                recorder.record(|time| Event::NodeError { time, node, panic, text });
+            }
+        }
     }
 
     /// Returns the errors of a node, after reading its logs to their end. See [`Errors::read`] for `has_ended`.

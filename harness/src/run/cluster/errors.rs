@@ -246,39 +246,41 @@ impl Errors {
         self.disk_error_at = None;
         self.held_back.clear();
         self.unreported_error = None;
-        let logs = self.streams.iter().map(|stream| &stream.recent);
-        let last = logs.max_by_key(|lines| lines.back().map(|(at, _)| *at)).expect("there are two streams");
-        let log = last
-            .iter()
-            .skip(last.len().saturating_sub(LOG_LINES))
-            .map(|(_, line)| printable(line, LINE_CHARS))
-            .collect();
-        let lines = self.streams.iter().filter_map(|stream| Some(stream.recent.back()?.1.clone())).collect();
-        let recent = Vec::from_iter(
-            self.streams
-                .iter_mut()
-                .flat_map(|stream| stream.recent.drain(..))
-                .filter(|(at, _)| at.elapsed() < STOP_LIMIT),
-        );
+        let log = self.log_tail();
+        let mut lines = Vec::new();
+        let mut recent = Vec::new();
+        for stream in &mut self.streams {
+            if let Some((_, line)) = stream.recent.back() {
+                lines.push(line.clone());
+            }
+            recent.extend(stream.recent.drain(..).filter(|(at, _)| at.elapsed() < STOP_LIMIT));
+        }
         let message_since = |from: Option<Instant>| {
             last_message(recent.iter().filter(|(at, _)| Some(*at) > from).map(|(_, line)| line.as_str()))
         };
-        // If the node logged further messages long after a panic, it survived that panic, and exited for another reason.
-        let report = self.last_report.take().filter(|(at, severity, _)| {
-            at.elapsed() < STOP_LIMIT
-                && (*severity == Severity::Fatal || message_since(Some(*at + ERROR_PERIOD)).is_none())
-        });
-        LoggedEnd {
-            // A later message may be the real reason. Append it, so that a known fatal line cannot hide a new crash.
-            report: report.map(|(at, severity, text)| match message_since(Some(at + ERROR_PERIOD)) {
-                Some(later) => (severity, format!("{text}; then {later}")),
-                None => (severity, text),
-            }),
-            last_message: message_since(None),
-            lines,
-            log,
-            after_disk_error,
+        let mut report = None;
+        if let Some((at, severity, text)) = self.last_report.take()
+            && at.elapsed() < STOP_LIMIT
+        {
+            report = match message_since(Some(at + ERROR_PERIOD)) {
+                None => Some((severity, text)),
+                // A later message may be the real reason. Append it, so that a known fatal line cannot hide a new crash.
+                Some(later) if severity == Severity::Fatal => {
+                    Some((severity, format!("{text}; then {later}")))
+                }
+                // The node logged further messages long after a panic, so it survived that panic, and exited for another reason.
+                Some(_) => None,
+            };
         }
+        LoggedEnd { report, last_message: message_since(None), lines, log, after_disk_error }
+    }
+
+    /// The last lines of the stream to which the node wrote last.
+    fn log_tail(&self) -> Vec<String> {
+        let logs = self.streams.iter().map(|stream| &stream.recent);
+        let last = logs.max_by_key(|lines| lines.back().map(|(at, _)| *at)).expect("there are two streams");
+        let older = last.len().saturating_sub(LOG_LINES);
+        last.iter().skip(older).map(|(_, line)| printable(line, LINE_CHARS)).collect()
     }
 
     /// Notes that the harness has killed the node. The node has survived a panic unless it was probably about to stop.

@@ -4,6 +4,7 @@
 //! nodes on every exit path. If the harness itself is killed, the sandbox ends them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -149,60 +150,15 @@ impl RunningCluster {
             tracing::warn!(%error, "failed to replace /etc/hosts in the sandbox; the names of the nodes do not resolve");
         }
         let disks = environment::disks(plan, run)?;
-        let mut seeds = Pcg64Mcg::seed_from_u64(plan.seed_of(RandomStream::Nodes));
-        // Nodes read a failpoint file only if a fault of the plan needs failpoints.
-        let has_failpoints = plan.schedule.needs(Needs::Failpoints);
-        let shared = Arc::default();
-        let topology = plan.topology();
-        let mut specs = BTreeMap::new();
-        for &id in &nodes {
-            let usual =
-                NodeSpec { topology: topology.clone(), ..NodeSpec::new(id, members.clone(), &run.node(id)) };
-            let spec = NodeSpec {
-                listen_address: network.publish(id, &system.of_node(&usual).node.ports),
-                data_dir: disks.get(&id).map_or_else(|| run.data(id), |disk| disk.data()),
-                failpoints: has_failpoints.then(|| run.node(id).join("failpoints")),
-                program: system.program_of(&usual, plan.program.as_ref())?,
-                seed: seeds.next_u64(),
-                settings: plan.settings.clone(),
-                run: Arc::clone(&shared),
-                ..usual
-            };
-            specs.insert(id, spec);
-        }
+        let specs = Self::node_specs(plan, run, &members, &network, &disks)?;
         let containers = environment::containers(plan, &specs)?;
-        let observed = |spec: &NodeSpec| {
-            let system = system.of_node(spec);
-            let further = environment::log_files(system, spec, disks.get(&spec.id))?;
-            Ok(ObservedFiles {
-                node: spec.id,
-                observe: system.file.observe(spec),
-                trace: spec.trace.clone(),
-                logs: NodeLogs::new(run, spec, system, further),
-            })
+        let observer = Self::start_observer(plan, run, &specs, &disks)?;
+        let step_controller = if plan.stepped {
+            let election_timeout = Duration::from_millis(plan.settings.election_ms);
+            Some(StepController::start(run, &nodes, election_timeout, &network, &observer, &disks)?)
+        } else {
+            None
         };
-        let observer =
-            Arc::new(Observer::start(specs.values().map(observed).collect::<Result<_>>()?, &topology)?);
-        for spec in specs.values() {
-            let Some(file) = system.of_node(spec).recorded() else { continue };
-            for (period, ask) in file.polls() {
-                let spec = spec.clone();
-                observer.poll(spec.id, period, Box::new(move || ask(file, &spec)))?;
-            }
-        }
-        let step_controller = plan
-            .stepped
-            .then(|| {
-                StepController::start(
-                    run,
-                    &nodes,
-                    Duration::from_millis(plan.settings.election_ms),
-                    &network,
-                    &observer,
-                    &disks,
-                )
-            })
-            .transpose()?;
         let clocks = environment::clocks(plan, &nodes)?;
         let errors = specs
             .values()
@@ -230,6 +186,69 @@ impl RunningCluster {
                 fault_is_near: tokio::sync::Notify::new(),
             }),
         })
+    }
+
+    /// Gives each node its addresses, its files, its program and its seed.
+    fn node_specs(
+        plan: &Plan,
+        run: &RunDir,
+        members: &[(NodeId, Ipv4Addr)],
+        network: &Network,
+        disks: &BTreeMap<NodeId, Arc<Disk>>,
+    ) -> Result<BTreeMap<NodeId, NodeSpec>> {
+        let system = plan.system();
+        let mut seeds = Pcg64Mcg::seed_from_u64(plan.seed_of(RandomStream::Nodes));
+        // Nodes read a failpoint file only if a fault of the plan needs failpoints.
+        let has_failpoints = plan.schedule.needs(Needs::Failpoints);
+        let shared = Arc::default();
+        let topology = plan.topology();
+        let mut specs = BTreeMap::new();
+        for &(id, _) in members {
+            let usual =
+                NodeSpec { topology: topology.clone(), ..NodeSpec::new(id, members.to_vec(), &run.node(id)) };
+            let spec = NodeSpec {
+                listen_address: network.publish(id, &system.of_node(&usual).node.ports),
+                data_dir: disks.get(&id).map_or_else(|| run.data(id), |disk| disk.data()),
+                failpoints: has_failpoints.then(|| run.node(id).join("failpoints")),
+                program: system.program_of(&usual, plan.program.as_ref())?,
+                seed: seeds.next_u64(),
+                settings: plan.settings.clone(),
+                run: Arc::clone(&shared),
+                ..usual
+            };
+            specs.insert(id, spec);
+        }
+        Ok(specs)
+    }
+
+    /// Starts to follow the traces and logs of the nodes, and to poll what their descriptions ask for.
+    fn start_observer(
+        plan: &Plan,
+        run: &RunDir,
+        specs: &BTreeMap<NodeId, NodeSpec>,
+        disks: &BTreeMap<NodeId, Arc<Disk>>,
+    ) -> Result<Arc<Observer>> {
+        let system = plan.system();
+        let mut files = Vec::new();
+        for spec in specs.values() {
+            let system = system.of_node(spec);
+            let further = environment::log_files(system, spec, disks.get(&spec.id))?;
+            files.push(ObservedFiles {
+                node: spec.id,
+                observe: system.file.observe(spec),
+                trace: spec.trace.clone(),
+                logs: NodeLogs::new(run, spec, system, further),
+            });
+        }
+        let observer = Arc::new(Observer::start(files, &plan.topology())?);
+        for spec in specs.values() {
+            let Some(file) = system.of_node(spec).recorded() else { continue };
+            for (period, ask) in file.polls() {
+                let spec = spec.clone();
+                observer.poll(spec.id, period, Box::new(move || ask(file, &spec)))?;
+            }
+        }
+        Ok(observer)
     }
 
     /// Starts a node for the first time.

@@ -18,6 +18,32 @@ const NIGHTS_SHOWN: usize = 10;
 impl SeriesSummary {
     pub(super) fn failure_item(&self, failure: &Failure, directory: &Path, results: &Path) -> Item {
         let (example, lead) = (&failure.example, failure.example.lead());
+        let caption =
+            if example.is_shrunk() { "Smallest scenario" } else { "All steps that may have led to it" };
+        let mut item = Item {
+            verdict: Some(match (failure.state, example.verdict()) {
+                (State::Open, Verdict::Invalid) => SeriesVerdict::Invalid,
+                (State::Open, _) => SeriesVerdict::Unknown,
+                _ => SeriesVerdict::Known,
+            }),
+            title: self.failure_title(failure),
+            lines: [&lead.summary].into_iter().chain(lead.story.first()).cloned().collect(),
+            more: self.failure_details(failure),
+            commands: self.commands(failure, directory, results),
+            scenario: Some((caption, example.reproduction.scenario.clone()))
+                .filter(|(_, text)| !text.is_empty()),
+            nights: Vec::new(),
+            example: examples::linked(directory, &failure.name()),
+        };
+        if self.header.night().is_some() && failure.state == State::Open {
+            self.add_history(failure, &mut item);
+        }
+        item
+    }
+
+    /// One line: what has failed, why, and how often.
+    fn failure_title(&self, failure: &Failure) -> String {
+        let (example, lead) = (&failure.example, failure.example.lead());
         let on =
             if lead.nodes.is_empty() { String::new() } else { format!(" on {}", joined(&lead.nodes, ", ")) };
         let like = lead.like.as_ref().map(|find| format!(", like the known bug {find}")).unwrap_or_default();
@@ -39,42 +65,28 @@ impl SeriesSummary {
             [only] => format!(", and {only}"),
             [worst, rest @ ..] => format!(", {worst}, and {}", count(rest.len(), "more violation")),
         };
-        let caption =
-            if example.is_shrunk() { "Smallest scenario" } else { "All steps that may have led to it" };
-        let mut item = Item {
-            verdict: Some(match (failure.state, example.verdict()) {
-                (State::Open, Verdict::Invalid) => SeriesVerdict::Invalid,
-                (State::Open, _) => SeriesVerdict::Unknown,
-                _ => SeriesVerdict::Known,
-            }),
-            title: format!("{}{on}{like}{also} · {cause} · {seen}", lead.key.title()),
-            lines: [&lead.summary].into_iter().chain(lead.story.first()).cloned().collect(),
-            more: lead.story.iter().skip(1).cloned().collect(),
-            commands: self.commands(failure, directory, results),
-            scenario: Some((caption, example.reproduction.scenario.clone()))
-                .filter(|(_, text)| !text.is_empty()),
-            nights: Vec::new(),
-            example: examples::linked(directory, &failure.name()),
-        };
-        if self.systems() != example.system {
-            item.title.insert_str(0, &format!("{}: ", example.system));
+        let title = format!("{}{on}{like}{also} · {cause} · {seen}", lead.key.title());
+        if self.systems() == example.system { title } else { format!("{}: {title}", example.system) }
+    }
+
+    fn failure_details(&self, failure: &Failure) -> Vec<String> {
+        let (example, lead) = (&failure.example, failure.example.lead());
+        let mut lines = Vec::from_iter(lead.story.iter().skip(1).cloned());
+        for violation in &example.violations[1..] {
+            lines.push(format!("also: {}", violation.title));
         }
-        item.more
-            .extend(example.violations[1..].iter().map(|violation| format!("also: {}", violation.title)));
-        item.more.push(format!("key: {}", lead.key));
-        item.more.push(format!("seed {} of {}", example.seed, example.case));
-        let calibration = failure.new.iter().find(|own| own.source == Source::Calibration);
-        item.more
-            .extend(calibration.map(|own| format!("it has occurred in a calibration run of {}", own.case)));
-        item.more.extend(
-            example.reproduction.rate.map(|rate| format!("its smallest scenario has failed in {rate} runs")),
-        );
-        item.more
-            .extend(failure.occurrences().filter_map(|own| self.observations.remarks.get(&own.id)).cloned());
-        if self.header.night().is_some() && failure.state == State::Open {
-            self.add_history(failure, &mut item);
+        lines.push(format!("key: {}", lead.key));
+        lines.push(format!("seed {} of {}", example.seed, example.case));
+        if let Some(calibration) = failure.new.iter().find(|own| own.source == Source::Calibration) {
+            lines.push(format!("it has occurred in a calibration run of {}", calibration.case));
         }
-        item
+        if let Some(rate) = example.reproduction.rate {
+            lines.push(format!("its smallest scenario has failed in {rate} runs"));
+        }
+        for occurrence in failure.occurrences() {
+            lines.extend(self.observations.remarks.get(&occurrence.id).cloned());
+        }
+        lines
     }
 
     /// Adds since when a failure is open, and why it still is.

@@ -221,9 +221,15 @@ impl CaseResult {
     pub(super) fn details(&self) -> Vec<String> {
         let tally = &self.tally;
         let counts = |kind, phrase: &dyn Fn(&str) -> Option<String>| {
-            let items = tally.covered.items(kind).filter(|(_, times)| *times > 0);
-            Vec::from_iter(items.filter_map(|(name, times)| Some(format!("{} ×{times}", phrase(name)?))))
-                .join(" · ")
+            let mut items = Vec::new();
+            for (name, times) in tally.covered.items(kind) {
+                if times > 0
+                    && let Some(phrase) = phrase(name)
+                {
+                    items.push(format!("{phrase} ×{times}"));
+                }
+            }
+            items.join(" · ")
         };
         let named = |kind| counts(kind, &|name| Some(name.to_owned()));
         let event = |name: &str| Counter::find(name)?.phrase.map(str::to_owned);
@@ -259,11 +265,15 @@ impl CaseResult {
                     .unwrap_or_default(),
             ),
         ];
-        let lines = lines
-            .into_iter()
-            .filter(|(_, text)| !text.is_empty())
-            .map(|(label, text)| format!("{label}: {text}"));
-        lines.chain(self.search_gaps(true)).chain(tally.gaps()).collect()
+        let mut details = Vec::new();
+        for (label, text) in lines {
+            if !text.is_empty() {
+                details.push(format!("{label}: {text}"));
+            }
+        }
+        details.extend(self.search_gaps(true));
+        details.extend(tally.gaps());
+        details
     }
 }
 
