@@ -14,7 +14,7 @@ use crate::reproduce::saved;
 use crate::results::record::{Record, locate};
 use crate::results::recorded::HistorySource;
 use crate::results::run_dir::RunDir;
-use crate::series::{self, HistoryOptions, JOURNAL};
+use crate::series::{self, JOURNAL, NightlyOptions};
 
 #[derive(clap::Args)]
 pub(super) struct ReportArgs {
@@ -38,7 +38,7 @@ pub(super) struct ReportArgs {
     #[arg(long, value_name = "DIR", value_parser = super::directory)]
     results: Option<PathBuf>,
     #[command(flatten)]
-    history_options: HistoryOptions,
+    nightly: NightlyOptions,
     /// Print the result of merged shards as one JSON object
     #[arg(long)]
     json: bool,
@@ -55,7 +55,7 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
     }
     let is_series = directories.iter().any(|path| path.join(JOURNAL).exists());
     if is_series && args.save.is_none() {
-        let merged = series::write_report(&directories, None, results, &args.history_options)?;
+        let merged = series::write_report(&directories, None, results, &args.nightly)?;
         return super::series::print(&merged, args.json, args.verbose);
     }
     // A pattern that matches nothing stays as it is. That is no mistake in the command, but a night that has not taken place.
@@ -66,7 +66,7 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
             .help("all shards have failed before their first run, or have not uploaded their results; read their logs"));
     }
     let unused = [
-        ("--history", args.history_options.history.is_some()),
+        ("--history", args.nightly.state_directory.is_some()),
         ("--json", args.json),
         ("--verbose", args.verbose),
         ("--results", args.results.is_some() && args.save.is_none()),

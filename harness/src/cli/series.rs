@@ -7,7 +7,7 @@ use super::locations::Locations;
 use crate::error::Result;
 use crate::results::run_dir::date;
 use crate::series::suite::{Suite, cases};
-use crate::series::{self, HistoryOptions, SeriesOptions, SeriesOutput, Shard};
+use crate::series::{self, NightlyOptions, SeriesOptions, SeriesOutput, Shard};
 use crate::spec::Span;
 
 /// Heading of options in `--help`.
@@ -64,7 +64,7 @@ impl SeriesArgs {
             keeps_runs: self.keep_files,
             allows_programs: true,
             results: self.locations.results.clone(),
-            history_options: HistoryOptions::default(),
+            nightly: NightlyOptions::default(),
         }
     }
 

@@ -9,7 +9,7 @@ use clap::builder::NonEmptyStringValueParser;
 
 use crate::error::{Error, Result};
 use crate::series::suite::{FILES, Suite, cases};
-use crate::series::{HistoryOptions, Shard};
+use crate::series::{NightlyOptions, Shard};
 use crate::spec::{ClusterSpec, Mode, RunSpec, Span};
 
 /// The file that is used if none is named.
@@ -49,7 +49,7 @@ pub(super) struct SuiteArgs {
     #[command(flatten)]
     cluster: ClusterSpec,
     #[command(flatten)]
-    history_options: HistoryOptions,
+    nightly: NightlyOptions,
     #[command(flatten)]
     series: super::series::SeriesArgs,
 }
@@ -97,13 +97,13 @@ pub(super) fn run(args: &SuiteArgs) -> Result<ExitCode> {
     }
     let has_seeds = args.series.seed.is_some() || suite.entries.iter().all(|entry| entry.seed.is_some());
     super::refuse_unused("with fixed seeds", &[("--night", has_seeds && args.night.is_some())])?;
-    args.history_options.check("with fixed seeds, or for a part of a suite", suite.is_night())?;
+    args.nightly.check("with fixed seeds, or for a part of a suite", suite.is_night())?;
     let mut options = args.series.options();
     options.night = args.night.clone().unwrap_or(options.night);
     options.allows_programs = args.allow_programs || suite.is_built_in;
     options.shard = args.shard.unwrap_or(Shard::WHOLE);
     options.shrink_budget = args.shrink_budget.map(Into::into);
-    options.history_options = args.history_options.clone();
+    options.nightly = args.nightly.clone();
     args.series.run(suite, &options)
 }
 

@@ -1,6 +1,6 @@
 //! What one run has shown, as a value that outlives the directory of the run.
 //!
-//! A rule may be committed weeks later, so an occurrence has everything that a rule can ask for. Journals, the history of nights
+//! A rule may be committed weeks later, so an occurrence has everything that a rule can ask for. Journals, the nightly state
 //! and the file `failure.toml` all contain occurrences. Unknown fields are ignored and most may be missing, so that another
 //! version of the harness can read them.
 
@@ -119,7 +119,7 @@ impl Occurrence {
         format!("{} · {}", self.system, self.lead().title)
     }
 
-    /// A name that is safe for files, whatever a journal or the history contains.
+    /// A name that is safe for files, whatever a journal or the nightly state contains.
     pub(crate) fn name(&self) -> String {
         let key = &self.lead().key;
         let kind = key.kind.replace(|character: char| !character.is_ascii_alphanumeric(), "-");

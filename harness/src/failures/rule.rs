@@ -87,7 +87,7 @@ impl Acceptance {
     }
 
     /// The kinds and faults that this build does not know. They are no error: they can only make the rule match less, and the
-    /// history may have names from another version.
+    /// nightly state may have names from another version.
     pub(crate) fn unknown_names(&self) -> Vec<&String> {
         let kinds = Key::kinds();
         let mut unknown = Vec::from_iter(self.kinds.iter().filter(|kind| !kinds.contains(kind)));

@@ -33,7 +33,8 @@ pub(crate) fn allow_more_files() {
     /// Nodes inherit the limit, and some programs allocate memory in proportion to it.
     const ENOUGH: u64 = 16_384;
     if let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
-        let _is_forbidden = setrlimit(Resource::RLIMIT_NOFILE, ENOUGH.clamp(soft, hard), hard);
+        // If this is forbidden, the old limit stays, which is enough for most runs.
+        let _ = setrlimit(Resource::RLIMIT_NOFILE, ENOUGH.clamp(soft, hard), hard);
     }
 }
 

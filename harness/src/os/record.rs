@@ -80,7 +80,8 @@ pub(crate) fn copy(record: &Path, from: &Path, to: &Path) -> Result<()> {
     if is_compressed(to) {
         content = Box::new(GzEncoder::new(content, Compression::best()));
     }
-    let _is_new = fs::remove_file(to);
+    // Usually there is no such file. If one stays, `create_new` fails.
+    let _ = fs::remove_file(to);
     let created = to.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| File::create_new(to));
     let copied = created.and_then(|mut file| io::copy(&mut content, &mut file));
     copied.map(drop).map_err(|error| Error::io("copy", from, &error))

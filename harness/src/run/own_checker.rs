@@ -89,7 +89,8 @@ fn execute(mut command: Command, history: &History, limit: Duration) -> io::Resu
             None => break Some(format!("did not end within check_limit_s = {}", limit.as_secs())),
         }
     };
-    let _has_ended = killpg(Pid::from_raw(child.id().cast_signed()), Signal::SIGKILL);
+    // The processes may have ended already.
+    let _ = killpg(Pid::from_raw(child.id().cast_signed()), Signal::SIGKILL);
     child.wait()?;
     if stdout.metadata()?.len() > OUTPUT_BYTES_MAX {
         failure.get_or_insert(format!("printed more than {} MiB", OUTPUT_BYTES_MAX >> 20));

@@ -381,7 +381,8 @@ impl StepRecorder {
 
     /// Freezes the time, and delivers only the requests of clients, so that the user can query the nodes. Returns after Ctrl-C.
     fn freeze_time(&mut self, frozen: &Notify) {
-        let _is_reported_at_the_end = self.file.as_mut().map(Write::flush);
+        // The flush at the end of the run reports an error.
+        let _ = self.file.as_mut().map(Write::flush);
         stepped::freeze_time();
         frozen.notify_one();
         // The next tick comes only when the stepper has ended the freeze.

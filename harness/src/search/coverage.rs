@@ -1,8 +1,7 @@
 //! Determines from the record of a run what its scripts have covered.
 //!
-//! The [parent module](super) defines the terms. A *phase* is a situation of the cluster, such as installing a snapshot, and a
-//! *combination* is one phase with one fault. A *script* provokes the phase and injects the fault; a run executes several
-//! scripts in turn. A *receipt* is the recorded outcome of an injection, with its evidence.
+//! A *script* provokes the phase and injects the fault; a run executes several scripts in turn. A *receipt* is the recorded
+//! outcome of an injection, with its evidence.
 //!
 //! A script can fail to exercise its combination in many ways: the crash point is never reached, the system needs no snapshot,
 //! or a failure ends the run first. Counting planned scripts would overstate what was tested. So a combination is covered only
@@ -15,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use checkers::Evidence;
-use checkers::history::{Event, FaultPhase, Outcome, Phase, Receipt, Source, Time};
+use checkers::history::{Event, FaultPhase, Outcome, Phase as RunPhase, Receipt, Source, Time};
 use checkers::log_lines::printable;
 use checkers::timeline::Timeline;
 use nemesis::faults::Needs;
@@ -68,8 +67,8 @@ pub struct Coverage {
     /// The combinations whose script has begun, by name.
     pub combinations: BTreeMap<String, Visits>,
     /// By counter and load level: the number of scripts that ran to their end, and the number in which the phase occurred.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    efforts: BTreeMap<String, BTreeMap<usize, (u64, u64)>>,
+    #[serde(rename = "efforts", skip_serializing_if = "BTreeMap::is_empty")]
+    by_load_level: BTreeMap<String, BTreeMap<usize, (u64, u64)>>,
     /// The outcomes of operator actions, by the name of their fault.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     actions: BTreeMap<String, Requests>,
@@ -115,15 +114,14 @@ impl Coverage {
         }
         let history = &evidence.history;
         let records = script_records(schedule, evidence);
-        // `Phase` here is a stage of the run, such as the final reads, and not a phase of the search.
-        let recovery = history.phase_start(Phase::Recovery);
-        let final_reads = history.phase_start(Phase::FinalReads).unwrap_or(history.last_time());
+        let recovery = history.phase_start(RunPhase::Recovery);
+        let final_reads = history.phase_start(RunPhase::FinalReads).unwrap_or(history.last_time());
 
         // First, give each script that has begun a window of time. It extends to the first fault of the next script, because
         // the victim may still be catching up after the heal. It opens at the script's own first fault, or, if waits or load
         // precede that fault, at the end of the previous script.
         let mut windows = Vec::new();
-        let mut previous_end = history.phase_start(Phase::Drive).unwrap_or(0);
+        let mut previous_end = history.phase_start(RunPhase::Drive).unwrap_or(0);
         for (position, script) in schedule.0.iter().enumerate().take(goals.len()) {
             let Some((first_fault, end)) = records[position].period else { break };
             let has_prelude = !matches!(script.steps.first(), Some(Instruction::Inject(_)));
@@ -163,9 +161,9 @@ impl Coverage {
             if position + 1 == windows.len() && recovery.is_none() {
                 continue;
             }
-            if let (Some(effort), Some(counter)) = (goal.effort, goal.counters.first()) {
+            if let (Some(level), Some(counter)) = (goal.effort, goal.counters.first()) {
                 let (ended, risen) =
-                    coverage.efforts.entry(counter.clone()).or_default().entry(effort).or_default();
+                    coverage.by_load_level.entry(counter.clone()).or_default().entry(level).or_default();
                 *ended += 1;
                 *risen += u64::from(has_occurred);
             }
@@ -253,9 +251,9 @@ impl Coverage {
             visits.covered += more.covered;
             visits.cpu_ms += more.cpu_ms;
         }
-        for (counter, efforts) in &other.efforts {
-            for (effort, more) in efforts {
-                let own = self.efforts.entry(counter.clone()).or_default().entry(*effort).or_default();
+        for (counter, levels) in &other.by_load_level {
+            for (level, more) in levels {
+                let own = self.by_load_level.entry(counter.clone()).or_default().entry(*level).or_default();
                 *own = (own.0 + more.0, own.1 + more.1);
             }
         }
@@ -287,8 +285,8 @@ impl Coverage {
     /// The load level for the next script that must raise `counter`: the lowest that is untried, or has worked in at least a
     /// third of its scripts. `None` if all levels have failed.
     pub(super) fn load_level(&self, counter: &str) -> Option<usize> {
-        let tried = |effort| self.efforts.get(counter)?.get(&effort).copied();
-        (0..load_levels()).find(|&effort| tried(effort).is_none_or(|(ended, risen)| 3 * risen >= ended))
+        let tried = |level| self.by_load_level.get(counter)?.get(&level).copied();
+        (0..load_levels()).find(|&level| tried(level).is_none_or(|(ended, risen)| 3 * risen >= ended))
     }
 
     /// Describes each action that a healthy cluster has always refused. Either the system or its description is broken.

@@ -1,8 +1,5 @@
 //! The coverage of a search: a grid with phases and scenarios as rows, and faults as columns.
 //!
-//! The [parent module](super) defines the terms. A *phase* is a situation of the cluster, such as installing a snapshot. A
-//! *combination* is one cell, and is *covered* if a recorded run shows both its phase and its fault.
-//!
 //! "No failure" means little unless the reader knows what was tested. So the grid has a cell for each combination that the
 //! system supports, and names the rows that never occurred, with the reason.
 

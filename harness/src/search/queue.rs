@@ -1,11 +1,8 @@
 //! Chooses the visits of the next run: first the basics (see `space.toml`), then those that have waited longest.
 //!
-//! The [parent module](super) defines the terms. The search covers a grid. A *row* is a *phase* (a situation of the cluster,
-//! such as installing a snapshot) or a hand-written scenario, and a column is a fault. A cell is a *combination*,
-//! and a *visit* is one script that tries it. The *basics* are a few cheap combinations that expose most bugs of new
-//! implementations.
+//! The *basics* are a few cheap combinations that expose most bugs of new implementations.
 //!
-//! Some phases occur only under enough client requests. A *load level* (`effort` in plans and in `space.toml`) says how many a
+//! Some phases occur only under enough client requests. A *load level* says how many a
 //! script waits for. The search raises it if the counter of the phase rises in too few scripts.
 //!
 //! The budget of a search is not known in advance. A short one should try every phase and every kind of fault once, and a long

@@ -1,9 +1,6 @@
 //! The combinations that a search can try, and the scenario of each visit.
 //!
-//! The [parent module](super) defines the terms. A *phase* is a situation of the cluster, such as installing a snapshot. A
-//! *combination* is one phase with one fault, and a *visit* is one script that tries it. The *victim* is the target of the
-//! fault. The combinations form a *grid*, with a column per fault and a *row* per phase or hand-written scenario. The
-//! [queue](super::queue) works in *rounds*, and *turns* are the visits that a family of faults gets in one row per round.
+//! The [queue](super::queue) works in *rounds*, and *turns* are the visits that a family of faults gets in one row per round.
 //!
 //! Hand-written scenarios for every phase and fault would number about a thousand. Instead, `space.toml` has one script
 //! template per phase, and [`Combination::scenario`] fills in the fault and its victim. The result is an ordinary scenario,
@@ -41,14 +38,14 @@ static SPACE: LazyLock<Space> =
 struct Space {
     basics: Vec<String>,
     scenarios: Vec<String>,
-    efforts: Vec<LoadLevel>,
+    load_levels: Vec<LoadLevel>,
     families: Vec<Family>,
     lines: BTreeMap<String, Vec<String>>,
 
     phases: Vec<Phase>,
 }
 
-/// How much client load a script applies to provoke a snapshot: an element of `efforts` in `space.toml`.
+/// How much client load a script applies to provoke a snapshot: an element of `load_levels` in `space.toml`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct LoadLevel {
@@ -111,7 +108,7 @@ pub fn phases() -> impl Iterator<Item = (&'static str, &'static str)> {
 
 /// The number of load levels with which a search tries to provoke a phase.
 pub(super) fn load_levels() -> usize {
-    SPACE.efforts.len()
+    SPACE.load_levels.len()
 }
 
 /// The names of the faults, in the order of their families.
@@ -335,13 +332,13 @@ impl Combination {
     }
 
     /// Returns the scenario of a visit; `None` for random faults. Without a seed, it has the first element of each list in
-    /// `space.toml`. `load_level` is an index into `efforts`, and matters only for a phase with a `LOAD` line.
+    /// `space.toml`. `load_level` is an index into `load_levels`, and matters only for a phase with a `LOAD` line.
     pub(crate) fn scenario(&self, seed: Option<u64>, load_level: usize) -> Option<Arc<Scenario>> {
         let Source::Generated { phase, family, fault } = self.source else { return self.named().cloned() };
         let rng = &mut seed.map(|seed| nemesis::Rng::new(seed, 0));
         let victims = Vec::from_iter(victims(phase, fault));
         let victim = *draw(&victims, rng).expect("a combination has a victim");
-        let load_level = &SPACE.efforts[load_level];
+        let load_level = &SPACE.load_levels[load_level];
 
         let usual = [format!("{} VICTIM", fault.name)];
         let lines = SPACE.lines.get(fault.name).map_or(&usual[..], Vec::as_slice);

@@ -1,10 +1,8 @@
 //! Prepares a case for its runs: checks that the user permits its programs to run, calibrates it, and draws the plan of each
 //! seed.
 //!
-//! The [parent module](super) defines the terms. A *series* is many runs with one report, an *entry* is one test of its suite,
-//! and a *case* is that entry with one variation, such as `pre-vote=off`. A *plan* is all that the seed decides before a run:
-//! its options and its schedule of faults. To *calibrate* is to learn from short runs without faults ([`Trial`]) what the
-//! system supports, such as faster clocks or stepped (virtual) time.
+//! To *calibrate* is to learn from short runs without faults ([`Trial`]) what the system supports, such as faster clocks or
+//! stepped (virtual) time.
 //!
 //! All cases are prepared before the first run, so that a mistake in a suite shows at once and not hours later. The programs
 //! under test are hashed at that time, so that the series notices if one is rebuilt while it runs.

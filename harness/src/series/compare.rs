@@ -1,8 +1,5 @@
 //! Compares the two cases of an entry within pairs of runs that have the same seed.
 //!
-//! The [parent module](super) defines the terms. An *entry* is one test of a suite, and its two *cases*, or sides, differ in
-//! the compared setting. A *counter* is a named number about a run, such as `leader_changes`.
-//!
 //! One run cannot show whether a setting such as PreVote helps, because elections are random. The sign test over the pairs
 //! is sequential, so an entry can end as soon as it shows a difference.
 

@@ -1,7 +1,6 @@
 //! Counts of what the runs of a series have exercised: faults, events, cluster sizes and so on.
 //!
-//! The [parent module](super) defines the terms. A *series* is many runs with one report. A run has *exercised* a fault or an
-//! event if it really occurred, and was not just planned.
+//! A run has *exercised* a fault or an event if it really occurred, and was not just planned.
 //!
 //! They show what a valid verdict is worth. No plan depends on them; the coverage that guides a search is in `search/`.
 

@@ -1,7 +1,6 @@
 //! The expected result of a case, and the test of whether a run shows it.
 //!
-//! The [parent module](super) defines the terms. A *case* is one variation of a test in a suite. A *planted* bug is a
-//! deliberate one, selected with `--bug`; a *known* bug is one of a released system.
+//! A *planted* bug is a deliberate one, selected with `--bug`; a *known* bug is one of a released system.
 //!
 //! Most cases expect valid runs. A case for a planted or known bug expects a violation instead. Because different bugs have the
 //! same symptoms, it can add conditions, such as a preceding fault, without which the violation counts as another bug.
@@ -175,7 +174,7 @@ fn has_logged(evidence: &Evidence, run: &RunDir, text: &str) -> bool {
 /// A rule of the protocol that a suite entry tests, with the evidence that breaks or confirms it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub(crate) struct Rule {
+pub(crate) struct ProtocolRule {
     /// The rule, as a statement.
     pub about: String,
     /// Where the rule is stated or tested, such as a section of the Raft thesis.
@@ -190,7 +189,7 @@ pub(crate) struct Rule {
     pub needs: Vec<String>,
 }
 
-impl Rule {
+impl ProtocolRule {
     pub(super) fn check(&self) -> Result<()> {
         if self.broken_by.first().is_none_or(|kind| kind == "any") {
             return Err(Error::usage("rule.broken-by: first name the checker that can confirm the rule"));

@@ -1,8 +1,5 @@
 //! The journal of one shard: an append-only file of JSON lines, from which a series resumes and its report is made.
 //!
-//! The [parent module](super) defines the terms. A *series* is many runs with one report, a *shard* is one machine's part of a
-//! series, and a *night* is the nightly series of one date. An *attempt* is one start or resumption of a shard.
-//!
 //! A series runs for hours and may be killed at any moment. So each result is appended and synced before it counts, as in a
 //! write-ahead log, and a torn last line is ignored. The file has a header, then one line per finished run and per observation
 //! about a failure, and an `End` for each attempt that ends. Only an `End` in the last line counts.
@@ -150,7 +147,7 @@ impl SeriesJournal {
         };
         if journal.file.metadata().map_err(failed)?.len() == 0 {
             journal.append(&JournalLine::Header(journal.header.clone()))?;
-            // A night that was killed has not stored its failures in the history, so this night inherits them.
+            // A night that was killed has not stored its failures in the nightly state, so this night inherits them.
             for killed in journal.killed_nights() {
                 journal.take_over(&move_away(&killed)?)?;
             }
@@ -228,7 +225,7 @@ impl SeriesJournal {
     /// Copies the occurrences of a replaced journal and their examples into this one, unless a report has shown them already.
     ///
     /// A rare bug may not occur again, and a new build is no evidence that it is fixed. The report of a single shard does not
-    /// count, because its machine may not keep the history.
+    /// count, because its machine may not keep the nightly state.
     fn take_over(&mut self, replaced: &Path) -> Result<()> {
         // The journal may be damaged or come from another build of the harness, so use whichever lines can be parsed.
         let bytes = record::read(replaced, &replaced.join(FILE)).unwrap_or_default();

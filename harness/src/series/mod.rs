@@ -15,7 +15,7 @@
 //!
 //! - A **shard** is one machine's part of a series: with n shards, every nth run of each case.
 //! - A **night** is a series whose seeds come from the date. It passes its failures and its coverage on to the next night
-//!   through its **history** (`--history`, which is unrelated to the history of operations in a run).
+//!   through the **nightly state**, in the directory of `--history`.
 //! - The **journal** is the append-only log of one shard: a line per finished run, and a line per observation about a failure.
 //!   An interrupted shard resumes from it. Each start or resumption is an **attempt**.
 //!
@@ -76,7 +76,7 @@ use journal::{JournalLine, SeriesEnd, SeriesHeader, SeriesJournal};
 use nemesis::faults::FAULTS;
 use nightly_state::NightlyState;
 use observations::Observation;
-pub(crate) use options::{HistoryOptions, SeriesOptions};
+pub(crate) use options::{NightlyOptions, SeriesOptions};
 pub(crate) use report::{SeriesOutput, write as write_report};
 use runner::SeriesRunner;
 use suite::Suite;
@@ -139,10 +139,10 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
         };
         let budget = budget.map(|all| if restarts == 0 { all } else { all.saturating_sub(began.elapsed()) });
         let (journal, done) = SeriesJournal::open(&directory, header, budget)?;
-        let mut history = NightlyState::default();
+        let mut nightly_state = NightlyState::default();
         if let Some(committed) = committed {
-            history = options.history_options.history(&options.results, &suite.name, &label);
-            start_night(&journal, committed, &history)?;
+            nightly_state = options.nightly.read_state(&options.results, &suite.name, &label);
+            start_night(&journal, committed, &nightly_state)?;
         }
         if restarts == 0 {
             cancel_on_signals()?;
@@ -154,8 +154,13 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
         began += calibration_began.elapsed();
         let attempt_began = Instant::now();
         let worker = Worker::new(&cases, &journal, options);
-        let runner =
-            SeriesRunner::new(&worker, queues(&cases, &journal, &history)?, done, budget, attempt_began);
+        let runner = SeriesRunner::new(
+            &worker,
+            queues(&cases, &journal, &nightly_state)?,
+            done,
+            budget,
+            attempt_began,
+        );
         for (job, ran) in failed_trials {
             runner.finish(&job, &[], worker.record(&job, ran.map(Some))?)?;
         }
@@ -175,7 +180,7 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
         finish_attempt(suite, &worker, &triage, &mut end)?;
         journal.append(&JournalLine::End(end))?;
         let shards = std::slice::from_ref(&directory);
-        return write_report(shards, Some(&directory), &options.results, &options.history_options);
+        return write_report(shards, Some(&directory), &options.results, &options.nightly);
     }
     Err(Error::harness("the programs under test keep changing").help("test a copy of them"))
 }
@@ -198,15 +203,15 @@ fn finish_attempt(
     Ok(())
 }
 
-/// Journals what a night begins with. The machine that merges the shards needs neither the committed files nor the history.
-fn start_night(journal: &SeriesJournal, saved: Saved, history: &NightlyState) -> Result<()> {
+/// Journals what a night begins with. The machine that merges the shards needs neither the committed files nor the nightly state.
+fn start_night(journal: &SeriesJournal, saved: Saved, nightly_state: &NightlyState) -> Result<()> {
     let is_open = |occurrence: &&Occurrence| {
         occurrence
             .violations
             .iter()
             .any(|own| saved.state(occurrence, own, &journal.header.label) == State::Open)
     };
-    for occurrence in history.occurrences.iter().filter(is_open) {
+    for occurrence in nightly_state.occurrences.iter().filter(is_open) {
         journal.observe(Observation::Earlier(occurrence.clone().into()))?;
     }
     let faults =
@@ -219,7 +224,7 @@ fn start_night(journal: &SeriesJournal, saved: Saved, history: &NightlyState) ->
 fn queues(
     cases: &[PreparedCase],
     journal: &SeriesJournal,
-    history: &NightlyState,
+    nightly_state: &NightlyState,
 ) -> Result<Vec<Option<Queue>>> {
     let shard = journal.header.shard;
     let mut queues = Vec::new();
@@ -230,7 +235,7 @@ fn queues(
         };
         journal.append(&JournalLine::Grid(position, planner.grid()?))?;
         queues.push(Some(planner.queue(
-            &history.coverage(&prepared.case.name),
+            &nightly_state.coverage(&prepared.case.name),
             shard.number as usize - 1,
             shard.of as usize,
             journal.header.entries[prepared.case.entry].seed.unwrap_or_default(),

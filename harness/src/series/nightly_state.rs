@@ -1,13 +1,13 @@
-//! The history (`--history`), through which a night passes its open failures and its coverage on to the next one.
+//! The nightly state (`--history`), through which a night passes its open failures and its coverage on to the next one.
 //!
-//! A rare failure does not occur every night. Without the history, the next night would pass although nothing was fixed.
+//! A rare failure does not occur every night. Without the nightly state, the next night would pass although nothing was fixed.
 //!
 //! ```text
 //! 2026-12-22.json     one night: its runs, its passed replays, and what its searches have covered
 //! failures/ID.toml    one occurrence that was open in its night
 //! ```
 //!
-//! It has only facts, and no states, so nights can be reported twice or out of order. It is often a cache that cannot be edited,
+//! It has only facts, and no conclusions, so nights can be reported twice or out of order. It is often a cache that cannot be edited,
 //! so nothing in it stops a night: a file that cannot be read counts as lost, and the report says so.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,7 +44,7 @@ pub(super) struct Night {
     pub coverage: BTreeMap<String, Coverage>,
 }
 
-/// The history, as one night sees it.
+/// The nightly state, as one night sees it.
 #[derive(Debug, Default)]
 pub(super) struct NightlyState {
     pub directory: PathBuf,
@@ -58,28 +58,28 @@ pub(super) struct NightlyState {
 
 impl NightlyState {
     pub(super) fn read(directory: &Path, tonight: &str) -> Self {
-        let mut history = Self { directory: directory.to_owned(), ..Self::default() };
+        let mut state = Self { directory: directory.to_owned(), ..Self::default() };
         for folder in [directory, &directory.join("failures")] {
-            let paths = record::list(folder).inspect_err(|error| history.losses.push(error.message.clone()));
+            let paths = record::list(folder).inspect_err(|error| state.losses.push(error.message.clone()));
             for path in paths.unwrap_or_default() {
-                if let Err(error) = history.add_file(&path) {
-                    history.losses.extend(error.message.lines().next().map(str::to_owned));
+                if let Err(error) = state.add_file(&path) {
+                    state.losses.extend(error.message.lines().next().map(str::to_owned));
                 }
             }
         }
         // A night that is repeated has written its own list before.
-        history.nights.retain(|night| *night.night <= *tonight);
-        if let Some(last) = history.nights.last() {
-            let stored = BTreeSet::from_iter(history.occurrences.iter().map(|occurrence| &occurrence.id));
+        state.nights.retain(|night| *night.night <= *tonight);
+        if let Some(last) = state.nights.last() {
+            let stored = BTreeSet::from_iter(state.occurrences.iter().map(|occurrence| &occurrence.id));
             if last.failures.iter().any(|id| !stored.contains(id)) {
-                history.losses.push(format!(
+                state.losses.push(format!(
                     "a failure that was open on {} is missing; the report of that night has it",
                     last.night
                 ));
             }
         }
-        history.nights.retain(|night| night.night != tonight);
-        history
+        state.nights.retain(|night| night.night != tonight);
+        state
     }
 
     fn add_file(&mut self, path: &Path) -> Result<()> {
@@ -106,7 +106,7 @@ impl NightlyState {
     }
 
     /// Stores the occurrences of the open failures. Accepted ones are left out: they would reopen the failure on another branch
-    /// that shares the history, and has the fix.
+    /// that shares the nightly state, and has the fix.
     pub(super) fn write_open(&self, failures: &[Failure]) -> Result<()> {
         let stored = BTreeSet::from_iter(self.occurrences.iter().map(|occurrence| &occurrence.id));
         for failure in failures.iter().filter(|failure| failure.state == State::Open) {

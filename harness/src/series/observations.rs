@@ -15,7 +15,7 @@ use crate::reproduce::replay::{Replay, Replays};
 pub(super) enum Observation {
     /// A night begins or resumes with these committed files, on a machine that can inject these faults.
     Start { saved: Saved, faults: FaultNames },
-    /// An occurrence from the history, or from a series that was killed before its report.
+    /// An occurrence from the nightly state, or from a series that was killed before its report.
     Earlier(Box<Occurrence>),
     /// A run has failed. Shrinking writes the occurrence again, with its smallest scenario.
     Occurred(Box<Occurrence>),
@@ -48,7 +48,7 @@ impl Observations {
                 self.saved = saved;
                 self.injectable = Some(self.injectable.as_ref().unwrap_or(&faults) & &faults);
             }
-            // After the first report of a series, the history has its own occurrences too.
+            // After the first report of a series, the nightly state has its own occurrences too.
             Observation::Earlier(occurrence) if self.new.contains_key(&occurrence.id) => {}
             Observation::Earlier(occurrence) => {
                 self.earlier.entry(occurrence.id.clone()).or_insert(*occurrence);

@@ -21,29 +21,29 @@ pub(crate) struct SeriesOptions {
     pub keeps_runs: bool,
     pub allows_programs: bool,
     pub results: PathBuf,
-    pub history_options: HistoryOptions,
+    pub nightly: NightlyOptions,
 }
 
-/// The location of the history of a nightly series.
+/// The location of the [`NightlyState`].
 #[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct HistoryOptions {
+pub(crate) struct NightlyOptions {
     /// Directory in which nightly series keep their failures [default: RESULTS/SUITE/history]
-    #[arg(long, value_name = "DIR")]
-    pub history: Option<PathBuf>,
+    #[arg(long = "history", value_name = "DIR")]
+    pub state_directory: Option<PathBuf>,
 }
 
-impl HistoryOptions {
+impl NightlyOptions {
     /// Rejects `--history` unless the series `is_night`. `case` says in the error message which kind of series it is instead.
     pub(crate) fn check(&self, case: &str, is_night: bool) -> Result<()> {
-        crate::spec::refuse_unused(case, &[("--history", self.history.is_some() && !is_night)])
+        crate::spec::refuse_unused(case, &[("--history", self.state_directory.is_some() && !is_night)])
     }
 
-    /// Reads the history.
-    pub(super) fn history(&self, results: &Path, suite: &str, tonight: &str) -> NightlyState {
+    /// Reads what earlier nights have left.
+    pub(super) fn read_state(&self, results: &Path, suite: &str, tonight: &str) -> NightlyState {
         NightlyState::read(&self.directory(results, suite), tonight)
     }
 
     pub(super) fn directory(&self, results: &Path, suite: &str) -> PathBuf {
-        self.history.clone().unwrap_or_else(|| results.join(suite).join("history"))
+        self.state_directory.clone().unwrap_or_else(|| results.join(suite).join("history"))
     }
 }

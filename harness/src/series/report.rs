@@ -1,4 +1,4 @@
-//! Writes the files with which a series ends: its reports, its examples, and for a night the history.
+//! Writes the files with which a series ends: its reports, its examples, and for a night the nightly state.
 //!
 //! All reports are made from one [`SeriesSummary`], so they agree with each other and with the exit status.
 
@@ -11,7 +11,7 @@ use super::journal::{REPORTS, Shard};
 use super::summary::SeriesSummary;
 use crate::error::{Error, Result};
 use crate::failures::State;
-use crate::series::HistoryOptions;
+use crate::series::NightlyOptions;
 
 /// The result of a series.
 pub(crate) struct SeriesOutput {
@@ -31,18 +31,18 @@ pub(crate) fn write(
     shards: &[PathBuf],
     own: Option<&Path>,
     results: &Path,
-    history_options: &HistoryOptions,
+    nightly: &NightlyOptions,
 ) -> Result<SeriesOutput> {
-    let mut summary = SeriesSummary::of(shards, own.is_none(), results, history_options)?;
+    let mut summary = SeriesSummary::of(shards, own.is_none(), results, nightly)?;
     let header = &summary.header;
     let directory = &own.map_or_else(|| results.join(&header.suite).join(&header.label), Path::to_owned);
     if header.night().is_some() {
-        let mut written = summary.history.write_open(&summary.failures);
+        let mut written = summary.nightly_state.write_open(&summary.failures);
         // The counts of one shard would overwrite those of the others.
         if header.shard == Shard::WHOLE {
-            written = written.and(summary.history.write_night(&summary.night));
+            written = written.and(summary.nightly_state.write_night(&summary.night));
         }
-        summary.history.losses.extend(written.err().map(|error| error.message));
+        summary.nightly_state.losses.extend(written.err().map(|error| error.message));
     }
     write_examples(&summary, shards, directory);
     let report = summary.to_report(directory, results);

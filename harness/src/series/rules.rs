@@ -1,9 +1,8 @@
 //! The rules of a protocol that an entry tests, and the row that a report has for each: held, broken, not checked, or does not
 //! apply.
 //!
-//! The [parent module](super) defines the terms. An *entry* is one test of a suite, and a *case* is that entry with one
-//! variation. A *rule* is a statement about the protocol that the entry names, and is judged separately for each case. A
-//! *promise*, in contrast, is the property that a checker tests in any run.
+//! A *protocol rule* is a statement that the entry names, and is judged separately for each case. A *promise*, in contrast, is
+//! the property that a checker tests in any run.
 //!
 //! A valid run does not show that a rule holds. The situation of the rule must have occurred, and its checker must have had the
 //! evidence to judge it. And no violation goes without a broken row: one that no rule of the entry names gets a row of its own.
@@ -14,7 +13,7 @@ use nemesis::script::Line;
 use serde::Serialize;
 
 use super::covered::Dimension;
-use super::expect::Rule;
+use super::expect::ProtocolRule;
 use super::suite::{SuiteCase, SuiteEntry};
 use super::tally::{FailureGroup, Tally};
 use crate::spec::faults::check_support;
@@ -126,7 +125,7 @@ pub(super) fn broken_promises(entry: &SuiteEntry, tally: &Tally) -> Vec<RuleResu
     rows
 }
 
-impl Rule {
+impl ProtocolRule {
     fn result(&self, state: RuleState, evidence: String) -> RuleResult {
         RuleResult { about: self.about.clone(), source: self.source.clone(), state, evidence }
     }

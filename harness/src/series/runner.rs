@@ -1,8 +1,5 @@
 //! The scheduler of a series: which run starts next, and when a case needs no more.
 //!
-//! The [parent module](super) defines the terms. A *series* is many runs with one report, an *entry* is one test of its suite,
-//! and a *case* is that entry with one variation, such as `pre-vote=off`.
-//!
 //! The budget should go where it is useful, and the load of the machine must not favor one case. So cases take turns, and a
 //! suite entry ends as soon as it has its answer: the expected violation, a result for each rule, or a significant difference.
 //!

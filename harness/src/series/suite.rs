@@ -1,8 +1,5 @@
 //! A suite says what a series runs and expects. This module parses it and expands its entries into cases.
 //!
-//! The [parent module](super) defines the terms. A *series* is many runs with one report. An *entry* is one test of the suite,
-//! and a *case* is that entry with one variation, such as `pre-vote=off`. A *control* is a case that must be valid.
-//!
 //! A new set of tests is thus a TOML file and needs no code. Commands such as `harness compare` build a suite with one entry.
 //! `docs/suites.md` describes the format.
 
@@ -13,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
 use systems::{file, names};
 
-use super::expect::{Expect, Rule};
+use super::expect::{Expect, ProtocolRule};
 use crate::error::{Error, Result};
 use crate::spec::syntax::merge;
 use crate::spec::{RunSpec, Span};
@@ -85,7 +82,7 @@ pub(crate) struct SuiteEntry {
     /// Whether a case is left out, instead of refused, if the system lacks its switch or one of its faults.
     pub if_supported: bool,
     /// The rules of the protocol that its runs test.
-    pub rules: Vec<Rule>,
+    pub rules: Vec<ProtocolRule>,
 }
 
 /// How the plans of an entry are drawn.
@@ -282,7 +279,7 @@ impl SuiteEntry {
             names::find("counter", name, checkers::COUNTERS.iter(), |counter| counter.name)?;
         }
         self.expect.iter().try_for_each(Expect::check)?;
-        self.rules.iter().try_for_each(Rule::check)?;
+        self.rules.iter().try_for_each(ProtocolRule::check)?;
         for name in self.expect.iter().flat_map(|expect| expect.finds.iter().flatten()) {
             if FINDS.iter().all(|find| find.name != *name) {
                 return Err(names::unknown(

@@ -1,16 +1,13 @@
 //! Computes the result of a series from the journals of its shards. All reports are made from it, and it is saved as
 //! `summary.json`.
 //!
-//! The [parent module](super) defines the terms. A *series* is many runs with one report, a *shard* is one machine's part of a
-//! series, a *case* is one variation of a test in a suite, and a *night* is the nightly series of one date. Some words are
-//! easily confused:
+//! Some words are easily confused:
 //!
 //! - A violation is *allowed* (`tolerated`) if the suite permits it. A failure is *accepted* if a person has decided so.
 //! - The `problems` of a series are errors of the harness. The `problem` of a signature is what a checker has reported.
 //! - A run is *inconclusive* if it could not have shown every violation. The *doubts* are the reasons for unknown verdicts.
 //! - A case is *unfinished* if it has not got all its runs, *untested* if too few have a result, and *missed* if none has shown
 //!   the expected violation. The last two make it *incomplete*. A headline calls a series incomplete if it has `problems`.
-//! - `history` is what earlier nights have left, and not the history of operations in a run.
 //!
 //! The tallies of each case are added up and compared with its expectation. [`failures::status`] then gives the verdict.
 //!
@@ -37,7 +34,7 @@ use crate::failures::{
 };
 use crate::reproduce::replay::Replays;
 use crate::search::{Coverage, Grid};
-use crate::series::HistoryOptions;
+use crate::series::NightlyOptions;
 use crate::spec::syntax::merge;
 
 /// For this many nights, the report mentions a fault that the machine can no longer inject.
@@ -140,7 +137,7 @@ pub(super) struct SeriesSummary {
     pub observations: Observations,
     /// The state that earlier nights have left.
     #[serde(skip)]
-    pub history: NightlyState,
+    pub nightly_state: NightlyState,
     /// What this series adds to that state.
     #[serde(skip)]
     pub night: Night,
@@ -219,7 +216,7 @@ impl SeriesSummary {
         directories: &[PathBuf],
         is_merged: bool,
         results: &Path,
-        history_options: &HistoryOptions,
+        nightly: &NightlyOptions,
     ) -> Result<Self> {
         let mut journals = Journals::default();
         for directory in directories {
@@ -248,13 +245,11 @@ impl SeriesSummary {
         let cases = cases(&header.entries)?;
         let mut tallies: Vec<_> =
             (0..cases.len()).map(|case| tallies.remove(&case).unwrap_or_default()).collect();
-        history_options.check("for a series that is not nightly", header.night().is_some())?;
-        let mut history = NightlyState {
-            directory: history_options.directory(results, &header.suite),
-            ..NightlyState::default()
-        };
+        nightly.check("for a series that is not nightly", header.night().is_some())?;
+        let mut nightly_state =
+            NightlyState { directory: nightly.directory(results, &header.suite), ..NightlyState::default() };
         if header.night().is_some() {
-            history = history_options.history(results, &header.suite, &header.label);
+            nightly_state = nightly.read_state(results, &header.suite, &header.label);
             // Among hundreds of runs, some are noise. A night limits only their share.
             for Tally { failures, tolerated, .. } in &mut tallies {
                 tolerated.extend(failures.extract_if(.., |group| group.signature.problem.is_noise()));
@@ -276,13 +271,13 @@ impl SeriesSummary {
             comparisons: BTreeMap::new(),
             lost_faults: FaultNames::new(),
             observations,
-            history,
+            nightly_state,
         };
         summary.add_cases(cases, &tallies, unfinished);
         for (position, case) in summary.cases.iter_mut().enumerate() {
             if let Some(grid) = grids.remove(&position) {
                 case.combinations = Some(grid.count(&case.tally.search));
-                case.grid = Some((grid, summary.history.coverage(&case.name)));
+                case.grid = Some((grid, summary.nightly_state.coverage(&case.name)));
                 summary.night.coverage.insert(case.name.clone(), case.tally.search.clone());
             }
         }
@@ -354,9 +349,9 @@ impl SeriesSummary {
         }
     }
 
-    /// Derives the failures, with those of the local history, which shards on other machines may have lacked.
+    /// Derives the failures, with those of the local nightly state, which shards on other machines may have lacked.
     fn add_failures(&mut self) {
-        for occurrence in &self.history.occurrences {
+        for occurrence in &self.nightly_state.occurrences {
             self.observations.add(Observation::Earlier(occurrence.clone().into()));
         }
         self.failures = self.observations.failures(&self.night.night);
@@ -380,7 +375,7 @@ impl SeriesSummary {
             }
         }
         self.night.faults = self.observations.injectable.clone().unwrap_or_default();
-        for earlier in self.history.nights.iter().rev().take(LOST_FAULT_NIGHTS) {
+        for earlier in self.nightly_state.nights.iter().rev().take(LOST_FAULT_NIGHTS) {
             self.lost_faults.extend(&earlier.faults - &self.night.faults);
         }
         self.lost_faults.retain(|name| nemesis::faults::FAULTS.iter().any(|fault| fault.name == name));

@@ -1,8 +1,7 @@
 //! The sum of the results of some runs of one case: verdicts, problems, and what was exercised.
 //!
-//! The [parent module](super) defines the terms. A *series* is many runs with one report, and a *case* is one variation of a
-//! test in a suite. A *problem* is a violation, an unexpected exit of a node, or a reason for an unknown verdict. Its
-//! [`Signature`] is the key by which equal problems of different runs are grouped.
+//! A *problem* is a violation, an unexpected exit of a node, or a reason for an unknown verdict. Its [`Signature`] is the key
+//! by which equal problems of different runs are grouped.
 //!
 //! Each run yields one [`Tally`], and tallies can be added in any order. So the result of a series does not depend on how its
 //! runs were divided among threads, shards and attempts.

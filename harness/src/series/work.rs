@@ -1,8 +1,5 @@
 //! Performs one run of a case, and turns its findings into lines of the journal.
 //!
-//! The [parent module](super) defines the terms. A *series* is many runs with one report, a *case* is one variation of a test
-//! in a suite, and the *journal* is the log from which the series resumes and is reported.
-//!
 //! Each problem of the run is compared with the expectation of the case. The counts go into a [`Tally`], and whatever is
 //! neither allowed nor noise becomes an [`Occurrence`].
 //!
@@ -205,15 +202,14 @@ impl<'a> Worker<'a> {
         Ok(())
     }
 
-    /// Stores a new kind of open occurrence in the history at once. A night may be killed before its report, and the history may
+    /// Stores a new kind of open occurrence in the nightly state at once. A night may be killed before its report, and that state may
     /// be all that the next one gets.
     fn store_early(&self, id: &str) {
         let Some(tonight) = self.journal.header.night() else { return };
         let observed = self.journal.observations();
         let own = &observed.new[id];
         if observed.new.values().all(|other| other.id == id || !implies(other, own)) {
-            let directory =
-                self.options.history_options.directory(&self.options.results, &self.journal.header.suite);
+            let directory = self.options.nightly.directory(&self.options.results, &self.journal.header.suite);
             let failures = failures(&observed.saved, [].into_iter(), [own].into_iter(), tonight);
             warn(NightlyState { directory, ..NightlyState::default() }.write_open(&failures));
         }

@@ -78,7 +78,8 @@ struct Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        let _has_ended = killpg(Pid::from_raw(self.child.id().cast_signed()), Signal::SIGKILL);
+        // The processes may have ended already.
+        let _ = killpg(Pid::from_raw(self.child.id().cast_signed()), Signal::SIGKILL);
         let _ = self.child.wait();
     }
 }

@@ -251,7 +251,8 @@ fn replace_fault(schedule: &mut Schedule, old: &str, new: &str) {
             let new = if params.has_word("unsynced", "kept") { "kill" } else { new };
             injection.fault = FAULTS.iter().find(|fault| fault.name == new).expect("it is a fault");
             if let Some(mode) = params.optional_word("mode") {
-                let _has_no_mode = injection.params.set(injection.fault.params, "mode", mode);
+                // This fails if the simpler fault has no such mode, and then it needs none.
+                let _ = injection.params.set(injection.fault.params, "mode", mode);
             }
         }
     }

@@ -178,8 +178,8 @@ impl RunningCluster {
     pub(crate) fn copy_disks_to_run_dir(&self) -> Result<()> {
         for (&node, disk) in &self.shared.disks {
             let (data, journal) = (self.shared.run.data(node), self.shared.run.disk_journal(node));
-            let _has_no_earlier_copy =
-                std::fs::remove_dir_all(&data).and_then(|()| std::fs::create_dir(&data));
+            // There may be no earlier copy to remove.
+            let _ = std::fs::remove_dir_all(&data).and_then(|()| std::fs::create_dir(&data));
             disk.dump_to(&data).map_err(|error| Error::io("copy a disk to", &data, &error))?;
             std::fs::write(&journal, disk.journal()).map_err(|error| Error::io("write", &journal, &error))?;
         }

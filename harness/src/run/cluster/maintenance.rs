@@ -30,7 +30,8 @@ impl Maintenance for RunningCluster {
         let path = self.backup_file(monotonic_ns());
         self.request("take a backup through", asked, move |api, spec| {
             let taken = api.maintain(Action::Backup, spec, Some(&path));
-            let _is_missing = std::fs::remove_file(&path).or_else(|_| std::fs::remove_dir_all(&path));
+            // A failed backup may have left nothing to remove.
+            let _ = std::fs::remove_file(&path).or_else(|_| std::fs::remove_dir_all(&path));
             taken
         })
     }

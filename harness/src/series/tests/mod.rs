@@ -21,7 +21,7 @@ use super::observations::Observation;
 use super::suite::{SearchKind, SuiteEntry, cases};
 use super::tally::{Sample, Tally};
 use super::work::omitted_faults;
-use super::{HistoryOptions, SeriesOutput, write_report};
+use super::{NightlyOptions, SeriesOutput, write_report};
 use crate::failures::{self, Saved};
 use crate::plan::Planner;
 use crate::plan::consent::Admitted;
@@ -207,7 +207,7 @@ impl GreenSeries {
             directories.push(directory);
         }
         let own = (self.shards == 1).then(|| directories[0].clone());
-        let finished = write_report(&directories, own.as_deref(), results, &HistoryOptions::default())
+        let finished = write_report(&directories, own.as_deref(), results, &NightlyOptions::default())
             .expect("a report");
         (finished, own.unwrap_or_else(|| results.join("suite").join(date)))
     }

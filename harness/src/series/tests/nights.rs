@@ -22,7 +22,7 @@ use crate::series::nightly_state::NightlyState;
 use crate::series::observations::{Observation, regression_name};
 use crate::series::suite::SuiteEntry;
 use crate::series::tally::Tally;
-use crate::series::{HistoryOptions, write_report};
+use crate::series::{NightlyOptions, write_report};
 
 const KEYS: [&str; 3] = ["lost-write", "aborted-read", "node-crashed: panic"];
 const FAULTS: [&str; 2] = ["pause", "power-loss"];
@@ -170,7 +170,7 @@ impl World {
         let shards =
             Vec::from_iter((1..=arrived).map(|number| self.shard(date, Shard { number, of }, &mut seen)));
         let report =
-            || write_report(&shards, None, &self.results, &HistoryOptions::default()).expect("a report");
+            || write_report(&shards, None, &self.results, &NightlyOptions::default()).expect("a report");
         let (finished, again) = (report(), report());
         shards.iter().for_each(|shard| fs::remove_dir_all(shard).expect("our own files"));
         assert_eq!(finished.text, again.text, "a second report of the night is the same");

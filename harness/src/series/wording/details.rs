@@ -208,7 +208,7 @@ impl SeriesSummary {
     }
 
     fn trend(&self) -> Option<Table> {
-        let nights = [&self.night].into_iter().chain(self.history.nights.iter().rev()).take(NIGHTS_MAX);
+        let nights = [&self.night].into_iter().chain(self.nightly_state.nights.iter().rev()).take(NIGHTS_MAX);
         let rows = nights.map(|night| {
             let runs: u64 = night.runs.values().sum();
             (None, vec![night.night.clone(), runs.to_string(), night.failures.len().to_string()])

@@ -36,7 +36,7 @@ impl SeriesSummary {
             example: examples::linked(directory, &failure.name()),
         };
         if self.header.night().is_some() && failure.state == State::Open {
-            self.add_history(failure, &mut item);
+            self.add_nights(failure, &mut item);
         }
         item
     }
@@ -90,11 +90,11 @@ impl SeriesSummary {
     }
 
     /// Adds since when a failure is open, and why it still is.
-    fn add_history(&self, failure: &Failure, item: &mut Item) {
+    fn add_nights(&self, failure: &Failure, item: &mut Item) {
         let first = failure.occurrences().map(|own| &own.night).min().unwrap_or(&self.night.night);
         if *first != self.night.night {
             item.title += &format!(" · open since {first}");
-        } else if !self.history.nights.is_empty() {
+        } else if !self.nightly_state.nights.is_empty() {
             item.title += " · new tonight";
         }
         // Shrinking may have given the failure another example since its replays.
@@ -113,7 +113,7 @@ impl SeriesSummary {
             item.lines.push(format!("{others} had other faults, and perhaps another cause: --accept does not cover them, but --close does"));
         }
         let mut nights =
-            BTreeSet::from_iter(self.history.nights.iter().chain([&self.night]).map(|own| &own.night));
+            BTreeSet::from_iter(self.nightly_state.nights.iter().chain([&self.night]).map(|own| &own.night));
         nights.extend(failure.occurrences().map(|own| &own.night));
         for &night in nights.iter().skip(nights.len().saturating_sub(NIGHTS_SHOWN)) {
             let then = || failure.occurrences().filter(|own| own.night == *night);
@@ -128,7 +128,7 @@ impl SeriesSummary {
     /// Says how many replays have passed since the last occurrence, if any have.
     fn passes(&self, failure: &Failure) -> Option<String> {
         let last = &failure.example.night;
-        let since = self.history.nights.iter().filter(|night| night.night > *last).chain([&self.night]);
+        let since = self.nightly_state.nights.iter().filter(|night| night.night > *last).chain([&self.night]);
         let passes: u32 = since.filter_map(|night| night.passes.get(&failure.name())).sum();
         let caveat = if failure.example.reproduction.rate.is_none() {
             ", but its failure rate was never measured"

@@ -183,15 +183,15 @@ impl SeriesSummary {
     /// What a reader of a night must know, although it does not change the status.
     fn warnings(&self) -> Vec<String> {
         let mut lines = Vec::from_iter(
-            self.history.losses.iter().map(|loss| format!("part of the history is lost: {loss}")),
+            self.nightly_state.losses.iter().map(|loss| format!("part of the history is lost: {loss}")),
         );
         let header = &self.header;
         if header.night().is_none()
-            && (header.suite == "nightly" || header.saved.is_some() || self.history.directory.exists())
+            && (header.suite == "nightly" || header.saved.is_some() || self.nightly_state.directory.exists())
         {
             lines.push("fixed seeds or options that change the suite make this no night: it has ignored open failures, rules and regression scenarios".to_owned());
         }
-        if let Some(last) = self.history.nights.last()
+        if let Some(last) = self.nightly_state.nights.last()
             && start_of_day(&last.night).map(|day| day + Duration::from_hours(24))
                 < start_of_day(&self.night.night)
         {

@@ -43,12 +43,12 @@ impl SeriesSummary {
             };
             facts.push(("gap", format!("{largest}{more}")));
         }
-        if self.header.night().is_some() && self.history.nights.is_empty() {
+        if self.header.night().is_some() && self.nightly_state.nights.is_empty() {
             facts.push((
                 "nights",
                 format!(
                     "no history in {}: this is the first night, or the earlier ones are lost",
-                    self.history.directory.display()
+                    self.nightly_state.directory.display()
                 ),
             ));
         }
