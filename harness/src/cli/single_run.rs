@@ -54,7 +54,7 @@ impl<'a> SingleRun<'a> {
             }
             (_, Some(error)) => return Err(error),
             (Verdict::Valid, None) => {
-                run::warn(run::remove_unneeded_files(&self.directory, self.plan, keeps_files))
+                run::warn(run::remove_unneeded_files(&self.directory, self.plan, keeps_files));
             }
             (_, None) => {}
         }

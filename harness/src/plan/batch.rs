@@ -417,7 +417,7 @@ impl Planner {
         CoverageGoal {
             combination: combination.name.clone(),
             visit: visit.number,
-            effort: visit.load_level,
+            load_level: visit.load_level,
             injections: injections.map(|(nth, _)| nth).collect(),
             is_provable: self.lacks(combination).is_none(),
             counters,

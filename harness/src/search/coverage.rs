@@ -38,7 +38,8 @@ pub struct CoverageGoal {
     pub(crate) visit: u64,
     /// The index of its load level, if the phase takes one. The first of `counters` shows whether this load was enough.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) effort: Option<usize>,
+    #[serde(rename = "effort")]
+    pub(crate) load_level: Option<usize>,
     /// The indexes of the injections in the script that must take effect. If it is empty, any one of them must.
     pub(crate) injections: Vec<usize>,
     /// The counters that must rise.
@@ -161,7 +162,7 @@ impl Coverage {
             if position + 1 == windows.len() && recovery.is_none() {
                 continue;
             }
-            if let (Some(level), Some(counter)) = (goal.effort, goal.counters.first()) {
+            if let (Some(level), Some(counter)) = (goal.load_level, goal.counters.first()) {
                 let (ended, risen) =
                     coverage.by_load_level.entry(counter.clone()).or_default().entry(level).or_default();
                 *ended += 1;

@@ -63,7 +63,7 @@ pub(crate) fn draw_limits(system: &System, rng: &mut Pcg64Mcg) -> Vec<RunSpec> {
     for (name, parameter) in &system.parameters {
         if let Some(value) = sometimes(rng, 0.5, &parameter.tries) {
             limits.push(RunSpec::with(|spec| {
-                spec.cluster.param = Some(Assignments([(name.clone(), value)].into()))
+                spec.cluster.param = Some(Assignments([(name.clone(), value)].into()));
             }));
         }
     }

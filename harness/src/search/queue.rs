@@ -282,7 +282,7 @@ impl Queue {
             let counts = shown.visits(&goal.combination);
             tracing::debug!(combination = %goal.combination, visit = goal.visit, ?counts, "run of the visit ends");
         }
-        let loaded = planned.iter().filter(|goal| goal.effort.is_some());
+        let loaded = planned.iter().filter(|goal| goal.load_level.is_some());
         let levels = BTreeMap::from_iter(
             loaded
                 .filter_map(|goal| goal.counters.first())

@@ -69,7 +69,7 @@ impl Active {
                 }
                 // Simulated clients send no packets, so any rule on their links cuts them off.
                 (Endpoint::Node(node), Endpoint::Harness) | (Endpoint::Harness, Endpoint::Node(node)) => {
-                    effect.unreachable.extend([node])
+                    effect.unreachable.extend([node]);
                 }
                 (Endpoint::Harness, Endpoint::Harness) => {}
             }
@@ -201,7 +201,8 @@ impl World {
                 active.model = FaultModel::Links(then.clone(), Rule::BLOCK);
             }
             FaultModel::CrashAt { wait: limit, .. } => {
-                if !self.keep_crashed_down(targets, active.began, effect) {
+                let has_crashed = self.keep_crashed_down(targets, active.began, effect);
+                if !has_crashed {
                     return wait(nanos(*limit), Outcome::Skipped, "no target reached the failpoint");
                 }
             }
@@ -229,7 +230,8 @@ impl World {
                 }
             }
             FaultModel::Remove | FaultModel::Demote | FaultModel::Wipe => {
-                if !self.change_members(active) {
+                let is_applied = self.change_members(active);
+                if !is_applied {
                     return wait(Time::MAX, Outcome::Indeterminate, "the cluster has not applied the change");
                 }
             }

@@ -34,7 +34,7 @@ impl RunningCluster {
             Ok(StateComparison::Incomparable(_)) if !have_caught_up => {}
             Ok(comparison) => self.append_states(&comparison)?,
             Err(reason) if have_caught_up => {
-                self.append_states(&StateComparison::Incomparable(format!("the action failed on {reason}")))?
+                self.append_states(&StateComparison::Incomparable(format!("the action failed on {reason}")))?;
             }
             Err(reason) => tracing::warn!(%reason, "failed to read the states of the nodes"),
         }
