@@ -10,17 +10,14 @@
 //! can proceed in parallel.
 
 use std::collections::BTreeSet;
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::PathBuf;
-use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::sys::prctl::set_pdeathsig;
-use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::signal::{Signal, kill};
-use nix::sys::time::TimeValLike;
 use nix::unistd::Pid;
 use parking_lot::Mutex;
 
@@ -193,19 +190,19 @@ impl Runner {
         [children, &ALL].iter().for_each(|group| group.add(pid));
         // If the child ends before it has read its plan, its exit status reports the error.
         let _ = child.stdin.take().map(|mut stdin| stdin.write_all(plan.to_json().as_bytes()));
-        let waited = self.wait(child, plan.seed);
+        let (ended, stderr) = self.follow(&mut child, plan.seed);
+        let waited = reap(pid);
         [children, &ALL].iter().for_each(|group| group.remove(pid));
-        let cpu_s = reaped_cpu_s();
-        let (ended, output) =
+        let (status, cpu_s) =
             waited.map_err(|error| Error::harness(format!("failed to wait for a run: {error}")))?;
         let ended = ended.unwrap_or_else(|| {
             // The child has panicked, or was killed.
-            let error = Error::harness(format!("the run ended without a verdict: {}", output.status));
-            Err(error.help(String::from_utf8_lossy(&output.stderr).trim()))
+            let error = Error::harness(format!("the run ended without a verdict: {status}"));
+            Err(error.help(String::from_utf8_lossy(&stderr).trim()))
         });
         let run = RunDir::open(&ended.map_err(|mut error| {
             // The kernel sends SIGKILL when it has no memory left. On a full disk, a run can fail in any way.
-            if output.status.signal() == Some(libc::SIGKILL) || crate::os::is_disk_full(&self.results) {
+            if status.signal() == Some(libc::SIGKILL) || crate::os::is_disk_full(&self.results) {
                 error.origin = ErrorOrigin::Exhausted;
             }
             error
@@ -220,13 +217,14 @@ impl Runner {
         Ok(RunResult { found, run, cpu_s, is_cut_short })
     }
 
-    /// Waits for a run, and passes its events on. Returns how it has ended, if it could still say so.
-    fn wait(&self, mut child: Child, seed: u64) -> io::Result<(Option<Result<PathBuf>>, Output)> {
+    /// Passes the events of a run on. Returns how it has ended, if it could still say so, and its standard error.
+    fn follow(&self, child: &mut Child, seed: u64) -> (Option<Result<PathBuf>>, Vec<u8>) {
+        let errors = BufReader::new(child.stderr.take().expect("the stream is a pipe"));
         let events = BufReader::new(child.stdout.take().expect("the stream is a pipe"));
         let pid = child.id();
         let show = |stage| event::emit(RunEvent::Child { pid, name: self.name.clone(), seed, stage });
         std::thread::scope(|scope| {
-            let output = scope.spawn(|| child.wait_with_output());
+            let stderr = scope.spawn(|| errors.bytes().map_while(io::Result::ok).collect());
             let mut ended = None;
             show(Some(Stage::Starting));
             for line in events.split(b'\n').map_while(io::Result::ok) {
@@ -239,7 +237,7 @@ impl Runner {
                 }
             }
             show(None);
-            Ok((ended, output.join().expect("waiting does not panic")?))
+            (ended, stderr.join().expect("reading does not panic"))
         })
     }
 }
@@ -257,12 +255,22 @@ pub(crate) fn this_program() -> Command {
     command
 }
 
-/// The CPU time of the child processes that have been reaped since the last call, in seconds.
-fn reaped_cpu_s() -> f64 {
-    static COUNTED_MS: AtomicI64 = AtomicI64::new(0);
-    let used = getrusage(UsageWho::RUSAGE_CHILDREN);
-    let total_ms = used.map_or(0, |used| (used.user_time() + used.system_time()).num_milliseconds());
-    (total_ms - COUNTED_MS.fetch_max(total_ms, Ordering::Relaxed)).max(0) as f64 / 1000.0
+/// Waits for a child. Returns its status, and the CPU seconds of it and its descendants.
+///
+/// Only wait4(2) tells these apart from those of other children, such as the compiler that has just built the system.
+fn reap(child: Pid) -> io::Result<(ExitStatus, f64)> {
+    let mut status = 0;
+    // SAFETY: the struct consists of numbers.
+    let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
+    // SAFETY: both pointers refer to local variables of the right types.
+    while unsafe { libc::wait4(child.as_raw(), &raw mut status, 0, &raw mut usage) } < 0 {
+        let error = io::Error::last_os_error();
+        if error.kind() != io::ErrorKind::Interrupted {
+            return Err(error);
+        }
+    }
+    let seconds = |time: libc::timeval| time.tv_sec as f64 + time.tv_usec as f64 / 1e6;
+    Ok((ExitStatus::from_raw(status), seconds(usage.ru_utime) + seconds(usage.ru_stime)))
 }
 
 /// The child processes of the runs in progress, recorded so that the harness can terminate them.
