@@ -9,6 +9,7 @@ mod imports;
 mod rng;
 
 mod models;
+mod porcupine;
 mod random;
 mod recorded;
 mod recordings;

@@ -9,6 +9,8 @@
 //! fails.
 
 mod heap;
+#[path = "../../../import/tests/suite/porcupine.rs"]
+mod porcupine;
 mod rows;
 
 use std::process::{Command, ExitCode};
@@ -64,10 +66,6 @@ fn table(options: &Options) -> String {
     table.push_str("\n|---|");
     table.push_str(&"---|".repeat(CHECKERS.len()));
     for row in ROWS.iter().filter(|row| row.name.contains(&options.only)) {
-        if !row.is_available() {
-            eprintln!("skipped: {}: the histories are missing", row.name);
-            continue;
-        }
         let cells: Vec<Cell> = CHECKERS
             .iter()
             .map(|checker| {

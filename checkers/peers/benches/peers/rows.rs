@@ -1,7 +1,7 @@
 //! The rows of the benchmark table with their histories, and the measurement of one checker on one row.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use checkers_peers::histories::load::{Load, perform};
@@ -12,7 +12,7 @@ use history_checker::model::Register;
 use history_checker::{Budget, History};
 use nix::time::{ClockId, clock_gettime};
 
-use crate::heap;
+use crate::{heap, porcupine};
 
 /// A checker, which has its own column in the table.
 pub(crate) struct Column {
@@ -89,7 +89,7 @@ const fn only_ours(name: &'static str, load: Load) -> Row {
 
 /// The rows of the table, in order.
 pub(crate) const ROWS: &[Row] = &[
-    Row { name: "52 recorded histories of etcd, in total", source: Source::Etcd, only_ours: false },
+    Row { name: "102 recorded histories of etcd, in total", source: Source::Etcd, only_ours: false },
     row("unique values, 10,000 operations, 5 clients", Load { clients: 5, ..UNIQUE }),
     row("unique values, 10,000 operations, 10 clients", UNIQUE),
     row("unique values, violation, 10,000 operations, 10 clients", Load { violation: true, ..UNIQUE }),
@@ -140,14 +140,6 @@ pub(crate) const ROWS: &[Row] = &[
 ];
 
 impl Row {
-    /// Returns whether the histories of the row exist on this machine.
-    pub(crate) fn is_available(&self) -> bool {
-        match self.source {
-            Source::Etcd => etcd_folder().is_dir(),
-            Source::Generated(_) => true,
-        }
-    }
-
     /// Returns whether this row leaves out `checker`.
     pub(crate) fn leaves_out(&self, checker: &Column) -> bool {
         self.only_ours && !CHECKERS[..=REFERENCE].iter().any(|column| column.name == checker.name)
@@ -162,19 +154,16 @@ impl Row {
     }
 }
 
-fn etcd_folder() -> PathBuf {
-    PathBuf::from(std::env::var_os("HARNESS_DATA").unwrap_or_else(|| "data".into())).join("porcupine/etcd")
-}
-
 fn etcd() -> Vec<(Vec<Call<Register>>, bool)> {
-    let table = fs::read_to_string(etcd_folder().join("verdicts.csv")).expect("the verdicts can be read");
-    let history = |line: &str| {
-        let file = line.split(',').next().expect("a line has a first cell");
-        let text = fs::read_to_string(etcd_folder().join(file)).expect("the history can be read");
-        let history = history_import::Recording::parse(&text, file).expect("the history is well-formed").to_history();
-        (calls(&history), line.ends_with(",linearizable"))
-    };
-    table.lines().skip(1).map(history).collect()
+    let mut histories = Vec::new();
+    for known in porcupine::histories() {
+        if known.name.starts_with("etcd") {
+            let recording =
+                history_import::Recording::parse(&known.text, &known.name).expect("it is well-formed");
+            histories.push((calls(&recording.to_history()), known.is_linearizable));
+        }
+    }
+    histories
 }
 
 fn calls(history: &History) -> Vec<Call<Register>> {
