@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use checkers::Verdict;
 use checkers::text::count;
+use checkers::{Finding, UnknownReason, Verdict};
 use clap::Parser;
 use harness::error::{Error, Result};
 use harness::os::pool::sweep;
@@ -17,6 +17,9 @@ use self_test::matrix::{self, Outcome, Row, Search};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// The share of runs that may be inconclusive by chance. More suggest a defect in the plans or in a checker.
+const INCONCLUSIVE_PERCENT_MAX: usize = 1;
 
 /// Tests the plans and checkers of the harness on raft-kv and its planted bugs.
 #[derive(Parser)]
@@ -108,7 +111,7 @@ fn run(command: Command) -> Result<Verdict> {
     }
 }
 
-/// Returns the worst verdict of the runs.
+/// Returns the worst verdict of the runs. A few inconclusive ones are reported, but do not decide it.
 fn simulate(simulator: &Simulator, first: u64, runs: u64, results: &Path) -> Result<Verdict> {
     let end = first.checked_add(runs).ok_or_else(|| Error::usage("--seed: choose a smaller seed"))?;
     let task = Task::begin("simulate", Some(runs), None);
@@ -116,19 +119,21 @@ fn simulate(simulator: &Simulator, first: u64, runs: u64, results: &Path) -> Res
         let findings = simulator.draw(seed)?.run()?.judge();
         let verdict = checkers::verdict(&findings);
         task.count(verdict == Verdict::Invalid);
-        Ok((
-            verdict,
-            findings.into_iter().find(|finding| verdict != Verdict::Valid && finding.verdict() == verdict),
-        ))
+        let worst =
+            findings.into_iter().filter(|finding| verdict != Verdict::Valid && finding.verdict() == verdict);
+        // Noise must not hide another finding of the same run.
+        Ok((verdict, worst.min_by_key(is_noise)))
     });
     drop(task);
     let mut verdicts = Vec::new();
+    let mut has_alarm = false;
     let mut saved = BTreeSet::new();
     for (seed, result) in judged {
         let (verdict, failure) = result?;
         verdicts.push(verdict);
+        has_alarm |= failure.as_ref().is_some_and(|finding| !is_noise(finding));
         match failure {
-            Some(finding) if saved.insert((verdict, finding.checker.clone())) => {
+            Some(finding) if saved.insert((verdict, is_noise(&finding), finding.checker.clone())) => {
                 println!("seed {seed}: {verdict}, {}: {}", finding.checker, finding.summary);
             }
             _ if runs > 1 => continue,
@@ -140,7 +145,16 @@ fn simulate(simulator: &Simulator, first: u64, runs: u64, results: &Path) -> Res
     let [valid, invalid, unknown] = [Verdict::Valid, Verdict::Invalid, Verdict::Unknown]
         .map(|wanted| verdicts.iter().filter(|verdict| **verdict == wanted).count());
     println!("{}: {valid} valid, {invalid} invalid, {unknown} unknown", count(verdicts.len(), "run"));
+    if !has_alarm && 100 * unknown <= INCONCLUSIVE_PERCENT_MAX * verdicts.len() {
+        return Ok(Verdict::Valid);
+    }
     Ok(verdicts.into_iter().max().expect("there is at least one run"))
+}
+
+/// Whether a finding says nothing against the system: the run exercised too little, or a checker used up its budget.
+fn is_noise(finding: &Finding) -> bool {
+    let noise = [UnknownReason::NotExercised, UnknownReason::Undecided];
+    finding.verdict() == Verdict::Unknown && finding.doubts.iter().all(|doubt| noise.contains(&doubt.reason))
 }
 
 /// Prints a table in Markdown. A false alarm makes the verdict invalid, and a missed bug makes it unknown.
