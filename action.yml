@@ -4,17 +4,17 @@ branding:
   icon: moon
   color: blue
 inputs:
-  version:
-    description: "Release of the harness, such as v0.1.0. Default: the version of this action, which is built from source if it has no release."
   binary:
-    description: Path of the program `harness`, instead of a release.
+    description: "Path of the program `harness`. Without this or `version`, the action builds it from its own source, which takes minutes."
+  version:
+    description: Tag of a release of the harness to download.
   file:
     description: "File that lists the entries of the night. Default: nightly.toml if it exists, otherwise built-in entries."
   budget:
     description: Time for the whole night, such as 90m or 2h.
     default: 1h
   shard:
-    description: Part of the night that this job runs, such as 2/4. A last job with `merge` must combine the parts.
+    description: Part of the night that this job runs, such as 2/4. All parts need the same `binary` or `version`, and a last job with `merge` must combine them.
     default: 1/1
   night:
     description: "Date of the night, such as 2026-12-22. All shards need the same one, also if they start after midnight. Default: today in UTC."
@@ -32,29 +32,29 @@ runs:
       env:
         BINARY: ${{ inputs.binary }}
         VERSION: ${{ inputs.version }}
+        SHARD: ${{ inputs.shard }}
         # Empty if a workflow of this repository runs the action.
         REPOSITORY: ${{ github.action_repository || github.repository }}
       run: |
-        mkdir -p "$RUNNER_TEMP/harness"
+        mkdir -p "$RUNNER_TEMP/harness/bin"
         if [ -n "$BINARY" ]; then
-          install "$BINARY" "$RUNNER_TEMP/harness/harness"
-          exit
-        fi
-        release=${VERSION:-v$(awk -F '"' '/^version = / { print $2; exit }' "$GITHUB_ACTION_PATH/Cargo.toml")}
-        archive=harness-$(uname -m)-unknown-linux-gnu-$release.tgz
-        url=$GITHUB_SERVER_URL/$REPOSITORY/releases/download/$release/$archive
-        cd "$RUNNER_TEMP"
-        if ! curl --fail --fail-early --silent --show-error --location --retry 3 --remote-name "$url" --remote-name "$url.sha256"; then
-          [ -z "$VERSION" ] || exit 1
-          echo "::notice::there is no release $release, so harness is built from source"
-          toolchain=$(awk -F '"' '/^rust-version = / { print $2 }' "$GITHUB_ACTION_PATH/Cargo.toml")
+          install "$BINARY" "$RUNNER_TEMP/harness/bin/harness"
+        elif [ -n "$VERSION" ]; then
+          archive=harness-$(uname -m)-unknown-linux-gnu-$VERSION.tgz
+          url=$GITHUB_SERVER_URL/$REPOSITORY/releases/download/$VERSION/$archive
+          cd "$RUNNER_TEMP"
+          curl --fail --fail-early --silent --show-error --location --retry 3 --remote-name "$url" --remote-name "$url.sha256"
+          sha256sum --check "$archive.sha256"
+          tar --extract --file "$archive" --strip-components 1 --directory harness
+        elif [[ $SHARD != */1 ]]; then
+          echo "::error::shards of different builds cannot be merged; build the harness once and set 'binary', as in examples/ci/github.yml"
+          exit 254
+        else
+          cd "$GITHUB_ACTION_PATH"
+          toolchain=$(awk -F '"' '/^rust-version = / { print $2 }' Cargo.toml)
           rustup toolchain install "$toolchain" --profile minimal
-          cargo "+$toolchain" install --locked --path "$GITHUB_ACTION_PATH/harness" --root harness
-          mv harness/bin/harness harness/
-          exit
+          cargo "+$toolchain" install --locked --path harness --root "$RUNNER_TEMP/harness"
         fi
-        sha256sum --check "$archive.sha256"
-        tar --extract --file "$archive" --strip-components 1 --directory harness
 
     # A cache cannot be changed. So each run saves a new one, and the next run restores the newest.
     - name: Restore the history
@@ -94,7 +94,7 @@ runs:
             unset GITHUB_STEP_SUMMARY
           fi
         fi
-        set -- "$RUNNER_TEMP/harness/harness" "$@" --history "$HISTORY"
+        set -- "$RUNNER_TEMP/harness/bin/harness" "$@" --history "$HISTORY"
         # As root if possible: on Ubuntu, AppArmor denies ordinary users the namespaces that packet and disk faults need.
         has_sudo() { [ "$(id -u)" -ne 0 ] && sudo -n true 2>/dev/null; }
         if has_sudo; then set -- sudo -E env "PATH=$PATH" "$@"; fi

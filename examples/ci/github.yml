@@ -1,5 +1,6 @@
 # Tests your system every night on four machines. Copy this file to .github/workflows/nightly.yml in your repository. Replace
 # OWNER with the owner of the harness repository, `make` with the command that builds your system, and `mykv` with what it makes.
+# To pin the harness, replace `--branch main` with `--rev COMMIT`, and `@main` with `@COMMIT`.
 name: nightly
 on:
   schedule:
@@ -8,7 +9,7 @@ on:
 permissions:
   contents: read
 jobs:
-  # Two builds rarely give the same bytes, and only shards of the same program can be merged.
+  # Two builds rarely give the same bytes, and only shards of the same programs can be merged.
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
@@ -22,8 +23,9 @@ jobs:
         with:
           persist-credentials: false
       - run: make
+      - run: cargo +stable install --locked --git https://github.com/OWNER/harness --branch main --root .harness raft-harness
       # An artifact loses the permissions of its files, but an archive keeps them.
-      - run: tar --create --file system.tar mykv
+      - run: tar --create --file system.tar mykv .harness
       - uses: actions/upload-artifact@v7
         with:
           name: system
@@ -47,8 +49,9 @@ jobs:
         with:
           name: system
       - run: tar --extract --file system.tar
-      - uses: OWNER/harness@v0.1.0
+      - uses: OWNER/harness@main
         with:
+          binary: .harness/bin/harness
           file: nightly.toml
           night: ${{ needs.build.outputs.night }}
           budget: 2h
@@ -61,6 +64,11 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     steps:
-      - uses: OWNER/harness@v0.1.0
+      - uses: actions/download-artifact@v8
         with:
+          name: system
+      - run: tar --extract --file system.tar
+      - uses: OWNER/harness@main
+        with:
+          binary: .harness/bin/harness
           merge: true
