@@ -3,6 +3,9 @@ on:
   push:
     branches: [main]
   pull_request:
+  # An advisory can appear without a commit.
+  schedule:
+    - cron: "17 1 * * 1"
 permissions:
   contents: read
 env:
@@ -39,3 +42,28 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: bash .ci/run
+
+  packages:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 40
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: cargo install --locked cargo-deny --version 0.19.0
+      - run: .ci/dependencies
+      - run: .ci/packages
+
+  # The action of this repository, which builds the harness and runs a short night on raft-kv.
+  action:
+    if: github.event_name != 'pull_request'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 40
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: ./
+        with:
+          budget: 10m
