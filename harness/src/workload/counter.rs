@@ -8,8 +8,9 @@ use systems::Guard;
 use super::keys::Keys;
 use super::{ClientSlot, DEFAULTS, Generator, Part, Workload};
 
-/// Number of uncertain increments at which an unguarded counter is replaced.
-const UNCERTAIN_MAX: Value = 6;
+/// Number of uncertain increments at which a counter is replaced. An increment is *uncertain* while it is in progress, and forever
+/// if its outcome is unknown. Each can double the work of the checker.
+const UNCERTAIN_MAX: u32 = 6;
 
 /// Counters with two operations: increment by a unique amount, and read.
 ///
@@ -26,9 +27,8 @@ pub(super) const COUNTER: Workload = Workload {
 
 /// Counters with two operations: increment by 1 without a condition, and read.
 ///
-/// If a system applies an increment twice, the counter exceeds the number of increments. An increment is *uncertain*
-/// while it is in progress, and forever if its outcome is unknown. Each uncertain increment doubles the work of the
-/// checker and can hide one repetition. So a counter with several uncertain increments is replaced early.
+/// If a system applies an increment twice, the counter exceeds the number of increments. Each uncertain increment can hide one
+/// repetition.
 pub(super) const UNGUARDED_COUNTER: Workload = Workload {
     name: "unguarded-counter",
     object: Object::Counter,
@@ -39,10 +39,15 @@ pub(super) const UNGUARDED_COUNTER: Workload = Workload {
     ..DEFAULTS
 };
 
+/// The numbers of increments that clients have sent to one counter.
+#[derive(Default)]
+struct Increments {
+    all: Value,
+    uncertain: u32,
+}
+
 struct Counters {
-    /// The state of a guarded counter is the last amount that was added to it. The state of an unguarded counter is the
-    /// number of its uncertain increments.
-    keys: Keys<Value>,
+    keys: Keys<Increments>,
     is_guarded: bool,
 }
 
@@ -54,21 +59,20 @@ impl Generator for Counters {
         if is_read {
             return Op::Read { key };
         }
-        drawn.state += 1;
-        if self.is_guarded {
-            return Op::Add { key, value: drawn.state };
-        }
-        if drawn.state == UNCERTAIN_MAX {
+        drawn.state.all += 1;
+        drawn.state.uncertain += 1;
+        let value = if self.is_guarded { drawn.state.all } else { 1 };
+        if drawn.state.uncertain == UNCERTAIN_MAX {
             self.keys.replace(&key);
         }
-        Op::Add { key, value: 1 }
+        Op::Add { key, value }
     }
 
     fn completed(&mut self, _slot: ClientSlot, op: &Op, completion: &Completion) {
         if let (Op::Add { key, .. }, Completion::Ok(_) | Completion::Fail { .. }) = (op, completion)
-            && let Some(uncertain) = self.keys.state(key).filter(|_| !self.is_guarded)
+            && let Some(increments) = self.keys.state(key)
         {
-            *uncertain -= 1;
+            increments.uncertain -= 1;
         }
     }
 

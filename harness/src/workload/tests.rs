@@ -315,6 +315,11 @@ fn unguarded_workloads_are_decided_despite_many_timeouts_and_show_repeated_updat
 }
 
 #[test]
+fn a_guarded_counter_is_decided_despite_many_timeouts() {
+    assert_eq!(judge_with_many_timeouts(&counter::COUNTER, 1), Verdict::Valid);
+}
+
+#[test]
 fn fresh_registers_keep_many_values_until_the_end_and_are_read_where_they_were_written() {
     let kept_share = |workload| {
         let updates =
