@@ -154,7 +154,7 @@ impl Row {
         entry["search"] = json!("random");
         entry["controls"] = json!(["bug="]);
         entry["expect"] = json!({ "violations": breaks, "allowed": ["any"], "higher": self.is_compared(), "optional": may_miss });
-        entry["runs"] = json!(5);
+        entry["runs"] = json!(10);
         if self.is_compared() {
             entry["compare"] = json!(COMPARED);
         }
