@@ -1,4 +1,4 @@
-//! Tests of the space and the queue. `tests/runs/cases/search.rs` tests what real runs cover.
+//! Tests of the space and the queue. `tests/runs/search.rs` tests what real runs cover.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,7 @@
 //! Tests `harness check` on histories that other tools recorded.
 
-use std::fs::{self, File};
+use std::fs;
+use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -8,7 +9,7 @@ use std::process::{Command, Output, Stdio};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use crate::common::{Scratch, shown};
+use crate::support::{Checkout, HARNESS, assert_contains, finish, printed};
 
 /// A register whose last read is stale.
 const STALE: &str = "{:process 0, :type :invoke, :f :write, :value 1}\n{:process 0, :type :ok, :f :write, :value 1}\n\
@@ -21,7 +22,7 @@ fn valid() -> String {
 }
 
 fn check(arguments: &[&str], input: &[u8]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_harness"));
+    let mut command = Command::new(HARNESS);
     command.arg("check").args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("the harness starts");
     // The harness reads standard input only if an argument is `-`.
@@ -34,23 +35,21 @@ fn write(path: &Path, text: &str) {
 }
 
 fn expect(output: &Output, status: i32, texts: &[&str]) {
-    assert_eq!(output.status.code(), Some(status), "{}", shown(output));
-    for text in texts {
-        assert!(shown(output).contains(text), "missing `{text}` in {}", shown(output));
-    }
+    assert_eq!(output.status.code(), Some(status), "{}", printed(output));
+    assert_contains(&printed(output), texts);
 }
 
 #[apply(case)]
 fn a_store_directory_is_judged_beside_its_own_results() {
-    let scratch = Scratch::new("store");
-    let run = scratch.path().join("20260101T000000Z");
+    let checkout = Checkout::new();
+    let run = checkout.path("20260101T000000Z");
     fs::create_dir(&run).expect("a directory");
     let compressed = File::create(run.join("history.edn.gz")).expect("a file");
     let mut encoder = GzEncoder::new(compressed, Compression::default());
     encoder.write_all(STALE.as_bytes()).and_then(|()| encoder.finish()).expect("the file can be written");
     write(&run.join("results.edn"), "{:linear {:valid? false}, :valid? false}");
-    std::os::unix::fs::symlink(&run, scratch.path().join("latest")).expect("a link");
-    for path in [run.as_path(), scratch.path()] {
+    std::os::unix::fs::symlink(&run, checkout.path("latest")).expect("a link");
+    for path in [run.as_path(), checkout.root()] {
         let output = check(&[&path.display().to_string()], b"");
         expect(&output, 1, &["stale read", "Jepsen   invalid: linear", "p1's read of 1 on x"]);
     }
@@ -76,18 +75,18 @@ fn an_incomplete_compressed_history_is_not_valid() {
 fn standard_input_and_unreadable_files_do_not_stop_the_others() {
     expect(&check(&["-"], STALE.as_bytes()), 1, &["stale read"]);
     expect(&check(&["-"], b""), 254, &["the file is empty"]);
-    let scratch = Scratch::new("unreadable");
-    let damaged = scratch.path().join("damaged.json");
+    let checkout = Checkout::new();
+    let damaged = checkout.path("damaged.json");
     write(&damaged, "{\"process\":0,\"type\":\"begun\",\"f\":\"read\"}\n");
     let output = check(&[&damaged.display().to_string(), "-"], STALE.as_bytes());
     expect(&output, 1, &["`\"begun\"` is not a type", "damaged.json line 1", "stale read"]);
-    assert!(!shown(&output).contains("delete"), "{}", shown(&output));
+    assert!(!printed(&output).contains("delete"), "{}", printed(&output));
 }
 
 #[apply(case)]
 fn the_worst_of_several_results_is_the_exit_status_in_any_order() {
-    let scratch = Scratch::new("several");
-    let path = |name: &str| scratch.path().join(format!("{name}.edn"));
+    let checkout = Checkout::new();
+    let path = |name: &str| checkout.root().join(format!("{name}.edn"));
     let (writes, read) = STALE.split_at(STALE.find("{:process 1").expect("the history has a read"));
     write(&path("valid"), &valid());
     // The first read may show an initial value.
@@ -124,11 +123,11 @@ fn a_limit_is_named_if_it_ends_a_check() {
 
 #[apply(case)]
 fn a_growing_history_is_watched_until_it_is_invalid() {
-    let scratch = Scratch::new("watch");
-    let path = scratch.path().join("history.edn");
+    let checkout = Checkout::new();
+    let path = checkout.path("history.edn");
     let stale_read = &STALE[STALE.find("{:process 1").expect("the history has a read")..];
     write(&path, &valid());
-    let mut command = Command::new(env!("CARGO_BIN_EXE_harness"));
+    let mut command = Command::new(HARNESS);
     command.args(["check", "--watch"]).arg(&path).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("the harness starts");
     // Without the first result, the harness could read the complete file at once.
@@ -188,11 +187,11 @@ fn nothing_is_guessed_skipped_or_rejected() {
             let arguments: Vec<&str> = options.split(' ').skip(1).chain(["-"]).collect();
             let output = check(&arguments, history.as_bytes());
             let has_text = match text.strip_prefix("without ") {
-                Some(text) => !shown(&output).contains(text),
-                None => shown(&output).contains(text),
+                Some(text) => !printed(&output).contains(text),
+                None => printed(&output).contains(text),
             };
             if output.status.code() != status.parse().ok() || !has_text {
-                wrong.push(format!("{case}\n{command} gave {}", shown(&output)));
+                wrong.push(format!("{case}\n{command} gave {}", printed(&output)));
             }
         }
     }
@@ -200,15 +199,11 @@ fn nothing_is_guessed_skipped_or_rejected() {
 }
 
 #[apply(case)]
-fn a_limit_ends_a_check_that_still_reads_its_history() {
-    let scratch = Scratch::new("limit");
-    let stale = scratch.path().join("stale.edn");
-    write(&stale, STALE);
-    let mut command = Command::new(env!("CARGO_BIN_EXE_harness"));
-    command.args(["check", "--max-time", "1s", "--json", "-"]).arg(&stale);
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the harness starts");
+fn a_limit_ends_a_check_that_still_reads_its_history_and_the_next_file_gets_its_turn() {
+    let checkout = Checkout::new();
+    checkout.write("next.edn", &valid());
+    let mut child = checkout.start("check --max-time 1s - next.edn");
     // Standard input stays open, so the first history never ends.
     let _input = child.stdin.take();
-    let output = child.wait_with_output().expect("the harness ends");
-    expect(&output, 1, &["--max-time 1s was reached", "stale read"]);
+    assert_contains(&finish(2, child), &["--max-time 1s was reached", "next.edn"]);
 }

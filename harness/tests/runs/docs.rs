@@ -1,8 +1,7 @@
-//! Tests the documentation: the generated pages match the code, all links lead somewhere, and the tutorial works.
+//! Tests the documentation: the generated pages match the code, and all links lead somewhere. `etcd.rs` runs the tutorial.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 
 use checkers::timeline::COUNTERS;
 use checkers::transactions::Level;
@@ -14,11 +13,7 @@ use nemesis::faults::FAULTS;
 use raft_kv::bugs::BUGS;
 use regex::Regex;
 
-use crate::common::{Scratch, shown};
-
-fn repository() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
+use crate::support::repository;
 
 /// Formats a section with a table in Markdown. The first row is the table header.
 fn table(title: &str, intro: &str, rows: impl IntoIterator<Item = Vec<String>>) -> String {
@@ -206,30 +201,4 @@ fn every_relative_link_leads_to_a_file_and_a_heading() {
         }
     }
     assert!(broken.is_empty(), "{broken:#?}");
-}
-
-/// Runs the commands of the page in one shell. Each must succeed, unless its comment names other exit statuses.
-#[apply(case)]
-#[ignore = "downloads a system; runs every night"]
-fn the_commands_of_the_tutorial_find_the_bug_and_prove_its_fix() {
-    let mut script = "set -x\n".to_owned();
-    let page = include_str!("../../../docs/tutorial.md");
-    for line in page.lines().filter_map(|line| line.strip_prefix("$ ")) {
-        let (command, statuses) = line.split_once("# exit status").unwrap_or((line, "0"));
-        let statuses = statuses.matches(char::is_numeric).collect::<Vec<_>>().join("|");
-        script.push_str(&format!("{command}\ncase $? in {statuses}) ;; *) exit 1 ;; esac\n"));
-    }
-    let scratch = Scratch::new("tutorial");
-    let directory = scratch.path().join("examples/tutorial");
-    fs::create_dir_all(&directory).expect("a temporary directory");
-    // A reader may have left results beside these files.
-    for name in ["etcd.toml", "SHA256SUMS"] {
-        fs::copy(repository().join("examples/tutorial").join(name), directory.join(name)).expect(name);
-    }
-    let programs = Path::new(env!("CARGO_BIN_EXE_harness")).parent().expect("a directory");
-    let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default());
-    let mut shell = Command::new("bash");
-    shell.args(["-c", &script]).env("PATH", path).current_dir(scratch.path());
-    let output = shell.output().expect("bash starts");
-    assert!(output.status.success(), "{}", shown(&output));
 }

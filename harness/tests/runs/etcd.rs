@@ -1,73 +1,86 @@
-//! Tests unmodified etcd on real processes. The tests download etcd if it is not in the cache, so they run only with
-//! `cargo test --workspace --test runs -- --ignored`.
+//! Unmodified etcd, and the tutorial, which finds a bug in it.
 
-use crate::common::{Scratch, fetch, harness, object, shown};
+use std::fs;
+
+use test_runner::{Needs, require};
+
+use crate::support::{Checkout, assert_contains, repository, run_command, with_bundled};
 
 #[apply(case)]
-#[ignore = "downloads a system; runs every night"]
+#[ignore = "downloads a system"]
 fn etcd_survives_the_death_of_its_leader() {
-    fetch("etcd");
-    let scratch = Scratch::new("etcd");
-    let args = ["test", "--system", "etcd", "--nodes", "3", "--faults", "kill:leader"];
-    let rest = ["--time-limit", "8", "--seed", "1", "--rate", "100", "--json"];
-    let output = harness(scratch.path(), &[&args[..], &rest].concat()).output().expect("the harness starts");
-    let object = object(&output);
-    assert_eq!(output.status.code(), Some(0), "{}", shown(&output));
-    let judged = object["findings"].as_array().expect("a list");
-    let is_valid = |name: &str| judged.iter().any(|f| f["checker"] == name && f["verdict"] == "valid");
-    for name in ["linearizable", "election-safety", "monotone", "same-states"] {
-        assert!(is_valid(name), "{name}: {object}");
-    }
-    // The traces of etcd contain no log entries, so log-matching is not checked.
-    let not_covered = object["not_checked"].as_array().expect("a list");
-    assert!(not_covered.iter().any(|item| item["checker"] == "log-matching"), "{object}");
-    assert!(!judged.iter().any(|finding| finding["checker"] == "log-matching"), "{object}");
-    assert!(object["leader_changes"].as_u64() >= Some(1), "{object}");
+    let checkout = Checkout::new();
+    let report = checkout
+        .json(0, "test --system etcd --nodes 3 --faults kill:leader --time-limit 8 --seed 1 --rate 100");
+    checkout.assert_verdicts("valid", &["linearizable", "election-safety", "monotone", "same-states"]);
+    // The traces of etcd contain no log entries.
+    assert_contains(&report["not_checked"].to_string(), &["log-matching"]);
+    assert!(checkout.finding("log-matching").is_null());
+    assert!(report["leader_changes"].as_u64() >= Some(1), "{report}");
 }
 
 #[apply(case)]
-#[ignore = "downloads a system; runs every night"]
-fn options_that_etcd_does_not_support_are_rejected_before_any_process_starts() {
-    fetch("etcd@3.4.23");
-    let scratch = Scratch::new("etcd-refused");
-    let rejection = |args: &[&str]| {
-        let args = [&["test", "--system", "etcd@3.4.23"], args].concat();
-        let output = harness(scratch.path(), &args).output().expect("the harness starts");
-        assert_eq!(output.status.code(), Some(254), "{}", shown(&output));
-        String::from_utf8_lossy(&output.stderr).into_owned()
-    };
-    assert!(rejection(&["--reads", "lease"]).contains("--reads lease"));
-}
-
-#[apply(case)]
-#[ignore = "downloads a system; runs every night"]
+#[ignore = "downloads a system"]
 fn etcd_survives_compactions_changes_of_version_and_a_restoration() {
-    fetch("etcd@3.5.16");
-    fetch("etcd@3.5.30");
-    let scratch = Scratch::new("etcd-maintenance");
+    let checkout = Checkout::new();
     for (options, checker) in [
         ("--workload watch --faults compact,kill", "watch"),
         ("--scenario rolling-downgrade --other-version 3.5.16", "same-configuration"),
         ("--faults lose-majority --workload set", "restoration"),
     ] {
-        let args = format!("test --system etcd@3.5.30 --nodes 3 --rate 80 --seed 1 --json {options}");
-        let args = args.split(' ').collect::<Vec<_>>();
-        let output = harness(scratch.path(), &args).output().expect("the harness starts");
-        assert_eq!(output.status.code(), Some(0), "{}", shown(&output));
-        let object = object(&output);
-        assert!(
-            object["findings"].as_array().expect("a list").iter().any(|f| f["checker"] == checker),
-            "{object}"
-        );
+        checkout.run(0, &format!("test --system etcd@3.5.30 --nodes 3 --rate 80 --seed 1 {options}"));
+        checkout.assert_verdicts("valid", &[checker]);
     }
 }
 
 #[apply(case)]
-#[ignore = "downloads a system; runs every night"]
+#[ignore = "downloads a system"]
+fn etcd_with_host_names_survives_new_addresses() {
+    require(Needs::Packets);
+    let checkout = with_bundled("etcd");
+    checkout.edit(
+        "etcd.toml",
+        r#"advertise-peer-urls", "http://{address}"#,
+        r#"advertise-peer-urls", "http://{node}"#,
+    );
+    checkout.edit("etcd.toml", "{node}=http://{address}", "{node}=http://{node}");
+    let mut steps = Vec::new();
+    for fault in ["new-address leader", "new-address followers", "new-address all"] {
+        steps.extend(["wait 1", fault, "heal", "until healed", "until caught-up within 30"]);
+    }
+    checkout.write_steps(3, &steps.join("; "));
+    checkout.run(
+        0,
+        "test --system ./etcd.toml --mode real-time --speed 1 --seed 1 --rate 20 --scenario ./steps.toml",
+    );
+    checkout.proven_effects();
+}
+
+#[apply(case)]
+#[ignore = "downloads a system"]
 fn the_stale_read_of_etcd_is_found_through_grpc() {
-    let scratch = Scratch::new("etcd-grpc");
-    let system = concat!(env!("CARGO_MANIFEST_DIR"), "/../cluster-under-test/systems/bundled/etcd/grpc.toml");
-    let args = ["test", "--system", system, "--scenario", "late-responses-to-old-leader", "--runs", "5"];
-    let text = shown(&harness(scratch.path(), &args).output().expect("the harness starts"));
-    assert!(text.contains("like the known bug etcd-stale-read"), "{text}");
+    let text = with_bundled("etcd")
+        .output("test --system ./grpc.toml --scenario late-responses-to-old-leader --runs 5");
+    assert_contains(&text, &["like the known bug etcd-stale-read"]);
+}
+
+/// Runs the commands of the page in one shell. Each must succeed, unless its comment names other exit statuses.
+#[apply(case)]
+#[ignore = "downloads a system"]
+fn the_commands_of_the_tutorial_find_the_bug_and_prove_its_fix() {
+    let mut script = "set -x\n".to_owned();
+    let page = include_str!("../../../docs/tutorial.md");
+    for line in page.lines().filter_map(|line| line.strip_prefix("$ ")) {
+        let (command, statuses) = line.split_once("# exit status").unwrap_or((line, "0"));
+        let statuses = statuses.matches(char::is_numeric).collect::<Vec<_>>().join("|");
+        script.push_str(&format!("{command}\ncase $? in {statuses}) ;; *) exit 1 ;; esac\n"));
+    }
+    let checkout = Checkout::new();
+    let directory = checkout.path("examples/tutorial");
+    fs::create_dir_all(&directory).expect("a temporary directory");
+    // A reader may have left results beside these files.
+    for name in ["etcd.toml", "SHA256SUMS"] {
+        fs::copy(repository().join("examples/tutorial").join(name), directory.join(name)).expect(name);
+    }
+    run_command(0, checkout.program("bash", "-c").arg(script));
 }

@@ -16,8 +16,8 @@ use self_test::Simulator;
 use serde_json::{Value as Json, json};
 use systems::{NodeSpec, Observe};
 
-use crate::common::Scratch;
 use crate::story::Story;
+use crate::support::Checkout;
 
 const DESCRIPTION: &str = r#"
     name = "described"
@@ -26,6 +26,7 @@ const DESCRIPTION: &str = r#"
     settings.election_ms = 1000
     client.etcd-v3.port = 2379
 "#;
+
 const PATTERNS: &str = r"
     leader.term = 'in term (\d+)'
     leader.leader = '^Leader'
@@ -36,9 +37,9 @@ const PATTERNS: &str = r"
 /// A kind of evidence, with the plan of a system that provides it. Complete traces need no plan.
 struct Kind(&'static str, Option<Plan>);
 
-fn kinds(scratch: &Scratch) -> [Kind; 3] {
+fn kinds(checkout: &Checkout) -> [Kind; 3] {
     let described = |name: &'static str, patterns: &str| {
-        let file = scratch.path().join(format!("{name}.toml"));
+        let file = checkout.root().join(format!("{name}.toml"));
         std::fs::write(&file, format!("{DESCRIPTION}{patterns}")).expect("our own file");
         let spec =
             RunSpec::from_words(&format!("--system {} --faults none", file.display())).expect("options");
@@ -105,7 +106,7 @@ fn every_checker_that_can_hold_can_fail_on_the_same_kind_of_evidence() {
         Story::read("a story", text.split_once("----\n").expect("a story has a finding").0)
     };
     let stories = files.map(read).collect::<Vec<_>>();
-    for kind in kinds(&Scratch::new("evidence-stories")) {
+    for kind in kinds(&Checkout::new()) {
         let (mut held, mut failed) = (BTreeSet::new(), BTreeSet::new());
         for story in &stories {
             let (holding, failing) = held_and_failed(&kind.reduce(story.evidence.clone()), story.budget);
@@ -157,8 +158,8 @@ fn plant(checker: &str, events: &mut Vec<Json>, traces: &mut [Trace]) {
 
 #[apply(case)]
 fn every_promise_that_holds_in_a_run_of_a_described_system_fails_after_a_planted_violation() {
-    let scratch = Scratch::new("evidence-run");
-    let scenario = scratch.path().join("long.toml");
+    let checkout = Checkout::new();
+    let scenario = checkout.path("long.toml");
     // The leader is down for longer than the limit.
     let text = "[long]\nsteps = '''wait 1\nkill leader\nwait 14'''";
     std::fs::write(&scenario, text).expect("our own file");
@@ -166,9 +167,9 @@ fn every_promise_that_holds_in_a_run_of_a_described_system_fails_after_a_planted
         .expect("options");
     let simulation = simulator.draw(1).expect("a plan");
     let complete = simulation.run().expect("a simulation").evidence;
-    let saved = simulation.save_in(scratch.path()).expect("a run directory");
+    let saved = simulation.save_in(checkout.root()).expect("a run directory");
     let history = std::fs::read_to_string(saved.history()).expect("a history");
-    for kind in &kinds(&scratch)[1..] {
+    for kind in &kinds(&checkout)[1..] {
         let (held, failed) = held_and_failed(&kind.reduce(complete.clone()), Budget::default());
         assert!(failed.is_empty() && held.contains("availability"), "{}: {held:?} {failed:?}", kind.0);
         for checker in held {

@@ -5,31 +5,25 @@
 //! Calls that would boot a cluster use a TUN device that does not exist, so they end before the sandbox is created.
 
 use std::ffi::OsStr;
-use std::fs::{self, File};
+use std::fs;
+use std::fs::File;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::sync::Mutex;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::path::Path;
 
-use crate::common::decompress_history;
 use self_test::Simulator;
-use serde_json::{Value as Json, json};
 
-use crate::common::{Scratch, copy};
+use crate::support::{Checkout, copy, run_command};
 
 const VALID: i32 = 0;
-const INVALID: i32 = 1;
-const UNKNOWN: i32 = 2;
-const USAGE: i32 = 254;
-const ERROR: i32 = 255;
 
-/// Maximum duration of a call of the program. The slowest one needs 3 s of a CPU, and may get a fortieth of one on a busy
-/// machine. A call that takes longer is stuck.
-const CALL_TIMEOUT: Duration = Duration::from_secs(180);
-const PARALLEL_CALLS: usize = 4;
+const INVALID: i32 = 1;
+
+const UNKNOWN: i32 = 2;
+
+const USAGE: i32 = 254;
+
+const ERROR: i32 = 255;
 
 const MAX: &str = "18446744073709551615";
 
@@ -65,7 +59,6 @@ const CALLS: &[Call] = &[
     (&["shrink", ""], USAGE, "RUN"),
     (&["explain", ""], USAGE, "RUN"),
     (&["report", "invalid", "--save", ""], USAGE, "is not a valid name"),
-    (&["test", "--bug", ""], USAGE, "--bug"),
     (&["list", ""], USAGE, "KIND"),
     (&["list", "faults", "--system", ""], USAGE, "--system"),
     (&["doctor", "--fetch", ""], USAGE, "NAME"),
@@ -105,7 +98,6 @@ const CALLS: &[Call] = &[
     (&["suite", "finds", "etcd-stale-red"], USAGE, "etcd-stale-read"),
     (&["suite", "finds", "--runs", "0"], USAGE, "--runs"),
     (&["test", "--runs", "0"], USAGE, "--runs"),
-    (&["test", "--nodes", "65535"], USAGE, "--nodes"),
     (&["compare", "--a", "nodes=3", "--b", "nodes=5", "--seed", MAX], USAGE, "--seed"),
     (&["compare", "--a", "nodes=3", "--b", "nodes=5", "--jobs", MAX], USAGE, "--jobs"),
     (&["compare", "--a", "nodes=3", "--b", "plan=valid/plan.json"], USAGE, "--plan"),
@@ -193,164 +185,30 @@ const PLANS: &[(&str, &str, &str)] = &[
 
 #[apply(case)]
 fn invalid_and_malicious_calls_end_with_the_correct_status() {
-    let scratch = Scratch::new("calls");
-    prepare(scratch.path());
-    let run = json_of(&scratch.path().join("valid/plan.json"));
-    let calls = CALLS.iter().map(|(arguments, status, expected)| {
-        (arguments.iter().map(|&argument| argument.to_owned()).collect::<Vec<_>>(), *status, *expected)
-    });
-    let plans = PLANS.iter().enumerate().map(|(number, (field, value, expected))| {
-        let mut plan = run.clone();
-        let value = serde_json::from_str::<Json>(value).expect("a value in JSON");
-        let (parent, name) = field.rsplit_once('/').expect("a pointer");
-        plan.pointer_mut(parent).expect("the plan has this field")[name] = value;
-        let file = format!("plan-{number}.json");
-        fs::write(scratch.path().join(&file), plan.to_string()).expect("a scratch file");
-        (["test", "--plan", &file].map(str::to_owned).to_vec(), USAGE, *expected)
-    });
-    let queue = Mutex::new(calls.chain(plans).collect::<Vec<_>>().into_iter());
-    let failures = Mutex::new(Vec::new());
-    thread::scope(|scope| {
-        for _ in 0..PARALLEL_CALLS {
-            scope.spawn(|| {
-                while let Some((arguments, status, expected)) = pop(&queue) {
-                    if let Err(failure) = call(scratch.path(), &arguments, status, expected) {
-                        failures
-                            .lock()
-                            .expect("no thread panics while holding this lock")
-                            .push(format!("{arguments:?}: {failure}"));
-                    }
-                }
-            });
-        }
-    });
-    let failures = failures.into_inner().expect("no thread panicked while holding this lock");
-    assert!(failures.is_empty(), "{} calls failed\n{}", failures.len(), failures.join("\n"));
-    assert_eq!(fs::read_to_string(scratch.path().join("victim")).expect("it is there"), "precious");
-    assert!(
-        !scratch.path().join("up").exists() && !scratch.path().join("results").exists(),
-        "no run was started"
-    );
-}
-
-fn pop<T>(queue: &Mutex<impl Iterator<Item = T>>) -> Option<T> {
-    queue.lock().expect("no thread panics while holding this lock").next()
-}
-
-/// Runs the program and checks its exit status and output. The error describes the difference.
-fn call(directory: &Path, arguments: &[String], status: i32, expected: &str) -> Result<(), String> {
-    let output = tempfile(directory);
-    let mut child = harness(directory, arguments)
-        .stdout(output.1.try_clone().expect("an open file"))
-        .stderr(output.1)
-        .spawn()
-        .expect("the harness starts");
-    let began = Instant::now();
-    let ended = loop {
-        match child.try_wait().expect("it is our child") {
-            Some(ended) => break ended,
-            None if began.elapsed() > CALL_TIMEOUT => {
-                child.kill().expect("it is our child");
-                child.wait().expect("it is our child");
-                return Err("it did not end in time".to_owned());
-            }
-            None => thread::sleep(Duration::from_millis(5)),
-        }
-    };
-    let text = String::from_utf8_lossy(&fs::read(output.0).expect("its output")).into_owned();
-    let failure = match ended.code() {
-        code if code != Some(status) => format!("{ended}, not {status}"),
-        _ if !text.contains(expected) => format!("`{expected}` is missing"),
-        _ if text.contains("panicked") => "it panicked".to_owned(),
-        _ if text.contains(|c: char| c.is_control() && c != '\n') => {
-            "the output contains a control character".to_owned()
-        }
-        _ => return Ok(()),
-    };
-    Err(format!("{failure} in\n{text}"))
-}
-
-fn harness(directory: &Path, arguments: &[String]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_harness"));
-    // Convert each character to the byte with the same number, so that `\u{ff}` becomes the byte 0xff.
-    let bytes = |argument: &String| argument.chars().map(|c| c as u8).collect::<Vec<_>>();
-    command.args(arguments.iter().map(|argument| OsStr::from_bytes(&bytes(argument)).to_owned()));
-    command.current_dir(directory).env("HARNESS_CACHE", directory.join("cache")).stdin(Stdio::null());
-    // A call that is accepted fails before it starts a node.
-    command.env("HARNESS_TUN", "/nonexistent/tun");
-    command
-}
-
-fn tempfile(directory: &Path) -> (PathBuf, File) {
-    static NUMBER: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
-    let number = NUMBER.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-    let path = directory.join(format!("output-{number}"));
-    let file = File::options().append(true).create_new(true).open(&path).expect("a scratch file");
-    (path, file)
-}
-
-/// Creates the runs, histories and other files that the calls use.
-fn prepare(at: &Path) {
-    let write = |name: &str, text: &str| fs::write(at.join(name), text).expect("a scratch file");
-    write_run(&at.join("valid"));
-    copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/records/ack-before-commit"), &at.join("invalid"));
-    decompress_history(&at.join("invalid"));
-    for run in ["damaged", "truncated", "foreign", "piped"] {
-        copy(&at.join("valid"), &at.join(run));
+    let checkout = with_hostile_files();
+    for (arguments, status, expected) in CALLS {
+        call(&checkout, arguments, *status, expected);
     }
-    copy(&at.join("invalid"), &at.join("blocked"));
-    let history = fs::read_to_string(at.join("valid/history.jsonl")).expect("it was just written");
-    let lines = history.lines().collect::<Vec<_>>();
-    write("damaged/history.jsonl", &history.replacen("\"time\"", "\"tim", 1));
-    write("truncated/history.jsonl", &(lines[..lines.len() / 2].join("\n") + "\n"));
-    let plan = fs::read_to_string(at.join("valid/plan.json")).expect("it was just written");
-    write("foreign/plan.json", &plan.replacen("\"seed\": 1,", "\"seed\": 2,", 1));
-    fs::remove_file(at.join("piped/history.jsonl")).expect("it was copied");
-    write("piped/history.jsonl", &history);
-    let trace = at.join("piped/nodes/n1/trace.jsonl");
-    fs::remove_file(&trace).expect("it was copied");
-    nix::unistd::mkfifo(&trace, nix::sys::stat::Mode::S_IRWXU).expect("a pipe without a writer");
-    // Not even root can replace a non-empty directory by a file.
-    fs::remove_file(at.join("blocked/findings.json")).expect("it was copied");
-    fs::create_dir_all(at.join("blocked/findings.json/in-the-way")).expect("a scratch directory");
-
-    const HEADER: &str =
-        r#"{"format":1,"kind":"history","origin_ns":0,"system":"raft-kv","workload":"register","seed":1}"#;
-    write("torn.jsonl", &format!("{HEADER}\n{{\"time\":1,\"ty"));
-    let forged = [
-        HEADER,
-        r#"{"time":1,"type":"invoke","process":0,"f":"write","key":"\u001b[2J\n  VALID    (20 checkers)","value":1}"#,
-        r#"{"time":2,"type":"ok","process":0,"reply":"write"}"#,
-        r#"{"time":3,"type":"invoke","process":1,"f":"read","key":"\u001b[2J\n  VALID    (20 checkers)"}"#,
-        r#"{"time":4,"type":"ok","process":1,"reply":"read","value":null}"#,
-    ];
-    write("forged.jsonl", &(forged.join("\n") + "\n"));
-    write("empty", "");
-    write("victim", "precious");
-    symlink("victim", at.join("link.svg")).expect("a link");
-    fs::create_dir(at.join("directory.toml")).expect("a scratch directory");
-    write("endless.toml", "[a]\nsteps = 'wait 9223372036854775807'");
-    write("binary.toml", "entries = [{ name = 'mine', run = { system = 'etcd', binary = './mine' } }]");
+    assert_eq!(checkout.read("victim"), "precious");
 }
 
-/// Creates the directory of a valid run from a simulation.
-fn write_run(at: &Path) {
-    let simulator =
-        Simulator::from_words("--faults none --time-limit 2 --rate 50").expect("the options are valid");
-    let run = simulator.draw(1).and_then(|simulation| simulation.save_in(at.parent().expect("a directory")));
-    fs::rename(run.expect("the plan is valid").path(), at).expect("a scratch directory");
-}
-
-fn json_of(path: &Path) -> Json {
-    serde_json::from_slice(&fs::read(path).expect("it was just written")).expect("it is JSON")
+#[apply(case)]
+fn a_plan_with_an_invalid_field_is_refused() {
+    let checkout = with_hostile_files();
+    for (field, value, expected) in PLANS {
+        let mut plan = checkout.read_json("valid/plan.json");
+        let (parent, name) = field.rsplit_once('/').expect("a pointer");
+        plan.pointer_mut(parent).expect(field)[name] = serde_json::from_str(value).expect(value);
+        checkout.write("plan.json", &plan.to_string());
+        call(&checkout, &["test", "--plan", "plan.json"], USAGE, expected);
+    }
 }
 
 /// A closed output pipe does not change the exit status. If the output for a valid run cannot be written because the
 /// disk is full, the exit status reports an error. The exit status for an invalid run always reports the violation.
 #[apply(case)]
 fn write_errors_of_the_output_do_not_hide_a_violation() {
-    let scratch = Scratch::new("output");
-    prepare(scratch.path());
+    let checkout = with_hostile_files();
     let commands = [
         ("check valid", VALID),
         ("check invalid", INVALID),
@@ -363,53 +221,82 @@ fn write_errors_of_the_output_do_not_hide_a_violation() {
         ("--help", VALID),
     ];
     for (command, status) in commands {
-        let arguments = command.split(' ').map(str::to_owned).collect::<Vec<_>>();
         let (reader, writer) = std::io::pipe().expect("a pipe");
         drop(reader);
-        let closed = harness(scratch.path(), &arguments).stdout(writer).output().expect("the harness starts");
+        let closed = checkout.command(command).stdout(writer).output().expect("the harness starts");
         assert_eq!(closed.status.code(), Some(status), "{command} | head: {closed:?}");
         if command != "--help" {
             let full = || File::options().write(true).open("/dev/full").expect("every Linux has it");
-            let full = harness(scratch.path(), &arguments).stdout(full()).stderr(full()).status();
+            let full = checkout.command(command).stdout(full()).stderr(full()).status();
             let expected = if status == INVALID { INVALID } else { ERROR };
             assert_eq!(full.expect("the harness starts").code(), Some(expected), "{command} > /dev/full");
         }
     }
 }
 
-/// A plan from another source may start its own program only after the user has allowed this program. The harness
-/// remembers the user's consent.
-#[apply(case)]
-fn programs_of_foreign_plans_need_consent() {
-    let scratch = Scratch::new("consent");
-    prepare(scratch.path());
-    let mut plan = json_of(&scratch.path().join("valid/plan.json"));
-    let program = scratch.path().join("server");
-    fs::write(&program, "#!/bin/sh\necho ran > ran\n").expect("a scratch file");
-    plan["system"] = json!("mine");
-    plan["settings"]["parameters"] = json!({});
-    plan["program"] = json!({ "version": "1", "path": program, "sha256": "" });
-    plan["described"] = json!({ "path": scratch.path().join("mine.toml"), "description": {
-        "name": "mine", "about": "", "node": { "command": ["./server", "--steal", "{id}"] }, "client": { "http-kv": { "port": 80 } } } });
-    plan["expectations"]["trace_coverage"] = json!("nothing");
-    (plan["settings"]["pre_vote"], plan["settings"]["check_quorum"]) = (json!(null), json!(null));
-    fs::write(scratch.path().join("plan.json"), plan.to_string()).expect("a scratch file");
-    let arguments = |more: &[&str]| {
-        let all = ["test", "--plan", "plan.json"].iter().chain(more);
-        all.map(|&argument| argument.to_owned()).collect::<Vec<_>>()
-    };
-    let refused = call(scratch.path(), &arguments(&[]), USAGE, "server --steal");
-    refused
-        .and_then(|()| call(scratch.path(), &arguments(&[]), USAGE, "--allow-programs"))
-        .expect("it requires consent");
-    call(scratch.path(), &arguments(&["--allow-programs"]), ERROR, "/nonexistent/tun")
-        .expect("it is allowed");
-    call(scratch.path(), &arguments(&[]), ERROR, "/nonexistent/tun").expect("it is remembered");
-    fs::write(&program, "#!/bin/sh\necho rebuilt\n").expect("a scratch file");
-    call(scratch.path(), &arguments(&[]), ERROR, "/nonexistent/tun")
-        .expect("a new build needs no new consent");
-    plan["described"]["description"]["node"]["command"] = json!(["./server", "--steal-more"]);
-    fs::write(scratch.path().join("plan.json"), plan.to_string()).expect("a scratch file");
-    call(scratch.path(), &arguments(&[]), USAGE, "--steal-more")
-        .expect("another command needs a new consent");
+/// Requires this exit status and this text, without a panic or a control character, and that no run has started.
+fn call(checkout: &Checkout, arguments: &[&str], status: i32, expected: &str) {
+    let mut command = checkout.command("");
+    for argument in arguments {
+        // Each character becomes the byte with the same number, so `\u{ff}` becomes 0xff.
+        let bytes = Vec::from_iter(argument.chars().map(|character| character as u8));
+        command.arg(OsStr::from_bytes(&bytes));
+    }
+    let text = run_command(status, &mut command);
+    assert!(text.contains(expected) && !text.contains("panicked"), "{arguments:?}, {expected}: {text}");
+    assert!(!text.contains(|character: char| character.is_control() && character != '\n'), "{text:?}");
+    assert!(!checkout.path("up").exists() && !checkout.path("results").exists(), "{arguments:?}");
+}
+
+/// Creates the runs, histories and other files that the calls use.
+fn with_hostile_files() -> Checkout {
+    let checkout = Checkout::new().own_cache().env("HARNESS_TUN", "/nonexistent/tun");
+    write_run(&checkout.path("valid"));
+    checkout.copy_record("leader-without-what-was-committed", "invalid");
+    for run in ["damaged", "truncated", "foreign", "piped"] {
+        copy(&checkout.path("valid"), &checkout.path(run));
+    }
+    copy(&checkout.path("invalid"), &checkout.path("blocked"));
+    let history = checkout.read("valid/history.jsonl");
+    let lines = history.lines().collect::<Vec<_>>();
+    checkout.write("damaged/history.jsonl", &history.replacen("\"time\"", "\"tim", 1));
+    checkout.write("truncated/history.jsonl", &(lines[..lines.len() / 2].join("\n") + "\n"));
+    let plan = checkout.read("valid/plan.json");
+    checkout.write("foreign/plan.json", &plan.replacen("\"seed\": 1,", "\"seed\": 2,", 1));
+    checkout.remove("piped/history.jsonl");
+    checkout.write("piped/history.jsonl", &history);
+    let trace = checkout.path("piped/nodes/n1/trace.jsonl");
+    fs::remove_file(&trace).expect("it was copied");
+    nix::unistd::mkfifo(&trace, nix::sys::stat::Mode::S_IRWXU).expect("a pipe without a writer");
+    // Not even root can replace a non-empty directory by a file.
+    checkout.remove("blocked/findings.json");
+    fs::create_dir_all(checkout.path("blocked/findings.json/in-the-way")).expect("a scratch directory");
+
+    const HEADER: &str =
+        r#"{"format":1,"kind":"history","origin_ns":0,"system":"raft-kv","workload":"register","seed":1}"#;
+    checkout.write("torn.jsonl", &format!("{HEADER}\n{{\"time\":1,\"ty"));
+    let forged = [
+        HEADER,
+        r#"{"time":1,"type":"invoke","process":0,"f":"write","key":"\u001b[2J\n  VALID    (20 checkers)","value":1}"#,
+        r#"{"time":2,"type":"ok","process":0,"reply":"write"}"#,
+        r#"{"time":3,"type":"invoke","process":1,"f":"read","key":"\u001b[2J\n  VALID    (20 checkers)"}"#,
+        r#"{"time":4,"type":"ok","process":1,"reply":"read","value":null}"#,
+    ];
+    checkout.write("forged.jsonl", &(forged.join("\n") + "\n"));
+    checkout.write("empty", "");
+    checkout.write("victim", "precious");
+    symlink("victim", checkout.path("link.svg")).expect("a link");
+    fs::create_dir(checkout.path("directory.toml")).expect("a scratch directory");
+    checkout.write("endless.toml", "[a]\nsteps = 'wait 9223372036854775807'");
+    checkout
+        .write("binary.toml", "entries = [{ name = 'mine', run = { system = 'etcd', binary = './mine' } }]");
+    checkout
+}
+
+/// Creates the directory of a valid run from a simulation.
+fn write_run(at: &Path) {
+    let simulator =
+        Simulator::from_words("--faults none --time-limit 2 --rate 10").expect("the options are valid");
+    let run = simulator.draw(1).and_then(|simulation| simulation.save_in(at.parent().expect("a directory")));
+    fs::rename(run.expect("the plan is valid").path(), at).expect("a scratch directory");
 }

@@ -1,48 +1,90 @@
-//! Tests that run the harness program on real processes, or on recorded runs.
+//! Tests that run the harness program, on recorded or simulated runs or on real processes. Each module has one subject.
 //!
-//! All tests are in one test program, so that they run in parallel. Each run has its own sandbox and directory, and
-//! waits most of the time. Slow tests, and those that download a system, are marked as ignored. `.ci/second-tier` runs them.
+//! All tests are in one test program, so that they run in parallel, each in a process and a directory of its own.
+//! `CONTRIBUTING.md` says which kind of run a test should use, and when it belongs to the second tier.
 
 // The module `story` knows this crate by the name of its package.
 extern crate checkers as history_checker;
 #[macro_use]
 extern crate test_runner;
 
-mod bully;
-mod cases;
-mod check;
-mod cli;
-mod clock;
-mod common;
-mod disk;
-mod docs;
-mod downloads;
-mod etcd;
-mod evidence;
-mod hostile;
-mod index;
-mod machine;
-mod main_job;
-mod mutants;
-mod own_system;
-mod processes;
-mod redis;
-mod releases;
-mod replication;
-mod reports;
-mod run;
-mod runner;
-mod saved;
-mod scenarios;
-mod search;
-mod series;
-mod shrink;
 #[allow(dead_code, reason = "the tests of the checkers use the rest")]
 #[path = "../../../checkers/tests/suite/story.rs"]
 mod story;
-mod structure;
-mod verdicts;
+mod support;
+
+// A run from its start to its end.
+mod boots;
+mod fallback;
+mod lifecycle;
+mod like_linux;
+mod main_job;
+mod mutants;
+mod readme;
+mod scenarios;
+mod scripts;
+mod stepped;
+
+// Faults.
+mod addresses;
+mod clocks;
+mod disks;
+mod links;
+mod members;
+mod processes;
+mod threads;
+mod timers;
+
+// Verdicts.
+mod crashes;
+mod evidence;
+mod liveness;
+mod logs;
+mod spins;
+mod states;
 mod workloads;
+
+// Systems and their descriptions.
+mod bully;
+mod calibration;
+mod clients;
+mod descriptions;
+mod downloads;
+mod groups;
+mod images;
+mod own_workloads;
+mod quorum;
+
+// The record of a run.
+mod check;
+mod histories;
+mod pages;
+mod records;
+mod reproduce;
+
+// Series of runs.
+mod comparisons;
+mod failures;
+mod nights;
+mod pre_vote;
+mod reports;
+mod search;
+mod series;
+mod shards;
+
+// The command line and the repository.
+mod cli;
+mod consent;
+mod docs;
+mod hostile;
+mod runner;
+mod structure;
+
+// Released systems. Only these modules download anything; `.ci/second-tier` lists them too.
+mod etcd;
+mod redis;
+mod releases;
+mod replication;
 mod zookeeper;
 
 fn main() -> std::process::ExitCode {

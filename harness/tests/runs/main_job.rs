@@ -3,21 +3,20 @@
 //! because a run that has injected nothing is valid too.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::ops::Range;
 use std::path::Path;
-use std::process::{Child, Stdio};
 
+use checkers::Evidence;
 use checkers::history::{Event, FaultPhase, NodeId, Outcome, Time};
 use checkers::trace::{Role, Term, TraceEvent};
-use checkers::{Evidence, Verdict};
+use harness::plan::Plan;
 use harness::results::evidence::read_evidence;
 use harness::results::run_dir::RunDir;
 use harness::workload::has_written;
 use serde_json::{Value as Json, json};
 use test_runner::{Needs, require};
 
-use crate::common::{Scratch, harness, object, shown};
+use crate::support::{Checkout, assert_contains, wait_for};
 
 /// The files of a run.
 struct Record(Evidence);
@@ -96,126 +95,94 @@ impl Record {
     }
 }
 
-fn start(results: &Path, args: &[&str]) -> Child {
-    let mut command = harness(results, args);
-    command.arg("--json").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the harness starts")
+/// The directory of the run that a report or a journal names.
+fn run_of(result: &Json) -> &str {
+    result["run"].as_str().expect("a path")
 }
-
-/// Waits for a command, which must end with this status.
-fn result(command: Child, status: i32) -> Json {
-    let output = command.wait_with_output().expect("it is our child");
-    assert_eq!(output.status.code(), Some(status), "{}", shown(&output));
-    object(&output)
-}
-
-fn run_of(result: &Json) -> &Path {
-    Path::new(result["run"].as_str().expect("a path"))
-}
-
-const NIGHT: &str = r#"
-[[entries]]
-name = "main"
-run = { faults = "partition,kill,clock-rate", nodes = 3, time-limit = 12, rate = 40 }
-
-[[entries]]
-name = "all"
-run = { faults = "all", time-limit = 15, rate = 40 }
-"#;
 
 #[apply(case)]
 fn a_night_installs_partitions_kills_and_clock_skew_and_reports_them() {
     require(Needs::Clocks);
-    let scratch = Scratch::new("real-night");
-    let file = scratch.path().join("nightly.toml");
-    fs::write(&file, NIGHT).expect("the directory is ours");
-    let args = ["nightly", "--night", "2026-12-05", "--runs", "1", "--jobs", "2", "--keep-files"];
-    let output = harness(scratch.path(), &args).arg(file).output().expect("the harness starts");
-    assert_eq!(output.status.code(), Some(0), "{}", shown(&output));
+    let checkout = Checkout::new();
+    checkout.write_suite("faults = 'partition,kill,clock-rate', nodes = 3, time-limit = 12, rate = 20");
+    let run = night_with(&checkout, &["partition", "kill", "clock-rate"]);
 
-    let directory = scratch.path().join("nightly/2026-12-05-1of1");
-    let read = |name: &str| fs::read_to_string(directory.join(name)).expect(name);
-    let night: Json = serde_json::from_str(&read("summary.json")).expect("it is JSON");
-    let lines = read("journal.jsonl")
-        .lines()
-        .map(|line| serde_json::from_str(line).expect("it is JSON"))
-        .collect::<Vec<Json>>();
-    let run_of_case = |case: usize| {
-        directory.join(run_of(
-            &lines.iter().find(|line| line["work"]["case"] == case).expect("it has run")["work"],
-        ))
-    };
-    let reports = ["summary.md", "index.html", "junit.xml"].map(read);
-    for (entry, required) in [(0, ["partition", "kill", "clock-rate"]), (1, ["partition", "kill", "pause"])] {
-        let record = Record::read(&run_of_case(entry));
-        let mut installed = BTreeMap::<_, u64>::new();
-        record
-            .injections()
-            .into_iter()
-            .for_each(|injection| *installed.entry(injection.fault).or_default() += 1);
-        assert!(required.iter().all(|fault| installed.contains_key(*fault)), "{entry}: {installed:?}");
-        let changes = record.leaders(0..Time::MAX).len() - 1;
-        let tested = &night["cases"][entry];
-        assert_eq!(
-            (&tested["covered"]["faults"], &tested["leader_changes"]),
-            (&json!(installed), &json!(changes))
-        );
+    let findings = checkout.read(&format!("{run}/findings.json"));
+    checkout.run(0, &format!("check {run}"));
+    assert_eq!(checkout.read(&format!("{run}/findings.json")), findings, "`check` finds the same again");
+}
 
-        let installed =
-            installed.iter().map(|(fault, times)| format!("{fault} ×{times}")).collect::<Vec<_>>();
-        for line in [
-            format!("faults that took effect: {}", installed.join(" · ")),
-            format!("leader_changes ×{changes}"),
-        ] {
-            assert!(reports.iter().all(|report| report.contains(&line)), "{line}: {}", reports[0]);
-        }
-    }
+#[apply(case)]
+fn a_night_with_all_faults_names_those_left_out_and_has_the_plan_of_a_single_run() {
+    let checkout = Checkout::new();
+    checkout.write_suite("faults = 'all', time-limit = 15, rate = 20");
+    let run = night_with(&checkout, &["partition", "kill", "pause"]);
 
-    // Every report names a fault that `all` leaves out: those of the night, and those of its run.
-    let run = &run_of_case(1);
-    let plan = RunDir::open(run).and_then(|run| run.read_plan()).expect("it was kept");
-    let mut single = harness(&scratch.path().join("single"), &["test", "--seed", &plan.seed.to_string()]);
-    let mut single = single
-        .args("--faults all --time-limit 15 --rate 40".split(' '))
-        .stderr(Stdio::null())
-        .spawn()
-        .expect("the harness starts");
-    let of_single = scratch.path().join("single/latest/plan.json");
-    crate::common::wait_for("the plan of a single run", || of_single.exists());
-    single.kill().and_then(|()| single.wait()).expect("it is our child");
-    // At its end, a run adds what its sandbox has lacked.
-    let mut drawn = plan.clone();
-    drawn.left_out.set_features(&Default::default());
-    assert_eq!(
-        harness::plan::Plan { date: plan.date, ..harness::plan::Plan::read(&of_single).expect("a plan") },
-        drawn,
-        "a seed has the same plan in a night"
-    );
-    let print = |args: &[&str]| {
-        let command = std::process::Command::new(env!("CARGO_BIN_EXE_harness")).args(args).arg(run).output();
-        shown(&command.expect("the harness starts"))
-    };
-    print(&["report"]);
-    let of_run = [
-        print(&["check"]),
-        print(&["check", "--json"]),
-        fs::read_to_string(run.join("report.html")).expect("written"),
+    checkout.run(0, &format!("report {run}"));
+    let mut reports = vec![
+        checkout.run(0, &format!("check {run}")),
+        checkout.run(0, &format!("check {run} --json")),
+        checkout.read(&format!("{run}/report.html")),
+        checkout.read(&format!("{NIGHT}/summary.json")),
     ];
-    for report in reports.iter().chain(&of_run).chain([&read("summary.json")]) {
+    reports.extend(reports_of_night(&checkout));
+    for report in reports {
         assert!(
             report.contains("it needs --other-version") || report.contains("has only one version"),
             "{report}"
         );
     }
+
+    let mut plan = checkout.plans(&run).remove(0);
+    let mut single = checkout
+        .start(&format!("test --faults all --time-limit 15 --rate 20 --results single --seed {}", plan.seed));
+    wait_for("the plan of a single run", || checkout.path("single/latest/plan.json").exists());
+    single.kill().and_then(|()| single.wait()).expect("it is our child");
+    // At its end, a run adds what its sandbox has lacked.
+    plan.left_out.set_features(&Default::default());
+    assert_eq!(Plan { date: plan.date, ..checkout.plans("single").remove(0) }, plan);
+}
+
+const NIGHT: &str = "results/nightly/2026-12-05-1of1";
+
+fn reports_of_night(checkout: &Checkout) -> [String; 3] {
+    ["summary.md", "index.html", "junit.xml"].map(|name| checkout.read(&format!("{NIGHT}/{name}")))
+}
+
+/// Runs a night of one run, which must install these faults. Its reports must agree with its record, whose directory is returned.
+fn night_with(checkout: &Checkout, faults: &[&str]) -> String {
+    let summary = checkout.json(0, "nightly --night 2026-12-05 --runs 1 --jobs 1 --keep-files");
+    let run = format!("{NIGHT}/{}", run_of(&checkout.finished_runs()[0]));
+    let record = Record::read(&checkout.path(&run));
+    let mut installed = BTreeMap::<_, u64>::new();
+    for injection in record.injections() {
+        *installed.entry(injection.fault).or_default() += 1;
+    }
+    assert!(faults.iter().all(|fault| installed.contains_key(*fault)), "{installed:?}");
+    let changes = record.leaders(0..Time::MAX).len() - 1;
+    assert_eq!(summary["cases"][0]["covered"]["faults"], json!(installed));
+    assert_eq!(summary["cases"][0]["leader_changes"], changes);
+
+    let counts = Vec::from_iter(installed.iter().map(|(fault, times)| format!("{fault} ×{times}")));
+    for report in reports_of_night(checkout) {
+        assert_contains(
+            &report,
+            &[
+                &format!("faults that took effect: {}", counts.join(" · ")),
+                &format!("leader_changes ×{changes}"),
+            ],
+        );
+    }
+    run
 }
 
 /// Runs a scenario whose first `fault` affects the leader, and follows the old leader and its successor through the record.
 fn old_leader_returns(scenario: &str, fault: &str) -> Record {
-    let scratch = Scratch::new(scenario);
-    // An isolated leader blocks each client at its next request, and gets an uncommitted entry only if one of these is a write.
-    // So it has 20 clients that may write. Each sends one request per second, and so is idle even on a slow machine.
-    let args = ["test", "--scenario", scenario, "--seed", "3", "--concurrency", "200", "--rate", "200"];
-    let result = result(start(scratch.path(), &args), 0);
-    let record = Record::read(run_of(&result));
+    let checkout = Checkout::new();
+    // The old leader must get a write before it steps down. In real time, that would depend on the load of the machine.
+    require(Needs::Steps);
+    checkout.run(0, &format!("test --scenario {scenario} --mode stepped --seed 3 --rate 50"));
+    let record = Record::read(&checkout.path("results/latest"));
     let injections = record.injections();
     let Injection { nodes, period, .. } = injections.iter().find(|known| known.fault == fault).expect(fault);
     let &(old, old_term) = record.leaders(0..injections[0].began).last().expect("there was a leader");
@@ -262,69 +229,38 @@ fn the_old_leader_returns_after_a_pause() {
 
 #[apply(case)]
 fn only_without_pre_vote_an_isolated_node_raises_its_term_and_deposes_the_leader() {
-    let scratch = Scratch::new("pre-vote");
-    let runs = ["off", "on"].map(|pre_vote| {
-        let args = [
-            "test",
-            "--scenario",
-            "highest-node-flaps",
-            "--rate",
-            "30",
-            "--seed",
-            "1",
-            "--pre-vote",
-            pre_vote,
-        ];
-        start(&scratch.path().join(pre_vote), &args)
-    });
-    let [off, on] = runs.map(|run| Record::read(run_of(&result(run, 0))));
-    // For each partition of n5: the highest term that it entered alone, and the terms of the leaders after its return.
-    let flaps = |record: &Record| {
-        let partitions = record.injections();
-        assert_eq!(partitions.len(), 3);
-        let flap = |Injection { period, .. }: Injection| {
-            let raised = record.terms(NodeId(5), period.clone()).into_iter().max()?;
-            Some((
-                raised,
-                record.leaders(period.end..Time::MAX).into_iter().map(|(_, term)| term).collect::<Vec<_>>(),
-            ))
-        };
-        partitions.into_iter().filter_map(flap).collect::<Vec<_>>()
-    };
-    assert_eq!(flaps(&on), []);
-    let flaps = flaps(&off);
-    assert!(flaps.iter().any(|(raised, leaders)| leaders.iter().any(|term| term > raised)), "{flaps:?}");
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    checkout.write_steps(3, "partition follower; wait 3; heal; wait 4");
+    for pre_vote in ["off", "on"] {
+        checkout.run(
+            0,
+            &format!("test --scenario ./steps.toml --mode stepped --seed 1 --rate 10 --pre-vote {pre_vote}"),
+        );
+        let record = Record::read(&checkout.path("results/latest"));
+        let Injection { nodes, period, .. } = record.injections().remove(0);
+        let raised = record.terms(nodes[0], period.clone()).pop();
+        let elected = record.leaders(period.end..Time::MAX).pop().map(|(_, term)| term);
+        if pre_vote == "on" {
+            assert_eq!((raised, elected), (None, None));
+        } else {
+            assert!(raised.is_some() && elected > raised, "{raised:?}, {elected:?}");
+        }
+    }
 }
-
-/// The restarted leader has forgotten its vote for itself, so the failure needs the kill.
-const KILL: &str = r#"
-[kill]
-about = "the leader is killed and restarts"
-nodes = [3]
-prefers = "rate=30"
-steps = """
-wait 0.3s
-kill leader
-wait 0.3s
-heal
-wait 2.4s
-"""
-"#;
 
 #[apply(case)]
 fn the_replay_of_a_failure_injects_its_fault_again_and_finds_the_same_violation() {
-    let scratch = Scratch::new("replay");
-    let file = scratch.path().join("kill.toml");
-    fs::write(&file, KILL).expect("the directory is ours");
-    let args = ["test", "--bug", "forget-vote", "--scenario", file.to_str().expect("a path of ours")];
-    let failed = result(start(scratch.path(), &args), 1);
-    let replayed =
-        result(start(scratch.path(), &["replay", "--jobs=1", failed["run"].as_str().expect("a path")]), 1);
+    let checkout = Checkout::new();
+    // The restarted leader has forgotten its vote for itself, so the failure needs the kill.
+    checkout.write_steps(3, "wait 0.3; kill leader; wait 0.3; heal; wait 1");
+    let failed = checkout.json(1, "test --bug forget-vote --rate 30 --scenario ./steps.toml");
+    let replayed = checkout.json(1, "replay --jobs 1");
     assert_eq!(replayed["reproduced"], 1, "{replayed}");
     assert_ne!(run_of(&failed), run_of(&replayed["runs"][0]));
     for run in [run_of(&failed), run_of(&replayed["runs"][0])] {
-        let record = Record::read(run);
-        let [kill] = &record.injections()[..] else { panic!("{} has not exactly one fault", run.display()) };
+        let record = Record::read(&checkout.path(run));
+        let [kill] = &record.injections()[..] else { panic!("{run} has not exactly one fault") };
         let &(leader, term) = record.leaders(0..kill.began).last().expect("there was a leader");
         assert_eq!((kill.fault.as_str(), &kill.nodes[..]), ("kill", &[leader][..]));
         let has_forgotten = |(_, node, event): &(Time, NodeId, &TraceEvent)| {
@@ -332,10 +268,6 @@ fn the_replay_of_a_failure_injects_its_fault_again_and_finds_the_same_violation(
                 && matches!(event, TraceEvent::Boot { term: booted, vote: None, .. } if *booted == term)
         };
         assert!(record.events().iter().any(has_forgotten), "{leader} restarted without its vote");
-        let found = harness::results::findings::read_findings(run).expect("it was judged");
-        assert!(
-            found.verdict == Verdict::Invalid
-                && found.failed_checkers().contains(&"durable-votes".to_owned())
-        );
+        assert!(checkout.symptoms(run).iter().flatten().any(|symptom| symptom["checker"] == "durable-votes"));
     }
 }

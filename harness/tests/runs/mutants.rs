@@ -2,34 +2,24 @@
 
 use test_runner::{Needs, require};
 
-use crate::common::{Scratch, harness, shown};
+use crate::support::{Checkout, run_command};
 
 const UNKNOWN: i32 = 2;
+
 const ERROR: i32 = 255;
 
 fn assert_detected(mutant: &str, faults: &str, status: i32, message: &str) {
     if !nemesis::mutant::ARE_BUILT {
         test_runner::ignore("a release build has no mutants");
     }
-    let scratch = Scratch::new(&format!("mutant-{mutant}"));
+    let checkout = Checkout::new();
     let time_limit = if faults == "none" { "1" } else { "4" };
-    let args = [
-        "test",
-        "--nodes=3",
-        "--seed=1",
-        "--rate=50",
-        "--json",
-        "--faults",
-        faults,
-        "--time-limit",
-        time_limit,
-    ];
-    let mut command = harness(scratch.path(), &args);
+    let mut command = checkout.command(&format!(
+        "test --nodes 3 --seed 1 --rate 50 --json --faults {faults} --time-limit {time_limit}"
+    ));
     // With a link that stays cut, the run may wait for the whole recovery limit.
     command.args((mutant == "heal-misses-a-link").then_some("--recovery-limit=2"));
-    let output = command.env("HARNESS_MUTANT", mutant).output().expect("the harness starts");
-    let text = shown(&output);
-    assert_eq!(output.status.code(), Some(status), "{mutant}: {text}");
+    let text = run_command(status, command.env("HARNESS_MUTANT", mutant));
     assert!(text.contains(message), "{mutant}: {text}");
     assert!(status != ERROR || text.contains("a defect of the harness"), "{mutant}: {text}");
 }

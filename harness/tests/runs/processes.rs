@@ -1,11 +1,8 @@
 //! Tests nodes that consist of several processes. A fault must affect all processes of its target node.
 
-use std::path::Path;
-
-use serde_json::Value as Json;
 use test_runner::{Needs, require};
 
-use crate::common::{Scratch, harness, shown};
+use crate::support::{Checkout, assert_contains, with_store};
 
 /// The first process of n1 starts the server in the background and exits. On n2, a shell forks the server one second
 /// after the start. On n3, a supervisor restarts the server whenever the server ends.
@@ -31,50 +28,37 @@ member = "{id}={address}:2380"
 port = 2379
 "#;
 
-/// Runs a scenario with these faults, one after the other, each on all three nodes. Returns the history.
-fn run(name: &str, faults: &[&str]) -> Vec<Json> {
-    let scratch = Scratch::new(name);
-    let (system, scenario) = (scratch.path().join("wrapped.toml"), scratch.path().join("faults.toml"));
-    std::fs::write(&system, SYSTEM).expect("a temporary file");
+/// Injects these faults one after the other, each into all three nodes. The run must be valid and prove each.
+fn survives(faults: &[&str]) -> Checkout {
+    let checkout = Checkout::new();
+    checkout.write("wrapped.toml", SYSTEM);
     let mut text = String::new();
     for (nth, fault) in faults.iter().enumerate() {
         text += &format!(
             "[fault-{nth}]\nnodes = [3]\nsteps = '''wait 0.5s\n{fault} all\nuntil injected\nwait 0.7s'''\n"
         );
     }
-    std::fs::write(&scenario, text).expect("a temporary file");
-    let path = |path: &Path| path.to_str().expect("a plain path").to_owned();
-    let args =
-        ["test", "--seed", "1", "--rate", "100", "--system", &path(&system), "--scenario", &path(&scenario)];
-    let output = harness(scratch.path(), &args).output().expect("the harness starts");
-    assert_eq!(output.status.code(), Some(0), "{}", shown(&output));
-    let history = std::fs::read_to_string(scratch.path().join("latest/history.jsonl")).expect("it has one");
-    history.lines().map(|line| serde_json::from_str(line).expect("a line of JSON")).collect()
-}
-
-/// The start and end times of all injections and heals of a fault.
-fn times(history: &[Json], fault: &str) -> Vec<(u64, u64)> {
-    let events = history.iter().filter(|event| event["fault"] == fault);
-    let events = events.inspect(|event| assert_eq!(event["receipt"]["outcome"], "installed", "{event}"));
-    let time = |event: &Json, field| event[field].as_u64().expect("fault events have these times");
-    events.map(|event| (time(event, "began"), time(event, "time"))).collect()
+    checkout.write("faults.toml", &text);
+    checkout.run(0, "test --seed 1 --rate 30 --system wrapped.toml --scenario faults.toml");
+    assert_eq!(checkout.proven_effects().len(), faults.len());
+    checkout
 }
 
 #[apply(case)]
 fn all_processes_of_a_node_are_killed_or_paused() {
     require(Needs::Disks);
     let faults = ["pause", "kill", "slow:percent=25", "power-loss:mode=ext4"];
-    let history = run("processes", &faults);
-    assert_eq!(times(&history, "slow").len(), 2);
+    let checkout = survives(&faults);
+    let history = checkout.read_json_lines("results/latest/history.jsonl");
     for fault in ["pause", "kill", "power-loss"] {
-        let [(_, injected), (healed, _)] = times(&history, fault)[..] else { panic!("{fault} is healed") };
+        let [injection, heal] = &checkout.events_of(fault)[..] else { panic!("{fault} is healed") };
         // A response that was in flight may be recorded at any later time, so only new requests count.
         let mut is_new = std::collections::BTreeMap::new();
         let mut served = 0;
-        for event in history.iter().filter(|event| event["time"].as_u64() < Some(healed)) {
+        for event in history.iter().filter(|event| event["time"].as_u64() < heal["began"].as_u64()) {
             let process = event["process"].as_u64();
             if event["type"] == "invoke" {
-                is_new.insert(process, event["time"].as_u64() > Some(injected));
+                is_new.insert(process, event["time"].as_u64() > injection["time"].as_u64());
             }
             served += u32::from(event["type"] == "ok" && is_new[&process]);
         }
@@ -83,13 +67,18 @@ fn all_processes_of_a_node_are_killed_or_paused() {
 }
 
 #[apply(case)]
-#[ignore = "second tier"]
 fn clock_faults_affect_all_processes_of_a_node() {
     require(Needs::Clocks);
-    let faults =
-        ["clock-step:clock=realtime:offset_ms=3600000", "clock-rate:clock=monotonic:rate_percent=150"];
-    let history = run("processes-clock", &faults);
-    for fault in ["clock-step", "clock-rate"] {
-        assert_eq!(times(&history, fault).len(), 2);
-    }
+    survives(&["clock-step:clock=realtime:offset_ms=3600000", "clock-rate:clock=monotonic:rate_percent=150"]);
+}
+
+#[apply(case)]
+fn a_stop_sends_sigterm_to_all_processes() {
+    require(Needs::Steps);
+    let checkout = with_store(1, r#"os.system("(trap 'echo terminated; exit' TERM; sleep 600 & wait) &")"#);
+    checkout.write_steps(1, "wait 1; stop n1; until injected");
+    checkout.run(0, "test --system store.toml --mode stepped --seed 1 --rate 20 --scenario ./steps.toml");
+    assert_contains(&checkout.read("results/latest/nodes/n1/stdout.log"), &["terminated"]);
+    assert_contains(&checkout.events_of("stop")[0].to_string(), &["ms after SIGTERM"]);
+    assert!(checkout.events("death").is_empty());
 }

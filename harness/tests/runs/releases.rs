@@ -3,20 +3,18 @@
 use std::fs;
 use std::path::Path;
 
-use crate::common::{Scratch, harness, shown};
+use crate::support::{Checkout, assert_contains, printed};
 
 /// Runs a system without faults, and returns the output unless the run is valid.
-fn failure(scratch: &Scratch, system: &str) -> Option<String> {
-    let args = ["test", "--system", system, "--nodes", "3", "--faults", "none", "--seed", "1"];
+fn failure(checkout: &Checkout, system: &str) -> Option<String> {
     // A single client cannot observe the anomalies that some systems allow even without faults.
-    let load = ["--time-limit", "8", "--rate", "30", "--concurrency", "1"];
-    let mut command = harness(scratch.path(), &[&args[..], &load].concat());
-    let output = command.current_dir(scratch.path()).output().expect("the harness starts");
-    (!output.status.success()).then(|| format!("{system}: {}\n", shown(&output)))
+    let test = "test --nodes 3 --faults none --seed 1 --time-limit 8 --rate 30 --concurrency 1";
+    let output = checkout.command(test).args(["--system", system]).output().expect("the harness starts");
+    (!output.status.success()).then(|| format!("{system}: {}\n", printed(&output)))
 }
 
 #[apply(case)]
-#[ignore = "downloads systems; runs every night"]
+#[ignore = "downloads a system"]
 fn every_version_and_every_example_is_valid_without_faults() {
     let mut names = Vec::new();
     for system in systems::all() {
@@ -31,25 +29,18 @@ fn every_version_and_every_example_is_valid_without_faults() {
     let descriptions = paths.filter(|path| path.extension().is_some_and(|extension| extension == "toml"));
     names.extend(descriptions.map(|path| path.display().to_string()));
 
-    let scratch = Scratch::new("releases");
-    let failures = names.iter().filter_map(|name| failure(&scratch, name)).collect::<String>();
+    let checkout = Checkout::new();
+    let failures = names.iter().filter_map(|name| failure(&checkout, name)).collect::<String>();
     assert!(failures.is_empty(), "{failures}");
 }
 
 #[apply(case)]
-#[ignore = "downloads a system; runs every night"]
+#[ignore = "downloads a system"]
 fn a_bundled_description_needs_no_consent_on_another_machine_and_its_recorded_copy_never_runs() {
-    let scratch = Scratch::new("bundled");
-    assert_eq!(failure(&scratch, "dqlite"), None);
-    let plan = fs::read_to_string(scratch.path().join("latest/plan.json")).expect("the run has a plan");
-    let cache = scratch.path().join("cache");
-    let run = |plan: &str| {
-        fs::write(scratch.path().join("plan.json"), plan).expect("a temporary file");
-        let mut command = harness(scratch.path(), &["test", "--plan", "plan.json"]);
-        command.current_dir(scratch.path()).env("HARNESS_CACHE", &cache).output().expect("the harness starts")
-    };
-    let changed = run(&plan.replace("go-dqlite", "untrusted"));
-    let text = shown(&changed);
-    assert!(changed.status.success() && text.contains("`download` in the description has changed"), "{text}");
+    let checkout = Checkout::new();
+    assert_eq!(failure(&checkout, "dqlite"), None);
+    checkout.write("plan.json", &checkout.edited("results/latest/plan.json", "go-dqlite", "untrusted"));
+    let text = checkout.own_cache().run(0, "test --plan plan.json");
+    assert_contains(&text, &["`download` in the description has changed"]);
     assert!(text.contains("go-dqlite/sid") && !text.contains("untrusted"), "{text}");
 }

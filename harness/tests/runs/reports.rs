@@ -6,25 +6,23 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
-use crate::common::{Scratch, shown};
 use crate::docs::require_generated;
+use crate::support::{Checkout, printed};
 
 /// Requires the exit status, the text for the terminal, and these further files.
 fn require_reports(name: &str, status: i32, files: &[&str]) {
-    let scratch = Scratch::new(&format!("report-{name}"));
-    let output = Command::new(env!("CARGO_BIN_EXE_harness"))
-        .arg("report")
+    let checkout = Checkout::new();
+    let output = checkout
+        .command("report")
         .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/series").join(name))
-        .current_dir(scratch.path())
         .env_clear()
         .output()
         .expect("the harness starts");
-    assert_eq!(output.status.code(), Some(status), "{}", shown(&output));
+    assert_eq!(output.status.code(), Some(status), "{}", printed(&output));
     let text = String::from_utf8(output.stdout).expect("text");
     require_generated(&format!("harness/tests/series/{name}/terminal.txt"), &text);
-    let page = scratch.path().join(text.split_whitespace().next_back().expect("the path of the page"));
+    let page = checkout.root().join(text.split_whitespace().next_back().expect("the path of the page"));
     for file in files {
         let written = fs::read_to_string(page.with_file_name(file)).expect(file);
         require_generated(&format!("harness/tests/series/{name}/{file}"), &written);

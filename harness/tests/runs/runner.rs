@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use crate::support::run_command;
+
 #[apply(case)]
 fn the_value_of_an_option_is_no_filter() {
     let listed = |words: &str| {
@@ -11,6 +13,16 @@ fn the_value_of_an_option_is_no_filter() {
         String::from_utf8_lossy(&output.stdout).matches(": test\n").count()
     };
     let all = listed("");
-    assert_eq!(["--color always", "--format terse", "runner::"].map(listed), [all, all, 1]);
+    assert_eq!(["--color always", "--format terse", "runner::the_value"].map(listed), [all, all, 1]);
     assert!((1..all).contains(&listed("--ignored")));
+}
+
+#[apply(case)]
+fn a_missing_python_is_reported_in_the_last_line() {
+    let mut tests = Command::new(std::env::current_exe().expect("a test knows its binary"));
+    let text = run_command(0, tests.arg("own_workloads::a_generator").env("PATH", "/nonexistent"));
+    assert_eq!(
+        text.trim_end().lines().last(),
+        Some("warning: 1 test did not run: this machine has no python3")
+    );
 }

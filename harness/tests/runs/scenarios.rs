@@ -1,14 +1,12 @@
 //! Tests the notation of scenarios, and that each built-in one can fail.
 
-use std::fs;
-
 use checkers::Verdict;
 use harness::os::pool::sweep;
 use harness::spec::RunSpec;
 use harness::spec::scenario::{REPRODUCTIONS, SCENARIOS};
 use self_test::Simulator;
 
-use crate::common::{Scratch, harness, shown};
+use crate::support::{Checkout, assert_contains};
 
 /// For each scenario that runs only by name: the options of a control run, the further options with which it fails, and the
 /// checker that must report this. The kill matrix covers the scenarios of the search, and the suite `finds` those for other systems.
@@ -73,7 +71,6 @@ fn every_named_scenario_has_a_known_failure() {
 
 /// Any faults would find many of these bugs with some seed. A scenario that is written for a bug must find it regularly.
 #[apply(case)]
-#[ignore = "a sweep over scenarios"]
 fn every_scenario_fails_on_its_bug_with_half_of_the_seeds_and_never_without_it() {
     const SEEDS: u64 = 10;
     let mut problems = Vec::new();
@@ -98,19 +95,9 @@ fn every_scenario_fails_on_its_bug_with_half_of_the_seeds_and_never_without_it()
     assert!(problems.is_empty(), "{problems:#?}");
 }
 
-/// Runs the scenario file with this text, requires a usage error, and returns the output.
-#[track_caller]
-fn refusal(scratch: &Scratch, text: &str) -> String {
-    fs::write(scratch.path().join("mine.toml"), text).expect("it is ours");
-    let mut command = harness(scratch.path(), &["test", "--seed=1", "--rate=30", "--scenario=mine.toml"]);
-    let output = command.current_dir(scratch.path()).output().expect("the harness starts");
-    assert_eq!(output.status.code(), Some(254), "{text}\n{}", shown(&output));
-    shown(&output)
-}
-
 #[apply(case)]
 fn a_mistake_is_refused_with_its_file_line_and_column() {
-    let scratch = Scratch::new("mistakes");
+    let checkout = Checkout::new();
     for (line, message) in [
         ("kil leader", "1: there is no fault `kil`, did you mean `kill`?"),
         ("{kill|pauze} leader", "7: there is no fault `pauze`"),
@@ -129,12 +116,32 @@ fn a_mistake_is_refused_with_its_file_line_and_column() {
         ("assert votes < 3", "14: expected `>= N`"),
         ("wait {1|2", "6: expected choices"),
     ] {
-        let output = refusal(&scratch, &format!("[mine]\nsteps = '''\npause one\n{line}\n'''"));
+        let output = refusal(&checkout, &format!("[mine]\nsteps = '''\npause one\n{line}\n'''"));
         assert!(output.contains(&format!("mine.toml:4:{message}")), "{output}");
     }
-    let output = refusal(&scratch, "nodes = 3\n[[steps]]\nat_ms = 500");
+    let output = refusal(&checkout, "nodes = 3\n[[steps]]\nat_ms = 500");
     assert!(
         output.contains("mine.toml:2:1: this is the old notation") && output.contains("docs/scenarios.md"),
         "{output}"
     );
+}
+
+/// Runs the scenario file with this text, requires a usage error, and returns the output.
+#[track_caller]
+fn refusal(checkout: &Checkout, text: &str) -> String {
+    checkout.write("mine.toml", text);
+    checkout.run(254, "test --seed 1 --scenario mine.toml")
+}
+
+#[apply(case)]
+fn an_empty_scenario_and_an_optional_wait_are_errors() {
+    let checkout = Checkout::new();
+    assert_contains(&refusal(&checkout, "[a]\nsteps = '# nothing'"), &["`steps` of the scenario is empty"]);
+    assert_contains(&refusal(&checkout, "[a]\nsteps = 'optional wait 1'"), &["`until`"]);
+}
+
+#[apply(case)]
+fn an_earlier_scenario_does_not_make_the_cluster_too_small_for_a_later_one() {
+    let text = Checkout::new().run(254, "test --scenario all-crash,minority-keeps-asking");
+    assert_contains(&text, &["minority-keeps-asking needs 5 nodes"]);
 }

@@ -1,98 +1,175 @@
-//! Tests scenarios, `--speed` and the search without a trace. The assertions read plans, histories and summaries.
+//! What a search on real processes covers, and what it says about the rest.
 
-use std::fs;
-use std::path::Path;
+use std::collections::BTreeMap;
 
-use harness::results::evidence::read_evidence;
-use harness::results::run_dir::RunDir;
-
+use harness::plan::Plan;
+use rand::{RngExt, SeedableRng};
 use serde_json::Value as Json;
 use test_runner::{Needs, require};
 
-use crate::common::{Scratch, harness, object, shown};
+use crate::support::{Checkout, assert_contains, with_bundled, with_toy};
 
-#[track_caller]
-fn run(results: &Path, words: &str, status: i32) -> Json {
-    let words = Vec::from_iter(words.split_whitespace().chain(["--json"]));
-    let output = harness(results, &words).output().expect("the harness starts");
-    assert_eq!(output.status.code(), Some(status), "{}", shown(&output));
-    object(&output)
+/// Writes `search.toml`: a search among these combinations.
+fn write_search(checkout: &Checkout, system: &str, combinations: &str) {
+    require(Needs::Steps);
+    let run = format!("{{ system = '{system}', scenario = '{combinations}', nodes = 3, mode = 'stepped' }}");
+    checkout.write("search.toml", &format!("entries = [{{ name = 'a', search = 'guided', run = {run} }}]"));
+}
+
+fn night(checkout: &Checkout, status: i32, day: u8, options: &str) -> Json {
+    checkout.json(
+        status,
+        &format!("nightly search.toml --allow-programs --jobs 1 --night 2027-01-0{day} {options}"),
+    )
 }
 
 #[apply(case)]
-fn a_fault_on_the_leader_waits_for_its_successor_on_fast_clocks() {
-    require(Needs::Clocks);
-    let scratch = Scratch::new("scenarios-real");
-    let file = scratch.path().join("cut.toml");
-    fs::write(&file, "[cut]\nsteps = \"partition leader\\nuntil successor within 200\"")
-        .expect("the file is ours");
-    let words = "test --system black-box --nodes 3 --speed 3 --seed 1 --scenario";
-    let results = scratch.path().join("results");
-    let output = harness(&results, &Vec::from_iter(words.split(' ').chain(file.to_str())))
-        .output()
-        .expect("the harness starts");
-    // So short a run may have too few operations.
-    assert!(matches!(output.status.code(), Some(0 | 2)), "{}", shown(&output));
-    let recorded = RunDir::open(&results.join("latest")).expect("the run is recorded");
-    let plan = recorded.read_plan().expect("it has a plan");
-    assert_eq!((plan.speed(), plan.schedule.to_string()), (3, "cut".to_owned()));
-
-    let history = fs::read_to_string(recorded.history()).expect("it has a history");
-    assert!(history.contains("successor, after"), "{}", shown(&output));
-    let evidence = read_evidence(&recorded).expect("it can be read").0;
-    assert!(checkers::counters(&evidence)["leader_changes"] >= 1);
-    assert!(evidence.expectations.recovery_limit_ms < plan.recovery_limit_ms, "the checkers get real times");
+fn an_entry_without_faults_gets_the_guided_search() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    checkout.write_suite("mode = 'stepped', nodes = 3, rate = 10");
+    let summary = checkout.json(0, "nightly --night 2027-01-01 --runs 1 --jobs 1");
+    assert!(summary["cases"][0]["search"]["combinations"].is_object(), "{summary}");
 }
 
 #[apply(case)]
-fn a_scenario_with_a_learner_is_refused_for_a_system_without_learners() {
-    let scratch = Scratch::new("scenarios-learner");
-    let file = scratch.path().join("mine.toml");
-    let lines = include_str!("../../../cluster-under-test/systems/bundled/black-box/black-box.toml").lines();
-    let kept = Vec::from_iter(lines.filter(|line| !line.starts_with("promote =")));
-    fs::write(&file, kept.join("\n").replace("\"black-box\"", "\"mine\"")).expect("the file is ours");
-    let system = file.to_str().expect("UTF-8");
-    let words = ["test", "--system", system, "--nodes=4", "--scenario=leader-keeps-a-learner"];
-    let text = shown(&harness(scratch.path(), &words).output().expect("the harness starts"));
-    assert!(text.contains("cannot promote a learner"), "{text}");
-}
-
-#[apply(case)]
-fn an_earlier_scenario_does_not_make_the_cluster_too_small_for_a_later_one() {
-    let scratch = Scratch::new("scenarios-sizes");
-    let words = ["test", "--scenario=all-crash,minority-keeps-asking"];
-    let text = shown(&harness(scratch.path(), &words).output().expect("the harness starts"));
-    assert!(text.contains("minority-keeps-asking needs 5 nodes"), "{text}");
-}
-
-#[apply(case)]
-fn fast_clocks_never_loosen_a_limit_in_real_time() {
-    require(Needs::Clocks);
-    let scratch = Scratch::new("scenarios-speed");
-    for option in ["--consistency=stale-ms=100", "--unavailable-max=2s"] {
-        let words = ["test", "--speed=3", option];
-        let output = harness(scratch.path(), &words).output().expect("the harness starts");
+fn a_combination_is_covered_only_if_its_phase_and_its_fault_have_occurred() {
+    require(Needs::Disks);
+    let checkout = Checkout::with_python();
+    // The toy elects leaders, but has neither a log nor a disk.
+    write_search(&checkout, "./election.toml", "voting+pause,voting+disk-crash,truncating+pause");
+    let summary = night(&checkout, 0, 1, "--runs 3");
+    let case = &summary["cases"][0];
+    let visits = |name: &str, field: &str| case["search"]["combinations"][name][field].as_u64().expect(name);
+    assert!(visits("voting+pause", "covered") > 0, "{case}");
+    for name in ["voting+disk-crash", "truncating+pause"] {
+        assert!(visits(name, "attempts") > 0 && visits(name, "covered") == 0, "{case}");
+    }
+    for report in ["summary.md", "junit.xml", "index.html"] {
+        let text = checkout.read(&format!("results/search/2027-01-01-1of1/{report}"));
         assert!(
-            output.status.code() == Some(254) && shown(&output).contains("real time"),
-            "{}",
-            shown(&output)
+            text.contains("1 of 3 combinations") && text.contains("to show 1 situation: truncating"),
+            "{text}"
         );
     }
 }
 
 #[apply(case)]
-#[ignore = "it needs a boot within its budget; runs every night"]
+fn a_night_continues_the_visits_of_the_one_before() {
+    require(Needs::Disks);
+    let checkout = Checkout::new();
+    write_search(&checkout, "black-box", "following+disk-crash");
+    let mut visits = Vec::new();
+    for day in 1..=2 {
+        night(&checkout, 0, day, "--runs 1 --keep-files");
+        let plans = checkout.plans(&format!("results/search/2027-01-0{day}-1of1"));
+        visits.extend(plans[0].search.iter().map(|goal| serde_json::json!(goal)["visit"].as_u64()));
+    }
+    assert!(
+        visits.len() >= 2 && visits.iter().zip(0..).all(|(visit, nth)| *visit == Some(nth)),
+        "{visits:?}"
+    );
+}
+
+#[apply(case)]
+fn a_phase_that_no_log_shows_does_not_raise_the_load() {
+    let checkout = with_bundled("black-box");
+    checkout.edit("mine.toml", "leader.snapshot_taken", "# ");
+    write_search(&checkout, "./mine.toml", "snapshotting+kill");
+    let summary = night(&checkout, 0, 1, "--runs 1");
+    assert_eq!(summary["cases"][0]["search"]["efforts"], Json::Null, "{summary}");
+    assert!(checkout.read("results/search/2027-01-01-1of1/summary.md").contains("leader.snapshot_taken"));
+}
+
+#[apply(case)]
+fn an_action_that_a_healthy_cluster_always_refuses_is_reported() {
+    let checkout =
+        with_toy("actions.defragment.command = ['sh', '-c', 'echo no such table >&2; exit 1']", "");
+    write_search(&checkout, "./mine.toml", "leading+defragment");
+    let text = checkout.run(2, "nightly search.toml --allow-programs --runs 2");
+    assert!(text.contains("defragment failed in all") && text.contains("no such table"), "{text}");
+    checkout.edit("mine.toml", "exit 1", "exit 0");
+    assert!(
+        checkout.run(0, "nightly search.toml --allow-programs --runs 1 --verbose").contains("defragment ×2")
+    );
+}
+
+#[apply(case)]
+fn a_search_checks_the_assertions_of_a_description() {
+    require(Needs::Steps);
+    let scenarios =
+        "defaults.scenarios = '''\n[quiet]\nsteps = \"pause n1\\nwait 1\\nassert answers <= 1\"\n'''";
+    let checkout = with_toy(scenarios, "");
+    let text = checkout.run(1, "test --system mine.toml --mode stepped --nodes 3 --runs 3 --jobs 1");
+    assert!(text.contains("out of bounds"), "{text}");
+}
+
+#[apply(case)]
+fn a_search_tolerates_no_death() {
+    let checkout = Checkout::with_python();
+    checkout.edit("dies-in-search.toml", "sleep 8", "sleep 3");
+    checkout.write("short.toml", "[short]\nsteps = \"partition follower\\nwait 3\"");
+    let text = checkout.run(1, "test --system dies-in-search.toml --scenario short.toml --nodes 3 --speed 1 --time-limit 4s --runs 3 --jobs 3");
+    assert_contains(&text, &["node crashed (FATAL: a committed entry is missing from the log)", "in 1 of"]);
+}
+
+#[apply(case)]
+fn a_seed_and_its_visits_have_one_plan_after_any_other_seeds_and_with_any_jobs_and_shards() {
+    let checkout = Checkout::new();
+    checkout.write("short.toml", "[short]\nnodes = [3]\nsteps = '{kill|pause|partition} follower'");
+    let run = "{ system = 'black-box', scenario = './short.toml', rate = 10 }";
+    checkout.write("suite.toml", &format!("entries = [{{ name = 'a', search = 'guided', run = {run} }}]"));
+    let rng = &mut rand_pcg::Pcg64Mcg::seed_from_u64(1);
+    // Seed 7 uses real time, and the others are stepped where that is possible.
+    for first in 5..=7 {
+        let shards = 8 - first;
+        for shard in 1..=shards {
+            let jobs = ["", "--jobs 1", "--jobs 3"][rng.random_range(0..3)];
+            let runs = 9 - first;
+            checkout.output(&format!(
+                "suite suite.toml --keep-files --seed {first} --runs {runs} --shard {shard}/{shards} {jobs}"
+            ));
+        }
+    }
+    let all = checkout.plans("results");
+    assert_eq!(all.len(), 4 + 3 + 2);
+    let mut by_seed = BTreeMap::new();
+    for plan in all {
+        assert!(plan.calibration.speed_max.is_some() && plan.date > 0);
+        let plan = Plan { date: 0, ..plan };
+        // A trial on a busy machine is not stored, so the next command may get another calibration, which is an input.
+        let inputs = (plan.seed, format!("{:?} {:?}", plan.calibration, plan.search));
+        assert_eq!(*by_seed.entry(inputs).or_insert(plan.clone()), plan);
+    }
+}
+
+#[apply(case)]
+fn a_stepped_run_asks_an_old_leader_before_it_steps_down() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    checkout.write("cut.toml", "[cut]\nnodes = [3]\nsteps = \"wait 1\\npartition leader\\nuntil successor\"");
+    let summary = checkout.json(1, "test --scenario cut.toml --mode stepped --bug stale-read --runs 4");
+    let counters = &summary["cases"][0]["covered"]["counters"];
+    assert!(counters["deposed_reads"].as_u64() >= Some(2), "{counters}");
+}
+
+#[apply(case)]
+fn the_end_of_a_search_abandons_a_slow_boot() {
+    let checkout = with_toy("node.boot_limit_s = 3600", "time.sleep(100000)");
+    let text = checkout.run(2, "test --system mine.toml --budget 5s --jobs 1 --speed 1 --mode real-time");
+    assert!(text.contains("the budget ended too early"), "{text}");
+}
+
+#[apply(case)]
 fn a_run_that_the_budget_cuts_short_counts_for_what_it_has_shown() {
     require(Needs::Steps);
-    let scratch = Scratch::new("search-cut-short");
-    let scenario = scratch.path().join("long.toml");
-    fs::write(&scenario, "[long]\nsteps = \"partition leader\\nwait 60000\"").expect("the file is ours");
+    let checkout = Checkout::new();
+    checkout.write_steps(3, "partition leader; wait 60000");
     for (bug, status, cut_short) in [("", 2, 1), ("--bug no-check-quorum", 1, 0)] {
-        let command = format!(
-            "test --scenario {} --nodes 3 --mode stepped --budget 20s --jobs 1 {bug}",
-            scenario.display()
+        let summary = checkout.json(
+            status,
+            &format!("test --scenario ./steps.toml --mode stepped --budget 20s --jobs 1 {bug}"),
         );
-        let summary = run(&scratch.path().join("results"), &command, status);
         let case = &summary["cases"][0];
         assert!(case["cut_short"] == cut_short && case["runs"] == 1 - cut_short, "{case}");
         assert_eq!(summary["failures"][0].is_null(), bug.is_empty(), "{summary}");

@@ -118,3 +118,34 @@ fn no_test_of_this_program_has_the_attribute_of_libtest_which_would_never_run() 
         assert!(code.lines().all(|line| line.trim() != "#[test]"), "{}: use #[apply(case)]", path.display());
     }
 }
+
+#[apply(case)]
+fn workspace_members_have_only_allowed_dependencies() {
+    let members = [
+        ("evidence", "checkers/evidence", &[][..]),
+        ("checkers", "checkers", &["evidence"]),
+        ("history-import", "checkers/import", &["checkers"]),
+        ("raft-kv", "cluster-under-test/raft-kv", &["evidence"]),
+        ("nemesis", "nemesis", &["evidence"]),
+        ("systems", "cluster-under-test/systems", &["evidence", "nemesis", "raft-kv"]),
+        ("harness", "harness", &["checkers", "history-import", "nemesis", "raft-kv", "systems"]),
+        ("self-test", "harness/self-test", &["checkers", "harness", "nemesis", "raft-kv", "systems"]),
+    ];
+    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
+    for (member, directory, allowed) in members {
+        let manifest = workspace.join(directory).join("Cargo.toml");
+        let text = fs::read_to_string(manifest).expect("every member has a manifest");
+        let depends = |other: &str| {
+            // Match only dependencies. Benchmarks without libtest have the line `harness = false`, which is no
+            // dependency.
+            let line = |line: &str| {
+                line.starts_with(&format!("{other}.workspace")) || line.starts_with(&format!("{other} = {{"))
+            };
+            text.lines().take_while(|line| *line != "[dev-dependencies]").any(line)
+        };
+        let others = members.map(|(name, ..)| name).into_iter().filter(|other| *other != member);
+        for other in others.filter(|other| depends(other)) {
+            assert!(allowed.contains(&other), "{member} must not depend on {other}");
+        }
+    }
+}

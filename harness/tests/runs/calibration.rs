@@ -1,0 +1,80 @@
+//! What the calibration measures and reports, and what `doctor` says about patterns.
+
+use test_runner::{Needs, require};
+
+use crate::support::{Checkout, run_command, with_toy};
+
+#[apply(case)]
+fn a_slow_first_start_is_calibrated_on_the_faulty_disk_and_outside_of_the_budget() {
+    require(Needs::Clocks);
+    require(Needs::Disks);
+    let script = "import signal\nsignal.alarm(10)\nwhile time.process_time() < 1.5: pass\nsignal.alarm(0)\nprint(os.path.realpath('.'), flush=True)";
+    let checkout = with_toy("settings.election_ms = 2000", script);
+    let text = checkout.run(2, "test --system mine.toml --nodes 1 --mode real-time --budget 1s --jobs 1");
+    assert!(text.contains("stopped") && text.contains("no failure in 0 runs"), "{text}");
+    run_command(0, checkout.program("grep", "-rq").args(["\"measures_disks\": true", "results"]));
+}
+
+#[apply(case)]
+fn a_boot_that_hangs_in_a_calibration_is_reported_and_not_stored() {
+    require(Needs::Steps);
+    let script = "if os.path.exists(sys.path[0] + '/hangs'): time.sleep(100000)";
+    let checkout = with_toy("node.boot_limit_s = 4", script);
+    let search = "test --system mine.toml --nodes 1 --speed 1 --budget 1s --jobs 1";
+    checkout.write("hangs", "");
+    let text = checkout.output(search);
+    assert!(text.contains("the calibration run with stepped time: n1 did not serve"), "{text}");
+    checkout.remove("hangs");
+    let text = checkout.output(&format!("{search} --results again"));
+    assert!(text.contains("does it work with stepped time") && !text.contains("did not serve"), "{text}");
+}
+
+#[apply(case)]
+fn doctor_shows_the_line_that_a_preset_almost_matches_and_the_timer_that_cannot_be_stepped() {
+    require(Needs::Steps);
+    let script = "import signal\nsignal.setitimer(signal.ITIMER_REAL, 100000)\nprint('became leader at term 2', flush=True)";
+    let checkout = with_toy("library = 'raft-rs'\nsettings.election_ms = 200", script);
+    let text = checkout.run(2, "doctor --system mine.toml");
+    assert!(
+        text.contains("leader.leader needs 'raft_id', which this line lacks: became leader at term 2"),
+        "{text}"
+    );
+    assert!(
+        text.lines().any(|line| line.contains("stepped time: NO") && line.contains("setitimer")),
+        "{text}"
+    );
+}
+
+#[apply(case)]
+fn a_crash_in_a_trial_is_reported_and_its_record_is_kept() {
+    let checkout = Checkout::new();
+    let node = "node.command = ['sh', '-c', 'kill -SEGV $$']";
+    checkout
+        .write("mine.toml", &format!("name = 'mine'\nabout = 'crashes'\nclient.http-kv.port = 8000\n{node}"));
+    for _ in 0..2 {
+        assert!(checkout.run(1, "test --system mine.toml").contains("calibrating"));
+        assert!(!checkout.events("death").is_empty());
+    }
+}
+
+#[apply(case)]
+fn a_search_skips_a_size_that_a_system_refuses_but_not_one_at_which_it_crashes() {
+    let fields = r"leader = { log = 'stdout', term = 'term (\d+)', leader = 'leads', follower = 'follows' }";
+    let script = "if nodes == 1: sys.exit('give at least one peer')\nprint('follows' if node > 1 else 'leads', 'term 1', flush=True)";
+    let checkout = with_toy(fields, script);
+    checkout.write("alone.toml", "[alone]\nnodes = [1, 3]\nsteps = 'wait 1'");
+    let run = "{ system = './mine.toml', scenario = './alone.toml', mode = 'real-time' }";
+    checkout.write(
+        "suite.toml",
+        &format!("entries = [{{ name = 'a', seed = 1, runs = 2, search = 'guided', run = {run} }}]"),
+    );
+    let search = || checkout.output("suite suite.toml --allow-programs --verbose");
+    for is_first in [true, false] {
+        let text = search();
+        assert!(text.contains("left out 1 node") && text.contains("runs by number of nodes: 3 ×2"), "{text}");
+        assert_eq!(text.contains("does it work with 1 node"), is_first, "{text}");
+    }
+    checkout.edit("mine.py", "sys.exit('give at least one peer')", "os.abort()");
+    let text = search();
+    assert!(text.contains("INVALID") && text.contains("in a calibration run"), "{text}");
+}

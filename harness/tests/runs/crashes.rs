@@ -1,0 +1,91 @@
+//! Nodes that panic, die or stop on purpose.
+
+use serde_json::json;
+use test_runner::{Needs, require};
+
+use crate::support::{Checkout, assert_contains, with_store};
+
+const RESTART: &str = "test --system store.toml --scenario one-kill.toml --seed 1 --rate 20";
+
+#[apply(case)]
+fn a_panic_without_a_newline_is_found() {
+    let checkout = with_store(2, r#"log("thread 'raft' panicked at src/log.rs:7:1: index out of range")"#);
+    checkout.run(1, &format!("{RESTART} --mode stepped"));
+    assert_eq!(checkout.finding("crashes")["anomalies"][0]["identity"], "index out of range at src/log.rs:N");
+}
+
+#[apply(case)]
+fn a_child_that_dies_of_sigsegv_is_a_crash_but_one_that_is_terminated_is_not() {
+    let checkout = with_store(1, "os.fork() or ctypes.string_at(0); os.fork() or os.kill(os.getpid(), 15)");
+    for mode in ["--mode stepped", "--speed 5"] {
+        checkout.run(1, &format!("{RESTART} {mode}"));
+        assert_eq!(checkout.violations("crashes"), ["node-crashed"]);
+        assert_eq!(checkout.events("child-crash").len(), 1);
+    }
+}
+
+#[apply(case)]
+fn nothing_waits_for_a_node_that_has_exited() {
+    let checkout = with_store(2, "open(data + '/starts', 'w').write('x'); os.abort()");
+    checkout.run(1, &format!("{RESTART} --mode stepped --recovery-limit 60"));
+    let end = checkout.events("phase").pop().expect("a phase");
+    assert!(end["phase"] == "end" && end["time"].as_u64() < Some(10_000_000_000), "{end}");
+    assert!(checkout.events("child-crash").is_empty());
+}
+
+#[apply(case)]
+fn only_an_exit_that_asks_for_a_retry_is_no_death() {
+    let test = format!("{RESTART} --mode stepped");
+    with_store(2, "sys.exit('cannot join yet')").run(0, &test);
+    assert_contains(&with_store(2, "sys.exit('damaged log')").run(2, &test), &["n1 died at"]);
+}
+
+#[apply(case)]
+fn retries_are_counted_and_limited() {
+    require(Needs::Steps);
+    let checkout = Checkout::with_python();
+    // One exit may precede the receipt of the heal, from which the retries are counted.
+    checkout.edit("store.py", "starts <= 12", "starts <= 13");
+    // The final heal, which begins a new count, must precede the retries.
+    checkout.edit("one-kill.toml", "wait 1.8s", "");
+    let text = checkout.run(2, &format!("{RESTART} --mode stepped --param flaw=retry --recovery-limit 60"));
+    assert!(
+        text.contains("expected exit of a node ×1") && text.contains("after the limit of 10 retries"),
+        "{text}"
+    );
+    assert_eq!(checkout.events("death").len(), 12);
+}
+
+#[apply(case)]
+fn a_stop_on_clock_skew_is_excused_only_with_its_declared_message() {
+    require(Needs::Steps);
+    let checkout = Checkout::with_python();
+    let store = checkout.edited("store.toml", "restart = true", "");
+    for (message, status, exceptions) in
+        [("the clock is off", 0, json!({ "expected-exit": 1 })), ("another message", 1, json!(null))]
+    {
+        let declared =
+            format!("[exceptions]\nstop-on-clock-skew = {{ reason = 'leases need it', log = '{message}' }}");
+        checkout.write("store.toml", &format!("{store}\n{declared}"));
+        let test = "test --system store.toml --mode stepped --seed 1 --rate 20 --param flaw=clock-guard";
+        checkout.run(status, &format!("{test} --scenario one-clock-step.toml --recovery-limit 5"));
+        assert_eq!(checkout.finding("crashes")["exceptions"], exceptions);
+    }
+}
+
+#[apply(case)]
+fn a_race_and_a_signal_below_a_script_count_although_the_node_keeps_running() {
+    let checkout = Checkout::with_python();
+    checkout.write("race", "WARNING: DATA RACE\nRead at 0x1 by goroutine 8:\n  main.apply()\n    /kv.go:9\n\nPrevious write at 0x1 by main goroutine:\n  main.step()\n    /kv.go:10\n");
+    checkout.write("script.sh", "cat $1/race >&2; sh -c 'kill -SEGV $$'; exec sleep 600");
+    checkout.write(
+        "mine.toml",
+        &(checkout.read("correct.toml") + "processes.other.command = ['sh', '{here}/script.sh', '{here}']"),
+    );
+    let text = checkout.run(1, "test --system mine.toml --nodes 1 --faults none --time-limit 1 --rate 50");
+    assert!(
+        text.contains("DATA RACE at main.apply and main.step") && text.contains("Segmentation fault"),
+        "{text}"
+    );
+    assert!(checkout.events("death").is_empty());
+}

@@ -1,0 +1,112 @@
+//! A stepped machine gives a program what Linux gives it, and no more.
+
+use std::time::UNIX_EPOCH;
+
+use serde_json::Value as Json;
+use test_runner::{Needs, require};
+
+use crate::support::{Checkout, STEPPED_ALONE, run_command, with_script};
+
+const ELECTION: &str = "test --system election.toml --mode stepped --seed 1 --nodes 3 --rate 20";
+
+fn with_disk_fault(fault: &str) -> Checkout {
+    require(Needs::Steps);
+    require(Needs::Disks);
+    let checkout = Checkout::with_python();
+    checkout.write_steps(3, &format!("wait 1; {fault}; wait 3; heal; wait 2"));
+    checkout
+}
+
+#[apply(case)]
+fn probes_see_the_same_natively_and_stepped_on_any_date() {
+    require(Needs::Steps);
+    let checkout = with_script("print(int(time.time()))\nimport probes");
+    let native = run_command(0, &mut checkout.program("python3", "probes.py"));
+    assert!(native.contains("True") && !native.contains("False"), "{native}");
+
+    let today = UNIX_EPOCH.elapsed().expect("it is later").as_secs();
+    checkout.run(0, STEPPED_ALONE);
+    let mut plan: Json = serde_json::from_str(&checkout.read("results/latest/plan.json")).expect("JSON");
+    // A certificate that was issued just before the run is valid in it.
+    assert!(plan["date"].as_u64() >= Some(today));
+    assert_eq!(checkout.read("results/latest/nodes/n1/stdout.log"), format!("{}\n{native}", plan["date"]));
+
+    plan["date"] = 1_000_000_000.into();
+    checkout.write("plan.json", &plan.to_string());
+    checkout.run(0, "test --plan plan.json --allow-programs");
+    assert_eq!(checkout.read("results/latest/nodes/n1/stdout.log"), format!("1000000000\n{native}"));
+}
+
+#[apply(case)]
+fn nodes_that_seed_their_timeouts_from_the_clock_elect_a_leader() {
+    require(Needs::Steps);
+    Checkout::with_python()
+        .run(0, &format!("{ELECTION} --scenario leader-cut-off --param variant=clock-seed"));
+}
+
+#[apply(case)]
+fn a_crash_with_a_dirty_shared_mapping_does_not_freeze_the_run() {
+    let checkout = with_disk_fault("disk-crash:operation=fsync:nth=1:unsynced=lost n1");
+    let began = std::time::Instant::now();
+    checkout.run(0, &format!("{ELECTION} --scenario steps.toml --param variant=mapped"));
+    // Only real time shows the freeze. It would last a minute, and the run takes about three seconds.
+    assert!(began.elapsed().as_secs() < 60);
+}
+
+#[apply(case)]
+fn only_a_description_can_have_an_unsynced_id_saved() {
+    let checkout = with_disk_fault("power-loss all");
+    let test = format!("{ELECTION} --scenario steps.toml --param variant=unsynced-id");
+    checkout.run(1, &test);
+    assert_eq!(checkout.events("death")[0]["cause"], "the file id is damaged");
+    let [failure] = &checkout.symptoms("results/latest")[..] else {
+        panic!("the outage follows from the deaths")
+    };
+    assert!(failure[0]["story"][0].to_string().contains("mentions: data/id"), "{failure:?}");
+    // The first process has logged its roles into the same file.
+    assert!(!checkout.events("death")[0]["log"].to_string().contains("became"));
+
+    checkout.edit("election.toml", "node.command", "node.sync_after_boot = true\nnode.command");
+    checkout.run(0, &test);
+    assert!(checkout.events("fault")[0]["receipt"].to_string().contains("sync_after_boot"));
+}
+
+#[apply(case)]
+fn what_the_harness_has_written_survives_a_power_loss() {
+    let checkout = with_disk_fault("power-loss:mode=strict all");
+    checkout.edit("election.toml", "node.command", "node.initial_files.'a/b/c/key' = 'secret'\nnode.command");
+    checkout.run(0, &format!("{ELECTION} --scenario steps.toml"));
+    assert_eq!(checkout.events("fault")[0]["effect"]["lost_unsynced"], Json::Null);
+}
+
+#[apply(case)]
+fn computing_takes_no_time_and_random_bytes_come_from_the_seed() {
+    require(Needs::Steps);
+    let script = "
+import socket
+began = time.monotonic()
+sum(range(1000000))
+listener = socket.create_server(('127.0.0.1', 0))
+ends = [socket.create_connection(listener.getsockname()), listener.accept()[0]]
+for turn in range(50):
+    for _ in 1, 2: ends[turn % 2].send(b'x')
+    ends[1 - turn % 2].recv(2, socket.MSG_WAITALL)
+select.select([], [], [], 0.25)
+print(round(time.monotonic() - began, 2), os.urandom(8), open('/dev/urandom', 'rb').read(8))";
+    let checkout = with_script(script);
+    let outputs = [1, 2].map(|_| {
+        let _ = std::fs::remove_file(checkout.path("done"));
+        checkout.run(0, STEPPED_ALONE);
+        checkout.read("results/latest/nodes/n1/stdout.log")
+    });
+    assert!(outputs[0].starts_with("0.25 "), "{outputs:?}");
+    assert_eq!(outputs[0], outputs[1]);
+}
+
+#[apply(case)]
+fn a_timer_in_real_time_ends_a_stepped_run_as_unknown() {
+    require(Needs::Steps);
+    let checkout = with_script("signal.alarm(1000)");
+    assert!(checkout.run(2, STEPPED_ALONE).contains("uses alarm"));
+    assert_eq!(checkout.finding("coverage")["doubts"][0]["reason"], "not-steppable");
+}

@@ -1,0 +1,126 @@
+//! The four cases with which the README opens, and the shrinking of its failure. The gate reads their stories from simulated runs,
+//! and the second tier runs the commands of the README.
+
+use std::process::Stdio;
+
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+use test_runner::{Needs, require};
+
+use crate::support::{Checkout, finish, wait_for};
+
+/// Requires these parts in this order.
+#[track_caller]
+fn assert_tells(text: &str, parts: &[&str]) {
+    let mut rest = text;
+    for part in parts {
+        let Some((_, after)) = rest.split_once(part) else {
+            panic!("`{part}` is missing or out of order:\n{text}")
+        };
+        rest = after;
+    }
+}
+
+const LEADER_RETURNS: [&str; 5] = [
+    "the leader n",
+    "was cut off from the other nodes for",
+    "won term",
+    "returned in term",
+    "dropped its log entries",
+];
+
+const WITHOUT_PRE_VOTE: [&str; 4] = ["campaigned", "PreVote is off: n", "deposed n", "won term"];
+
+const WITH_PRE_VOTE: [&str; 3] = ["asked for PreVotes", "PreVote is on: n", "stayed leader"];
+
+const TWO_LEADERS: &str =
+    "--bug half-quorum --nodes 3 --faults partition-halves --time-limit 4 --recovery-limit 3s";
+
+#[apply(case)]
+fn a_valid_run_tells_how_the_old_leader_returned() {
+    let checkout = Checkout::new();
+    assert_tells(&checkout.simulate(0, "--scenario returning-leader --rate 50"), &LEADER_RETURNS);
+    let explained = checkout.run(0, "explain results/latest");
+    assert_tells(
+        &explained,
+        &["No violation was found", "What happened", "he leader n", "won term", "followed n"],
+    );
+    assert!(!explained.contains("shrink"), "{explained}");
+}
+
+#[apply(case)]
+fn a_run_tells_what_pre_vote_did_to_a_returning_follower() {
+    let checkout = Checkout::new();
+    let scenario = "--rate 10 --scenario isolated-follower-returns --pre-vote";
+    assert_tells(&checkout.simulate(0, &format!("{scenario} off")), &WITHOUT_PRE_VOTE);
+    assert_tells(&checkout.simulate(0, &format!("{scenario} on")), &WITH_PRE_VOTE);
+}
+
+#[apply(case)]
+fn a_story_gives_the_rate_of_a_slow_clock() {
+    let checkout = Checkout::new();
+    let text = checkout.simulate(1, "--scenario ./slow-leader-clock.toml --reads lease");
+    assert_tells(&text, &["INVALID  stale read", "the clock of the leader n", "ran at 10 %", "won term"]);
+    assert_tells(&checkout.run(1, "explain results/latest"), &["rate_percent=10", "ran at 10 %"]);
+}
+
+#[apply(case)]
+fn the_worst_harm_is_the_headline_and_the_first_broken_rule_follows() {
+    let checkout = Checkout::new();
+    let text = checkout.simulate(1, TWO_LEADERS);
+    let headline = text.lines().find(|line| line.starts_with("  INVALID")).unwrap_or_default();
+    assert!(headline.contains("two leaders in one term"), "{text}");
+    assert!(headline.contains("lost write") || headline.contains("committed entry"), "{text}");
+    assert_tells(
+        &text,
+        &[headline, "origin   probably leader without a majority", "already led the same term"],
+    );
+    let explained = checkout.run(1, "explain results/latest");
+    let symptom = explained.lines().find_map(|line| line.strip_prefix("Symptom: ")).unwrap_or_default();
+    assert!(!symptom.is_empty() && headline.contains(symptom), "{explained}");
+}
+
+#[apply(case)]
+fn the_commands_that_open_the_readme_show_their_cases() {
+    require(Needs::Clocks);
+    let readme =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md")).expect("the README");
+    let mut commands = readme.lines().filter_map(|line| line.strip_prefix("$ harness "));
+    let checkout = Checkout::new();
+    let mut run = |status| checkout.run(status, commands.next().expect("the README has four commands"));
+    assert_tells(&run(0), &LEADER_RETURNS);
+    assert_tells(&run(0), &[&WITHOUT_PRE_VOTE[..], &WITH_PRE_VOTE].concat());
+    assert_tells(&run(1), &["INVALID  stale read", "the clock of the leader n", "ran at"]);
+    assert_tells(&run(1), &["INVALID", "two leaders in one term", "origin", "already led the same term"]);
+}
+
+#[apply(case)]
+fn the_history_of_the_readme_s_failure_shrinks_to_one_partition_despite_ctrl_c() {
+    use std::os::unix::process::CommandExt;
+
+    let reporter = Checkout::new();
+    reporter.run(1, "test --bug stale-read --faults partition:leader --seed 149948");
+    let maintainer = Checkout::new();
+    maintainer.write("history.jsonl", &reporter.read("results/latest/history.jsonl"));
+
+    // A terminal sends Ctrl-C to the whole process group, and so to the runs in progress.
+    let mut shrink = maintainer.command("shrink history.jsonl");
+    let shrink =
+        shrink.process_group(0).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it starts");
+    wait_for("a candidate that has failed", || {
+        let states = maintainer.find("results/shrink", "shrink.json");
+        states.iter().any(|state| maintainer.read_json(state)["accepted"][0].is_object())
+    });
+    killpg(Pid::from_raw(shrink.id().cast_signed()), Signal::SIGINT).expect("it is our child");
+    assert_tells(
+        &finish(0, shrink),
+        &["smallest", "partition leader", "interrupted; the same command continues"],
+    );
+
+    let text = maintainer.run(0, "shrink history.jsonl");
+    assert_tells(
+        &text,
+        &["needs partition", "partition leader", "no further simplification", "continuing after"],
+    );
+    assert!(!text.contains("  also "), "{text}");
+}

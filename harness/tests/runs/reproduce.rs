@@ -1,0 +1,95 @@
+//! `harness replay` and `harness shrink`.
+
+use test_runner::{Needs, require};
+
+use crate::support::{Checkout, assert_contains, wait_for, with_journal, with_store};
+
+const TEST: &str = "test --system ./journal.toml --scenario ./steps.toml";
+
+#[apply(case)]
+fn a_shrunk_scenario_keeps_its_parameters_and_its_replay_has_the_statuses_of_git_bisect() {
+    require(Needs::Disks);
+    let checkout = with_journal("power-loss n1");
+    checkout.write("build", "loss-at-restart");
+    checkout.run(1, &format!("{TEST} --param sync=on --seed 1"));
+    let text = checkout.run(0, "shrink results/latest --jobs 1");
+    assert!(text.contains("sync=on") && text.contains("needs kill\n"), "{text}");
+    let command = |label: &str| {
+        let line = text.lines().find(|line| line.starts_with(label)).expect(label);
+        Vec::from_iter(line.split_whitespace().skip(2)).join(" ")
+    };
+    for (bugs, status) in [("loss-at-restart", 1), ("does-not-boot", 125), ("", 0)] {
+        checkout.write("build", bugs);
+        checkout.run(status, &format!("{} --jobs 1", command("  replay ")));
+    }
+    checkout.run(0, &command("  run "));
+}
+
+#[apply(case)]
+fn replays_find_a_bug_whose_random_numbers_have_shifted() {
+    let checkout = with_journal("kill n1");
+    checkout.write("build", "rare-loss");
+    let fails = |seed: &u32| {
+        checkout.command(&format!("{TEST} --seed {seed}")).output().expect("it starts").status.code()
+            == Some(1)
+    };
+    (1..30).find(fails).expect("one seed in four fails");
+    checkout.write("build", "rare-loss draws-an-id");
+    let replayed = checkout.json(1, "replay results/latest --runs 21");
+    assert!(
+        replayed["rate"]["runs"] == 20 && (1..20).any(|hits| replayed["rate"]["hits"] == hits),
+        "{replayed}"
+    );
+}
+
+#[apply(case)]
+fn a_failure_is_replayed_in_parallel_and_a_killed_shrink_is_resumed() {
+    let checkout = with_journal("pause n1; heal; wait 1; kill n1");
+    checkout.write("build", "loss-at-restart");
+    checkout.run(1, &format!("{TEST} --seed 1"));
+    let replayed = checkout.json(1, "replay --runs 2 --jobs 2");
+    assert_eq!(replayed["reproduced"], 2, "{replayed}");
+    assert_ne!(replayed["runs"][0]["run"], replayed["runs"][1]["run"]);
+
+    let mut shrink = checkout.start("shrink --jobs 1");
+    wait_for("a candidate that has failed", || {
+        let states = checkout.find("results/shrink", "shrink.json");
+        states.iter().any(|state| checkout.read_json(state)["accepted"][0].is_object())
+    });
+    shrink.kill().and_then(|()| shrink.wait()).expect("it is our child");
+    let text = checkout.run(0, "shrink --budget 0");
+    assert_contains(&text, &["continuing after ", "reached the time limit"]);
+
+    let file = &checkout.find("results/shrink", "scenario.toml")[0];
+    let scenario = checkout.read(file);
+    let command = scenario.lines().next().expect("the first line has the command");
+    let (_, options) = command.split_once("scenario.toml ").expect(command);
+    checkout.run(1, &format!("test --scenario {file} {options}"));
+}
+
+#[apply(case)]
+fn shrinking_removes_the_limits_and_workloads_that_a_failure_does_not_need() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    let drawn =
+        "--workload register+set+lock --param segment_bytes=500,pipeline_max=4,request_timeout_ms=4000";
+    checkout.run(
+        1,
+        &format!("test --bug forget-vote --scenario leading+kill --mode stepped --nodes 3 --seed 1 {drawn}"),
+    );
+    checkout.run(0, "shrink results/latest");
+    let scenario = checkout.read(&checkout.find("results/shrink", "scenario.toml")[0]);
+    assert!(
+        !["segment_bytes", "pipeline_max", "workload"].iter().any(|word| scenario.contains(word)),
+        "{scenario}"
+    );
+    assert!(scenario.contains("request_timeout_ms=4000"), "a search does not try this parameter: {scenario}");
+}
+
+#[apply(case)]
+fn the_replay_of_a_stepped_outage_tries_real_time_too() {
+    let checkout = with_store(2, "time.sleep(9999)");
+    checkout.run(1, "test --system store.toml --scenario one-kill.toml --seed 1 --rate 20 --mode stepped --recovery-limit 2");
+    let text = checkout.run(1, "replay results/latest --allow-programs");
+    assert!(text.contains("once more, in real time") && text.contains("speed 1  in real time"), "{text}");
+}

@@ -1,0 +1,168 @@
+//! A series that is divided into shards, interrupted, resumed and merged has the result of an undivided one.
+
+use std::fs;
+
+use nix::sys::signal::Signal;
+use serde_json::{Value as Json, json};
+use test_runner::{Needs, require};
+
+use crate::series::{FAILING, NIGHT, PASSING};
+use crate::support::{Checkout, assert_contains, column, finish, send, wait_for};
+
+/// Interrupts one of two shards, continues it, and merges both. Each of the `cases` must have got its four seeds once.
+fn interrupt_resume_shard_and_merge(checkout: &Checkout, command: &str, cases: usize) -> Json {
+    let shard = |number| format!("{command} --runs 4 --jobs 1 --shard {number}/2");
+    let first = checkout.start(&shard(1));
+    wait_for("a finished run", || !checkout.finished_runs().is_empty());
+    send(Signal::SIGINT, &first);
+    assert_contains(&finish(255, first), &["interrupted; so far no failure"]);
+    let done = checkout.finished_runs();
+    assert_contains(&checkout.run(0, &shard(2)), &["  VALID"]);
+    let journals = checkout.find("results", "journal.jsonl");
+    let shards = Vec::from_iter(journals.iter().map(|path| path.trim_end_matches("/journal.jsonl")));
+    let merge = format!("report {} --results merged", shards.join(" "));
+    assert_contains(&checkout.run(255, &merge), &["shard 1of2 has not ended"]);
+
+    // A killed process can leave an incomplete last line.
+    checkout.write(&journals[0], &(checkout.read(&journals[0]) + "{\"work\":{\"ca"));
+    assert_contains(&checkout.run(0, &shard(1)), &["continuing after"]);
+    assert!(checkout.finished_runs().starts_with(&done), "finished runs are not repeated");
+    let summary = checkout.json(0, &merge);
+    assert_eq!(column(&summary["cases"], "runs"), vec![4; cases]);
+    let mut runs = checkout
+        .finished_runs()
+        .iter()
+        .map(|run| (run["case"].as_u64(), run["seed"].as_u64()))
+        .collect::<Vec<_>>();
+    runs.sort_unstable();
+    assert!(runs.windows(2).all(|pair| pair[0] != pair[1]), "{runs:?}");
+    let merged = format!(
+        "merged/{}/{}",
+        summary["suite"].as_str().expect("a name"),
+        summary["label"].as_str().expect("a name")
+    );
+    for file in ["index.html", "junit.xml", "summary.md"] {
+        assert!(checkout.read(&format!("{merged}/{file}")).contains("runs by checker"), "{file}");
+    }
+    summary
+}
+
+#[apply(case)]
+fn a_night_is_interrupted_resumed_sharded_and_merged() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    checkout.write_suite(PASSING);
+    checkout.append("nightly.toml", &format!("[[entries]]\nname = 'b'\nrun = {{ {PASSING} }}"));
+    interrupt_resume_shard_and_merge(&checkout, "nightly --night 2026-12-05", 2);
+    assert!(checkout.path("merged/nightly/history/2026-12-05.json").exists());
+}
+
+#[apply(case)]
+fn a_comparison_is_interrupted_resumed_sharded_and_merged_and_its_runs_are_cleaned() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    let summary = interrupt_resume_shard_and_merge(
+        &checkout,
+        "compare --a pre-vote=off --b pre-vote=on --mode stepped --faults none --nodes 1 --time-limit 2 --rate 10",
+        2,
+    );
+    let rise = summary["comparisons"]["compare"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .find(|row| row["counter"] == "term_rise");
+    assert_eq!(rise.map(|row| (&row["pairs"], &row["differs"])), Some((&json!(4), &json!(false))));
+    let plan = |side: usize| {
+        let run = summary["cases"][side]["samples"]["3"]["run"].as_str().expect("a path");
+        let mut plan: Json = serde_json::from_str(
+            &fs::read_to_string(format!("{run}/plan.json")).expect("every run has a plan"),
+        )
+        .expect("JSON");
+        // The limits of the checkers depend on PreVote.
+        plan["expectations"].take();
+        format!("{plan:#}")
+    };
+    assert_eq!(
+        plan(0)
+            .replace("\"pre_vote\": false", "\"pre_vote\": true")
+            .replace("\"pre-vote\": \"off\"", "\"pre-vote\": \"on\""),
+        plan(1)
+    );
+    assert!(
+        checkout
+            .read(&format!("merged/compare/{}/index.html", summary["label"].as_str().expect("a name")))
+            .contains("pre-vote=off: a typical run")
+    );
+    assert_contains(&checkout.run(0, "clean --keep 1"), &["7 runs deleted"]);
+}
+
+#[apply(case)]
+fn shards_have_the_result_of_the_whole_night_and_the_next_night_knows_its_failures() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    checkout.write_suite(FAILING);
+    checkout.append("nightly.toml", "expect = 'valid'");
+    let result = |summary: Json| {
+        let failures = summary["failures"].as_array().expect("a list").iter();
+        (
+            column(&summary["cases"], "invalid"),
+            Vec::from_iter(failures.map(|failure| json!([failure["violations"][0]["key"], failure["hits"]]))),
+        )
+    };
+    let whole = result(checkout.json(1, &format!("{NIGHT} --results whole")));
+    for shard in 1..=3 {
+        checkout.run(1, &format!("{NIGHT} --shard {shard}/3"));
+    }
+    let shards = [3, 1, 2].map(|shard| format!("results/nightly/2026-12-05-{shard}of3")).join(" ");
+    assert_eq!(result(checkout.json(1, &format!("report {shards}"))), whole);
+    let page = &checkout.find("results/nightly/2026-12-05/examples", "report.html")[0];
+    let example = page.trim_end_matches("/report.html");
+    assert_contains(&checkout.run(1, &format!("replay {example} --jobs 1")), &["has recurred"]);
+    assert_contains(
+        &checkout.run(1, "nightly --night 2026-12-06 --runs 1 --shrink-budget 0"),
+        &["open since 2026-12-05"],
+    );
+    // Neither a night without any run nor the repetition of a date forgets it.
+    assert_contains(&checkout.run(1, "nightly --night 2026-12-06 --budget 0"), &["no time left"]);
+}
+
+#[apply(case)]
+fn a_missing_repeated_foreign_or_killed_shard_is_never_green() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    checkout.write_suite(PASSING);
+    for shard in 1..=2 {
+        assert_contains(&checkout.run(0, &format!("{NIGHT} --shard {shard}/2")), &["no failure"]);
+    }
+    let [first, second] = ["results/nightly/2026-12-05-1of2", "results/nightly/2026-12-05-2of2"];
+    let both = format!("report {first} {second} --results merged");
+    assert_contains(&checkout.run(0, &both), &["no failure in 3 runs"]);
+    assert_contains(
+        &checkout.run(255, &format!("report {first} --results merged")),
+        &["shard 2of2 is missing"],
+    );
+    assert!(checkout.read("merged/nightly/2026-12-05/junit.xml").contains("<error"));
+    assert_contains(&checkout.run(254, &format!("report {first} {second} {first}")), &["named twice"]);
+
+    let file = format!("{second}/journal.jsonl");
+    let original = checkout.read(&file);
+    for (from, to, reason) in [
+        (r#""label":"2026-12-05""#, r#""label":"../../../x""#, "is not a shard"),
+        (r#""suite":"nightly""#, r#""suite":"../../x""#, "is not a shard"),
+        (r#""case":0"#, r#""case":7"#, "is not a shard"),
+        (r#""case":0"#, r#""case":"#, "line 3 is damaged"),
+        ("2026-12-05", "2026-12-06", "in the night"),
+        (r#""of":2"#, r#""of":3"#, "number of shards"),
+        ("one-kill", "another", "in the entries"),
+        (r#""harness":""#, r#""harness":"0"#, "build of the harness"),
+        (r#""the description":""#, r#""the description":"0"#, "in the description"),
+    ] {
+        checkout.write(&file, &original.replacen(from, to, 1));
+        assert_contains(&checkout.run(254, &both), &[reason]);
+    }
+    checkout.write(&file, &original[..original.find("{\"end\"").expect("it has ended")]);
+    assert_contains(&checkout.run(255, &both), &["shard 2of2 has not ended"]);
+    checkout.remove(&file);
+    assert_contains(&checkout.run(255, &both), &["contains no journal"]);
+    assert_contains(&checkout.run(255, &format!("report {second}")), &["contains no journal"]);
+}

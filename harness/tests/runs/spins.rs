@@ -1,0 +1,85 @@
+//! Nodes that keep a CPU busy: a spin is a violation, a long computation is not, and neither hides another failure.
+
+use crate::support::{Checkout, with_store};
+
+const RESTART: &str = "test --system store.toml --scenario one-kill.toml --seed 1 --rate 20";
+
+#[apply(case)]
+fn a_spin_hides_no_earlier_panic() {
+    let checkout = with_store(2, "panic(); spin()");
+    checkout.run(1, &format!("{RESTART} --mode stepped --recovery-limit 2"));
+    assert_eq!(checkout.violations("crashes"), ["node-panicked", "node-spins"]);
+    assert!(checkout.read("results/latest/nodes/n1/stacks.txt").contains("state R"));
+}
+
+#[apply(case)]
+fn a_thread_that_spins_beside_the_service_hides_no_lost_write() {
+    let checkout = with_store(2, "flaws = ['lose-data']; threading.Timer(1, spin).start()");
+    checkout.run(1, &format!("{RESTART} --mode stepped --recovery-limit 2 --keep-going"));
+    assert_eq!(checkout.violations("crashes"), ["node-spins"]);
+    assert_eq!(checkout.finding("linearizable")["verdict"], "invalid");
+}
+
+#[apply(case)]
+fn a_spin_in_real_time_is_not_blamed_on_the_machine() {
+    let checkout = with_store(2, "[os.fork() for _ in range(3)]; spin()");
+    checkout.run(1, &format!("{RESTART} --speed 5 --recovery-limit 10"));
+    assert_eq!(checkout.violations("crashes"), ["node-spins"]);
+}
+
+#[apply(case)]
+fn a_spin_that_the_budget_cuts_short_is_not_green_and_keeps_its_record() {
+    let checkout = with_store(2, "spin()");
+    let text =
+        checkout.run(2, &format!("{RESTART} --mode stepped --recovery-limit 600 --runs 1 --budget 60s"));
+    assert!(text.contains("possible spin") && text.contains("examples/possible-spin"), "{text}");
+}
+
+/// Like [`with_store`] for the second start, which these scenario lines and a second kill follow.
+fn killed_again(line: &str, steps: &str) -> Checkout {
+    let checkout = with_store(2, line);
+    checkout.edit("one-kill.toml", "heal\n", &format!("heal\n{steps}\nkill n1\nheal\n"));
+    checkout
+}
+
+#[apply(case)]
+fn a_kill_waits_for_the_end_of_a_long_computation() {
+    let line = "any(iter(lambda: time.process_time() > 3, None)); log('computed')";
+    // A millisecond passes for each half of a CPU second.
+    let checkout = killed_again(line, "wait 2ms");
+    checkout.run(0, &format!("{RESTART} --mode stepped"));
+    assert!(checkout.read("results/latest/nodes/n1/stderr.log").contains("computed"));
+    assert!(
+        checkout.read("results/latest/nodes/n1/stdout.log").contains("term 6"),
+        "it has started three times"
+    );
+}
+
+#[apply(case)]
+fn a_kill_hides_no_spin() {
+    for (line, steps, options) in [
+        ("spin()", "wait 0.5s", "--mode stepped --recovery-limit 2"),
+        ("threading.Timer(0.2, spin).start()", "wait 0.5s", "--mode stepped --recovery-limit 2"),
+        // While another fault is in force, the limit of a spin does not run.
+        ("spin()", "clock-rate n1\nwait 15s", "--speed 1 --recovery-limit 5"),
+    ] {
+        let checkout = killed_again(line, steps);
+        checkout.run(1, &format!("{RESTART} {options}"));
+        assert_eq!(checkout.violations("crashes"), ["node-spins"], "{line} with {options}");
+    }
+}
+
+#[apply(case)]
+fn a_long_computation_is_no_spin() {
+    let checkout = with_store(2, "any(iter(lambda: time.process_time() > 12, None))");
+    checkout.run(0, &format!("{RESTART} --mode stepped"));
+}
+
+#[apply(case)]
+fn a_server_that_polls_is_valid_in_real_time_and_cannot_be_stepped() {
+    let checkout = with_store(1, "os.fork() or spin()");
+    let test = "test --system store.toml --nodes 1 --faults none --time-limit 2 --rate 20";
+    checkout.run(0, test);
+    checkout.run(2, &format!("{test} --mode stepped"));
+    assert_eq!(checkout.finding("coverage")["doubts"][0]["reason"], "not-steppable");
+}

@@ -1,0 +1,89 @@
+//! What the tests share: a directory in which they run `harness` as a user would, small systems, and assertions.
+
+mod checkout;
+mod systems;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output};
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::Value as Json;
+
+pub(crate) use self::checkout::Checkout;
+pub(crate) use self::systems::{
+    STEPPED_ALONE, with_bundled, with_journal, with_script, with_store, with_toy,
+};
+
+/// The program under test.
+pub(crate) const HARNESS: &str = env!("CARGO_BIN_EXE_harness");
+
+/// The root of the repository.
+pub(crate) fn repository() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+/// Runs a command, requires this exit status, and returns what it has printed.
+#[track_caller]
+pub(crate) fn run_command(status: i32, command: &mut Command) -> String {
+    let output = command.output().expect("the program starts");
+    assert_eq!(output.status.code(), Some(status), "{:?}\n{}", command.get_args(), printed(&output));
+    printed(&output)
+}
+
+/// Waits for a process from [`Checkout::start`], requires this exit status, and returns what it has printed.
+#[track_caller]
+pub(crate) fn finish(status: i32, child: Child) -> String {
+    let output = child.wait_with_output().expect("it is our child");
+    assert_eq!(output.status.code(), Some(status), "{}", printed(&output));
+    printed(&output)
+}
+
+/// The standard output, followed by the standard error.
+pub(crate) fn printed(output: &Output) -> String {
+    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
+}
+
+/// Sends a signal to a process, but not to its children.
+pub(crate) fn send(signal: Signal, child: &Child) {
+    kill(Pid::from_raw(child.id().cast_signed()), signal).expect("it is our child");
+}
+
+/// Requires these parts, in any order.
+#[track_caller]
+pub(crate) fn assert_contains(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "`{part}` is missing from:\n{text}");
+    }
+}
+
+/// One field of each object in a list.
+pub(crate) fn column(list: &Json, field: &str) -> Vec<Json> {
+    list.as_array().into_iter().flatten().map(|object| object[field].clone()).collect()
+}
+
+/// Waits until the condition holds. The deadline only ends a test that hangs.
+#[track_caller]
+pub(crate) fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out while waiting for {what}");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+/// Copies a directory with its subdirectories.
+pub(crate) fn copy(from: &Path, to: &Path) {
+    fs::create_dir_all(to).expect("a temporary directory");
+    for entry in fs::read_dir(from).expect("it can be read") {
+        let entry = entry.expect("it can be read");
+        let target = to.join(entry.file_name());
+        if entry.path().is_dir() {
+            copy(&entry.path(), &target);
+        } else {
+            fs::copy(entry.path(), target).expect("a temporary file");
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Checkouts with a small system, to which a test adds the behaviour that it is about.
+
+use test_runner::{Needs, require};
+
+use super::{Checkout, copy, repository};
+
+/// A short stepped run of `mine.toml` on one node, without faults.
+pub(crate) const STEPPED_ALONE: &str =
+    "test --system mine.toml --mode stepped --seed 1 --nodes 1 --faults none --time-limit 2 --rate 20";
+
+/// `mine.toml` has these fields. Its nodes run the Python script, and then serve the registers of `toy.py` in `{shared}`.
+pub(crate) fn with_toy(fields: &str, script: &str) -> Checkout {
+    let checkout = Checkout::with_python();
+    let head = "import os, sys, threading, time, toy\nnode, nodes = map(int, sys.argv[2:])";
+    checkout.write("mine.py", &format!("{head}\n{script}\ntoy.serve()"));
+    let command = "node.command = ['python3', '-SB', '{here}/mine.py', '{shared}', '{id}', '{nodes}']";
+    checkout.write(
+        "mine.toml",
+        &format!("name = 'mine'\nabout = ''\n{command}\nclient.http-kv.port = 8080\n{fields}"),
+    );
+    checkout
+}
+
+/// `mine.toml` is a correct store with this Python script as a second process. The boot waits for the end of the script.
+pub(crate) fn with_script(script: &str) -> Checkout {
+    let checkout = Checkout::with_python();
+    checkout.write(
+        "beside.py",
+        &format!("import os, select, signal, time\n{script}\nopen('done', 'w')\ntime.sleep(9999)"),
+    );
+    let tables = r#"
+processes.beside.command = ["python3", "-uS", "{here}/beside.py"]
+steps = [{ command = ["test", "-e", "done"] }]
+"#;
+    checkout.write("mine.toml", &(checkout.read("correct.toml") + tables));
+    checkout
+}
+
+/// `store.toml` runs this line of Python at its start with this number, and is not restarted after an exit.
+pub(crate) fn with_store(start: u32, line: &str) -> Checkout {
+    require(Needs::Steps);
+    let checkout = Checkout::with_python();
+    checkout.edit("store.py", "if starts == 2:", &format!("if starts == {start}: {line}\nif starts == 2:"));
+    checkout.edit("store.toml", "restart = true", "");
+    checkout.write("flaws", "none");
+    checkout
+}
+
+/// `steps.toml` injects these faults into a stepped run, after a second of writes. `nightly.toml` does that with `journal.toml`.
+pub(crate) fn with_journal(steps: &str) -> Checkout {
+    require(Needs::Steps);
+    let checkout = Checkout::with_python();
+    checkout.write_steps(1, &format!("wait 1; {steps}"));
+    checkout.append("steps.toml", "prefers = 'mode=stepped,workload=fresh-register,rate=20,concurrency=2'");
+    checkout.write_suite("system = './journal.toml', scenario = './steps.toml'");
+    checkout
+}
+
+/// `mine.toml` is a copy of the description of this bundled system, under the name `mine`.
+pub(crate) fn with_bundled(system: &str) -> Checkout {
+    let checkout = Checkout::new();
+    copy(&repository().join("cluster-under-test/systems/bundled").join(system), checkout.root());
+    let renamed =
+        checkout.edited(&format!("{system}.toml"), &format!("name = \"{system}\""), "name = 'mine'");
+    checkout.write("mine.toml", &renamed);
+    checkout
+}
