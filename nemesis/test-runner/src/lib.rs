@@ -3,7 +3,8 @@
 //! Only a process with a single thread can enter a sandbox, and libtest starts threads. Separate processes also isolate
 //! the tests. A test cannot leave anything behind that makes another test fail, and the runner kills a test that hangs.
 //!
-//! Unlike libtest, this runner can also report a test as ignored when it finds out that the machine lacks something.
+//! Unlike libtest, this runner can also report a test as ignored when it finds out that the machine lacks something. Its last
+//! lines then say what was missing, and how many tests that has cost.
 //!
 //! The command line and the output are those of libtest-mimic, so `cargo test` and nextest work as usual.
 //!
@@ -26,10 +27,11 @@
 //! }
 //! ```
 
+use std::collections::BTreeMap;
 use std::io::{Read, Seek};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -174,14 +176,34 @@ fn instances() -> impl Iterator<Item = (String, &'static Test, &'static str)> {
     })
 }
 
-/// The environment variables that name the missing capabilities of the machine.
-static LACKS: LazyLock<Vec<(String, String)>> = LazyLock::new(|| {
-    let machine = Capabilities::probe(&tun()).expect("the harness has no defect");
-    let lacks = machine
-        .all()
-        .filter_map(|(needs, found)| Some((lack_variable(needs), found.as_ref().err()?.to_string())));
-    lacks.collect()
+/// The environment variables of each test. They name the missing capabilities of the machine.
+static ENVIRONMENT: LazyLock<Vec<(String, String)>> = LazyLock::new(|| {
+    let mut variables = Vec::new();
+    for (needs, found) in Capabilities::probe(&tun()).expect("the harness has no defect").all() {
+        if let Err(reason) = found {
+            variables.push((lack_variable(needs), reason.to_string()));
+        }
+    }
+    if let Some(path) = path_without_python_shim() {
+        variables.push(("PATH".to_owned(), path));
+    }
+    variables
 });
+
+/// For each reason, the number of tests that have called [`ignore`] with it.
+static NOT_RUN: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
+
+/// Returns a `PATH` on which the real `python3` comes first, if there is one.
+///
+/// Many nodes are Python scripts, and a shim such as pyenv's costs several times the start of the interpreter.
+fn path_without_python_shim() -> Option<String> {
+    let output = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output().ok()?;
+    let interpreter = String::from_utf8(output.stdout).ok()?;
+    let directory = Path::new(interpreter.trim()).parent()?;
+    let path = std::env::var("PATH").ok()?;
+    let first = std::env::split_paths(&path).find(|entry| entry.join("python3").exists())?;
+    Some(if first == directory { path } else { format!("{}:{path}", directory.display()) })
+}
 
 /// Runs the tests that the command line selects.
 fn run(mut arguments: Arguments, limit: Duration) -> ExitCode {
@@ -194,12 +216,17 @@ fn run(mut arguments: Arguments, limit: Duration) -> ExitCode {
     trials.sort_by(|one, other| one.name().cmp(other.name()));
     if !arguments.list {
         // The probe forks, so it must run before this process starts any thread.
-        LazyLock::force(&LACKS);
+        LazyLock::force(&ENVIRONMENT);
     }
     // libtest reads this variable, but libtest-mimic does not.
     arguments.test_threads =
         arguments.test_threads.or_else(|| std::env::var("RUST_TEST_THREADS").ok()?.parse().ok());
-    libtest_mimic::run(&arguments, trials).exit_code()
+    let conclusion = libtest_mimic::run(&arguments, trials);
+    for (reason, count) in &*NOT_RUN.lock().expect("counting cannot panic") {
+        let tests = if *count == 1 { "test" } else { "tests" };
+        eprintln!("warning: {count} {tests} did not run: {reason}");
+    }
+    conclusion.exit_code()
 }
 
 /// Runs a test in a new process, and kills it after the time `limit`.
@@ -207,7 +234,7 @@ fn run_in_child(name: &str, shows_output: bool, limit: Duration) -> Result<Compl
     // Do not use a pipe for the output: a process that the test leaves behind would keep the pipe open.
     let mut output = tempfile::tempfile()?;
     let mut command = again(TEST_ROLE);
-    command.arg(name).envs(LACKS.clone()).stdin(Stdio::null());
+    command.arg(name).envs(ENVIRONMENT.clone()).stdin(Stdio::null());
     if !shows_output {
         command.stdout(output.try_clone()?).stderr(output.try_clone()?);
     }
@@ -226,7 +253,11 @@ fn run_in_child(name: &str, shows_output: bool, limit: Duration) -> Result<Compl
     let text = String::from_utf8_lossy(&bytes);
     match status.code() {
         Some(0) => Ok(Completion::Completed),
-        Some(IGNORED) => Ok(Completion::Ignored { reason: text.lines().last().map(str::to_owned) }),
+        Some(IGNORED) => {
+            let reason = text.lines().last().unwrap_or("see the output above").to_owned();
+            *NOT_RUN.lock().expect("counting cannot panic").entry(reason.clone()).or_default() += 1;
+            Ok(Completion::Ignored { reason: Some(reason) })
+        }
         _ => Err(format!("{text}{status}, after {:.0?} of at most {limit:?}", began.elapsed()).into()),
     }
 }
