@@ -58,6 +58,7 @@ mod tests {
         // Without the finalizer, the hash of "a" is the published FNV-1a value af63dc4c8601ec8c.
         assert_eq!(Hasher::default().bytes(b"a").0, 0xaf63_dc4c_8601_ec8c);
         assert_eq!(Hasher::default().bytes(b"a").finish(), 0x82a2_a958_a9be_ce5b);
+        assert_eq!(Hasher::default().field(b"a").finish(), 0xdea1_3a43_1626_96b9);
         assert_ne!(
             Hasher::default().field(b"ab").field(b"c").finish(),
             Hasher::default().field(b"a").field(b"bc").finish()

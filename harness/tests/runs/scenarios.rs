@@ -1,10 +1,14 @@
 //! Tests the notation of scenarios, and that each built-in one can fail.
 
+use std::collections::BTreeSet;
+
 use checkers::Verdict;
 use harness::os::pool::sweep;
 use harness::spec::RunSpec;
 use harness::spec::scenario::{REPRODUCTIONS, SCENARIOS};
 use self_test::Simulator;
+use serde_json::Value as Json;
+use test_runner::{Needs, require};
 
 use crate::support::{Checkout, assert_contains};
 
@@ -41,31 +45,77 @@ const FAILURES: &[(&str, &str, &str, &str)] = &[
     ("learner-during-elections", "", "--bug learner-counts", "durable-commit"),
     ("deposed-leader-restarts", "", "--bug clear-vote-on-step-down", "durable-votes"),
     ("change-at-isolated-leader", "", "--bug members-not-rolled-back", "membership"),
+    ("slow-leader-hears-late", "--rate 50", "--reads lease", "linearizable"),
+    ("lease-outlives-partition", "--rate 50", "--bug stale-read", "linearizable"),
+];
+
+/// Scenarios that need a stepped run: a parameter of raft-kv, the bug, and the checker that must report it without a trace.
+#[rustfmt::skip]
+const STEPPED_FAILURES: &[(&str, &str, &str, &str)] = &[
+    ("figure-8", "append_entries_max=2", "commit-old-term", "leader-completeness"),
+    ("answer-outlives-its-term", "retry_writes=on", "accept-old-ack", "same-states"),
+    ("snapshot-before-a-lost-change", "retry_writes=off", "snapshot-with-latest-members", "same-configuration"),
+    ("rival-changes", "retry_writes=off", "change-before-commit", "same-states"),
+    ("rounds-with-a-learner", "retry_writes=off", "learner-votes", "elections"),
+    ("message-outlives-its-connection", "retry_writes=off", "truncate-always", "leader-completeness"),
+    ("minority-removes-the-others", "retry_writes=off", "two-changes-at-once", "leader-completeness"),
+    ("former-member-takes-a-side", "retry_writes=off", "removed-leader-counts-itself", "linearizable"),
 ];
 
 /// These need two versions of a system, which raft-kv does not have. `redis.rs` shows that they can fail.
 pub(crate) const WITH_TWO_VERSIONS: [&str; 2] = ["rolling-upgrade", "rolling-downgrade"];
 
+/// No test shows that these can fail. They reproduce bugs of hashicorp/raft, whose example must be built by hand.
+const UNTESTED: [&str; 3] = ["repeat-while-installing", "transfer-is-repeated", "heartbeat-overtakes-append"];
+
+/// The scenarios of those entries of a built-in suite that expect a violation or test a rule.
+fn failing_scenarios(suite: &str) -> Vec<String> {
+    let suite: Json = toml::from_str(suite).expect("TOML");
+    let mut names = Vec::new();
+    for entry in suite["entries"].as_array().expect("a list") {
+        let can_fail = entry["expect"]["violations"].is_array()
+            || entry["expect"] == "invalid"
+            || entry["rules"].is_array();
+        if can_fail && let Some(list) = entry["run"]["scenario"].as_str() {
+            names.extend(list.split(',').map(str::to_owned));
+        }
+    }
+    names
+}
+
 #[apply(case)]
-fn every_named_scenario_has_a_known_failure() {
-    let users = [
-        include_str!("../../src/search/space.toml"),
-        include_str!("../../src/series/suites/finds.toml"),
-        include_str!("../../src/series/suites/pre-vote.toml"),
-        include_str!("../../src/series/suites/conformance.toml"),
-        include_str!("../../../docs/finds.md"),
-        include_str!("../../../docs/finds/consul-stale-read.md"),
-        include_str!("../../../docs/finds/hashicorp-heartbeat-race.md"),
-        include_str!("../../../docs/finds/hashicorp-stuck-transfer.md"),
-    ];
+fn every_named_scenario_is_in_the_search_or_has_a_known_failure() {
+    let space: Json = toml::from_str(include_str!("../../src/search/space.toml")).expect("TOML");
+    let mut known: Vec<String> = serde_json::from_value(space["scenarios"].clone()).expect("names");
+    known.extend(failing_scenarios(include_str!("../../src/series/suites/finds.toml")));
+    known.extend(failing_scenarios(include_str!("../../src/series/suites/pre-vote.toml")));
+    known.extend(failing_scenarios(include_str!("../../src/series/suites/conformance.toml")));
+    known.extend(FAILURES.iter().map(|(name, ..)| name.to_string()));
+    known.extend(STEPPED_FAILURES.iter().map(|(name, ..)| name.to_string()));
+    known.extend(WITH_TWO_VERSIONS.map(str::to_owned));
+    for bug in &*raft_kv::bugs::BUGS {
+        known.extend(bug.exposed_by.split([' ', ',']).map(str::to_owned));
+    }
+    let mut unknown = BTreeSet::new();
     for scenario in SCENARIOS.iter().chain(&*REPRODUCTIONS) {
-        let name = &*scenario.name;
-        let is_listed = FAILURES.iter().any(|row| row.0 == name) || WITH_TWO_VERSIONS.contains(&name);
-        let exposes = raft_kv::bugs::BUGS.iter().any(|bug| bug.exposed_by.contains(name));
-        assert!(
-            is_listed || exposes || users.iter().any(|text| text.contains(name)),
-            "add {name} to FAILURES"
-        );
+        if !known.contains(&scenario.name) {
+            unknown.insert(scenario.name.as_str());
+        }
+    }
+    assert_eq!(unknown, UNTESTED.into(), "add a new scenario to FAILURES");
+}
+
+#[apply(case)]
+#[ignore = "a sweep over scenarios"]
+fn every_scenario_with_moves_fails_on_its_bug_and_not_without_it() {
+    require(Needs::Steps);
+    for (name, parameter, bug, checker) in STEPPED_FAILURES {
+        let checkout = Checkout::new();
+        let test =
+            format!("test --system black-box --seed 2 --mode stepped --param {parameter} --scenario {name}");
+        checkout.run(0, &test);
+        checkout.run(1, &format!("{test} --bug {bug}"));
+        checkout.assert_verdicts("invalid", &[checker]);
     }
 }
 

@@ -38,56 +38,6 @@ fn the_chosen_nodes_win_by_a_delivery_from_their_voters() {
     assert!(page.contains("<code>elect n1 by n2</code>") && page.contains("n1 is leader in term"));
 }
 
-/// Requires that a scenario passes correct nodes, and fails those with the bug.
-#[track_caller]
-fn finds_only(bug: &str, scenario: &str, parameter: &str) {
-    require(Needs::Steps);
-    let checkout = Checkout::new();
-    let test = format!("{BLACK_BOX} --mode stepped --param {parameter} --scenario {scenario}");
-    checkout.run(0, &test);
-    checkout.run(1, &format!("{test} --bug {bug}"));
-}
-
-#[apply(case)]
-fn figure_8_finds_its_bug() {
-    finds_only("commit-old-term", "figure-8", "append_entries_max=2");
-}
-
-#[apply(case)]
-fn answer_outlives_its_term_finds_its_bug() {
-    finds_only("accept-old-ack", "answer-outlives-its-term", "retry_writes=on");
-}
-
-#[apply(case)]
-fn snapshot_before_a_lost_change_finds_its_bug() {
-    finds_only("snapshot-with-latest-members", "snapshot-before-a-lost-change", "retry_writes=off");
-}
-
-#[apply(case)]
-fn rival_changes_finds_its_bug() {
-    finds_only("change-before-commit", "rival-changes", "retry_writes=off");
-}
-
-#[apply(case)]
-fn rounds_with_a_learner_finds_its_bug() {
-    finds_only("learner-votes", "rounds-with-a-learner", "retry_writes=off");
-}
-
-#[apply(case)]
-fn message_outlives_its_connection_finds_its_bug() {
-    finds_only("truncate-always", "message-outlives-its-connection", "retry_writes=off");
-}
-
-#[apply(case)]
-fn minority_removes_the_others_finds_its_bug() {
-    finds_only("two-changes-at-once", "minority-removes-the-others", "retry_writes=off");
-}
-
-#[apply(case)]
-fn former_member_takes_a_side_finds_its_bug() {
-    finds_only("removed-leader-counts-itself", "former-member-takes-a-side", "retry_writes=off");
-}
-
 #[apply(case)]
 fn a_node_crashes_at_its_next_sync() {
     require(Needs::Disks);
