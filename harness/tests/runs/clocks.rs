@@ -3,7 +3,7 @@
 use serde_json::Value as Json;
 use test_runner::{Needs, require};
 
-use crate::support::{Checkout, assert_contains, with_toy};
+use crate::support::{Checkout, QUICK, assert_contains, with_toy};
 
 #[apply(case)]
 fn correct_raft_is_valid_under_clock_faults() {
@@ -13,7 +13,7 @@ fn correct_raft_is_valid_under_clock_faults() {
         ["clock-step:clock=both", "clock-rate:clock=both", "clock-freeze:clock=both", "clock-strobe"];
     let steps = faults.map(|fault| format!("{fault} one; until injected; wait 1; heal; until healed"));
     checkout.write_steps(3, &steps.join("; "));
-    checkout.run(0, "test --seed 5 --rate 20 --scenario ./steps.toml");
+    checkout.run(0, "test --seed 5 --rate 20 --workload set --scenario ./steps.toml");
     assert_eq!(checkout.proven_effects().len(), faults.len());
 }
 
@@ -22,11 +22,10 @@ fn election_timeouts_follow_the_clock_of_the_node() {
     require(Needs::Steps);
     let checkout = Checkout::new();
     // A follower campaigns one to two election timeouts after the last heartbeat, by its own clock.
-    for (rate_percent, expected_ms) in [(400, 150..550), (40, 2400..5100)] {
+    for (rate_percent, expected_ms) in [(300, 30..220), (40, 680..1550)] {
         let skew = format!("clock-rate:clock=monotonic:rate_percent={rate_percent} followers");
         checkout.write_steps(3, &format!("{skew}; wait 2; kill leader; until successor within 20"));
-        checkout
-            .run(0, "test --seed 1 --mode stepped --rate 10 --election-timeout 1s --scenario ./steps.toml");
+        checkout.run(0, QUICK);
         let delay_ms = first_campaign_ms(&checkout);
         assert!(expected_ms.contains(&delay_ms), "{delay_ms} ms at {rate_percent} %");
     }
@@ -64,8 +63,10 @@ fn a_fault_on_the_leader_waits_for_its_successor_on_fast_clocks() {
     require(Needs::Clocks);
     let checkout = Checkout::new();
     checkout.write_steps(3, "partition leader; until successor within 200; until 20 answers within 200");
-    let report =
-        checkout.json(0, "test --system black-box --speed 3 --seed 1 --rate 30 --scenario ./steps.toml");
+    let report = checkout.json(
+        0,
+        "test --system black-box --speed 3 --seed 1 --workload set --rate 30 --scenario ./steps.toml",
+    );
     assert!(report["leader_changes"].as_u64() >= Some(1), "{report}");
     assert_contains(&checkout.read("results/latest/history.jsonl"), &["successor, after"]);
     assert_eq!(checkout.plans("results")[0].speed(), 3);

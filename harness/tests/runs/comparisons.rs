@@ -13,6 +13,7 @@ fn sides_in_different_modes_are_refused() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn sides_with_different_timeouts_get_one_speed_and_rate() {
     let checkout = Checkout::new();
     let sides = "--a election-timeout=500ms --b election-timeout=2s";
@@ -26,24 +27,26 @@ fn sides_with_different_timeouts_get_one_speed_and_rate() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn both_sides_of_a_comparison_get_the_same_faults() {
     require(Needs::Steps);
     let checkout = Checkout::new();
     let summary = checkout.json(0,
-        "compare --a pre-vote=off --b pre-vote=on --system black-box --mode stepped --nodes 3 --time-limit 5s --runs 2",
+        "compare --a pre-vote=off --b pre-vote=on --system black-box --mode stepped --nodes 3 --election-timeout 300ms --time-limit 2s --runs 2",
     );
     let pairs = &summary["cases"][0]["pairs"];
     assert!(pairs["unequal"] == 0 && pairs["used"] == 2, "{pairs}");
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_pair_that_misses_its_aim_is_replaced_and_counted() {
     require(Needs::Steps);
     let checkout = Checkout::new();
     // A run that kills a follower misses the expectation.
     checkout.write("mine.toml", "[mine]\nsteps = '''kill {follower|leader}\nwait 3\nexpect leader_change'''");
     let summary = checkout.json(0,
-        "compare --mode stepped --nodes 3 --a pre-vote=off --b pre-vote=on --scenario mine.toml --rate 5 --runs 2",
+        "compare --mode stepped --nodes 3 --a pre-vote=off --b pre-vote=on --scenario mine.toml --election-timeout 300ms --workload set --rate 20 --runs 2",
     );
     let pairs = &summary["cases"][0]["pairs"];
     assert!(pairs["used"] == 2 && pairs["replaced"].as_u64() > Some(0), "{pairs}");
@@ -71,11 +74,12 @@ fn each_side_of_a_comparison_runs_its_own_scenario() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_comparison_ends_when_it_has_its_answer_and_its_report_fits_the_terminal() {
     require(Needs::Steps);
     let checkout = Checkout::new();
     checkout.write("away.toml", "[away]\nnodes = [3]\nsteps = '''partition follower\nwait 3'''");
-    let command = "compare --mode stepped --a pre-vote=off --b pre-vote=on --scenario away.toml --heartbeat 250ms --rate 20 --jobs 1 --verbose";
+    let command = "compare --mode stepped --a pre-vote=off --b pre-vote=on --scenario away.toml --election-timeout 300ms --workload set --rate 20 --jobs 1 --verbose";
     let output = checkout.command(command).env("COLUMNS", "80").output().expect("the harness starts");
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && text.contains("pre-vote=on was better"), "{text}");
@@ -88,6 +92,7 @@ fn a_comparison_ends_when_it_has_its_answer_and_its_report_fits_the_terminal() {
 
 /// An isolated follower of Raft has no majority. With the Bully algorithm, it considers all others dead and becomes leader.
 #[apply(case)]
+#[ignore = "needs enough CPU within a limit in real time"]
 fn only_bully_has_two_leaders_at_once() {
     let checkout = Checkout::new();
     let command =

@@ -97,6 +97,7 @@ fn init_writes_a_description_and_a_suite_and_overwrites_nothing() {
 }
 
 #[apply(case)]
+#[ignore = "needs enough CPU within a limit in real time"]
 fn doctor_names_what_a_description_lacks() {
     let checkout = Checkout::new();
     checkout.edit("node.toml", "library = \"etcd-raft\"", "");

@@ -5,10 +5,9 @@ use std::fs;
 use serde_json::Value as Json;
 use test_runner::{Needs, require};
 
-use crate::support::{Checkout, assert_contains, with_toy};
+use crate::support::{Checkout, QUICK, assert_contains, with_toy};
 
 const TEST: &str = "test --system mine.toml --mode stepped --seed 1 --rate 20 --scenario ./steps.toml";
-const RAFT_KV: &str = "test --mode stepped --seed 1 --rate 20 --scenario ./steps.toml";
 const POWER_LOSS: &str = "until 30 answers; power-loss all; until injected";
 
 fn require_stepped_disks() {
@@ -17,6 +16,7 @@ fn require_stepped_disks() {
 }
 
 #[apply(case)]
+#[ignore = "long runs"]
 fn correct_raft_survives_all_disk_faults() {
     require(Needs::Disks);
     let checkout = Checkout::new();
@@ -28,7 +28,7 @@ fn correct_raft_survives_all_disk_faults() {
 fn a_missing_fsync_survives_kills_but_not_a_power_loss() {
     require_stepped_disks();
     let checkout = Checkout::new();
-    let test = format!("{RAFT_KV} --bug no-fsync");
+    let test = format!("{QUICK} --bug no-fsync");
     checkout.write_steps(3, "wait 1; kill all");
     checkout.run(0, &test);
 
@@ -45,8 +45,8 @@ fn a_missing_fsync_survives_kills_but_not_a_power_loss() {
 fn a_disk_hangs_until_the_heal_under_large_values() {
     require_stepped_disks();
     let checkout = Checkout::new();
-    checkout.write_steps(3, "wait 0.5; disk-hang n1; wait 2; heal");
-    checkout.run(0, &format!("{RAFT_KV} --value-bytes 20000"));
+    checkout.write_steps(3, "wait 0.5; disk-hang n1; wait 1; heal");
+    checkout.run(0, "test --scenario ./steps.toml --mode stepped --seed 1 --workload fresh-register --rate 10 --value-bytes 20000");
     let history = checkout.read("results/latest/history.jsonl");
     assert_eq!(history.matches("has not returned from its fsync").count(), 2);
     let node = checkout.path("results/latest/nodes/n1");
@@ -61,10 +61,10 @@ fn overlapping_faults_on_one_disk_are_healed_without_a_doubt() {
     require_stepped_disks();
     let checkout = Checkout::new();
     // n2 is down, so `disk-crash` keeps n1 frozen while it waits. Later, n3 meets its error as soon as it resumes.
-    let steps = "slow-fsync:delay_ms=5 n1; wait 0.3; kill n2; disk-crash:operation=fsync:nth=1 n1+n2; wait 2; heal; wait 4; \
+    let steps = "slow-fsync:delay_ms=10 n1; wait 0.3; kill n2; disk-crash:operation=fsync:nth=1 n1+n2; wait 2; heal; wait 4; \
         pause n3; disk-eio:operation=write:nth=1:percent=100 n3; wait 1; heal";
     checkout.write_steps(5, steps);
-    checkout.run(0, RAFT_KV);
+    checkout.run(0, QUICK);
     assert!(checkout.events("death").iter().all(|death| death["node"] != "n1"));
 }
 

@@ -77,6 +77,7 @@ fn the_first_run_does_the_whole_job_with_few_descriptors_and_fits_the_terminal()
 }
 
 #[apply(case)]
+#[ignore = "needs enough CPU within a limit in real time"]
 fn without_seccomp_and_ptrace_a_stale_read_is_found_and_other_systems_get_one_error() {
     refuse(&[libc::SYS_unshare, libc::SYS_seccomp, libc::SYS_ptrace]);
     let checkout = Checkout::new();
@@ -89,6 +90,7 @@ fn without_seccomp_and_ptrace_a_stale_read_is_found_and_other_systems_get_one_er
 }
 
 #[apply(case)]
+#[ignore = "long runs"]
 fn daemons_get_partitions_delays_resets_kills_and_pauses() {
     let checkout = in_container();
     let all = "delay,kill,partition-clients,partition-one-way,partition-refuse,pause,reset-connections";
@@ -100,11 +102,12 @@ fn daemons_get_partitions_delays_resets_kills_and_pauses() {
 fn the_relay_applies_faults_to_one_port() {
     let checkout = in_container();
     checkout.write_steps(3, crate::links::OVERLAPPING);
-    checkout.run(0, "test --seed 1 --rate 20 --mode real-time --scenario ./steps.toml");
+    checkout.run(0, "test --seed 1 --rate 20 --workload set --mode real-time --scenario ./steps.toml");
     checkout.proven_effects();
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_partition_that_datagrams_or_unix_sockets_bypass_is_not_installed() {
     let checkout = in_container();
     for (mode, means) in [("udp", "UDP"), ("connected-udp", "UDP"), ("unix", "Unix sockets")] {

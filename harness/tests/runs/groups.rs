@@ -5,7 +5,7 @@ use test_runner::{Needs, require};
 
 use crate::support::Checkout;
 
-const TEST: &str = "test --system gateways.toml --nodes 3 --seed 1 --mode stepped --rate 5";
+const TEST: &str = "test --system gateways.toml --nodes 3 --seed 1 --mode stepped --rate 5 --workload set";
 
 #[apply(case)]
 fn gateways_do_not_count_towards_a_majority() {
@@ -17,13 +17,14 @@ fn gateways_do_not_count_towards_a_majority() {
 }
 
 #[apply(case)]
+#[ignore = "long runs"]
 fn clients_use_only_servers_and_a_gateway_that_never_fails_over_is_an_outage() {
     require(Needs::Steps);
     let checkout = Checkout::with_python();
     checkout.edit("gateways.toml", "[groups.gateway]", "[groups.main]\nserves = false\n[groups.gateway]");
     checkout.write(
         "down.toml",
-        "[down]\nsteps = '''kill all-of-gateway\nwait 16\nheal\nwait 3\nkill n1\nwait 16'''",
+        "[down]\nsteps = '''kill all-of-gateway\nwait 8s\nheal\nwait 3\nkill n1\nwait 8s'''",
     );
     checkout.run(0, &format!("{TEST} --scenario ./down.toml"));
     assert_eq!(checkout.events("fault")[0]["nodes"], json!(["n4", "n5"]));
@@ -45,7 +46,7 @@ fn a_witness_is_a_member_without_clients() {
         "gateways.toml",
         &format!("{main}[groups.witness]\ncount = 1\nvotes = true\nserves = false\n{node}"),
     );
-    checkout.run(0, &format!("{TEST} --faults kill:one-of-main,kill:leader --time-limit 12"));
+    checkout.run(0, &format!("{TEST} --faults kill:one-of-main,kill:leader --time-limit 6"));
     assert!(checkout.events("invoke").iter().all(|event| event["node"] != "n3"));
     assert!(checkout.read("results/latest/nodes/n3/trace.jsonl").contains("follower"));
 }

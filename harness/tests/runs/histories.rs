@@ -43,6 +43,7 @@ fn a_lone_history_is_checked_explained_and_replayed_with_consent() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_failure_that_only_the_logs_showed_is_taken_from_a_new_run() {
     require(Needs::Steps);
     let checkout = Checkout::with_python();

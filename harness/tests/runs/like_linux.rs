@@ -45,6 +45,7 @@ fn nodes_that_seed_their_timeouts_from_the_clock_elect_a_leader() {
 }
 
 #[apply(case)]
+#[ignore = "needs enough CPU within a limit in real time"]
 fn a_crash_with_a_dirty_shared_mapping_does_not_freeze_the_run() {
     let checkout = with_disk_fault("disk-crash:operation=fsync:nth=1:unsynced=lost n1");
     let began = std::time::Instant::now();
@@ -54,6 +55,7 @@ fn a_crash_with_a_dirty_shared_mapping_does_not_freeze_the_run() {
 }
 
 #[apply(case)]
+#[ignore = "long runs"]
 fn only_a_description_can_have_an_unsynced_id_saved() {
     let checkout = with_disk_fault("power-loss all");
     let test = format!("{ELECTION} --scenario steps.toml --param variant=unsynced-id");

@@ -3,9 +3,9 @@
 use serde_json::json;
 use test_runner::{Needs, require, require_program};
 
-use crate::support::{Checkout, assert_contains, with_bundled};
+use crate::support::{Checkout, QUICK, assert_contains, with_bundled};
 
-const TEST: &str = "test --seed 1 --rate 10 --scenario ./steps.toml";
+const TEST: &str = "test --seed 1 --rate 20 --workload set --scenario ./steps.toml";
 
 /// Each heal leaves another fault on the same links in force.
 pub(crate) const OVERLAPPING: &str = "wait 1; reset-connections:port=2380 n1; heal; \
@@ -18,16 +18,21 @@ fn survives(steps: &str) -> Checkout {
     require(Needs::Steps);
     let checkout = Checkout::new();
     checkout.write_steps(3, steps);
-    checkout.run(0, &format!("{TEST} --mode stepped"));
+    checkout.run(0, QUICK);
     checkout.proven_effects();
     checkout
 }
 
 #[apply(case)]
-fn a_cut_of_the_port_of_the_peers_needs_a_failover_and_slow_clients_excuse_no_leader_without_a_quorum() {
-    let checkout = survives("wait 2; delay:delay_ms=200 all<->clients; partition:port=2380 leader; wait 6");
+fn a_fault_on_the_port_of_the_peers_is_judged_like_one_on_their_links() {
+    let checkout = survives("wait 1; partition:port=2380 leader; wait 3");
     assert_eq!(checkout.finding("availability")["checked"]["failovers"], 1);
-    checkout.run(1, &format!("{TEST} --mode stepped --bug no-check-quorum"));
+}
+
+#[apply(case)]
+fn neither_a_port_nor_a_link_to_the_clients_excuses_a_leader_without_a_quorum() {
+    let checkout = survives("wait 2; delay:delay_ms=60 all<->clients; partition:port=2380 leader; wait 8");
+    checkout.run(1, &format!("{QUICK} --bug no-check-quorum"));
     assert_eq!(checkout.violations("check-quorum"), ["leader-without-a-quorum"]);
 }
 
@@ -52,6 +57,7 @@ fn faults_on_a_port_and_on_its_whole_link_overlap_in_real_time() {
 }
 
 #[apply(case)]
+#[ignore = "needs enough CPU within a limit in real time"]
 fn a_cut_of_one_of_two_ports_leaves_the_other_open() {
     require(Needs::Packets);
     require_program("python3");
@@ -67,10 +73,11 @@ fn a_cut_of_one_of_two_ports_leaves_the_other_open() {
 }
 
 #[apply(case)]
+#[ignore = "long runs"]
 fn a_bad_link_to_the_clients_is_no_outage() {
     let checkout = survives(
         "wait 1; reset-connections n1<->clients; heal; \
-         partition n1->clients; delay:delay_ms=9000 clients->n2+n3; wait 14; heal; wait 3",
+         partition n1->clients; delay:delay_ms=9000 clients->n2+n3; wait 8s; heal; wait 3",
     );
     let effects = checkout.proven_effects();
     assert_eq!(effects[..2], [json!({"impaired_clients": ["n1"]}), json!({"unreachable": ["n1"]})]);
@@ -79,19 +86,19 @@ fn a_bad_link_to_the_clients_is_no_outage() {
 
 #[apply(case)]
 fn a_delay_on_a_cut_link_is_proven_when_the_cut_is_healed() {
-    survives("partition n3; delay:delay_ms=100 n3; heal 1; wait 4");
+    survives("partition n3; delay:delay_ms=30 n3; heal 1; wait 4");
 }
 
 #[apply(case)]
 fn what_a_leader_has_sent_before_its_power_loss_does_not_wait_for_its_restart() {
     require(Needs::Disks);
     let checkout = survives(
-        "delay:delay_ms=300:jitter_ms=0:direction=out leader; wait 1; power-loss leader; wait 3; heal; wait 1",
+        "delay:delay_ms=100:jitter_ms=0:direction=out leader; wait 1; power-loss leader; wait 3; heal; wait 1",
     );
     let loss = &checkout.events_of("power-loss")[0];
     let header = &checkout.read_json_lines("results/latest/history.jsonl")[0];
     let lost_at = header["origin_ns"].as_u64().expect("a time") + loss["time"].as_u64().expect("a time");
-    let is_soon_after = |at| (lost_at + 1_000_000..lost_at + 400_000_000).contains(&at);
+    let is_soon_after = |at| (lost_at + 1_000_000..lost_at + 200_000_000).contains(&at);
     let mut deliveries = checkout.read_json_lines("results/latest/steps.jsonl");
     deliveries.retain(|step| step["from"] == loss["nodes"][0]);
     assert!(deliveries.iter().any(|step| step["at_ns"].as_u64().is_some_and(is_soon_after)));

@@ -3,7 +3,7 @@
 use serde_json::Value as Json;
 use test_runner::{Needs, require};
 
-use crate::support::{Checkout, assert_contains, with_store};
+use crate::support::{Checkout, QUICK, assert_contains, with_store};
 
 fn time(event: &Json, field: &str) -> u64 {
     event[field].as_u64().expect("a time")
@@ -73,7 +73,7 @@ fn one_late_timer_is_a_violation_in_stepped_time_and_a_healed_hold_does_not_excu
     require(Needs::Steps);
     let checkout = Checkout::new();
     checkout.write_steps(3, "hold n1->n2; heal; wait 2; partition leader; wait 6; heal; wait 1");
-    let test = "test --system black-box --seed 2 --mode stepped --rate 10 --scenario ./steps.toml";
+    let test = &format!("{QUICK} --system black-box");
     checkout.run(0, test);
     assert!(checkout.finding("stable-leader")["checked"]["campaigns"].as_u64() > Some(0));
     checkout.run(1, &format!("{test} --bug no-check-quorum"));

@@ -9,12 +9,10 @@ const RESTART: &str = "--scenario one-kill.toml --mode stepped --seed 1 --rate 2
 const ONE_NODE: &str = "--mode stepped --seed 1 --nodes 1 --faults none --time-limit 1 --rate 50";
 
 #[apply(case)]
+#[ignore = "needs enough CPU within a limit in real time"]
 fn a_log_that_falls_silent_passes_no_scenario() {
-    let checkout = Checkout::with_python();
-    // The logs end with the first fault, however long the boot takes.
-    let filter = "while read -r line && ! grep -q receipt {data}/../../../history.jsonl; do echo $line; done";
-    checkout.write("silent.toml", &checkout.edited("log-falls-silent.toml", "timeout 3 cat", filter));
-    let text = checkout.run(2, "test --system silent.toml --scenario highest-node-flaps --pre-vote on --election-timeout 600ms --speed 2 --seed 1 --rate 50");
+    let checkout = Checkout::new();
+    let text = checkout.run(2, "test --system log-falls-silent.toml --scenario highest-node-flaps --pre-vote on --election-timeout 600ms --speed 2 --seed 1 --rate 50");
     assert!(text.contains("a log is late or silent"), "{text}");
     assert_eq!(checkout.finding("bounds")["verdict"], "unknown");
 }

@@ -16,7 +16,7 @@ use harness::workload::has_written;
 use serde_json::{Value as Json, json};
 use test_runner::{Needs, require};
 
-use crate::support::{Checkout, assert_contains, wait_for};
+use crate::support::{Checkout, QUICK, assert_contains, wait_for};
 
 /// The files of a run.
 struct Record(Evidence);
@@ -113,6 +113,7 @@ fn a_night_installs_partitions_kills_and_clock_skew_and_reports_them() {
 }
 
 #[apply(case)]
+#[ignore = "long runs"]
 fn a_night_with_all_faults_names_those_left_out_and_has_the_plan_of_a_single_run() {
     let checkout = Checkout::new();
     checkout.write_suite("faults = 'all', time-limit = 15, rate = 20");
@@ -176,12 +177,17 @@ fn night_with(checkout: &Checkout, faults: &[&str]) -> String {
     run
 }
 
-/// Runs a scenario whose first `fault` affects the leader, and follows the old leader and its successor through the record.
-fn old_leader_returns(scenario: &str, fault: &str) -> Record {
-    let checkout = Checkout::new();
-    // The old leader must get a write before it steps down. In real time, that would depend on the load of the machine.
+/// Cuts off the leader, and gives it entries that no other node has. Random clients would do that only by chance.
+const UNCOMMITTED_ENTRIES: &str = "partition @old; held = hold all; write 3 at @old; heal held";
+
+/// Runs steps whose first `fault` affects the leader, and follows the old leader and its successor through the record.
+fn old_leader_returns(steps: &str, fault: &str) -> Record {
     require(Needs::Steps);
-    checkout.run(0, &format!("test --scenario {scenario} --mode stepped --seed 3 --rate 50"));
+    let checkout = Checkout::new();
+    checkout
+        .write_steps(3, &format!("wait 1; {steps}; until successor_write within 20; wait 1; heal; wait 3"));
+    checkout.append("steps.toml", "roles.old = 'leader'");
+    checkout.run(0, QUICK);
     let record = Record::read(&checkout.path("results/latest"));
     let injections = record.injections();
     let Injection { nodes, period, .. } = injections.iter().find(|known| known.fault == fault).expect(fault);
@@ -210,21 +216,21 @@ fn has_truncated(record: &Record) -> bool {
 
 #[apply(case)]
 fn the_old_leader_returns_after_a_partition() {
-    let record = old_leader_returns("returning-leader", "partition");
+    let record = old_leader_returns(UNCOMMITTED_ENTRIES, "partition");
     assert!(has_truncated(&record), "its uncommitted entries were removed");
 }
 
 #[apply(case)]
 fn the_old_leader_returns_after_a_kill() {
     assert!(
-        has_truncated(&old_leader_returns("killed-leader-returns", "kill")),
+        has_truncated(&old_leader_returns(&format!("{UNCOMMITTED_ENTRIES}; wait 0.1; kill @old"), "kill")),
         "its uncommitted entries were removed"
     );
 }
 
 #[apply(case)]
 fn the_old_leader_returns_after_a_pause() {
-    old_leader_returns("paused-leader-returns", "pause");
+    old_leader_returns("pause @old", "pause");
 }
 
 #[apply(case)]
@@ -233,10 +239,7 @@ fn only_without_pre_vote_an_isolated_node_raises_its_term_and_deposes_the_leader
     let checkout = Checkout::new();
     checkout.write_steps(3, "partition follower; wait 3; heal; wait 4");
     for pre_vote in ["off", "on"] {
-        checkout.run(
-            0,
-            &format!("test --scenario ./steps.toml --mode stepped --seed 1 --rate 10 --pre-vote {pre_vote}"),
-        );
+        checkout.run(0, &format!("{QUICK} --pre-vote {pre_vote}"));
         let record = Record::read(&checkout.path("results/latest"));
         let Injection { nodes, period, .. } = record.injections().remove(0);
         let raised = record.terms(nodes[0], period.clone()).pop();

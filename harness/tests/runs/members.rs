@@ -2,7 +2,7 @@
 
 use test_runner::{Needs, require};
 
-use crate::support::{Checkout, assert_contains, column, with_bundled};
+use crate::support::{Checkout, QUICK, assert_contains, column, with_bundled};
 
 #[apply(case)]
 fn the_actions_of_a_description_work_under_other_faults() {
@@ -12,7 +12,7 @@ fn the_actions_of_a_description_work_under_other_faults() {
         until 4 member_changes within 10; wait 1; transfer-leadership:expect=abandoned leader->@away; wait 1; heal 3; wait 2";
     checkout.write_steps(5, steps);
     checkout.append("steps.toml", "roles.away = 'follower'");
-    checkout.run(0, "test --mode stepped --seed 1 --rate 10 --scenario ./steps.toml");
+    checkout.run(0, QUICK);
     checkout.proven_effects();
     let promotion = &checkout.events_of("remove-member")[1];
     assert!(promotion["time"].as_u64() < checkout.events_of("partition")[1]["time"].as_u64());
@@ -25,8 +25,7 @@ fn a_removal_waits_for_the_heal_of_the_previous_one() {
     require(Needs::Steps);
     let checkout = Checkout::new();
     checkout.write_steps(3, &"remove-member follower; until injected; heal; ".repeat(2));
-    checkout
-        .run(0, "test --system slow-return.toml --mode stepped --seed 1 --rate 10 --scenario ./steps.toml");
+    checkout.run(0, &format!("{QUICK} --system slow-return.toml"));
     checkout.proven_effects();
     assert_eq!(
         column(&checkout.events_of("remove-member").into(), "phase"),

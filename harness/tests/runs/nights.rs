@@ -16,13 +16,13 @@ fn with_night() -> Checkout {
 }
 
 impl Checkout {
-    /// Runs a night in January with these flaws of `store.py`.
+    /// Runs a night in January with these flaws of `store.py`, one line for each run.
     #[track_caller]
-    fn night(&self, day: u32, flaws: &str, runs: u32, status: i32) -> String {
+    fn night(&self, day: u32, flaws: &str, length: &str, status: i32) -> String {
         self.write("flaws", flaws);
         let text = self.run(
             status,
-            &format!("nightly --night 2027-01-0{day} --runs {runs} --jobs 1 --shrink-budget 0 --allow-programs --verbose"),
+            &format!("nightly --night 2027-01-0{day} {length} --jobs 1 --shrink-budget 0 --allow-programs --verbose"),
         );
         let junit = self.read(&format!("results/nightly/2027-01-0{day}-1of1/junit.xml"));
         assert_eq!(junit.contains("<failure") || junit.contains("<error"), status != 0, "{junit}");
@@ -33,51 +33,29 @@ impl Checkout {
 #[apply(case)]
 fn another_assertion_and_a_lost_write_beside_an_open_crash_are_new_failures() {
     let checkout = with_night();
-    checkout.night(1, "assert-metrics", 1, 1);
-    assert_contains(
-        &checkout.night(2, "assert-metrics lose-data", 1, 1),
-        &["and 1 more failure", "failure  lost write"],
-    );
-    assert_contains(
-        &checkout.night(3, "assert-commit", 1, 1),
-        &["and 2 more failures", "commit <= last_index"],
-    );
+    let flaws = "assert-metrics\nassert-commit\nassert-metrics lose-data";
+    checkout.night(1, flaws, "--runs 1", 1);
+    let text = checkout.night(2, flaws, "--runs 3", 1);
+    assert_contains(&text, &["and 2 more failures", "failure  lost write", "commit <= last_index"]);
 }
 
 #[apply(case)]
 fn a_panic_of_go_is_the_same_with_other_numbers_and_new_with_another_message() {
     let checkout = with_night();
-    let store = checkout.read("store.py");
-    for (day, message, status, headline) in [
-        (1, "removed all 3 voters", 1, "seen in 1 of 1 run\n"),
-        (2, "removed all 15 voters", 1, "seen in 1 of 1 run · open since"),
-        (3, "the log is corrupt", 1, "and 1 more failure"),
-    ] {
-        checkout.write(
-            "store.py",
-            &store.replace(
-                "if starts == 2:",
-                &format!("if starts == 2:\n    log('panic: {message}\\n'); sys.exit(2)"),
-            ),
-        );
-        assert_contains(
-            &checkout.night(day, "none", 1, status),
-            &[headline, &checkers::text::identity(message)],
-        );
-    }
+    checkout.night(1, "panic: removed all 3 voters", "--runs 1", 1);
+    let text = checkout.night(2, "panic: removed all 15 voters\npanic: the log is corrupt", "--runs 2", 1);
+    assert_contains(&text, &["seen in 1 of 2 runs · open since", "and 1 more failure", "the log is corrupt"]);
 }
 
 #[apply(case)]
 fn a_death_for_another_reason_is_new() {
     let checkout = with_night();
     assert_contains(
-        &checkout.night(1, "port-sometimes", 1, 2),
+        &checkout.night(1, "port", "--runs 1", 2),
         &["unexpected exit (cannot bind the port for metrics)"],
     );
-    assert_contains(
-        &checkout.night(2, "fatal-mostly", 2, 1),
-        &["and 1 more failure", "a committed entry is missing"],
-    );
+    let text = checkout.night(2, "port\nfatal", "--runs 2", 1);
+    assert_contains(&text, &["and 1 more failure", "a committed entry is missing"]);
 }
 
 #[apply(case)]
@@ -92,10 +70,10 @@ fn the_failure_of_a_killed_night_survives_another_build_and_another_date() {
 
         checkout.append("store.py", "# another build\n");
         assert_contains(
-            &checkout.night(day, "none", 1, 1),
+            &checkout.night(day, "none", "--budget 0", 1),
             &["lost write", "found by an earlier attempt", "  example  "],
         );
-        assert_contains(&checkout.night(3, "none", 1, 1), &["lost write"]);
+        assert_contains(&checkout.night(3, "none", "--budget 0", 1), &["lost write"]);
     }
 }
 
@@ -106,13 +84,18 @@ fn the_crash_of_the_run_in_progress_survives_the_end_of_its_night() {
 
     for (signal, day) in [(Signal::SIGTERM, 1), (Signal::SIGKILL, 1), (Signal::SIGKILL, 2)] {
         let checkout = with_night();
+        // In real time, the run lasts for a while after the crash.
+        checkout.edit("nightly.toml", "'stepped'", "'real-time'");
         checkout.write("flaws", "assert-commit");
-        let mut command = checkout.command("nightly --night 2027-01-01 --runs 1 --allow-programs");
+        let mut command = checkout.command("nightly --night 2027-01-01 --runs 1 --jobs 1 --allow-programs");
         let mut night = command.process_group(0).spawn().expect("it starts");
         checkout.wait_for_text("results/nightly/2027-01-01-1of1/runs/latest/history.jsonl", "Assertion");
         killpg(nix::unistd::Pid::from_raw(night.id().cast_signed()), signal).expect("it is our child");
         night.wait().expect("it is our child");
-        assert_contains(&checkout.night(day, "none", 1, 1), &["commit <= last_index", "  example  "]);
+        assert_contains(
+            &checkout.night(day, "none", "--budget 0", 1),
+            &["commit <= last_index", "  example  "],
+        );
     }
 }
 
@@ -124,5 +107,5 @@ fn a_complete_run_counts_although_its_night_was_killed_before_recording_it() {
         1,
         "test --system store.toml --scenario one-kill.toml --mode stepped --rate 10 --results results/nightly/2027-01-01-1of1/runs",
     );
-    assert_contains(&checkout.night(1, "none", 1, 1), &["commit <= last_index", "  example  "]);
+    assert_contains(&checkout.night(1, "none", "--budget 0", 1), &["commit <= last_index", "  example  "]);
 }

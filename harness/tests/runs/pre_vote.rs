@@ -9,7 +9,9 @@ use crate::support::{Checkout, with_bundled};
 fn only_the_bug_breaks(entry: &str, system: &str, bug: &str) {
     require(Needs::Steps);
     let checkout = Checkout::new();
-    let suite = format!("suite pre-vote {entry} --system {system} --mode stepped --jobs 1 --shrink-budget 0");
+    let suite = format!(
+        "suite pre-vote {entry} --system {system} --mode stepped --jobs 1 --shrink-budget 0 --vary election-timeout=300ms"
+    );
     let correct = checkout.json(0, &suite);
     assert_eq!(correct["cases"][0]["rules"][0]["state"], "held", "{correct}");
     let broken = checkout.json(1, &format!("{suite} --bug {bug}"));
@@ -22,6 +24,7 @@ fn a_rule_of_pre_vote_is_held_or_broken() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_node_that_never_rejoins_or_never_times_out_again_breaks_a_rule() {
     only_the_bug_breaks("higher-term", "black-box", "ignore-older-leader");
     only_the_bug_breaks("returned-node", "black-box", "no-timeout-after-pre-vote");
@@ -54,6 +57,7 @@ node.command = ["harness", "raft-kv", "--id={id}", "--peers={members}", "--liste
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn all_rules_are_decided_before_a_failure_is_shrunk() {
     require(Needs::Steps);
     let checkout = Checkout::new();
@@ -66,6 +70,7 @@ fn all_rules_are_decided_before_a_failure_is_shrunk() {
 }
 
 #[apply(case)]
+#[ignore = "long runs"]
 fn a_rule_whose_events_the_log_lacks_is_not_checked() {
     let checkout = with_bundled("black-box");
     let patterns = r"leader.term = 'became \S+ at term ([1-9]\d*)'

@@ -39,7 +39,7 @@ fn survives(faults: &[&str]) -> Checkout {
         );
     }
     checkout.write("faults.toml", &text);
-    checkout.run(0, "test --seed 1 --rate 30 --system wrapped.toml --scenario faults.toml");
+    checkout.run(0, "test --seed 1 --rate 30 --workload set --system wrapped.toml --scenario faults.toml");
     assert_eq!(checkout.proven_effects().len(), faults.len());
     checkout
 }

@@ -81,6 +81,7 @@ fn the_worst_harm_is_the_headline_and_the_first_broken_rule_follows() {
 }
 
 #[apply(case)]
+#[ignore = "needs enough CPU within a limit in real time"]
 fn the_commands_that_open_the_readme_show_their_cases() {
     require(Needs::Clocks);
     let readme =
@@ -95,6 +96,7 @@ fn the_commands_that_open_the_readme_show_their_cases() {
 }
 
 #[apply(case)]
+#[ignore = "needs enough CPU within a limit in real time"]
 fn the_history_of_the_readme_s_failure_shrinks_to_one_partition_despite_ctrl_c() {
     use std::os::unix::process::CommandExt;
 

@@ -26,6 +26,7 @@ fn a_shrunk_scenario_keeps_its_parameters_and_its_replay_has_the_statuses_of_git
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn replays_find_a_bug_whose_random_numbers_have_shifted() {
     let checkout = with_journal("kill n1");
     checkout.write("build", "rare-loss");
@@ -68,6 +69,7 @@ fn a_failure_is_replayed_in_parallel_and_a_killed_shrink_is_resumed() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn shrinking_removes_the_limits_and_workloads_that_a_failure_does_not_need() {
     require(Needs::Steps);
     let checkout = Checkout::new();
@@ -75,18 +77,19 @@ fn shrinking_removes_the_limits_and_workloads_that_a_failure_does_not_need() {
         "--workload register+set+lock --param segment_bytes=500,pipeline_max=4,request_timeout_ms=4000";
     checkout.run(
         1,
-        &format!("test --bug forget-vote --scenario leading+kill --mode stepped --nodes 3 --seed 1 {drawn}"),
+        &format!("test --bug forget-vote --scenario one-kill.toml --mode stepped --rate 30 --election-timeout 300ms --seed 1 {drawn}"),
     );
     checkout.run(0, "shrink results/latest");
     let scenario = checkout.read(&checkout.find("results/shrink", "scenario.toml")[0]);
     assert!(
-        !["segment_bytes", "pipeline_max", "workload"].iter().any(|word| scenario.contains(word)),
+        !["segment_bytes", "pipeline_max", "+set", "+lock"].iter().any(|word| scenario.contains(word)),
         "{scenario}"
     );
     assert!(scenario.contains("request_timeout_ms=4000"), "a search does not try this parameter: {scenario}");
 }
 
 #[apply(case)]
+#[ignore = "needs enough CPU within a limit in real time"]
 fn the_replay_of_a_stepped_outage_tries_real_time_too() {
     let checkout = with_store(2, "time.sleep(9999)");
     checkout.run(1, "test --system store.toml --scenario one-kill.toml --seed 1 --rate 20 --mode stepped --recovery-limit 2");

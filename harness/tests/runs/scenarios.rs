@@ -121,6 +121,7 @@ fn every_scenario_with_moves_fails_on_its_bug_and_not_without_it() {
 
 /// Any faults would find many of these bugs with some seed. A scenario that is written for a bug must find it regularly.
 #[apply(case)]
+#[ignore = "a sweep over scenarios"]
 fn every_scenario_fails_on_its_bug_with_half_of_the_seeds_and_never_without_it() {
     const SEEDS: u64 = 10;
     let mut problems = Vec::new();

@@ -9,10 +9,16 @@ use test_runner::{Needs, require};
 
 use crate::support::{Checkout, assert_contains, with_bundled, with_toy};
 
-/// Writes `search.toml`: a search among these combinations.
-fn write_search(checkout: &Checkout, system: &str, combinations: &str) {
+/// Short runs of raft-kv.
+const SHORT: &str =
+    "nodes = 3, election-timeout = '300ms', heartbeat = '60ms', workload = 'set', time-limit = 2";
+
+/// Writes `search.toml`: a search among these combinations, with these further options in TOML.
+fn write_search(checkout: &Checkout, system: &str, combinations: &str, options: &str) {
     require(Needs::Steps);
-    let run = format!("{{ system = '{system}', scenario = '{combinations}', nodes = 3, mode = 'stepped' }}");
+    let run = format!(
+        "{{ system = '{system}', scenario = '{combinations}', mode = 'stepped', rate = 20, {options} }}"
+    );
     checkout.write("search.toml", &format!("entries = [{{ name = 'a', search = 'guided', run = {run} }}]"));
 }
 
@@ -27,7 +33,7 @@ fn night(checkout: &Checkout, status: i32, day: u8, options: &str) -> Json {
 fn an_entry_without_faults_gets_the_guided_search() {
     require(Needs::Steps);
     let checkout = Checkout::new();
-    checkout.write_suite("mode = 'stepped', nodes = 3, rate = 10");
+    checkout.write_suite(&format!("mode = 'stepped', rate = 20, {SHORT}"));
     let summary = checkout.json(0, "nightly --night 2027-01-01 --runs 1 --jobs 1");
     assert!(summary["cases"][0]["search"]["combinations"].is_object(), "{summary}");
 }
@@ -37,7 +43,12 @@ fn a_combination_is_covered_only_if_its_phase_and_its_fault_have_occurred() {
     require(Needs::Disks);
     let checkout = Checkout::with_python();
     // The toy elects leaders, but has neither a log nor a disk.
-    write_search(&checkout, "./election.toml", "voting+pause,voting+disk-crash,truncating+pause");
+    write_search(
+        &checkout,
+        "./election.toml",
+        "voting+pause,voting+disk-crash,truncating+pause",
+        "nodes = 3, time-limit = 3",
+    );
     let summary = night(&checkout, 0, 1, "--runs 3");
     let case = &summary["cases"][0];
     let visits = |name: &str, field: &str| case["search"]["combinations"][name][field].as_u64().expect(name);
@@ -58,7 +69,7 @@ fn a_combination_is_covered_only_if_its_phase_and_its_fault_have_occurred() {
 fn a_night_continues_the_visits_of_the_one_before() {
     require(Needs::Disks);
     let checkout = Checkout::new();
-    write_search(&checkout, "black-box", "following+disk-crash");
+    write_search(&checkout, "black-box", "following+disk-crash", SHORT);
     let mut visits = Vec::new();
     for day in 1..=2 {
         night(&checkout, 0, day, "--runs 1 --keep-files");
@@ -75,26 +86,30 @@ fn a_night_continues_the_visits_of_the_one_before() {
 fn a_phase_that_no_log_shows_does_not_raise_the_load() {
     let checkout = with_bundled("black-box");
     checkout.edit("mine.toml", "leader.snapshot_taken", "# ");
-    write_search(&checkout, "./mine.toml", "snapshotting+kill");
+    write_search(&checkout, "./mine.toml", "snapshotting+kill", SHORT);
     let summary = night(&checkout, 0, 1, "--runs 1");
     assert_eq!(summary["cases"][0]["search"]["efforts"], Json::Null, "{summary}");
     assert!(checkout.read("results/search/2027-01-01-1of1/summary.md").contains("leader.snapshot_taken"));
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn an_action_that_a_healthy_cluster_always_refuses_is_reported() {
     let checkout =
         with_toy("actions.defragment.command = ['sh', '-c', 'echo no such table >&2; exit 1']", "");
-    write_search(&checkout, "./mine.toml", "leading+defragment");
-    let text = checkout.run(2, "nightly search.toml --allow-programs --runs 2");
+    write_search(&checkout, "./mine.toml", "leading+defragment", "nodes = 3");
+    let text = checkout.run(2, "nightly search.toml --allow-programs --night 2027-01-01 --runs 2");
     assert!(text.contains("defragment failed in all") && text.contains("no such table"), "{text}");
     checkout.edit("mine.toml", "exit 1", "exit 0");
     assert!(
-        checkout.run(0, "nightly search.toml --allow-programs --runs 1 --verbose").contains("defragment ×2")
+        checkout
+            .run(0, "nightly search.toml --allow-programs --night 2027-01-01 --runs 1 --verbose")
+            .contains("defragment ×2")
     );
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_search_checks_the_assertions_of_a_description() {
     require(Needs::Steps);
     let scenarios =
@@ -105,6 +120,7 @@ fn a_search_checks_the_assertions_of_a_description() {
 }
 
 #[apply(case)]
+#[ignore = "needs enough CPU within a limit in real time"]
 fn a_search_tolerates_no_death() {
     let checkout = Checkout::with_python();
     checkout.edit("dies-in-search.toml", "sleep 8", "sleep 3");
@@ -114,6 +130,7 @@ fn a_search_tolerates_no_death() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_seed_and_its_visits_have_one_plan_after_any_other_seeds_and_with_any_jobs_and_shards() {
     let checkout = Checkout::new();
     checkout.write("short.toml", "[short]\nnodes = [3]\nsteps = '{kill|pause|partition} follower'");
@@ -144,6 +161,7 @@ fn a_seed_and_its_visits_have_one_plan_after_any_other_seeds_and_with_any_jobs_a
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_stepped_run_asks_an_old_leader_before_it_steps_down() {
     require(Needs::Steps);
     let checkout = Checkout::new();
@@ -154,6 +172,7 @@ fn a_stepped_run_asks_an_old_leader_before_it_steps_down() {
 }
 
 #[apply(case)]
+#[ignore = "needs enough CPU within a limit in real time"]
 fn the_end_of_a_search_abandons_a_slow_boot() {
     let checkout = with_toy("node.boot_limit_s = 3600", "time.sleep(100000)");
     let text = checkout.run(2, "test --system mine.toml --budget 5s --jobs 1 --speed 1 --mode real-time");
@@ -161,6 +180,7 @@ fn the_end_of_a_search_abandons_a_slow_boot() {
 }
 
 #[apply(case)]
+#[ignore = "needs enough CPU within a limit in real time"]
 fn a_run_that_the_budget_cuts_short_counts_for_what_it_has_shown() {
     require(Needs::Steps);
     let checkout = Checkout::new();

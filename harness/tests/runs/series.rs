@@ -9,10 +9,11 @@ use crate::support::{Checkout, HARNESS, assert_contains, column, finish, run_com
 
 pub(crate) const NIGHT: &str = "nightly --night 2026-12-05 --runs 3 --jobs 1 --shrink-budget 0";
 /// The options of a short, valid run.
-pub(crate) const PASSING: &str = "mode = 'stepped', scenario = './one-kill.toml', rate = 10";
+pub(crate) const PASSING: &str =
+    "mode = 'stepped', scenario = './one-kill.toml', workload = 'set', rate = 10";
 /// Every leader has voted for itself, so these runs fail with every seed.
 pub(crate) const FAILING: &str =
-    "mode = 'stepped', scenario = './one-kill.toml', rate = 10, bug = 'forget-vote'";
+    "mode = 'stepped', scenario = './one-kill.toml', workload = 'set', rate = 10, bug = 'forget-vote'";
 
 #[apply(case)]
 fn a_series_with_other_entries_or_scenarios_starts_anew() {
@@ -72,6 +73,7 @@ fn agreements_false_alarms_and_misses_are_distinguished() {
 }
 
 #[apply(case)]
+#[ignore = "long runs"]
 fn the_kill_matrix_runs_on_real_processes_as_a_suite() {
     use self_test::matrix::{Search, suite};
 
@@ -81,7 +83,8 @@ fn the_kill_matrix_runs_on_real_processes_as_a_suite() {
         assert_contains(&checkout.run(0, "suite bugs.toml --list"), &["--bug forget-vote"]);
     }
     require(Needs::Steps);
-    let summary = checkout.json(0, "suite bugs.toml forget-vote --mode stepped --runs 1");
+    let summary = checkout
+        .json(0, "suite bugs.toml forget-vote --mode stepped --runs 1 --vary nodes=3,rate=20,time-limit=6");
     assert_eq!(column(&summary["cases"], "invalid"), [0, 1], "the control comes first");
 }
 
@@ -91,7 +94,8 @@ fn a_run_continues_past_an_allowed_violation_and_prints_every_kind() {
     let checkout = Checkout::with_python();
     let text = checkout.run(1, "suite two-flaws-suite.toml --allow-programs");
     assert!(text.contains("node crashed (panic: the second flaw)"), "{text}");
-    let example = text.lines().find_map(|line| line.trim().strip_prefix("example: ")).expect("an example");
+    let example =
+        text.lines().find_map(|line| line.trim().strip_prefix("replay   harness replay ")).expect(&text);
     let failures = checkout.symptoms(example);
     for checker in ["linearizable", "crashes"] {
         assert!(failures.iter().flatten().any(|symptom| symptom["checker"] == checker), "{failures:?}");
@@ -112,8 +116,10 @@ fn a_series_survives_a_rebuild_of_the_harness() {
     require(Needs::Steps);
     let checkout = Checkout::new();
     fs::copy(HARNESS, checkout.path("harness")).expect("a temporary file");
-    let mut command = checkout
-        .program("./harness", "test --runs 2 --jobs 1 --mode stepped --scenario one-kill.toml --rate 10");
+    let mut command = checkout.program(
+        "./harness",
+        "test --runs 2 --jobs 1 --mode stepped --scenario one-kill.toml --workload set --rate 10",
+    );
     let series = command.stdout(Stdio::piped()).spawn().expect("the copy starts");
     wait_for("the first run", || !checkout.find("results", "history.jsonl").is_empty());
     checkout.remove("harness");

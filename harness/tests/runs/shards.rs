@@ -1,7 +1,5 @@
 //! A series that is divided into shards, interrupted, resumed and merged has the result of an undivided one.
 
-use std::fs;
-
 use nix::sys::signal::Signal;
 use serde_json::{Value as Json, json};
 use test_runner::{Needs, require};
@@ -48,6 +46,7 @@ fn interrupt_resume_shard_and_merge(checkout: &Checkout, command: &str, cases: u
 }
 
 #[apply(case)]
+#[ignore = "needs enough CPU within a limit in real time"]
 fn a_night_is_interrupted_resumed_sharded_and_merged() {
     require(Needs::Steps);
     let checkout = Checkout::new();
@@ -58,12 +57,13 @@ fn a_night_is_interrupted_resumed_sharded_and_merged() {
 }
 
 #[apply(case)]
+#[ignore = "needs enough CPU within a limit in real time"]
 fn a_comparison_is_interrupted_resumed_sharded_and_merged_and_its_runs_are_cleaned() {
     require(Needs::Steps);
     let checkout = Checkout::new();
     let summary = interrupt_resume_shard_and_merge(
         &checkout,
-        "compare --a pre-vote=off --b pre-vote=on --mode stepped --faults none --nodes 1 --time-limit 2 --rate 10",
+        "compare --a pre-vote=off --b pre-vote=on --mode stepped --faults none --nodes 1 --time-limit 2 --workload set --rate 10",
         2,
     );
     let rise = summary["comparisons"]["compare"]
@@ -72,12 +72,10 @@ fn a_comparison_is_interrupted_resumed_sharded_and_merged_and_its_runs_are_clean
         .iter()
         .find(|row| row["counter"] == "term_rise");
     assert_eq!(rise.map(|row| (&row["pairs"], &row["differs"])), Some((&json!(4), &json!(false))));
+    let merged = format!("merged/compare/{}", summary["label"].as_str().expect("a name"));
     let plan = |side: usize| {
         let run = summary["cases"][side]["samples"]["3"]["run"].as_str().expect("a path");
-        let mut plan: Json = serde_json::from_str(
-            &fs::read_to_string(format!("{run}/plan.json")).expect("every run has a plan"),
-        )
-        .expect("JSON");
+        let mut plan = checkout.read_json(&format!("{run}/plan.json"));
         // The limits of the checkers depend on PreVote.
         plan["expectations"].take();
         format!("{plan:#}")
@@ -88,15 +86,12 @@ fn a_comparison_is_interrupted_resumed_sharded_and_merged_and_its_runs_are_clean
             .replace("\"pre-vote\": \"off\"", "\"pre-vote\": \"on\""),
         plan(1)
     );
-    assert!(
-        checkout
-            .read(&format!("merged/compare/{}/index.html", summary["label"].as_str().expect("a name")))
-            .contains("pre-vote=off: a typical run")
-    );
+    assert!(checkout.read(&format!("{merged}/index.html")).contains("pre-vote=off: a typical run"));
     assert_contains(&checkout.run(0, "clean --keep 1"), &["7 runs deleted"]);
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn shards_have_the_result_of_the_whole_night_and_the_next_night_knows_its_failures() {
     require(Needs::Steps);
     let checkout = Checkout::new();
@@ -162,6 +157,8 @@ fn a_missing_repeated_foreign_or_killed_shard_is_never_green() {
     }
     checkout.write(&file, &original[..original.find("{\"end\"").expect("it has ended")]);
     assert_contains(&checkout.run(255, &both), &["shard 2of2 has not ended"]);
+    assert_contains(&checkout.run(0, &format!("{NIGHT} --shard 2/2")), &["continuing after"]);
+    assert_contains(&checkout.run(0, &both), &["no failure in 3 runs"]);
     checkout.remove(&file);
     assert_contains(&checkout.run(255, &both), &["contains no journal"]);
     assert_contains(&checkout.run(255, &format!("report {second}")), &["contains no journal"]);

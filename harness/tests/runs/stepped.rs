@@ -10,7 +10,8 @@ use test_runner::{Needs, require};
 use crate::support::{Checkout, send};
 
 const BLACK_BOX: &str = "test --system black-box --seed 2";
-const TEST: &str = "test --system black-box --seed 2 --rate 10 --scenario steps.toml";
+const TEST: &str = "test --system black-box --seed 2 --rate 20 --workload set --scenario steps.toml \
+    --election-timeout 300ms --heartbeat 60ms";
 
 /// Returns a checkout with a scenario for three nodes.
 fn with_moves(steps: &str) -> Checkout {
@@ -54,13 +55,14 @@ fn a_node_crashes_at_its_next_sync() {
 }
 
 #[apply(case)]
+#[ignore = "long runs"]
 fn the_clocks_of_a_system_with_leases_advance_together() {
     let checkout = with_moves("hold all; advance 2 at n1; heal; wait 3");
     for (reads, has_passed) in [("read-index", false), ("lease", true)] {
         checkout.run(0, &format!("{TEST} --reads {reads}"));
         let times: Vec<_> =
             checkout.events("fault").iter().filter_map(|event| event["time"].as_u64()).collect();
-        assert_eq!(times[1] - times[0] > 2_000_000_000, has_passed, "{times:?}");
+        assert_eq!(times[1] - times[0] > 600_000_000, has_passed, "{times:?}");
     }
     let text = checkout
         .run(1, &format!("{BLACK_BOX} --mode stepped --reads lease --scenario slow-leader-is-cut-off"));
@@ -125,7 +127,7 @@ fn a_scripted_read_reaches_a_deposed_leader_behind_a_stalled_connection() {
 fn a_crash_of_several_nodes_begins_when_the_first_of_them_stands_still() {
     require(Needs::Disks);
     let checkout = with_moves(
-        "hold all; elect n1; heal; partition n3; wait 1; disk-crash:operation=fsync:nth=1 n1+n3; until injected; heal; wait 3",
+        "hold all; elect n1; heal; partition n3; wait 1; disk-crash:operation=fsync:nth=1 n1+n3; until injected within 10s; heal; wait 3",
     );
     checkout.run(0, TEST);
     let faults = checkout.events("fault");

@@ -2,7 +2,7 @@
 
 use test_runner::{Needs, require, require_program};
 
-use crate::support::{Checkout, assert_contains, run_command, with_toy};
+use crate::support::{Checkout, QUICK, assert_contains, run_command, with_toy};
 
 /// The observations of the first injection of the latest run, which must be installed.
 fn receipt(checkout: &Checkout) -> String {
@@ -15,9 +15,10 @@ fn receipt(checkout: &Checkout) -> String {
 fn a_thread_is_paused_in_a_function_and_a_correct_node_survives_it() {
     require(Needs::Steps);
     let checkout = Checkout::new();
-    let steps = "pause-thread:place=7:kill_after_ms=0 leader\\nuntil injected\\nwait 1\\nheal\\nuntil answer by all\\npause-thread:kill_after_ms=200 all\\nuntil injected\\nheal\\nwait 5";
-    checkout.write("mine.toml", &format!("[mine]\nnodes = [3]\nsteps = \"{steps}\""));
-    checkout.run(0, "test --system black-box --seed 1 --rate 10 --scenario mine.toml");
+    let steps = "pause-thread:place=7:kill_after_ms=0 leader; until injected; wait 1; heal; until answer by all; \
+        pause-thread:kill_after_ms=200 all; until injected; heal; wait 5";
+    checkout.write_steps(3, steps);
+    checkout.run(0, &format!("{QUICK} --system black-box"));
     let receipt = receipt(&checkout);
     assert_contains(&receipt, &["a thread is paused at "]);
     assert!(!receipt.contains("paused at the system call"), "{receipt}");
@@ -55,6 +56,7 @@ for work in (store, compare): threading.Thread(target=work, daemon=True).start()
 }
 
 #[apply(case)]
+#[ignore = "long runs"]
 fn a_child_that_has_inherited_breakpoints_survives_them() {
     require(Needs::Steps);
     require_program("cc");

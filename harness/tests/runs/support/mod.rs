@@ -14,7 +14,7 @@ use serde_json::Value as Json;
 
 pub(crate) use self::checkout::Checkout;
 pub(crate) use self::systems::{
-    STEPPED_ALONE, with_bundled, with_journal, with_script, with_store, with_toy,
+    QUICK, STEPPED_ALONE, with_bundled, with_journal, with_script, with_store, with_toy,
 };
 
 /// The program under test.

@@ -4,6 +4,13 @@ use test_runner::{Needs, require};
 
 use super::{Checkout, copy, repository};
 
+/// A stepped run of `steps.toml`, on raft-kv unless `--system` follows.
+///
+/// Such a run costs CPU time for each second on its clocks, and a scenario counts in election timeouts, so these are short.
+/// Among few operations on registers, no compare-and-set may succeed, which would make the run unknown. So it uses sets.
+pub(crate) const QUICK: &str = "test --scenario ./steps.toml --mode stepped --seed 1 \
+    --election-timeout 300ms --heartbeat 60ms --workload set --rate 20";
+
 /// A short stepped run of `mine.toml` on one node, without faults.
 pub(crate) const STEPPED_ALONE: &str =
     "test --system mine.toml --mode stepped --seed 1 --nodes 1 --faults none --time-limit 2 --rate 20";
