@@ -1,6 +1,8 @@
 //! Tests the simulation and the kill matrix. Runs of correct Raft must be valid, and planted bugs must be found.
+//!
+//! `.ci/nightly/simulation` runs the whole matrix and thousands of seeds, which need a release build.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::process::Command;
 
@@ -38,14 +40,26 @@ fn findings(simulation: &Simulation) -> Vec<Finding> {
     findings.into_iter().filter(|finding| finding.verdict() != Verdict::Valid).collect()
 }
 
-/// Valid runs are meaningful only if they reach difficult states.
-fn assert_valid_with_every_counter_of_events(seeds: Range<u64>) {
-    let reached = sweep(seeds, |seed| {
+/// Requires that these runs of a search cause no alarm, and returns the counters of each.
+fn search_without_alarm(seeds: Range<u64>) -> BTreeMap<u64, BTreeMap<String, u64>> {
+    sweep(seeds, |seed| {
         let recording = draw("", seed).run().expect("the plan is valid");
         let finding = recording.judge().into_iter().find(self_test::matrix::is_alarm);
         assert_eq!(finding, None, "seed {seed}");
         checkers::counters(&recording.evidence)
-    });
+    })
+}
+
+#[test]
+fn correct_raft_is_valid_in_a_search() {
+    search_without_alarm(1..6);
+}
+
+/// Valid runs are meaningful only if they reach difficult states.
+#[test]
+#[ignore = "a sweep over seeds"]
+fn a_longer_search_is_valid_and_reaches_every_counter_of_events() {
+    let reached = search_without_alarm(1..41);
     for counter in
         COUNTERS.iter().filter(|counter| counter.is_live() && !["syncs", "packets"].contains(&counter.name))
     {
@@ -57,20 +71,8 @@ fn assert_valid_with_every_counter_of_events(seeds: Range<u64>) {
     }
 }
 
-#[test]
-fn correct_raft_is_valid_in_a_search() {
-    assert_valid_with_every_counter_of_events(1..41);
-}
-
-#[test]
-#[ignore = "a sweep over seeds"]
-fn correct_raft_is_valid_with_thousands_of_seeds() {
-    assert_valid_with_every_counter_of_events(100..3000);
-}
-
 /// The checker `coverage` fails if the fault was not installed or not healed.
 #[test]
-#[ignore = "second tier"]
 fn every_fault_can_be_simulated() {
     for fault in FAULTS.iter().filter(|fault| fault.is_simulated()) {
         let findings = findings(&draw(&format!("--faults {} --time-limit 12 --rate 40", fault.name), 1));
@@ -121,7 +123,6 @@ fn packets_that_arrive_long_after_the_heal_of_a_delay_cause_no_alarm() {
 /// Lease reads are correct only if clock drift is bounded. Reads that contact a majority (ReadIndex) are correct with
 /// any clock drift.
 #[test]
-#[ignore = "second tier"]
 fn only_lease_reads_are_stale_with_skewed_clocks() {
     let checkers = |reads: &str| {
         let options = format!("--reads {reads} --scenario slow-leader-is-cut-off --rate 50");
@@ -136,7 +137,7 @@ fn only_lease_reads_are_stale_with_skewed_clocks() {
 fn events_and_files_give_the_same_findings_and_a_seed_always_gives_the_same_files() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     for (seed, bug) in (0..).zip(BUGS.iter().step_by(20)) {
-        let simulation = |seed| draw(&format!("--bug {}", bug.name), seed);
+        let simulation = |seed| draw(&format!("--time-limit 10 --bug {}", bug.name), seed);
         let recording = simulation(seed).run_with_files().expect("valid");
         let run = simulation(seed).save_in(directory.path()).expect("writable");
         assert!(
@@ -188,12 +189,6 @@ fn the_exposing_options_of_every_bug_give_a_plan() {
             .and_then(|simulator| simulator.draw(1))
             .expect(bug.name);
     }
-}
-
-#[test]
-#[ignore = "a sweep over bugs"]
-fn the_kill_matrix_finds_every_bug_without_a_false_alarm() {
-    assert!(command(0, "matrix").contains(&format!("{0} of {0} bugs found", BUGS.len())));
 }
 
 #[test]
