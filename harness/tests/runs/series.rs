@@ -83,8 +83,7 @@ fn the_kill_matrix_runs_on_real_processes_as_a_suite() {
         assert_contains(&checkout.run(0, "suite bugs.toml --list"), &["--bug forget-vote"]);
     }
     require(Needs::Steps);
-    let summary = checkout
-        .json(0, "suite bugs.toml forget-vote --mode stepped --runs 1 --vary nodes=3,rate=20,time-limit=6");
+    let summary = checkout.json(0, "suite bugs.toml forget-vote --mode stepped --runs 1");
     assert_eq!(column(&summary["cases"], "invalid"), [0, 1], "the control comes first");
 }
 
