@@ -11,8 +11,8 @@ use evidence::history::{Event, FaultPhase, History, NodeId, Outcome, Phase, Time
 use evidence::summary::{FaultCounts, OperationCounts, Summary};
 use evidence::text::log_lines::printable;
 use evidence::text::{count, joined, names, seconds};
-use evidence::timeline::{Health, Timeline, Window, leadership_intervals};
-use evidence::{Evidence, Exception, NO_LOGS, TraceCoverage, gaps, receipts};
+use evidence::timeline::{Health, SETTLING, Timeline, Window, leadership_intervals};
+use evidence::{Evidence, Exception, NO_LOGS, Observable, gaps, receipts};
 
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, UnknownReason};
 
@@ -74,7 +74,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
 
     let mut exercised = exercised(&summary);
-    if expected.trace_coverage != TraceCoverage::Nothing {
+    if evidence.shows(Observable::Leader) {
         let changes = count(summary.leader_changes as usize, "leader change");
         exercised.insert(1, format!("{changes} up to term {}", summary.terms));
     }
@@ -239,7 +239,7 @@ fn undeclared_replies(evidence: &Evidence) -> Option<String> {
         // one leader, since this node last served such a request.
         let from = last_success.get(&endpoint).copied().or(history.phase_start(Phase::Drive)).unwrap_or(0);
         let until = operation.completed_at?;
-        let around = from.saturating_sub(health.settling)..=until.saturating_add(health.settling);
+        let around = from.saturating_sub(SETTLING)..=until.saturating_add(SETTLING);
         let has_election = leaders.iter().skip(1).any(|leader| around.contains(&leader.from))
             || leaders
                 .iter()

@@ -78,8 +78,8 @@ pub use evidence::summary::Summary;
 pub use evidence::timeline::{self, COUNTERS, Counter, Timeline};
 pub use evidence::{
     Bound, CheckerOutput, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService,
-    NO_LOGS, NodeGroup, Observable, Quirk, RaftSettings, ServiceTimes, TimeLimit, Topology, TraceCoverage,
-    disturbance, history, overload, text,
+    NO_LOGS, NodeGroup, Observable, Observables, Quirk, RaftSettings, ServiceTimes, TimeLimit, Tolerance,
+    Topology, disturbance, history, overload, text,
 };
 pub use explain::counterexample::Counterexample;
 pub use explain::diagnosis::{Diagnosis, completed_at, diagnose, headline};
@@ -89,7 +89,7 @@ pub use history::History;
 pub use history::json::{Malformed, Warning};
 pub use history::trace::{self, Trace};
 pub use linearizable::CHECKER as LINEARIZABLE;
-pub use liveness::STOP_LIMIT_NS;
+pub use liveness::STOP_LIMIT;
 pub use liveness::bounds::counters;
 pub use text::{log_lines, plain};
 

@@ -27,7 +27,7 @@ pub mod timeline;
 pub use history::trace;
 pub use run::{
     Bound, CheckerOutput, Consistency, Evidence, Exception, Expectations, ExpectedFault, MAIN_GROUP,
-    MajorityService, NO_LOGS, NodeGroup, Observable, Quirk, RaftSettings, ServiceTimes, TimeLimit, Topology,
-    TraceCoverage, disturbance, gaps, level, overload, receipts, restorations, summary,
+    MajorityService, NO_LOGS, NodeGroup, Observable, Observables, Quirk, RaftSettings, ServiceTimes,
+    TimeLimit, Tolerance, Topology, disturbance, gaps, level, overload, receipts, restorations, summary,
 };
 pub use timeline::connectivity;

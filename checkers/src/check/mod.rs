@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use evidence::receipts::failed_heal;
 use evidence::restorations::{Restored, restorations, view};
-use evidence::{Evidence, NO_LOGS};
+use evidence::{Evidence, NO_LOGS, gaps};
 
 use crate::explain::{cause, diagnosis};
 use crate::finding::{
@@ -233,7 +233,7 @@ fn discount_without_logs(evidence: &Evidence, findings: &mut [Finding]) {
     for finding in findings {
         let form = finding.violation_form;
         let is_excusable =
-            form == ViolationForm::Outage || (form.depends_on_heals() && expected.speed.is_some());
+            form == ViolationForm::Outage || (form.depends_on_heals() && gaps::may_hide_real_time(evidence));
         if expected.lacks_logs && is_excusable && finding.verdict() == Verdict::Invalid {
             let text = format!("{}; a log could excuse that, but {NO_LOGS}", finding.summary);
             finding.anomalies.clear();

@@ -20,8 +20,8 @@ pub(crate) const CHECKER: Checker = Checker {
     about: "the system's own log contains no operation more often than clients invoked it",
     promise: Some("no operation is logged twice"),
     // With complete traces, `at-most-once` checks the same promise.
-    applies: |evidence| !evidence.expectations.trace_coverage.is_everything() || has_logs(evidence),
-    observables: &[Observable::Log],
+    applies: |evidence| !evidence.is_traced() || has_logs(evidence),
+    needs: &[Observable::Log],
     ..Checker::new(check)
 };
 

@@ -38,7 +38,7 @@ pub(crate) const CHECKER: Checker = Checker {
     applies: |evidence| {
         let expected = &evidence.expectations;
         // A system with a weaker guarantee may answer the final reads with an old state.
-        !expected.trace_coverage.is_everything()
+        !evidence.is_traced()
             && expected.consistency == Consistency::Linearizable
             && matches!(evidence.history.object(), Object::Register | Object::Set | Object::List)
             && evidence.history.operations().iter().any(|operation| written(operation).is_some())

@@ -18,7 +18,7 @@ pub(crate) fn add(evidence: &Evidence, findings: &mut [Finding]) {
     if findings.iter().all(|finding| finding.verdict() != Verdict::Invalid) {
         return;
     }
-    if !evidence.expectations.trace_coverage.is_everything() {
+    if !evidence.is_traced() {
         let invalid = findings.iter_mut().filter(|finding| finding.verdict() == Verdict::Invalid);
         for anomaly in invalid
             .filter(|finding| !finding.violation_form.depends_on_heals())

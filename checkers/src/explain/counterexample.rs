@@ -3,10 +3,10 @@
 //! An anomaly refers to its events by file and line. But programs, pictures and bug reports need the operations and
 //! trace events themselves, so this module looks up these events in the evidence.
 
-use evidence::Evidence;
 use evidence::history::event_ref::lines_of;
 use evidence::history::trace::{PreVoteAnswer, Role, SnapshotOrigin, Term, TraceEvent, TransferPhase};
 use evidence::history::{Completion, EventRef, NodeId, Op, Operation, ProcessId, Time};
+use evidence::{Evidence, Observable};
 use serde::Serialize;
 
 use crate::finding::Anomaly;
@@ -122,7 +122,7 @@ impl Counterexample {
 
 /// Describes a trace event in a few words.
 pub fn describe(evidence: &Evidence, event: &TraceEvent) -> String {
-    let has_terms = evidence.expectations.trace_coverage.has_terms();
+    let has_terms = evidence.shows(Observable::Term);
     match event {
         TraceEvent::Role { role, .. } if !has_terms => describe_role(*role, 0),
         TraceEvent::Term { .. } | TraceEvent::Vote { .. } if !has_terms => "takes over".to_owned(),

@@ -13,7 +13,7 @@ use evidence::history::{Completion, Event, EventRef, FaultPhase, NodeId, OpKind,
 use evidence::text::plain::one_line;
 use evidence::text::{joined, seconds};
 use evidence::timeline::{LeadershipInterval, leadership_intervals};
-use evidence::{Evidence, TraceCoverage};
+use evidence::{Evidence, Observable};
 
 use crate::explain::counterexample::{CoreEvent, CoreOperation, Counterexample};
 use crate::explain::diagnosis::diagnose;
@@ -181,11 +181,9 @@ impl<'a> AnomalyCase<'a> {
         let first = times.iter().copied().min().unwrap_or(0);
         let until = times.iter().copied().max().unwrap_or(last);
         let faults = until_healed(evidence);
-        let leaders = match evidence.expectations.trace_coverage {
-            // Even if the traces contain leader events, these events are too unreliable to be reported.
-            TraceCoverage::Nothing => Vec::new(),
-            _ => leadership_intervals(evidence),
-        };
+        // Otherwise, any leaders in the traces are too unreliable to be reported.
+        let leaders =
+            if evidence.shows(Observable::Leader) { leadership_intervals(evidence) } else { Vec::new() };
         let (is_stale_read, from) = (anomaly.kind == AnomalyKind::StaleRead, first.saturating_sub(LEAD_NS));
         Self { evidence, core, incidents, is_stale_read, stall, faults, leaders, from, until }
     }

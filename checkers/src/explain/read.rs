@@ -4,7 +4,9 @@
 //! Most often, the node was a leader that did not notice that another leader had replaced it. For a replaced leader,
 //! this module also provides a summary in two sentences.
 
-use evidence::TraceCoverage;
+use std::time::Duration;
+
+use evidence::Observable;
 use evidence::history::trace::{Role, TraceEvent};
 use evidence::history::{Completion, NodeId, OpKind, Reply, Time};
 use evidence::text::seconds;
@@ -14,7 +16,7 @@ use super::AnomalyCase;
 use crate::explain::counterexample::CoreOperation;
 
 /// The maximum delay between an election and the time when the harness reads the log line that shows the election.
-pub(super) const LOG_DELAY_NS: Time = 50_000_000;
+pub(super) const LOG_DELAY: Duration = Duration::from_millis(50);
 
 impl AnomalyCase<'_> {
     /// Explains in two sentences why a replaced leader gave a stale answer to a read. Returns `None` if the evidence
@@ -25,8 +27,8 @@ impl AnomalyCase<'_> {
         let Some(Completion::Ok(Reply::Read { value })) = &read.completion else { return None };
         let (old, new) = self.deposed(node, read.invoked_ns)?;
         // If the value was already overwritten before the new leader took over, the answer is stale for another reason.
-        // If the time of an election comes from a log line, the election was up to `LOG_DELAY_NS` earlier.
-        let elected = new.from.saturating_sub(LOG_DELAY_NS);
+        // If the time of an election comes from a log line, the election was up to `LOG_DELAY` earlier.
+        let elected = new.from.saturating_sub(self.evidence.history.machine_time(LOG_DELAY));
         let is_since = |operation: &&CoreOperation| {
             let ended = operation.completed_ns.unwrap_or(Time::MAX);
             operation.op.kind() != OpKind::Read && (elected..=read.invoked_ns).contains(&ended)
@@ -80,11 +82,7 @@ impl AnomalyCase<'_> {
 
     /// Returns whether the anomaly breaks the rules for reads of a system that uses Raft.
     fn breaks_rules_for_reads(&self) -> bool {
-        self.is_stale_read
-            && matches!(
-                self.evidence.expectations.trace_coverage,
-                TraceCoverage::Everything | TraceCoverage::Leadership
-            )
+        self.is_stale_read && self.evidence.shows(Observable::DurableTerm)
     }
 
     /// Describes the role that a node considered itself to have when it received or answered the last read.
@@ -112,7 +110,7 @@ impl AnomalyCase<'_> {
             _ => None,
         });
         let (role, term) = roles.last().filter(|_| self.evidence.shows_leaders())?;
-        let has_term = term > 0 && self.evidence.expectations.trace_coverage.has_terms();
+        let has_term = term > 0 && self.evidence.shows(Observable::Term);
         let role = match role {
             Role::Leader if !has_term => {
                 return Some(vec![format!("When {node} answered, it was the leader.")]);

@@ -1,6 +1,6 @@
 //! What a checker is: a function from evidence to a finding, and what the reports need to know about it.
 
-use evidence::{Evidence, Expectations, NO_LOGS, Observable, RaftSettings, TraceCoverage, gaps};
+use evidence::{Evidence, Expectations, NO_LOGS, Observable, RaftSettings, gaps};
 
 use super::{Budget, Finding, UnknownReason};
 
@@ -17,10 +17,8 @@ pub struct Checker {
     pub applies: fn(&Evidence) -> bool,
     /// False if the checker can also judge a history file that comes without the plan of a run.
     pub needs_plan: bool,
-    /// The least events that the traces or logs must contain.
-    pub(crate) needs: TraceCoverage,
-    /// What a system without a trace must show in addition.
-    pub(crate) observables: &'static [Observable],
+    /// The events that the evidence must show. A complete trace always suffices.
+    pub(crate) needs: &'static [Observable],
     /// Whether the check of a log relies on the times of its lines, or on the absence of a line.
     pub(crate) needs_times: bool,
     /// Whether it can fail only if a read [could have seen a write](crate::client::unless_unobserved).
@@ -87,8 +85,7 @@ impl Checker {
             promise: None,
             applies: |_| true,
             needs_plan: true,
-            needs: TraceCoverage::Nothing,
-            observables: &[],
+            needs: &[],
             needs_times: false,
             needs_reads: false,
             setting: None,
@@ -106,36 +103,16 @@ impl Checker {
 
     /// Returns what the description of a system must add, so that this checker can judge its runs.
     pub fn lacks(&self, expected: &Expectations) -> Option<String> {
-        if expected.trace_coverage.is_everything() {
+        if expected.shown.contains(Observable::Entry) {
             return None;
         }
         let unstated = self.setting.filter(|(_, is_on)| !expected.raft.is_some_and(is_on));
-        expected
-            .lacks(self.needs, self.observables)
-            .or(unstated.map(|(name, _)| format!("`settings.{name} = true`")))
+        expected.shown.lacks(self.needs).or(unstated.map(|(name, _)| format!("`settings.{name} = true`")))
     }
 
     /// Checks whether the property holds for a run.
     pub fn check(&self, evidence: &Evidence, budget: Budget) -> Finding {
-        let Self { needs, judge, .. } = *self;
-        let mut finding = match self.lacks(&evidence.expectations) {
-            Some(_) if evidence.expectations.lacks_logs => Finding::skipped(NO_LOGS),
-            Some(_) if needs.is_everything() => Finding::skipped(NO_TRACE),
-            Some(_) if !evidence.expectations.trace_coverage.covers(needs) => {
-                Finding::skipped("no log patterns show leaders and terms")
-            }
-            Some(fields) => Finding::skipped(&format!("it needs {fields} in a description")),
-            None if needs != TraceCoverage::Nothing && evidence.events().next().is_none() => {
-                Finding::unknown(UnknownReason::MissingEvidence, "no node left a trace")
-            }
-            None if self.needs_times && gaps::in_logs(evidence).is_some() => {
-                Finding::skipped("a log is late or silent")
-            }
-            None if self.violation_form.depends_on_heals() && gaps::real_time(evidence).is_some() => {
-                Finding::skipped("a timer did not follow the speed")
-            }
-            None => judge(evidence, budget),
-        };
+        let mut finding = self.without_evidence(evidence).unwrap_or_else(|| (self.judge)(evidence, budget));
         if finding.is_skipped() {
             let missing = finding.summary.clone();
             // The whole promise includes its parts.
@@ -144,5 +121,32 @@ impl Checker {
         }
         finding.not_checked.iter_mut().for_each(|promise| self.name.clone_into(&mut promise.checker));
         Finding { checker: self.name.to_owned(), violation_form: self.violation_form, ..finding }
+    }
+
+    /// Returns the finding for a run whose evidence does not suffice for this checker; `None` if it does.
+    fn without_evidence(&self, evidence: &Evidence) -> Option<Finding> {
+        if let Some(fields) = self.lacks(&evidence.expectations) {
+            let first_missing = self.needs.iter().find(|&&needed| !evidence.shows(needed));
+            return Some(match first_missing {
+                _ if evidence.expectations.lacks_logs => Finding::skipped(NO_LOGS),
+                Some(Observable::Entry) => Finding::skipped(NO_TRACE),
+                Some(Observable::Leader | Observable::Role) => {
+                    Finding::skipped("no log patterns show leaders and terms")
+                }
+                _ => Finding::skipped(&format!("it needs {fields} in a description")),
+            });
+        }
+        let needs_traces =
+            self.needs.contains(&Observable::Leader) || self.needs.contains(&Observable::Entry);
+        if needs_traces && evidence.events().next().is_none() {
+            return Some(Finding::unknown(UnknownReason::MissingEvidence, "no node left a trace"));
+        }
+        if self.needs_times && gaps::in_logs(evidence).is_some() {
+            return Some(Finding::skipped("a log is late or silent"));
+        }
+        if self.violation_form.depends_on_heals() && gaps::real_time(evidence).is_some() {
+            return Some(Finding::skipped("a timer did not follow the speed"));
+        }
+        None
     }
 }

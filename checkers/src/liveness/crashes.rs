@@ -9,6 +9,7 @@
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use evidence::disturbance::{Disturbance, disturbances};
 use evidence::history::{Event, EventIndex, ExitIntent, NodeId, Time};
@@ -23,7 +24,7 @@ use crate::finding::{
 
 /// The longest time between a cause, such as a disk error, a clock skew or a panic, and the exit that is attributed to it. A node
 /// may print a backtrace first.
-pub const STOP_LIMIT_NS: Time = 5_000_000_000;
+pub const STOP_LIMIT: Duration = Duration::from_secs(5);
 /// How often a node may exit because it cannot join the cluster yet, between two injections or heals.
 const RETRIES_MAX: usize = 10;
 
@@ -68,7 +69,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                     cpu_ms / 1000
                 );
                 // A long computation is a violation only if both its CPU time and its duration reach the recovery limit.
-                if cpu_ms.min(time.saturating_sub(began) / 1_000_000)
+                let computed = evidence.history.machine_time(Duration::from_millis(cpu_ms));
+                if computed.min(time.saturating_sub(began)) / 1_000_000
                     < evidence.expectations.recovery_limit_ms
                 {
                     doubts.push(Doubt::new(UnknownReason::PossibleSpin, line));
@@ -147,8 +149,9 @@ struct NodeExit {
 /// The intent was recorded during the run, for example from the last log line. For a clock skew or a disk error, it does not
 /// suffice: a matching fault must have been in force, so that a node that stops without a cause is still reported.
 fn is_expected(evidence: &Evidence, faults: &[Disturbance], end: &NodeExit) -> bool {
-    let recent =
-        faults.iter().filter(|fault| fault.touches(end.died.saturating_sub(STOP_LIMIT_NS), end.died));
+    let recent = faults.iter().filter(|fault| {
+        fault.touches(end.died.saturating_sub(evidence.history.machine_time(STOP_LIMIT)), end.died)
+    });
     let mut effects = recent.map(|fault| &fault.effect);
     match end.intent {
         Some(ExitIntent::ClockSkew) => {
@@ -192,7 +195,9 @@ fn survived_panic(evidence: &Evidence, index: EventIndex, time: Time, node: Node
 fn ended_in_crash(evidence: &Evidence, panicked: NodeId, at: Time, panic: &str) -> bool {
     evidence.history.incidents().iter().any(|(_, event)| match event {
         Event::Death { time, node, crash: true, cause, .. } => {
-            *node == panicked && cause == panic && time.abs_diff(at) <= STOP_LIMIT_NS
+            *node == panicked
+                && cause == panic
+                && time.abs_diff(at) <= evidence.history.machine_time(STOP_LIMIT)
         }
         _ => false,
     })

@@ -17,7 +17,7 @@ use evidence::connectivity::StablePeriod;
 use evidence::history::trace::{PreVoteAnswer, TraceEvent};
 use evidence::history::{NodeId, Time};
 use evidence::timeline::{Episode, Health, LeadershipInterval, Window, leadership_intervals};
-use evidence::{Evidence, Exception, Expectations, Quirk, TraceCoverage};
+use evidence::{Evidence, Exception, Expectations, Observable, Quirk};
 
 use crate::raft::log_view::LogView;
 
@@ -233,7 +233,7 @@ impl Outage<'_> {
             // A group that the cluster needs may have a leader of its own. A mere gateway disturbs nobody.
             return group.votes || group.spare.is_some();
         }
-        !self.evidence.expectations.trace_coverage.covers(TraceCoverage::Leadership)
+        !self.evidence.shows(Observable::Role)
             || self.evidence.traces.is_empty()
             || self.campaigns().contains_key(&node)
     }

@@ -27,4 +27,4 @@ pub(crate) mod recovery;
 mod service;
 mod unanswered;
 
-pub use crashes::STOP_LIMIT_NS;
+pub use crashes::STOP_LIMIT;

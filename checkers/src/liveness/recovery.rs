@@ -8,6 +8,7 @@
 //! *write*.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use evidence::connectivity::StablePeriod;
 use evidence::disturbance::disturbances;
@@ -139,8 +140,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     // 3. Lateness is a violation only if the limit was fair. It was not if the boot took over `SLOW_BOOT` and over a third of
     //    the limit, or if the machine was so slow that the timeouts of nodes and clients expired by themselves.
     let boot = history.phase_start(Phase::Drive).unwrap_or(0);
-    let is_overloaded = was_severe(history, healed_at, history.last_time(), expected.speed.unwrap_or(1));
-    let finding = if !late.is_empty() && boot > SLOW_BOOT && boot > limit / BOOTS_PER_RECOVERY {
+    let is_overloaded = was_severe(history, healed_at, history.last_time());
+    let finding = if !late.is_empty()
+        && boot > SLOW_BOOT
+        && history.machine_time(Duration::from_nanos(boot)) > limit / BOOTS_PER_RECOVERY
+    {
         let summary = format!(
             "the cluster did not recover within {}, but its boot alone took {}; increase --recovery-limit",
             seconds(limit),

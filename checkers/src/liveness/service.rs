@@ -10,6 +10,7 @@
 //! A gap never spans two periods. Each change may force a new election, so the cluster gets the whole limit again.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use evidence::connectivity::StablePeriod;
 use evidence::disturbance::{disturbances, until_healed};
@@ -82,6 +83,7 @@ impl<'a> Service<'a> {
     pub(crate) fn judge_majority(&mut self, planned: &TimeLimit) -> usize {
         let (evidence, history) = (self.evidence, &self.evidence.history);
         let began = history.phase_start(Phase::Drive).unwrap_or(0);
+        let boot = history.machine_time(Duration::from_nanos(began));
         let healed = history.phase_start(Phase::Recovery).unwrap_or(Time::MAX);
         let served = self.served(|operation| is_update(operation) && is_write(operation));
         let faults = disturbances(evidence);
@@ -109,12 +111,12 @@ impl<'a> Service<'a> {
 
             // 2. Extend the planned limit by what this period adds, such as the boot of a restarted node. A gap that fits only
             //    into the extension is no violation, but is counted.
-            let terms = planned.in_period(period, majority.as_ref(), &faults, began, self.delay(period));
+            let terms = planned.in_period(period, majority.as_ref(), &faults, boot, self.delay(period));
             let limit = terms.total();
             if let Some(gap) =
                 gap.filter(|gap| majority.is_some() && usual < gap.length() && gap.length() <= limit)
             {
-                let without_load = planned.in_period(period, majority.as_ref(), &faults, began, 0).total();
+                let without_load = planned.in_period(period, majority.as_ref(), &faults, boot, 0).total();
                 self.extended.push(if gap.length() > without_load {
                     Exception::Load
                 } else {
@@ -183,7 +185,7 @@ impl<'a> Service<'a> {
         // real outage may be only slightly longer than the limit, and a short overload would hide it. Therefore an overload
         // must both bring the gap within the limit and cover at least half of it, unless it is severe.
         if counted_between(history, gap.from, gap.until) <= limit.min(counted(length, length / 2))
-            || was_severe(history, gap.from, gap.until, self.evidence.expectations.speed.unwrap_or(1))
+            || was_severe(history, gap.from, gap.until)
         {
             self.overloaded = Some(headline);
             return;

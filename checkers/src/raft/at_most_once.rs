@@ -6,7 +6,7 @@
 
 use evidence::history::trace::{Digest, LogIndex, Place, TraceEvent};
 use evidence::text::count;
-use evidence::{Evidence, TraceCoverage};
+use evidence::{Evidence, Observable};
 
 use super::{Anomalies, entry_map};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
@@ -15,7 +15,7 @@ pub(crate) const CHECKER: Checker = Checker {
     name: "at-most-once",
     about: "a request of a client is applied at no more than one index (Raft thesis, 6.3)",
     promise: Some("each request is applied once"),
-    needs: TraceCoverage::Everything,
+    needs: &[Observable::Entry],
     ..Checker::new(check)
 };
 

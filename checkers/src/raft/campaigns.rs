@@ -2,7 +2,7 @@
 //! sent, and must have been durable.
 
 use super::voters::booted_at;
-use crate::raft::conditions::{Conditions, SECOND};
+use crate::raft::conditions::Conditions;
 use crate::raft::events::{ElectionEvent, NodeEvent, Reason};
 use evidence::disturbance::disturbances;
 use evidence::history::trace::{Place, Role, Term, TraceEvent};
@@ -31,7 +31,8 @@ impl Campaigns {
             transfers.insert((event.term, to));
             // This line of a leader does not name the successor.
             if to == event.place.node() && event.role == Role::Leader {
-                requests.push((event.term, event.at.saturating_sub(SECOND)));
+                let delay = run.evidence.history.machine_time(super::LOGGED_WITHIN);
+                requests.push((event.term, event.at.saturating_sub(delay)));
             }
         }
         // A transfer is the only fault without a lasting effect.

@@ -112,7 +112,7 @@ fn must_follow(period: &StablePeriod, node: NodeId) -> bool {
 }
 
 fn reports<'a>(evidence: &Evidence, trace: &'a Trace) -> Vec<Report<'a>> {
-    let is_traced = evidence.expectations.trace_coverage.is_everything();
+    let is_traced = evidence.is_traced();
     let mut reports = Vec::new();
     for (place, event) in trace.events() {
         let index = match *event {
@@ -141,7 +141,7 @@ fn stalled_periods<'a>(
         let last = same[same.len() - 1];
         // A trace has every commit. A status says nothing about the time after it.
         let mut until = last.at;
-        if evidence.expectations.trace_coverage.is_everything() {
+        if evidence.is_traced() {
             until = groups.peek().map_or(Time::MAX, |next| next[0].at);
         }
         if same[0].at < period.until && until > period.from {

@@ -10,7 +10,7 @@ use evidence::history::trace::TraceEvent;
 use evidence::history::{NodeId, Time};
 use evidence::text::{count, names, seconds};
 use evidence::timeline::Window;
-use evidence::{Evidence, Exception, TraceCoverage};
+use evidence::{Evidence, Exception, Observable};
 
 use super::conditions::Conditions;
 use super::events::{ElectionEvent, NodeEvents, Tenure};
@@ -23,18 +23,18 @@ pub(crate) const CHECKER: Checker = Checker {
     about: "a leader that cannot receive from a majority steps down within two election timeouts (Raft thesis, 6.2)",
     promise: Some("a leader without a quorum steps down"),
     applies: |evidence| evidence.expectations.raft.is_some_and(|settings| settings.check_quorum),
-    needs: TraceCoverage::Leaders,
+    needs: &[Observable::Leader],
     needs_times: true,
     setting: Some(("check_quorum", |raft| raft.check_quorum)),
     ..Checker::new(check)
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    if evidence.expectations.trace_coverage == TraceCoverage::LeadersWithoutTerms {
+    if !evidence.shows(Observable::Term) {
         return Finding::skipped("a leader without a term may refuse writes and keep its role");
     }
 
-    if evidence.expectations.trace_coverage == TraceCoverage::Polled {
+    if !evidence.shows(Observable::StepDown) {
         return Finding::skipped(super::POLLED);
     }
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };

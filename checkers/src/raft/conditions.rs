@@ -4,20 +4,23 @@
 //! from the end of its injection to the start of its heal. Every answer errs on the side of the system under test.
 
 use std::cell::OnceCell;
+use std::time::Duration;
 
 use evidence::disturbance::Disturbance;
 use evidence::history::trace::{Trace, TraceEvent, TraceLine};
 use evidence::history::{Event, FaultPhase, NodeId, Operation, Phase, Time};
-use evidence::timeline::{Episode, Health, Window};
-use evidence::{Evidence, RaftSettings, gaps};
+use evidence::timeline::{Episode, Health, SETTLING, Window};
+use evidence::{Evidence, Observable, RaftSettings, Tolerance, gaps, overload};
 
 use super::events::{ClusterEvents, ElectionEvent, NodeEvent, Tenure};
 
 pub(super) const MILLISECOND: Time = 1_000_000;
 pub(super) const SECOND: Time = 1000 * MILLISECOND;
 
-/// The minimum slack of a run on real processes: a machine that stands still for a third of it is [noticed](Conditions::is_steady).
-const REAL_SLACK_MIN: Time = 10 * SECOND;
+/// The minimum slack in real time: a machine that stands still for a third of it is [noticed](Conditions::is_steady).
+const LOAD_SLACK_MIN: Time = 10 * SECOND;
+/// The wait for a CPU that this slack always covers.
+const CPU_WAIT: Duration = Duration::from_secs(2);
 
 /// A history that ends before the final heal may lack the fault that explains a later line of a trace. A run that is cut short
 /// still records that heal, although it has no recovery phase.
@@ -38,18 +41,11 @@ pub(super) struct Conditions<'a> {
     pub(super) election: Time,
     /// The time by which a timer and a few messages and syncs together can be late without a fault.
     pub(super) slack: Time,
-    /// How many times faster than real time the timers of the nodes run.
-    pub(super) speed: Time,
     events: OnceCell<ClusterEvents<'a>>,
     pub(super) health: Health<'a>,
 }
 
 impl<'a> Conditions<'a> {
-    /// For the rules that rely on the exact timers and messages of Raft.
-    pub(super) fn exact(evidence: &'a Evidence) -> Option<Self> {
-        Self::new(evidence).filter(|run| !run.settings.approximate)
-    }
-
     /// Returns `None` if the settings are unknown, or the history may lack a fault.
     pub(super) fn new(evidence: &'a Evidence) -> Option<Self> {
         let settings = evidence
@@ -59,42 +55,38 @@ impl<'a> Conditions<'a> {
         let duration = |ms: u64| ms.clamp(1, u32::MAX.into()) * MILLISECOND;
         let heartbeat = duration(settings.heartbeat_ms);
         let election = duration(settings.election_ms);
-        let speed = Time::from(evidence.expectations.speed.unwrap_or(1).max(1));
-        let slack = match settings {
-            RaftSettings { approximate: false, .. } if settings.simulated || settings.stepped => election / 2,
+        let history = &evidence.history;
+        let slack = match evidence.expectations.tolerance {
+            Tolerance::Latency | Tolerance::Backoff if evidence.shows(Observable::ExactTimers) => {
+                election / 2
+            }
             // Another library may look at a timer only once per election timeout, which can be twice the minimum.
-            RaftSettings { stepped: true, .. } => 2 * election,
+            Tolerance::Latency | Tolerance::Backoff => 2 * election,
             // Many libraries count ticks, and a node that waits for a CPU misses some.
-            _ => evidence::overload::extended(
-                &evidence.history,
-                (REAL_SLACK_MIN / speed).max(10 * election).max(2 * SECOND),
-            ),
+            Tolerance::Load => {
+                let usual = LOAD_SLACK_MIN.max(10 * election).max(history.machine_time(CPU_WAIT));
+                overload::extended(history, usual)
+            }
         };
         Some(Self {
             evidence,
             settings,
             heartbeat,
             election,
-            speed,
             slack,
             events: OnceCell::new(),
             health: Health::of(evidence),
         })
     }
 
-    /// Whether the load of the machine can make a node late.
-    pub(super) fn is_in_real_time(&self) -> bool {
-        !self.settings.simulated && !self.settings.stepped
-    }
-
     /// Whether timers are exact and never late, as in a simulated or stepped run of raft-kv.
     pub(super) fn is_exact(&self) -> bool {
-        !self.is_in_real_time() && !self.settings.approximate
+        self.is_punctual() && self.evidence.shows(Observable::ExactTimers)
     }
 
     /// Whether nothing is later than the slack unless a fault explains it, so that one late timer is a proof.
     pub(super) fn is_punctual(&self) -> bool {
-        self.is_exact() || self.settings.stepped
+        self.evidence.expectations.tolerance < Tolerance::Load
     }
 
     /// Returns whether faults separated a leader without other faults from the majority for longer than `length`.
@@ -139,7 +131,7 @@ impl<'a> Conditions<'a> {
 
     /// Returns the time of a trace line on the clock of the history.
     pub(super) fn time(&self, line: &TraceLine) -> Time {
-        line.at_ns.saturating_sub(self.evidence.history.header().origin_ns)
+        self.evidence.history.time_of(line.at_ns)
     }
 
     pub(super) fn lines(&self, trace: &'a Trace, period: Window) -> &'a [TraceLine] {
@@ -163,7 +155,7 @@ impl<'a> Conditions<'a> {
     /// Returns whether the node ran during the whole period, with timers and a disk that were on time.
     pub(super) fn is_steady(&self, node: NodeId, period: Window) -> bool {
         let Some(events) = self.events().node(node) else { return false };
-        let from = period.from.saturating_sub(self.health.settling);
+        let from = period.from.saturating_sub(SETTLING);
         let restarts =
             |event: &NodeEvent<'_>| matches!(event.kind, ElectionEvent::Boot { .. } | ElectionEvent::Exit);
         events.before(from).is_some_and(|event| event.kind != ElectionEvent::Exit)
@@ -177,7 +169,7 @@ impl<'a> Conditions<'a> {
         let mut last = period.from;
         let mut times =
             self.operations(period).iter().map(|operation| operation.invoked_at).chain([period.until]);
-        self.is_in_real_time()
+        !self.is_punctual()
             && times.any(|at| at.saturating_sub(std::mem::replace(&mut last, at)) > self.slack / 3)
     }
 

@@ -13,15 +13,14 @@ use evidence::history::NodeId;
 use evidence::history::trace::{LogIndex, Place, Term, Trace, TraceEvent};
 use evidence::restorations::clusters;
 use evidence::text::count;
-use evidence::{Evidence, Observable, TraceCoverage};
+use evidence::{Evidence, Observable};
 use rustc_hash::FxHashMap;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "durable-votes",
     about: "a node votes at most once per term and keeps its vote and term across restarts (Raft, Figure 2)",
     promise: Some("one durable vote per term"),
-    needs: TraceCoverage::Leadership,
-    observables: &[Observable::VoteReceived],
+    needs: &[Observable::Leader, Observable::Role, Observable::VoteReceived],
     ..Checker::new(check)
 };
 

@@ -13,7 +13,7 @@ use evidence::history::trace::{Place, Role, Term, TraceEvent};
 use evidence::history::{NodeId, is_write};
 use evidence::restorations::clusters;
 use evidence::text::count;
-use evidence::{Evidence, Exception, Observable, Quirk, TraceCoverage};
+use evidence::{Evidence, Exception, Observable, Quirk};
 
 use super::{Anomalies, when};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
@@ -23,7 +23,7 @@ pub const CHECKER: Checker = Checker {
     name: "election-safety",
     about: "at most one leader per term (Raft, Figure 3)",
     promise: Some("one leader per term"),
-    needs: TraceCoverage::Leaders,
+    needs: &[Observable::Leader],
     ..Checker::new(check)
 };
 
@@ -31,9 +31,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if evidence.events().any(|(_, event)| *event == TraceEvent::SharedTerms) {
         return Finding::skipped("this variant of Raft allows several leaders in a term");
     }
-    let has_terms = evidence.expectations.trace_coverage != TraceCoverage::LeadersWithoutTerms;
+    let has_terms = evidence.shows(Observable::Term);
     let Elections { mut leaders, resumptions, has_candidates } = elections(evidence, has_terms);
-    if evidence.expectations.trace_coverage == TraceCoverage::Polled && !leaders.is_empty() {
+    if !evidence.shows(Observable::StepDown) && !leaders.is_empty() {
         for places in leaders.values_mut() {
             places.retain(|place| has_served(evidence, place));
             places.dedup_by_key(|place| place.node());
@@ -69,7 +69,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let missing = "a leader kept its term after a restart, and no log shows campaigns";
         finding = finding.without("no node is elected twice in a term", missing);
     }
-    let is_logged = !evidence.expectations.trace_coverage.is_everything();
+    let is_logged = !evidence.is_traced();
     match evidence.events().find(|(_, event)| is_logged && **event == TraceEvent::LeaderWithoutTerm) {
         Some((place, _)) => {
             let missing =
@@ -114,7 +114,7 @@ fn elections(evidence: &Evidence, has_terms: bool) -> Elections<'_> {
         let expected = &evidence.expectations;
         let may_resume = expected.declares(Quirk::ResumedLeader)
             || group.is_some()
-            || !expected.shows(Observable::Candidate);
+            || !evidence.shows(Observable::Candidate);
         let resumed = if role == Role::Follower || !may_resume { None } else { restarted.remove(&key) };
         has_candidates |= role == Role::Candidate;
         if role == Role::Leader && resumed == Some(term) {
@@ -190,7 +190,7 @@ type RaftGroup<'a> = Option<&'a str>;
 fn pattern_hint(evidence: &Evidence, places: &[Place<'_>]) -> Option<String> {
     let second = places.iter().map(|&place| evidence.time(place)).max()?;
     let after_fault = disturbances(evidence).iter().any(|fault| fault.began <= second);
-    (!evidence.expectations.trace_coverage.is_everything() && !after_fault).then(|| {
+    (!evidence.is_traced() && !after_fault).then(|| {
         "likely cause: the log patterns that detect leaders, because no fault was injected before this; \
          if the log contains several Raft groups, set `leader.group` (docs/description.md)"
             .to_owned()

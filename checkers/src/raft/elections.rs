@@ -7,7 +7,7 @@ use evidence::history::NodeId;
 use evidence::history::trace::{Place, Role, Term, TraceEvent};
 use evidence::restorations::clusters;
 use evidence::text::{count, names};
-use evidence::{Evidence, Exception, Observable, Quirk, TraceCoverage, gaps};
+use evidence::{Evidence, Exception, Observable, Quirk, gaps};
 use std::collections::BTreeSet;
 
 use super::campaigns::{Campaign, received_votes, shows_votes};
@@ -15,14 +15,12 @@ use super::events::{ClusterEvents, ElectionEvent, LogEnd, NodeEvent, Reason};
 use super::voters::{NOT_FIXED, booted_at, electorates, fixed_voters};
 use super::{Anomalies, NO_ENTRIES, NO_VOTES};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
-use crate::raft::conditions::SECOND;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "elections",
     about: "every term has a candidate, votes go only to up-to-date candidates, and a leader has the votes of a majority (Raft, sections 5.2 and 5.4.1)",
     promise: Some("leaders have a majority of votes"),
-    needs: TraceCoverage::Leadership,
-    observables: &[Observable::VoteReceived],
+    needs: &[Observable::Leader, Observable::Role, Observable::VoteReceived],
     ..Checker::new(check)
 };
 
@@ -209,7 +207,7 @@ fn invented_votes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) {
     for (place, event) in evidence.events().filter(|(place, _)| evidence.time(*place) > booted_at(evidence)) {
         match *event {
             TraceEvent::VoteShown { term, vote: Some(candidate) }
-                if evidence.expectations.observables.contains(&Observable::Candidate)
+                if evidence.shows(Observable::Candidate)
                     && !votes.contains(&(candidate, term, candidate))
                     && !votes.contains(&(place.node(), term, candidate)) =>
             {
@@ -226,7 +224,9 @@ fn invented_votes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) {
             TraceEvent::VoteReceived { term, ref voter, own: false } if shows_own_votes => {
                 let Ok(voter) = voter.parse::<NodeId>() else { continue };
                 let has_ended = |(at, event): (u64, &TraceEvent)| {
-                    *event == TraceEvent::Exit && at.abs_diff(evidence.time(place)) < SECOND
+                    *event == TraceEvent::Exit
+                        && at.abs_diff(evidence.time(place))
+                            < evidence.history.machine_time(super::LOGGED_WITHIN)
                 };
                 if !votes.contains(&(voter, term, place.node()))
                     && votes.iter().any(|(node, _, candidate)| *node == voter && node != candidate)

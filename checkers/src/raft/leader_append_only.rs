@@ -6,24 +6,24 @@
 //! by a snapshot. A leader that learns of a newer term records its new role before it changes its log. So in a correct
 //! trace, the log is never truncated during a leadership interval.
 
-use evidence::history::Time;
+use std::time::Duration;
+
 use evidence::history::trace::{Place, Role, Term, TraceEvent};
 use evidence::text::count;
-use evidence::{Evidence, Exception, Observable, Quirk, TraceCoverage};
+use evidence::{Evidence, Exception, Observable, Quirk};
 
 use super::log_view::{AppendPosition, LogView};
 use super::{Anomalies, NO_TRUNCATION};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
 
 /// The time by which the harness may read a line of one log later than a line of another log.
-const READ_SLACK: Time = 2_000_000_000;
+const READ_SLACK: Duration = Duration::from_secs(2);
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "leader-append-only",
     about: "a leader never overwrites or deletes entries in its log (Raft, Figure 3)",
     promise: Some("leaders only append"),
-    needs: TraceCoverage::Leadership,
-    observables: &[Observable::Truncation],
+    needs: &[Observable::Leader, Observable::Role, Observable::Truncation],
     needs_times: true,
     ..Checker::new(check)
 };
@@ -96,9 +96,10 @@ fn change(log: &LogView, event: &TraceEvent) -> Option<String> {
 
 /// Some libraries log the step-down of a leader after the truncation that it causes. But only a newer leader can cause one.
 fn has_successor(evidence: &Evidence, truncation: Place<'_>, term: Term) -> bool {
+    let latest = evidence.time(truncation).saturating_add(evidence.history.machine_time(READ_SLACK));
     evidence.events().any(|(other, event)| {
         other.node() != truncation.node()
-            && other.at_ns() <= truncation.at_ns() + READ_SLACK
+            && evidence.time(other) <= latest
             && matches!(*event, TraceEvent::Role { role: Role::Leader, term: newer } if newer >= term)
     })
 }

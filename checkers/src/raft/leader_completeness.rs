@@ -4,7 +4,7 @@
 use evidence::history::trace::{LogIndex, Place, Progress, Role, Term, TraceEvent};
 use evidence::restorations::clusters;
 use evidence::text::count;
-use evidence::{Evidence, Observable, TraceCoverage};
+use evidence::{Evidence, Observable};
 
 use super::log_view::{EntryAtIndex, LogView};
 use super::{Anomalies, NO_ENTRIES, entry_map};
@@ -14,8 +14,7 @@ pub(crate) const CHECKER: Checker = Checker {
     name: "leader-completeness",
     about: "a leader's log holds every entry committed in earlier terms (Raft, Figure 3)",
     promise: Some("new leaders have all commits"),
-    needs: TraceCoverage::Leadership,
-    observables: &[Observable::Status, Observable::LastIndex],
+    needs: &[Observable::Leader, Observable::Role, Observable::Status, Observable::LastIndex],
     needs_times: true,
     ..Checker::new(check)
 };

@@ -37,6 +37,8 @@ pub(crate) mod stable_leader;
 pub(crate) mod state_machine_safety;
 mod voters;
 
+use std::time::Duration;
+
 use crate::finding::{
     ANOMALIES_MAX, Anomaly, AnomalyKind, Finding, Opportunities, Stall, UnknownReason, listed,
 };
@@ -59,6 +61,9 @@ fn silent_nodes(evidence: &Evidence) -> Vec<NodeId> {
         |node: &NodeId| evidence.traces.iter().any(|t| t.node() == *node && !t.lines().is_empty());
     evidence.expectations.nodes.iter().filter(|node| !has_events(node)).copied().collect()
 }
+
+/// The time by which a line of a log may follow its event.
+const LOGGED_WITHIN: Duration = Duration::from_secs(1);
 
 const POLLED: &str = "a status may lag behind the state of its node";
 const NO_ENTRIES: &str = "a log does not show the entries of a node";

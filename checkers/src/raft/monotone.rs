@@ -12,36 +12,38 @@
 //! Two kinds of lower terms contradict the rule without proving a violation, and make the verdict unknown: one in a line
 //! without a role, which may quote an old message, and the loss of a term that the node held for long, but without a write.
 
+use std::time::Duration;
+
 use evidence::disturbance::{Disturbance, disturbances};
 use evidence::history::trace::{LogIndex, Place, Progress, Term, Trace, TraceEvent};
 use evidence::history::{FaultEffect, History, Time, is_write};
 use evidence::overload::counted_between;
 use evidence::restorations::restorations;
 use evidence::text::count;
-use evidence::{Evidence, TraceCoverage};
+use evidence::{Evidence, Observable};
 
 use super::{Anomalies, is_wiped, time, when};
 use crate::finding::{AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, UnknownReason};
 
 /// The time that a node gets to store a logged term, because it may forward a write without the help of its disk.
-const STORE_NS: Time = 200_000_000;
+const STORED_WITHIN: Duration = Duration::from_millis(200);
 /// After this time without a fault, a node has answered its leader in a term, or voted in it, so it should have stored it.
-const HELD_NS: Time = 1_000_000_000;
+const HELD_MIN: Duration = Duration::from_secs(1);
 
 /// The checker for decreasing terms and commit indexes, and for lost durable data.
 pub const CHECKER: Checker = Checker {
     name: "monotone",
     about: "terms and commit indexes never decrease, and durable logs and snapshots survive restarts (Raft, Figure 2)",
     promise: Some("terms never decrease"),
-    needs: TraceCoverage::Leaders,
+    needs: &[Observable::Leader],
     ..Checker::new(check)
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    if evidence.expectations.trace_coverage == TraceCoverage::LeadersWithoutTerms {
+    if !evidence.shows(Observable::Term) {
         return Finding::skipped("the leaders of the system have no terms");
     }
-    if evidence.expectations.trace_coverage == TraceCoverage::Polled {
+    if !evidence.shows(Observable::StepDown) {
         return Finding::skipped(super::POLLED);
     }
     let mut anomalies = Anomalies::new(evidence);
@@ -59,7 +61,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         recovered += node.recovered;
         doubts.extend(node.doubt);
     }
-    let is_logged = !evidence.expectations.trace_coverage.is_everything();
+    let is_logged = !evidence.is_traced();
     let what = if is_logged { "terms" } else { "terms and commit indexes" };
     let valid = format!("{what} never decreased, with {}", count(restarts, "restart"));
     let finding = anomalies.finding(
@@ -96,7 +98,7 @@ struct NodeRecord<'a> {
     terms: Vec<(Term, Place<'a>)>,
     /// A logged term that the node had stored before its last boot. `None` once it was compared with a later term.
     stored: Option<(Term, Place<'a>)>,
-    /// Like `stored`, for a term that the node had held for [`HELD_NS`].
+    /// Like `stored`, for a term that the node had held for [`HELD_MIN`].
     held: Option<(Term, Place<'a>)>,
     /// The first lower term that is no proof of a violation.
     doubt: Option<Doubt>,
@@ -190,7 +192,7 @@ impl<'a> NodeRecord<'a> {
         ];
         for (kind, part, durable, found) in parts {
             if let Some((index, shown)) = durable.filter(|(index, _)| *index > found)
-                && anomalies.evidence.expectations.trace_coverage.is_everything()
+                && anomalies.evidence.is_traced()
             {
                 let what = format!("restarted with a {part} up to {found} instead of {index}");
                 anomalies.add(kind, place, &what, &[(shown, format!("had a durable {part} up to {index}"))]);
@@ -205,7 +207,7 @@ impl<'a> NodeRecord<'a> {
     /// Compares a term with the previous one. In a trace that is derived from a log, 0 stands for an unknown term, unless
     /// the event `is_exact`.
     fn enter(&mut self, place: Place<'a>, anomalies: &mut Anomalies<'_>, term: Term, is_exact: bool) {
-        if term == 0 && !is_exact && !anomalies.evidence.expectations.trace_coverage.is_everything() {
+        if term == 0 && !is_exact && !anomalies.evidence.is_traced() {
             return;
         }
         let last = self.terms.last().copied();
@@ -257,11 +259,11 @@ impl<'a> NodeRecord<'a> {
         self.doubt = Some(Doubt::new(UnknownReason::ContraryEvidence, text));
     }
 
-    /// Returns the last logged term that the node had held for [`HELD_NS`] before this boot, without a fault that may have
+    /// Returns the last logged term that the node had held for [`HELD_MIN`] before this boot, without a fault that may have
     /// kept it from storing the term.
     fn held_term(&self, evidence: &Evidence, boot: Place<'a>) -> Option<(Term, Place<'a>)> {
         let history = &evidence.history;
-        if evidence.expectations.trace_coverage != TraceCoverage::Leadership {
+        if evidence.is_traced() || !evidence.shows(Observable::DurableTerm) {
             return None;
         }
         let booted = evidence.time(boot);
@@ -269,7 +271,7 @@ impl<'a> NodeRecord<'a> {
         faults.retain(|fault| fault.nodes.contains(&boot.node()) && may_delay_storing(&fault.effect));
         let is_held = |entered: Time| {
             let calm = longest_calm(history, &faults, entered, booted);
-            calm > HELD_NS
+            calm > history.machine_time(HELD_MIN)
                 && !restorations(history).iter().any(|restored| (entered..booted).contains(&restored.began))
         };
         self.terms.iter().copied().rfind(|&(_, entered)| is_held(evidence.time(entered)))
@@ -278,7 +280,7 @@ impl<'a> NodeRecord<'a> {
     /// Returns the last logged term that the node must have stored before this boot.
     fn stored_term(&self, evidence: &Evidence, boot: Place<'a>) -> Option<(Term, Place<'a>)> {
         let history = &evidence.history;
-        if evidence.expectations.trace_coverage != TraceCoverage::Leadership {
+        if evidence.is_traced() || !evidence.shows(Observable::DurableTerm) {
             return None;
         }
         let node = boot.node();
@@ -287,7 +289,8 @@ impl<'a> NodeRecord<'a> {
         let is_stored = |entered: Time| {
             let writes =
                 history.operations().iter().filter(|write| write.node == Some(node) && is_write(write));
-            let later = writes.filter(|write| write.invoked_at > entered + STORE_NS);
+            let later =
+                writes.filter(|write| write.invoked_at > entered + history.machine_time(STORED_WITHIN));
             let Some(written) = later.filter_map(|write| write.completed_at).min() else { return false };
             let mut on_its_disk = faults.iter().filter(|fault| fault.effect.faulty_disk.contains(&node));
             // A cluster that was restored from a backup counts its terms from the beginning.

@@ -7,8 +7,9 @@ use evidence::history::trace::{PreVoteAnswer, Role, Term, TraceEvent};
 use evidence::history::{NodeId, Time};
 use evidence::text::{count, names, seconds};
 use evidence::timeline::{Episode, Window};
-use evidence::{Evidence, Exception, Observable, Quirk, TraceCoverage};
+use evidence::{Evidence, Exception, Observable, Quirk};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::campaigns::Campaigns;
 use super::check_quorum::lacking_voters;
@@ -28,14 +29,15 @@ const STALE_ROUNDS: usize = 4;
 /// The time within which a node handles a PreVote that had arrived before its links were cut. A longer stall of the machine
 /// is [noticed](Conditions::is_steady).
 const HANDLED_WITHIN: Time = 3 * SECOND;
+/// The least time that the machine gets for this.
+const HANDLING_MIN: Duration = Duration::from_millis(1500);
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "pre-vote",
     about: "a campaign follows fresh PreVotes of a majority, which nodes grant only while they have no leader (Raft thesis, 9.6)",
     promise: Some("the rules of PreVote"),
     applies: |evidence| evidence.expectations.raft.is_some_and(|settings| settings.pre_vote),
-    needs: TraceCoverage::Leadership,
-    observables: &[Observable::Candidate, Observable::PreCandidate],
+    needs: &[Observable::Leader, Observable::Role, Observable::Candidate, Observable::PreCandidate],
     needs_times: true,
     setting: Some(("pre_vote", |raft| raft.pre_vote)),
     ..Checker::new(check)
@@ -46,13 +48,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut judge = PreVoteRules {
         run,
         anomalies: Anomalies::new(evidence),
-        has_all_answers: evidence.is_traced() && !run.settings.approximate,
+        has_all_answers: evidence.is_traced() && evidence.shows(Observable::ExactTimers),
         unrequested: Campaigns::of(run),
-        seeking: RepeatedViolations { is_proven: !run.is_in_real_time(), ..RepeatedViolations::default() },
+        seeking: RepeatedViolations { is_proven: run.is_punctual(), ..RepeatedViolations::default() },
         former: RepeatedViolations::default(),
     };
     // The clauses about answers are those of libraries that log their grants, and whose followers log their terms.
-    let shows_answers = evidence.expectations.shows(Observable::PreVoteGranted);
+    let shows_answers = evidence.shows(Observable::PreVoteGranted);
     let mut campaigns = 0;
     let mut others = 0;
     let mut occasions = BTreeMap::new();
@@ -206,7 +208,8 @@ impl<'r, 'a> PreVoteRules<'r, 'a> {
             self.anomalies.excuse(exception, 1);
             return false;
         }
-        let lead = Window::ending(event.at, HANDLED_WITHIN / run.speed.min(2));
+        let lead =
+            Window::ending(event.at, HANDLED_WITHIN.max(run.evidence.history.machine_time(HANDLING_MIN)));
         let round = earlier.iter().rfind(|round| round.kind == ElectionEvent::PreVote);
         match (event.role, round) {
             (Role::PreCandidate, Some(round)) if self.has_all_answers => {
@@ -220,9 +223,7 @@ impl<'r, 'a> PreVoteRules<'r, 'a> {
                     .voters
                     .iter()
                     .all(|&voter| voter == node.id || run.is_silenced(voter, node.id, lead));
-                if run.evidence.expectations.shows(Observable::Transfer)
-                    || (is_alone && run.is_steady(node.id, lead))
-                {
+                if run.evidence.shows(Observable::Transfer) || (is_alone && run.is_steady(node.id, lead)) {
                     let what =
                         format!("campaigned in term {} without a PreVote round or a transfer", event.term);
                     self.anomalies.add(AnomalyKind::CampaignWithoutPreVote, event.place, &what, &[]);
@@ -312,7 +313,7 @@ impl<'r, 'a> PreVoteRules<'r, 'a> {
             self.anomalies.add(KIND, event.place, &what, &[]);
         } else if self.has_all_answers
             && let (Role::Follower, Some(contact)) = (event.role, event.progress)
-            && let age = event.place.at_ns().saturating_sub(contact.at_ns())
+            && let age = event.at.saturating_sub(run.evidence.time(contact))
             && age < run.election / 2
             && !run.health.is_skewed(contact.node(), Window::ending(event.at, age))
         {
@@ -372,7 +373,7 @@ impl<'r, 'a> PreVoteRules<'r, 'a> {
                 if run.is_punctual()
                     && event
                         .progress
-                        .is_none_or(|contact| contact.at_ns() + length < event.place.at_ns())
+                        .is_none_or(|contact| run.evidence.time(contact) + length < event.at)
                     && self.is_leaderless(node, period)
                     && run.is_steady(node, period) =>
             {
@@ -416,7 +417,7 @@ impl<'r, 'a> PreVoteRules<'r, 'a> {
                 seconds(since)
             );
             self.former.is_proven |=
-                !run.is_in_real_time() && !run.health.acting_on_connections(period).any(may_delay);
+                run.is_punctual() && !run.health.acting_on_connections(period).any(may_delay);
             self.former.wrong.insert((node, event.term), (event.place, what));
         } else {
             self.former.right += 1;
@@ -538,11 +539,11 @@ fn terms(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
     // A node can end after it has stored its term, and before it has logged its campaign.
     let first_exit =
         events.all().filter(|event| event.kind == ElectionEvent::Exit).map(|event| event.at).min();
-    entered.is_proven = !run.is_in_real_time()
+    entered.is_proven = run.is_punctual()
         && entered.right == 0
         && entered.wrong.values().any(|(place, _)| {
             (booted_at(run.evidence)..first_exit.unwrap_or(Time::MAX)).contains(&run.evidence.time(*place))
         });
-    let excuse = if run.is_in_real_time() { Exception::Load } else { Exception::UnhealthyPeriod };
+    let excuse = if !run.is_punctual() { Exception::Load } else { Exception::UnhealthyPeriod };
     entered.report(AnomalyKind::TermWithoutACandidate, excuse, anomalies);
 }

@@ -6,7 +6,7 @@
 use evidence::history::trace::{PreVoteAnswer, Role, TraceEvent};
 use evidence::text::{count, names, seconds};
 use evidence::timeline::Window;
-use evidence::{Evidence, TraceCoverage};
+use evidence::{Evidence, Observable};
 
 use super::check_quorum::lacking_voters;
 use super::conditions::Conditions;
@@ -18,12 +18,13 @@ pub(crate) const CHECKER: Checker = Checker {
     name: "read-quorum",
     about: "a leader serves reads only with recent replies of a majority, and restarted nodes respect its lease (Raft thesis, 6.4)",
     promise: Some("reads need a quorum"),
-    needs: TraceCoverage::Everything,
+    needs: &[Observable::Entry],
     ..Checker::new(check)
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let Some(run) = &Conditions::exact(evidence) else { return without_settings(evidence) };
+    let conditions = Conditions::new(evidence).filter(|_| evidence.shows(Observable::ExactTimers));
+    let Some(run) = &conditions else { return without_settings(evidence) };
     let mut anomalies = Anomalies::new(evidence);
     let mut reads = 0;
     let mut has_leases = false;

@@ -9,7 +9,7 @@
 
 use evidence::history::trace::{LogIndex, Place, Role, Term, TraceEvent, TransferPhase};
 use evidence::text::count;
-use evidence::{Evidence, TraceCoverage};
+use evidence::{Evidence, Observable};
 
 use super::Anomalies;
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
@@ -18,7 +18,7 @@ pub(crate) const CHECKER: Checker = Checker {
     name: "reads",
     about: "reads wait for the no-op of a new leader and for the state before a restart; a transfer ends the lease (Raft thesis, 6.4)",
     promise: Some("reads wait for the commit index"),
-    needs: TraceCoverage::Everything,
+    needs: &[Observable::Entry],
     ..Checker::new(check)
 };
 

@@ -26,7 +26,7 @@ pub(crate) const CHECKER: Checker = Checker {
     name: "replication",
     about: "a follower or learner that lags behind a connected leader makes progress (Raft, section 5.3)",
     promise: Some("followers catch up"),
-    observables: &[Observable::Status],
+    needs: &[Observable::Status],
     ..Checker::new(check)
 };
 
@@ -34,7 +34,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut anomalies = Anomalies::new(evidence);
     let periods = catch_up::judge(evidence, &mut anomalies);
     // A learner that never catches up is not promoted, so its heal has no proof, and the last reports would not be judged.
-    if anomalies.found == 0 && evidence.expectations.observables.contains(&Observable::Status) {
+    if anomalies.found == 0 && evidence.shows(Observable::Status) {
         return last_reports(evidence, anomalies);
     }
     let Some(run) = &Conditions::new(evidence).filter(super::conditions::Conditions::is_exact) else {

@@ -21,11 +21,9 @@ pub(crate) const CHECKER: Checker = Checker {
     name: "same-configuration",
     about: "at the end of a run, all nodes are voters and report the same members and settings",
     promise: Some("nodes agree on the members"),
-    applies: |evidence| {
-        !evidence.expectations.trace_coverage.is_everything() || reports(evidence).next().is_some()
-    },
+    applies: |evidence| !evidence.is_traced() || reports(evidence).next().is_some(),
     violation_form: ViolationForm::DifferenceAtTheEnd,
-    observables: &[Observable::Members],
+    needs: &[Observable::Members],
     ..Checker::new(check)
 };
 

@@ -31,7 +31,7 @@ pub(crate) const CHECKER: Checker = Checker {
             })
     },
     violation_form: ViolationForm::DifferenceAtTheEnd,
-    observables: &[Observable::Digest],
+    needs: &[Observable::Digest],
     ..Checker::new(check)
 };
 

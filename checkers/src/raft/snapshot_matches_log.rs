@@ -13,14 +13,14 @@ use super::{Anomalies, entry_map};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 use evidence::history::trace::{Digest, LogIndex, Members, Place, SnapshotOrigin, Term, TraceEvent};
 use evidence::text::count;
-use evidence::{Evidence, TraceCoverage};
+use evidence::{Evidence, Observable};
 use rustc_hash::FxHashMap;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "snapshot-matches-log",
     about: "a snapshot has the last index, the last term, the membership and the state of the entries that it replaces (Raft, section 7)",
     promise: Some("snapshots match the log"),
-    needs: TraceCoverage::Everything,
+    needs: &[Observable::Entry],
     ..Checker::new(check)
 };
 

@@ -7,7 +7,7 @@
 use evidence::history::trace::{Place, PreVoteAnswer, Term};
 use evidence::text::count;
 use evidence::timeline::Window;
-use evidence::{Evidence, Exception, Observable, TraceCoverage};
+use evidence::{Evidence, Exception, Observable};
 
 use super::campaigns::Campaigns;
 use super::conditions::Conditions;
@@ -25,8 +25,7 @@ pub(crate) const CHECKER: Checker = Checker {
     about: "a working leader is not deposed; in a stepped or simulated run, each election has a fault, a transfer or a removal as its cause",
     promise: Some("no needless elections"),
     violation_form: ViolationForm::NeedlessElection,
-    needs: TraceCoverage::Leadership,
-    observables: &[Observable::Candidate],
+    needs: &[Observable::Leader, Observable::Role, Observable::Candidate],
     needs_times: true,
     setting: Some(("check_quorum", |raft| raft.check_quorum)),
     ..Checker::new(check)
@@ -148,7 +147,7 @@ fn election<'a>(tenure: &Tenure<'a>) -> (Place<'a>, String) {
 /// and §9.6). With PreVote, it does not even campaign.
 fn repeated_challenges(run: &Conditions<'_>) -> Finding {
     let evidence = run.evidence;
-    if !run.settings.pre_vote && !evidence.expectations.shows(Observable::PreVoteRefused) {
+    if !run.settings.pre_vote && !evidence.shows(Observable::PreVoteRefused) {
         return Finding::skipped(
             "it needs `settings.pre_vote = true` or `leader.pre_vote_refused` in a description",
         );

@@ -7,14 +7,14 @@ use super::{Anomalies, entry_map};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
 use evidence::history::trace::{Digest, LogIndex, Place, Term, TraceEvent};
 use evidence::text::count;
-use evidence::{Evidence, TraceCoverage};
+use evidence::{Evidence, Observable};
 use rustc_hash::FxHashMap;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "state-machine-safety",
     about: "all nodes apply the same entries in the same order and reach the same states (Raft, Figure 3)",
     promise: Some("nodes apply the same entries"),
-    needs: TraceCoverage::Everything,
+    needs: &[Observable::Entry],
     ..Checker::new(check)
 };
 

@@ -18,7 +18,7 @@ pub(super) fn booted_at(evidence: &Evidence) -> Time {
 /// Returns all nodes of a system without a trace, and the time until which they were its voters.
 pub(super) fn fixed_voters(evidence: &Evidence) -> (&[NodeId], Time) {
     let nodes = &evidence.expectations.nodes;
-    if evidence.expectations.trace_coverage.is_everything() {
+    if evidence.is_traced() {
         return (&[], Time::MAX);
     }
     let removals = evidence.history.incidents().iter().filter_map(|(_, event)| match event {

@@ -12,6 +12,7 @@ mod formats;
 mod histories;
 mod leadership;
 mod live;
+mod observables;
 mod oracle;
 mod overload;
 mod picture;
@@ -22,4 +23,3 @@ mod stories;
 mod story;
 #[allow(unreachable_pub, reason = "as for `histories`")]
 mod tester;
-mod trace_coverage;

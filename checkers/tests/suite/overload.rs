@@ -19,6 +19,6 @@ fn only_the_part_of_an_overload_within_a_period_counts() {
     ] {
         let (from, until) = (from * SECOND, until * SECOND);
         assert_eq!(counted_between(&history, from, until), counted * SECOND, "{from}..{until}");
-        assert_eq!(was_severe(&history, from, until, 1), is_severe, "{from}..{until}");
+        assert_eq!(was_severe(&history, from, until), is_severe, "{from}..{until}");
     }
 }

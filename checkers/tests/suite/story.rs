@@ -8,9 +8,10 @@
 //! expect group main member votes serves spare 1 n1 n2   (all words between the name and the nodes are optional)
 //! expect exception faulty-disk the reason
 //! expect bound votes at-most 2  (or: at-least 2, or: at-least 2 required)
-//! expect traces leadership truncation   (which events the traces contain, and further observables; default: all)
+//! expect shows raft-log truncation   (the observables, where `raft-log` and `trace` stand for several; default: trace exact-timers)
+//! expect tolerance backoff      (default: load)
 //! expect consistency sequential (or: exclusive, at-least-once, or stale-ms=500)
-//! expect raft 100 1000 pre-vote check-quorum simulated   (heartbeat and election timeout in milliseconds, and what is on)
+//! expect raft 100 1000 pre-vote check-quorum   (heartbeat and election timeout in milliseconds, and what is on)
 //! expect client-timeout 1000    (in milliseconds; default: 2000)
 //! expect step-down 5000         (the time that the description allows for it)
 //! workload append-list          (determines the model of each key; default: register)
@@ -71,7 +72,7 @@ use serde::de::{DeserializeOwned, IntoDeserializer};
 
 use history_checker::{
     Bound, Budget, CheckerOutput, Evidence, Expectations, ExpectedFault, History, MajorityService, NodeGroup,
-    RaftSettings, ServiceTimes, Trace,
+    Observable, Observables, RaftSettings, ServiceTimes, Trace,
 };
 
 /// The input of a story.
@@ -98,6 +99,7 @@ impl Story {
         let mut budget = Budget::default();
         let mut workload = "register".to_owned();
         let mut expectations = Expectations::default();
+        expectations.shown.0.insert(Observable::ExactTimers);
         let mut events = Vec::new();
         let mut traces: BTreeMap<NodeId, Vec<TraceLine>> = BTreeMap::new();
         let mut checker_output = None::<CheckerOutput>;
@@ -146,7 +148,7 @@ impl Story {
             .collect();
         let checker_output =
             checker_output.map(|output| CheckerOutput { operations: history.operations().len(), ..output });
-        let evidence = Evidence { history, traces, expectations, checker_output };
+        let evidence = Evidence { checker_output, ..Evidence::of_run(history, traces, expectations) };
         Story { name: name.to_owned(), subject, evidence, budget }
     }
 }
@@ -283,17 +285,14 @@ impl<'a> StoryLine<'a> {
             "speed" => expectations.speed = u32::try_from(self.number()).ok(),
             "raft" => {
                 let (heartbeat_ms, election_ms) = (self.number(), self.number());
-                let [pre_vote, check_quorum, simulated] =
-                    ["pre-vote", "check-quorum", "simulated"].map(|word| self.words.contains(&word));
+                let [pre_vote, check_quorum] =
+                    ["pre-vote", "check-quorum"].map(|word| self.words.contains(&word));
                 expectations.raft = Some(RaftSettings {
                     heartbeat_ms,
                     election_ms,
                     pre_vote,
                     check_quorum,
                     step_down_ms: None,
-                    simulated,
-                    stepped: self.words.contains(&"stepped"),
-                    approximate: self.words.contains(&"approximate"),
                 });
             }
             "step-down" => {
@@ -303,15 +302,25 @@ impl<'a> StoryLine<'a> {
             "complete" => expectations.complete = true,
             "successor" => expectations.successor = true,
             "exception" => expectations.exceptions.extend([(self.named(), self.rest())]),
-            "traces" => {
-                expectations.trace_coverage = self.named();
-                while !self.words.is_empty() {
-                    expectations.observables.insert(self.named());
-                }
-            }
+            "shows" => expectations.shown = self.observables(),
+            "tolerance" => expectations.tolerance = self.named(),
             "consistency" => expectations.consistency = self.parse("a consistency"),
             _ => self.fail("an expectation"),
         }
+    }
+
+    fn observables(&mut self) -> Observables {
+        let mut shown = if self.accept("trace") {
+            Observables::of_trace()
+        } else if self.accept("raft-log") {
+            Observables::of_raft_log()
+        } else {
+            Observables::NONE
+        };
+        while !self.words.is_empty() && !self.accept("nothing") {
+            shown.0.insert(self.named());
+        }
+        shown
     }
 
     fn event(&mut self, time: u64) -> Event {

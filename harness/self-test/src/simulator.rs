@@ -1,5 +1,6 @@
 //! Draws the simulation of a seed: a plan from the planner of real runs, and the speed of the simulated machines.
 
+use checkers::{Observable, Tolerance};
 use harness::error::{Error, Result};
 use harness::plan::consent::Admitted;
 
@@ -89,10 +90,10 @@ impl Simulator {
         plan.date = 0;
         let expected = &mut plan.expectations;
         // No load delays a simulated node, so the checkers of timers can apply their tight limits.
-        expected.raft.as_mut().expect("the planner sets them").simulated = true;
+        expected.tolerance = Tolerance::Latency;
         // The simulation sends status requests only to nodes without a trace.
-        if expected.trace_coverage.is_everything() {
-            expected.observables.clear();
+        if expected.shown.contains(Observable::Entry) {
+            expected.shown.0.remove(&Observable::Status);
         }
         Ok(Simulation { plan, environment })
     }

@@ -5,7 +5,7 @@
 //! [`ScheduleContext::allows`] before it uses a fault, and the answer depends on whether the user has asked for it
 //! ([`ChosenBy`]).
 
-use checkers::{NodeGroup, TraceCoverage};
+use checkers::{NodeGroup, Observable};
 use nemesis::faults::{Fault, Needs, Params};
 use nemesis::script::{Injection, Instruction, alternatives};
 use nemesis::target::Target;
@@ -159,8 +159,7 @@ fn risk(
         return Some("it needs --other-version");
     }
     if chosen == ChosenBy::Seed {
-        if fault.needs == Needs::Steps && !plan.expectations.trace_coverage.covers(TraceCoverage::Leadership)
-        {
+        if fault.needs == Needs::Steps && !plan.expectations.shown.contains(Observable::Role) {
             return Some("its step commands assume the elections of Raft");
         }
         let is_in_the_way = |group: &NodeGroup| group.spare.is_some() || (group.is_member && !group.serves);

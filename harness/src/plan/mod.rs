@@ -44,7 +44,7 @@ pub(crate) use calibration::Trial;
 use checkers::history::NodeId;
 use checkers::model::Object;
 use checkers::text::count;
-use checkers::{Expectations, MajorityService, RaftSettings, Topology};
+use checkers::{Expectations, MajorityService, RaftSettings, Tolerance, Topology};
 pub use context::FaultSupport;
 pub(crate) use options::{FaultSource, OPERATION_TIMEOUT_MS};
 pub use planner::Planner;
@@ -224,10 +224,8 @@ impl Plan {
             pre_vote: self.settings.has_pre_vote(),
             check_quorum: self.settings.has_check_quorum(),
             step_down_ms: self.system().settings.step_down_ms,
-            simulated: false,
-            stepped: self.stepped,
-            approximate: !self.system().settings.exact_timers,
         });
+        self.expectations.tolerance = if self.stepped { Tolerance::Backoff } else { Tolerance::Load };
         self
     }
 
@@ -268,11 +266,13 @@ impl Plan {
     }
 
     /// Converts the times that the harness and its clients use from the accelerated time of the nodes to real time. The
-    /// schedule is unchanged, because the nemesis converts it itself.
+    /// schedule and the expectations stay on the clocks of the nodes.
     #[must_use]
     pub(crate) fn in_real_time(&self) -> Self {
         let speed = self.speed().max(1);
-        let expectations = self.expectations.clone().in_real_time();
+        let expectations = self.expectations.clone().allowing_for_speed();
+        let recovery =
+            Expectations { recovery_limit_ms: self.recovery_limit_ms, ..self.expectations.clone() };
         let real = |time_ms: u64| time_ms.div_ceil(speed.into());
         Self {
             time_limit_ms: real(self.time_limit_ms),
@@ -280,12 +280,7 @@ impl Plan {
             // A faster clock does not make a node compute faster, so the conversion never takes the timeout below one second.
             operation_timeout_ms: real(self.operation_timeout_ms).max(self.operation_timeout_ms.min(1000)),
             short_timeout_ms: self.short_timeout_ms.map(real),
-            recovery_limit_ms: Expectations {
-                recovery_limit_ms: self.recovery_limit_ms,
-                ..self.expectations.clone()
-            }
-            .in_real_time()
-            .recovery_limit_ms,
+            recovery_limit_ms: real(recovery.allowing_for_speed().recovery_limit_ms),
             tcp: Tcp { rto_min_ms: self.tcp.rto_min_ms.div_ceil(speed), ..self.tcp.clone() },
             expectations,
             ..self.clone()
@@ -328,10 +323,10 @@ impl Plan {
         }
         // The wait must outlast the limit of the checker `availability`, or the heal would hide an outage. The checker extends
         // that limit for delays and for a booting node, and the last request proves nothing until it has timed out.
-        let limit = 2 * Duration::from_nanos(times.limit.total())
+        let limit = 2 * Duration::from_nanos(times.limit.total()) / self.speed()
             + boot
             + Duration::from_millis(self.write_timeout_ms());
-        Some(Failover { election: Duration::from_millis(times.answer_ms), limit })
+        Some(Failover { election: Duration::from_millis(times.answer_ms) / self.speed(), limit })
     }
 
     /// The time after which some client sends a new write if none is answered.

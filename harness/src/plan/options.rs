@@ -180,7 +180,8 @@ pub(super) fn resolve(
         expectations: Expectations {
             consistency,
             unavailable_max_ms: spec.unavailable_max.map(|time| time.0),
-            ..system.evidence()
+            shown: system.shown.clone(),
+            ..Expectations::default()
         },
         stepped: spec.mode == Some(Mode::Stepped),
         ..Plan::default()

@@ -10,7 +10,7 @@
 
 use std::sync::OnceLock;
 
-use checkers::TraceCoverage;
+use checkers::Observable;
 use checkers::text::joined;
 use nemesis::faults::{FAULTS, Needs, Params};
 use nemesis::script::Schedule;
@@ -256,7 +256,7 @@ impl Planner {
 
     /// Fails unless the logs show Raft elections. Other protocols may not support a cluster of one or two nodes.
     pub(super) fn check_small_cluster(&self) -> Result<()> {
-        if self.base.expectations.trace_coverage.covers(TraceCoverage::Leadership) {
+        if self.base.expectations.shown.contains(Observable::Role) {
             return Ok(());
         }
         Err(Error::usage("only Raft is known to work with fewer than three nodes"))

@@ -7,7 +7,6 @@
 
 use std::sync::Arc;
 
-use checkers::TraceCoverage;
 use checkers::timeline::Counter;
 use nemesis::faults::{FAULTS, Fault, Needs, Params};
 use nemesis::script::{Condition, Injection, Instruction, Line, Schedule, Script, StepCommand};
@@ -263,7 +262,7 @@ impl ScheduleContext<'_> {
         }
         for step in &mut script.steps {
             if let Instruction::Until(Condition::Counted { counter, .. }, _) = step.unmarked()
-                && Counter::find(counter).is_some_and(|counter| counter.needs != TraceCoverage::Nothing)
+                && Counter::find(counter).is_some_and(|counter| !counter.needs.is_empty())
             {
                 *step = Instruction::Wait(FALLBACK_WAIT_TIMEOUTS * self.plan.settings.election_ms);
             }

@@ -281,7 +281,7 @@ fn run_summary(judgement: &Judgement) -> String {
     if summary.terms == 0 && summary.leader_changes > 0 {
         text += &format!(" · {}", count(summary.leader_changes as usize, "leader change"));
     }
-    text.extend(summary.speed.map(|speed| format!(" · clocks {speed}× faster")));
+    text.extend(summary.speed.map(|speed| format!(" · times are on clocks {speed}× faster")));
     text
 }
 

@@ -95,7 +95,7 @@ impl RunFailure {
             all.push(Self {
                 occurrence: occurrence(&plan, &place, violations, faults, problem.is_assertion()),
                 injection,
-                shown_ms: period.map(|_| proof.div_ceil(1_000_000) * u64::from(plan.speed())),
+                shown_ms: period.map(|_| proof.div_ceil(1_000_000)),
                 ends_early: is_incomplete && problem.checker == LINEARIZABLE.name,
                 plan,
                 problem,

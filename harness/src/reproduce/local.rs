@@ -164,9 +164,7 @@ fn with_system(recorded: &Plan, system: &System) -> Plan {
     system.name.clone_into(&mut plan.system);
     plan.described = system.recorded().cloned();
     if plan.described != recorded.described {
-        let shown = system.evidence();
-        plan.expectations.trace_coverage = shown.trace_coverage;
-        plan.expectations.observables = shown.observables;
+        plan.expectations.shown = system.shown.clone();
         let exceptions = &mut plan.expectations.exceptions;
         if let Some(old) = &recorded.described {
             exceptions.retain(|exception, _| !old.description.quirks().contains_key(exception));

@@ -57,8 +57,9 @@ pub(crate) fn with_traces(
             warnings.extend(trace_warnings);
         }
     }
-    let expectations = plan.expectations.clone().in_real_time();
-    Ok((Evidence { history, traces, expectations, checker_output: read_checker_output(run)? }, warnings))
+    let mut evidence = Evidence::of_run(history, traces, plan.expectations.clone());
+    evidence.checker_output = read_checker_output(run)?;
+    Ok((evidence, warnings))
 }
 
 fn read_checker_output(run: &RunDir) -> Result<Option<CheckerOutput>> {

@@ -30,10 +30,12 @@ pub(super) fn read(source: &HistorySource, options: &CheckOptions) -> Result<Rec
     let path = source.files[0].clone();
     match read_first(&source.files)? {
         (HistoryContent::Own(history, plan), warnings) => {
-            let mut evidence = Evidence::from(*history);
-            if let Some(plan) = &plan {
-                evidence.expectations = plan.expectations.clone().in_real_time().without_logs();
-            }
+            let evidence = match &plan {
+                Some(plan) => {
+                    Evidence::of_run(*history, Vec::new(), plan.expectations.clone().without_logs())
+                }
+                None => Evidence::from(*history),
+            };
             Ok(Record { path, run: None, plan: plan.map(|plan| *plan), evidence, warnings, imported: None })
         }
         (HistoryContent::Other(mut recording), earlier) => {

@@ -238,9 +238,10 @@ impl RunContext<'_> {
         };
         let (plan, history, warnings) = read_plan_and_history(self.run).map_err(wrong)?;
         ledger.map_or(Ok(()), |ledger| ledger.compare(&history)).map_err(wrong)?;
+        let (mut evidence, warnings) = with_traces(self.run, &plan, history, warnings)?;
         // If the user's checker program fails to run, its missing output makes the verdict unknown.
-        warn(own_checker::check(self.plan, Some(self.run), &history));
-        let (evidence, warnings) = with_traces(self.run, &plan, history, warnings)?;
+        evidence.checker_output =
+            warn(own_checker::check(self.plan, Some(self.run), &evidence.history)).flatten();
         Ok(Record::with_evidence(self.run, plan, evidence, warnings))
     }
 }

@@ -112,9 +112,7 @@ fn corrected(mut plan: Plan, system: &System) -> Result<Plan> {
     if file.description != system.file.description {
         event::warn("only `library`, [leader] and [elections] are applied; the other changes need a new run");
     }
-    let shown = systems::of(&plan.system, Some(file))?.evidence();
-    plan.expectations.trace_coverage = shown.trace_coverage;
-    plan.expectations.observables = shown.observables;
+    plan.expectations.shown = systems::of(&plan.system, Some(file))?.shown.clone();
     Ok(plan)
 }
 

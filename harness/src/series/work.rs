@@ -527,20 +527,15 @@ fn covered(plan: &Plan, summary: &Summary, values: &BTreeMap<String, f64>) -> Co
     covered
 }
 
-/// The counters of a run. Durations and rates are converted to the clocks of the nodes, which may run faster than real time.
-fn counters(&FinishedRun { plan, evidence, run, .. }: &FinishedRun<'_>) -> BTreeMap<String, f64> {
-    let speed = f64::from(plan.speed());
+/// The counters of a run. Durations and rates are on the clocks of the nodes, which may run faster than real time.
+fn counters(&FinishedRun { evidence, run, .. }: &FinishedRun<'_>) -> BTreeMap<String, f64> {
     let phase = |phase| evidence.history.phase_start(phase).unwrap_or_else(|| evidence.history.last_time());
     let driven_ns = phase(Phase::Recovery).saturating_sub(phase(Phase::Drive)).max(1);
-    let packets = run
-        .read_traffic("packets")
-        .map(|packets| (PACKETS.to_owned(), packets * 1e9 / driven_ns as f64 / speed));
+    let packets =
+        run.read_traffic("packets").map(|packets| (PACKETS.to_owned(), packets * 1e9 / driven_ns as f64));
     checkers::counters(evidence)
         .into_iter()
-        .map(|(name, value)| {
-            let factor = if name.ends_with("_ms") { speed } else { 1.0 };
-            (name, value as f64 * factor)
-        })
+        .map(|(name, value)| (name, value as f64))
         .chain(packets)
         .collect()
 }

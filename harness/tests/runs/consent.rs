@@ -72,7 +72,7 @@ fn programs_of_foreign_plans_need_consent() {
     plan["program"] = json!({ "version": "1", "path": program, "sha256": "" });
     plan["described"] = json!({ "path": checkout.path("mine.toml"), "description": {
         "name": "mine", "about": "", "node": { "command": ["./server", "--steal", "{id}"] }, "client": { "http-kv": { "port": 80 } } } });
-    plan["expectations"]["trace_coverage"] = json!("nothing");
+    plan["expectations"]["shown"] = json!([]);
     (plan["settings"]["pre_vote"], plan["settings"]["check_quorum"]) = (json!(null), json!(null));
     fs::write(checkout.path("plan.json"), plan.to_string()).expect("a scratch file");
     let test = "test --plan plan.json";

@@ -55,7 +55,9 @@ impl Kind {
     fn reduce(&self, mut evidence: Evidence) -> Evidence {
         let Some(plan) = &self.1 else { return evidence };
         let expected = &mut evidence.expectations;
-        (expected.trace_coverage, expected.raft) = (plan.expectations.trace_coverage, plan.expectations.raft);
+        expected.shown = plan.expectations.shown.clone();
+        expected.tolerance = plan.expectations.tolerance;
+        expected.raft = plan.expectations.raft;
         if let MajorityService::NotJudged(_) = plan.expectations.majority_service {
             expected.majority_service = plan.expectations.majority_service.clone();
         }

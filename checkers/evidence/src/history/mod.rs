@@ -1,6 +1,7 @@
 //! The history of a run: the operations of logical clients with their results, and the faults that were injected during
 //! the run.
 
+mod clock;
 mod edn;
 mod effect;
 pub mod event_ref;
@@ -38,7 +39,7 @@ pub use watch_event::{Revision, WatchEvent};
 pub(crate) const FORMAT: u32 = 1;
 
 /// Nanoseconds since the start of the run ([`Header::origin_ns`]). All times come from the same clock, which no fault
-/// changes.
+/// changes. In [evidence](crate::Evidence::of_run), it runs at the speed of the clocks of the nodes.
 pub type Time = u64;
 
 /// A logical client that invokes one operation at a time. After an operation with an unknown outcome (`info`), the

@@ -494,8 +494,8 @@ pub struct SecondResponse {
 /// An event with its time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceLine {
-    /// The value of `CLOCK_MONOTONIC` at the event, in nanoseconds. Subtract
-    /// [`Header::origin_ns`](crate::history::Header::origin_ns) to get a time of the history.
+    /// The value of `CLOCK_MONOTONIC` at the event, in nanoseconds.
+    /// [`History::time_of`](crate::history::History::time_of) converts it to a time of the history.
     pub at_ns: u64,
     /// The event.
     pub event: TraceEvent,
@@ -606,7 +606,8 @@ impl Place<'_> {
         self.trace.node
     }
 
-    /// Returns the time of the event, on the clock of the trace.
+    /// Returns the real time of the event, which orders the events of all nodes. For a duration, use
+    /// [`Evidence::time`](crate::Evidence::time).
     pub fn at_ns(&self) -> u64 {
         self.trace.lines[self.index].at_ns
     }

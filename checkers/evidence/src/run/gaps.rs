@@ -4,9 +4,11 @@
 //! So a buffer or a rotation can both invent and hide a violation. The history shows what a log must contain: a write
 //! needs a leader, an isolated follower seeks election, and a replaced leader steps down.
 
+use std::time::Duration;
+
 use super::disturbance::disturbances;
 use super::overload::counted_between;
-use super::{Evidence, MajorityService, Observable, TraceCoverage};
+use super::{Evidence, MajorityService, Observable};
 use crate::connectivity::StablePeriod;
 use crate::history::trace::TraceEvent;
 use crate::history::{NodeId, Operation, Time, is_write};
@@ -15,7 +17,7 @@ use crate::timeline::{Health, LeadershipInterval, leadership_intervals};
 
 const MILLISECOND: Time = 1_000_000;
 /// The time within which a logger without a buffer passes on a line.
-const WRITTEN_WITHIN: Time = 250 * MILLISECOND;
+const WRITTEN_WITHIN: Duration = Duration::from_millis(250);
 /// Raft needs two election timeouts, but some libraries wait for a lease first, or check their timers only now and then.
 const REACTS_WITHIN_TIMEOUTS: u64 = 6;
 
@@ -30,10 +32,15 @@ pub fn real_time(evidence: &Evidence) -> Option<String> {
     })
 }
 
+/// Returns whether there may be such a timer, although [`real_time`] finds none because the traces are missing.
+pub fn may_hide_real_time(evidence: &Evidence) -> bool {
+    evidence.expectations.lacks_logs && evidence.expectations.speed.is_some()
+}
+
 /// Describes the first sign that a log is late or silent.
 pub fn in_logs(evidence: &Evidence) -> Option<String> {
     // Only in Raft does every write need the leader that the log shows.
-    if evidence.expectations.trace_coverage != TraceCoverage::Leadership {
+    if evidence.is_traced() || !evidence.shows(Observable::DurableTerm) {
         return None;
     }
     let leaders = leadership_intervals(evidence);
@@ -97,7 +104,7 @@ impl LogsInPeriod<'_> {
         let with_majority: Vec<NodeId> = self.period.possible_leaders().collect();
         let (node, _, completed) = self.writes().find(|&(node, invoked, completed)| {
             !self.leaders.iter().any(|leader| {
-                leader.until.saturating_add(WRITTEN_WITHIN) >= invoked
+                leader.until.saturating_add(self.written_within()) >= invoked
                     && (with_majority.contains(&leader.node) || self.period.connected(node, leader.node))
                     && (leader.from <= completed || !self.exceeds(completed, self.absent_at(leader), 0))
             })
@@ -118,12 +125,13 @@ impl LogsInPeriod<'_> {
     fn missing_campaign(&self) -> Option<String> {
         let expected = &self.evidence.expectations;
         let raft = expected.raft?;
-        let shows_rounds = expected.observables.contains(&Observable::PreCandidate);
-        let shows_campaigns = expected.observables.contains(&Observable::Candidate) && !raft.pre_vote;
+        let shows_rounds = self.evidence.shows(Observable::PreCandidate);
+        let shows_campaigns = self.evidence.shows(Observable::Candidate) && !raft.pre_vote;
         let StablePeriod { from, until, running, .. } = self.period;
         let is_overdue = if !expected.bounds.is_empty() && (shows_rounds || shows_campaigns) {
             // A scenario counts on the timers of Raft. Even if the node is only slow or overloaded, the bounds hold for no reason.
-            (until - from).saturating_sub(WRITTEN_WITHIN) > raft.election_ms.saturating_mul(2 * MILLISECOND)
+            (until - from).saturating_sub(self.written_within())
+                > raft.election_ms.saturating_mul(2 * MILLISECOND)
         } else {
             // If no log has reacted to any fault of the run, a slow timer is the less likely explanation.
             let limit = self.reaction_limit()?;
@@ -194,8 +202,12 @@ impl LogsInPeriod<'_> {
             && self.evidence.history.operations().iter().any(has_served)
     }
 
+    fn written_within(&self) -> Time {
+        self.evidence.history.machine_time(WRITTEN_WITHIN)
+    }
+
     fn exceeds(&self, from: Time, until: Time, limit: Time) -> bool {
-        counted_between(&self.evidence.history, from, until) > limit.saturating_add(WRITTEN_WITHIN)
+        counted_between(&self.evidence.history, from, until) > limit.saturating_add(self.written_within())
     }
 
     /// Returns the last time at which the log lacked this election. It is not the fault of a log if the harness reads it late.
@@ -204,6 +216,6 @@ impl LogsInPeriod<'_> {
         let elected =
             places.find(|place| place.node() == leader.node && self.evidence.time(*place) == leader.from);
         let absent_ns = elected.and_then(|place| Some(place.source()?.absent_at));
-        absent_ns.map_or(leader.from, |ns| ns.saturating_sub(self.evidence.history.header().origin_ns))
+        absent_ns.map_or(leader.from, |ns| self.evidence.history.time_of(ns))
     }
 }

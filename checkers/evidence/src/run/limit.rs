@@ -44,15 +44,6 @@ impl TimeLimit {
         limit
     }
 
-    /// Converts the limit to real time. Fast clocks do not shorten it below `minimum_ms`.
-    pub(super) fn speed_up(&mut self, speed: u32, minimum_ms: u64) {
-        let minimum = self.total().min(minimum_ms * MILLISECOND);
-        for (_, time) in &mut self.0 {
-            *time /= Time::from(speed);
-        }
-        self.add("work that fast clocks do not speed up", minimum.saturating_sub(self.total()));
-    }
-
     /// The limit for the `majority` of one period. `boot` is the time that the boot of the cluster took, and `lateness` that by
     /// which the timers of the clients were late in the period.
     #[must_use]
@@ -90,7 +81,7 @@ impl TimeLimit {
         self.0.iter().map(|(_, time)| *time).fold(0, Time::saturating_add)
     }
 
-    fn add(&mut self, purpose: &str, time: Time) {
+    pub(super) fn add(&mut self, purpose: &str, time: Time) {
         if time > 0 {
             self.0.push((purpose.to_owned(), time));
         }

@@ -11,10 +11,11 @@ pub mod overload;
 pub mod receipts;
 pub mod restorations;
 pub mod summary;
+mod tolerance;
 mod topology;
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
@@ -26,7 +27,8 @@ use crate::text::ParseError;
 pub use exception::{Exception, Quirk};
 use level::Level;
 pub use limit::TimeLimit;
-pub use observable::Observable;
+pub use observable::{Observable, Observables};
+pub use tolerance::Tolerance;
 pub use topology::{MAIN_GROUP, NodeGroup, Topology};
 
 /// Everything that a checker may read about a run.
@@ -57,6 +59,14 @@ pub struct CheckerOutput {
 }
 
 impl Evidence {
+    /// Combines the records of a run with the expectations of its plan. From here on, all times are on the clocks of the nodes.
+    pub fn of_run(mut history: History, traces: Vec<Trace>, planned: Expectations) -> Evidence {
+        if let Some(speed) = planned.speed {
+            history.convert_to_speed(speed);
+        }
+        Evidence { history, traces, expectations: planned.allowing_for_speed(), checker_output: None }
+    }
+
     /// Returns the evidence of each workload, the main one first.
     pub fn by_workload(&self) -> Cow<'_, [Evidence]> {
         if self.history.header().workloads().count() == 1 {
@@ -117,9 +127,14 @@ impl Evidence {
         self.of_node(node).filter(|(_, event)| is_own(event)).map(|(at, _)| at).collect()
     }
 
-    /// Returns whether the nodes write traces with all events, and not only logs.
+    /// Returns whether an event of this kind would have been recorded.
+    pub fn shows(&self, observable: Observable) -> bool {
+        self.expectations.shown.contains(observable)
+    }
+
+    /// Returns whether the nodes write complete traces, and not only logs.
     pub fn is_traced(&self) -> bool {
-        self.expectations.trace_coverage.is_everything()
+        self.shows(Observable::Entry)
     }
 
     /// Returns the responses of the nodes to status requests.
@@ -132,12 +147,12 @@ impl Evidence {
 
     /// Returns whether there are traces that show which nodes led.
     pub fn shows_leaders(&self) -> bool {
-        self.expectations.trace_coverage != TraceCoverage::Nothing && !self.traces.is_empty()
+        self.shows(Observable::Leader) && !self.traces.is_empty()
     }
 
     /// Returns the time of a trace event on the clock of the history.
     pub fn time(&self, place: Place<'_>) -> Time {
-        place.at_ns().saturating_sub(self.history.header().origin_ns)
+        self.history.time_of(place.at_ns())
     }
 }
 
@@ -194,20 +209,20 @@ pub struct Expectations {
     /// The quirks that the description or the preset of its library declares, each with its reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub exceptions: BTreeMap<Quirk, String>,
-    /// Which events the nodes' traces contain.
-    #[serde(default, skip_serializing_if = "TraceCoverage::is_everything")]
-    pub trace_coverage: TraceCoverage,
-    /// What the logs and the responses of a system without a trace can show, in addition to its leaders.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub observables: BTreeSet<Observable>,
+    /// The kinds of events that the traces, the logs and the responses of the nodes can show.
+    #[serde(default)]
+    pub shown: Observables,
+    /// How late a correct node may be without a fault.
+    #[serde(default)]
+    pub tolerance: Tolerance,
     /// The limits that the scenario sets on the counters of the run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub bounds: Vec<Bound>,
     /// The Raft settings of the nodes; `None` if they are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft: Option<RaftSettings>,
-    /// How many times faster than real time the clocks of the nodes run; `None` at normal speed. The times above are then
-    /// those of the nodes: see [`in_real_time`](Self::in_real_time).
+    /// How many times faster than real time the clocks of the nodes run; `None` at normal speed. The times above are
+    /// those of the nodes, to which [`Evidence::of_run`] also converts the history. So checkers have no use for this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub speed: Option<u32>,
     /// Whether the history was separated from the logs and traces of its run: see [`without_logs`](Self::without_logs).
@@ -218,9 +233,10 @@ pub struct Expectations {
 /// Why a promise is not checked if the run [lacks its logs](Expectations::lacks_logs).
 pub const NO_LOGS: &str = "the history came without the logs of its run";
 
-/// A faster clock does not make a program start sooner. So it shortens no limit on service below these times.
+/// A faster clock does not make a program start sooner. So it shortens no limit on service below these real times.
 const RECOVERY_MIN_MS: u64 = 10_000;
 const FAILOVER_MIN_MS: u64 = 5000;
+const OPERATION_TIMEOUT_MIN_MS: u64 = 1000;
 
 impl Expectations {
     /// Returns all nodes with their jobs.
@@ -237,36 +253,24 @@ impl Expectations {
     /// the absence of an event in a trace.
     #[must_use]
     pub fn without_logs(self) -> Self {
-        Self {
-            trace_coverage: TraceCoverage::Nothing,
-            observables: BTreeSet::new(),
-            lacks_logs: true,
-            ..self
-        }
+        Self { shown: Observables::NONE, lacks_logs: true, ..self }
     }
 
-    /// Returns the expectations with their times in real time, in which histories and traces are recorded.
+    /// Relaxes the expectations that fast clocks would make unfair, because the machine does not become faster with them.
     #[must_use]
-    pub fn in_real_time(mut self) -> Self {
-        let speed = self.speed.unwrap_or(1).max(1);
-        let scale = |time_ms: &mut u64, min_ms: u64| {
-            *time_ms = (*time_ms / u64::from(speed)).max(min_ms.min(*time_ms));
-        };
-        scale(&mut self.recovery_limit_ms, RECOVERY_MIN_MS);
-        scale(&mut self.ok_operations_min, 1);
-        self.unavailable_max_ms.iter_mut().for_each(|limit_ms| scale(limit_ms, FAILOVER_MIN_MS));
+    pub fn allowing_for_speed(mut self) -> Self {
+        let speed = u64::from(self.speed.unwrap_or(1).max(1));
+        let extended = |limit_ms: u64, real_min_ms: u64| limit_ms.max(limit_ms.min(real_min_ms) * speed);
+        self.recovery_limit_ms = extended(self.recovery_limit_ms, RECOVERY_MIN_MS);
         if let MajorityService::Required(times) = &mut self.majority_service {
-            times.limit.speed_up(speed, FAILOVER_MIN_MS);
-            scale(&mut times.answer_ms, 1);
-            scale(&mut times.operation_timeout_ms, 1000);
+            let planned_ms = times.limit.total() / 1_000_000;
+            let added_ms = extended(planned_ms, FAILOVER_MIN_MS) - planned_ms;
+            times.limit.add("work that fast clocks do not speed up", added_ms.saturating_mul(1_000_000));
+            times.operation_timeout_ms = extended(times.operation_timeout_ms, OPERATION_TIMEOUT_MIN_MS);
         }
-        if let Some(raft) = &mut self.raft {
-            let times =
-                [&mut raft.heartbeat_ms, &mut raft.election_ms].into_iter().chain(&mut raft.step_down_ms);
-            times.for_each(|time_ms| scale(time_ms, 1));
-        }
-        for bound in self.bounds.iter_mut().filter(|bound| bound.counter.ends_with("_ms")) {
-            bound.value /= u64::from(speed);
+        // Clients keep their rate in real time.
+        if self.ok_operations_min > 0 {
+            self.ok_operations_min = (self.ok_operations_min / speed).max(1);
         }
         self
     }
@@ -287,15 +291,6 @@ pub struct RaftSettings {
     /// The time within which it does so, if that can be longer than two election timeouts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step_down_ms: Option<u64>,
-    /// Whether the run is simulated: without a recorded fault, no node is late, no message is lost, and a message or a
-    /// sync takes at most a twentieth of `election_ms`.
-    pub simulated: bool,
-    /// Whether the same holds for real processes, because their time was stepped.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub stepped: bool,
-    /// Whether the timers of the system only resemble those above. Its trace is then judged by the rules for logs.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub approximate: bool,
 }
 
 /// Whether a connected majority of nodes must serve its clients, whatever happens to the other nodes.
@@ -323,57 +318,6 @@ pub struct ServiceTimes {
 impl Default for MajorityService {
     fn default() -> Self {
         Self::NotJudged("the plan sets no limit".to_owned())
-    }
-}
-
-/// The events that the traces of a system contain. If the traces lack events that a checker needs, the report lists
-/// its promise as not checked.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum TraceCoverage {
-    /// All events of the trace format. A node records each event before other nodes or clients can observe the effect
-    /// of the event.
-    #[default]
-    Everything,
-    /// Roles, terms and votes, which were read from the log output of the nodes. The traces do not show which entries
-    /// are on disk, committed or applied. A timestamp can be wrong by up to the interval at which the log output is
-    /// read.
-    Leadership,
-    /// Only the leader of each term and the starts of nodes. The traces contain no candidates, no votes, and no terms
-    /// of nodes that do not lead.
-    Leaders,
-    /// Like `Leadership`, for a system that does not use Raft. Its nodes need not store their terms.
-    Roles,
-    /// Like `Leaders`, for a system without terms. The harness numbers the leaders in the order of their appearance.
-    LeadersWithoutTerms,
-    /// Like `Leaders`, from repeated status requests. They miss short terms, and a response may have the role of one moment
-    /// and the term of another.
-    Polled,
-    /// No events on which checkers can rely.
-    Nothing,
-}
-
-impl TraceCoverage {
-    /// Returns whether traces with this coverage contain all events that traces with the coverage `needed` contain.
-    pub fn covers(self, needed: Self) -> bool {
-        match needed {
-            Self::Nothing => true,
-            Self::Leaders | Self::LeadersWithoutTerms | Self::Polled => self != Self::Nothing,
-            Self::Leadership | Self::Roles => {
-                matches!(self, Self::Leadership | Self::Roles | Self::Everything)
-            }
-            Self::Everything => self == Self::Everything,
-        }
-    }
-
-    /// Returns whether the terms in the traces are those of the system. Others must not be shown.
-    pub fn has_terms(self) -> bool {
-        !matches!(self, Self::LeadersWithoutTerms | Self::Nothing)
-    }
-
-    /// Returns whether the traces contain all kinds of events.
-    pub fn is_everything(&self) -> bool {
-        *self == TraceCoverage::Everything
     }
 }
 

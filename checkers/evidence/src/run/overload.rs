@@ -54,14 +54,11 @@ pub fn extended(history: &History, limit: Time) -> Time {
 const SEVERE_SLOWDOWN: u32 = 3 * SLOWDOWN;
 
 /// Whether the overload was severe for at least half of the time between `from` and `until`.
-///
-/// With clocks that run `speed` times faster, the timeouts of the nodes are that much shorter in real time. So the slowdown is
-/// multiplied by `speed`.
-pub fn was_severe(history: &History, from: Time, until: Time, speed: u32) -> bool {
+pub fn was_severe(history: &History, from: Time, until: Time) -> bool {
     let mut severe: Time = 0;
     for (_, event) in history.incidents() {
         if let Event::Overload { time, began, slowdown } = *event
-            && slowdown.saturating_mul(speed) >= SEVERE_SLOWDOWN
+            && slowdown >= SEVERE_SLOWDOWN
         {
             severe = severe.saturating_add(time.min(until).saturating_sub(began.max(from)));
         }

@@ -28,7 +28,6 @@ pub struct Restored {
 
 /// Returns the restorations of a run, in order.
 pub fn restorations(history: &History) -> Vec<Restored> {
-    let since_origin = |at_ns: u64| at_ns.saturating_sub(history.header().origin_ns);
     let (mut all, mut lost) = (Vec::new(), None);
     for (_, event) in history.incidents() {
         let Event::Fault { time, began, injection, fault, phase, effect, .. } = event else { continue };
@@ -37,7 +36,8 @@ pub fn restorations(history: &History) -> Vec<Restored> {
         } else if *phase == FaultPhase::Heal
             && let Some((_, backup)) = lost.take_if(|(injected, _)| *injected == (injection, fault))
         {
-            let (backup_began, backup_ended) = (since_origin(backup.began_ns), since_origin(backup.ended_ns));
+            let (backup_began, backup_ended) =
+                (history.time_of(backup.began_ns), history.time_of(backup.ended_ns));
             all.push(Restored { backup_began, backup_ended, began: *began, ended: *time });
         }
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Observable;
 use crate::history::trace::Term;
 use crate::history::{Completion, Event, FaultPhase, History, Outcome};
 use crate::run::Evidence;
@@ -58,11 +59,7 @@ impl Summary {
         Summary {
             operations: count_operations(&evidence.history),
             leader_changes: timeline.counts().get("leader_changes", None),
-            terms: if evidence.expectations.trace_coverage.has_terms() {
-                timeline.state.highest_term
-            } else {
-                0
-            },
+            terms: if evidence.shows(Observable::Term) { timeline.state.highest_term } else { 0 },
             faults: count_faults(&evidence.history),
             speed: evidence.expectations.speed,
         }

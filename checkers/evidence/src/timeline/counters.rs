@@ -5,7 +5,7 @@
 use super::state::ClusterState;
 use crate::history::{NodeId, Time};
 use crate::trace::{PreVoteAnswer, Role, SnapshotOrigin, TraceEvent, TransferPhase};
-use crate::{Expectations, Observable, TraceCoverage};
+use crate::{Expectations, Observable};
 use Counting::{Answers, Duration, Elsewhere, Events, OnlyLive, Onsets, Value};
 
 const MILLISECOND: Time = 1_000_000;
@@ -20,10 +20,8 @@ pub struct Counter {
     /// One such event in plain words, if it is among those that faults are meant to provoke. Reports show only these
     /// counters by default.
     pub phrase: Option<&'static str>,
-    /// The events that the traces must contain.
-    pub needs: TraceCoverage,
-    /// What a system without a trace must show in addition.
-    observables: &'static [Observable],
+    /// The events that the evidence must show.
+    pub needs: &'static [Observable],
     pub(super) counting: Counting,
 }
 
@@ -49,34 +47,29 @@ pub(super) enum Counting {
 /// All counters, in the order in which tables show them.
 pub const COUNTERS: &[Counter] = &[
     // Clients.
-    Counter {
-        name: "answers",
-        about: "successful operations",
-        needs: TraceCoverage::Nothing,
-        ..counter(Answers)
-    },
+    Counter { name: "answers", about: "successful operations", needs: &[], ..counter(Answers) },
     Counter {
         name: "write_gap_ms",
         about: "the longest time without an acknowledged write, not counting the time in which faults left the clients no node with a majority",
-        needs: TraceCoverage::Nothing,
+        needs: &[],
         ..counter(Value(|state| Some(state.write_gap / MILLISECOND)))
     },
     Counter {
         name: "outage_ms",
         about: "like `write_gap_ms`, but without the gaps that ended before the first fault",
-        needs: TraceCoverage::Nothing,
+        needs: &[],
         ..counter(Value(|state| Some(state.outage? / MILLISECOND)))
     },
     Counter {
         name: "checked_writes",
         about: "acknowledged writes whose keys were read at the end; it needs a workload such as `set`",
-        needs: TraceCoverage::Nothing,
+        needs: &[],
         ..counter(Elsewhere)
     },
     Counter {
         name: "lost_writes",
         about: "checked writes that the final reads through all nodes missed; it needs a workload such as `set`",
-        needs: TraceCoverage::Nothing,
+        needs: &[],
         ..counter(Elsewhere)
     },
     // Leaders.
@@ -88,6 +81,7 @@ pub const COUNTERS: &[Counter] = &[
     Counter {
         name: "term_rise",
         about: "increase of the highest term of any node",
+        needs: &[Observable::Leader, Observable::Term],
         ..counter(Value(|state| Some(state.highest_term - state.first_term)))
     },
     Counter {
@@ -142,7 +136,7 @@ pub const COUNTERS: &[Counter] = &[
     Counter {
         name: "transfers",
         about: "requests of a leader to its successor to campaign (Raft thesis, 3.10)",
-        observables: &[Observable::Transfer],
+        needs: &[Observable::Leader, Observable::Transfer],
         ..counter(Events(|_, _, event| {
             matches!(event, TraceEvent::Transfer { phase: TransferPhase::Sent, .. })
         }))
@@ -151,15 +145,13 @@ pub const COUNTERS: &[Counter] = &[
     Counter {
         name: "timeouts",
         about: "rounds of PreVotes, and campaigns",
-        needs: TraceCoverage::Leadership,
-        observables: &[Observable::Candidate],
+        needs: &[Observable::Leader, Observable::Role, Observable::Candidate],
         ..counter(Events(is_timeout))
     },
     Counter {
         name: "campaigns",
         about: "votes of nodes for themselves",
-        needs: TraceCoverage::Leadership,
-        observables: &[Observable::Candidate],
+        needs: &[Observable::Leader, Observable::Role, Observable::Candidate],
         ..counter(Events(
             |_, node, event| matches!(event, TraceEvent::Vote { candidate, .. } if *candidate == node),
         ))
@@ -167,30 +159,27 @@ pub const COUNTERS: &[Counter] = &[
     Counter {
         name: "votes",
         about: "all votes, as far as the logs show them",
-        needs: TraceCoverage::Leadership,
-        observables: &[Observable::Candidate],
+        needs: &[Observable::Leader, Observable::Role, Observable::Candidate],
         ..counter(Events(|_, _, event| matches!(event, TraceEvent::Vote { .. })))
     },
     Counter {
         name: "split_votes",
         about: "terms with several candidates",
-        observables: &[Observable::Candidate],
+        needs: &[Observable::Leader, Observable::Candidate],
         phrase: Some("term with several candidates"),
         ..counter(Events(is_second_candidate))
     },
     Counter {
         name: "challenges",
         about: "nodes that sought election although the leader was connected with a majority (Raft thesis, 4.2.3 and 9.6)",
-        needs: TraceCoverage::Leadership,
-        observables: &[Observable::Candidate],
+        needs: &[Observable::Leader, Observable::Role, Observable::Candidate],
         phrase: Some("PreVote or campaign against a healthy leader"),
         ..counter(Events(is_challenge))
     },
     Counter {
         name: "quorumless_campaigns",
         about: "campaigns while the faults left no majority whose nodes are all connected with each other",
-        needs: TraceCoverage::Leadership,
-        observables: &[Observable::Candidate],
+        needs: &[Observable::Leader, Observable::Role, Observable::Candidate],
         ..counter(Events(|state, node, event| {
             matches!(event, TraceEvent::Vote { candidate, .. } if *candidate == node)
                 && state.links.connected_majority().is_none()
@@ -199,8 +188,7 @@ pub const COUNTERS: &[Counter] = &[
     Counter {
         name: "refused_pre_votes",
         about: "PreVotes that were refused because of a live leader (Raft thesis, 9.6)",
-        needs: TraceCoverage::Leadership,
-        observables: &[Observable::PreVoteRefused],
+        needs: &[Observable::Leader, Observable::Role, Observable::PreVoteRefused],
         ..counter(Events(|state, _, event| {
             matches!(event, TraceEvent::PreVoteAnswer { answer: PreVoteAnswer::LeaderAlive, .. })
                 && working_leader(state).is_some()
@@ -209,33 +197,33 @@ pub const COUNTERS: &[Counter] = &[
     Counter {
         name: "quorum_losses",
         about: "periods in which the faults left no node connected with a majority",
-        needs: TraceCoverage::Nothing,
+        needs: &[],
         ..counter(Onsets(|state| state.links.disturbed && state.links.could_lead().next().is_none()))
     },
     // Logs and snapshots.
     Counter {
         name: "commits",
         about: "increases of the commit index of a node",
-        needs: TraceCoverage::Everything,
+        needs: &[Observable::Entry],
         ..counter(Events(|_, _, event| matches!(event, TraceEvent::Commit { .. })))
     },
     Counter {
         name: "appends",
         about: "batches of entries that a node appended to its log",
-        needs: TraceCoverage::Everything,
+        needs: &[Observable::Entry],
         ..counter(Events(|_, _, event| matches!(event, TraceEvent::Append { .. })))
     },
     Counter {
         name: "truncations",
         about: "removals of conflicting entries from the end of a log (Raft paper, 5.3)",
-        observables: &[Observable::Truncation],
+        needs: &[Observable::Leader, Observable::Truncation],
         phrase: Some("log truncation"),
         ..counter(Events(|_, _, event| matches!(event, TraceEvent::Truncate { .. })))
     },
     Counter {
         name: "member_changes",
         about: "configurations that a node began to use",
-        observables: &[Observable::Voters],
+        needs: &[Observable::Leader, Observable::Voters],
         ..counter(Events(|_, _, event| {
             matches!(event, TraceEvent::Members { .. } | TraceEvent::Voters { .. })
         }))
@@ -243,13 +231,13 @@ pub const COUNTERS: &[Counter] = &[
     Counter {
         name: "snapshots",
         about: "snapshots that a node took or installed",
-        observables: &[Observable::SnapshotInstalled],
+        needs: &[Observable::Leader, Observable::SnapshotInstalled],
         ..counter(Events(|_, _, event| matches!(event, TraceEvent::Snapshot { .. })))
     },
     Counter {
         name: "taken_snapshots",
         about: "snapshots that a node took of its own state",
-        observables: &[Observable::SnapshotTaken],
+        needs: &[Observable::Leader, Observable::SnapshotTaken],
         ..counter(Events(|_, _, event| {
             matches!(event, TraceEvent::Snapshot { origin: SnapshotOrigin::Taken, .. })
         }))
@@ -257,13 +245,13 @@ pub const COUNTERS: &[Counter] = &[
     Counter {
         name: "sent_snapshots",
         about: "snapshots that a leader began to send",
-        needs: TraceCoverage::Everything,
+        needs: &[Observable::Entry],
         ..counter(Events(|_, _, event| matches!(event, TraceEvent::SnapshotSent { .. })))
     },
     Counter {
         name: "installed_snapshots",
         about: "snapshots that a node received from its leader (Raft paper, 7)",
-        observables: &[Observable::SnapshotInstalled],
+        needs: &[Observable::Leader, Observable::SnapshotInstalled],
         phrase: Some("snapshot installation"),
         ..counter(Events(|_, _, event| {
             matches!(event, TraceEvent::Snapshot { origin: SnapshotOrigin::Installed, .. })
@@ -272,7 +260,7 @@ pub const COUNTERS: &[Counter] = &[
     Counter {
         name: "restores",
         about: "state machines that were loaded from a snapshot",
-        needs: TraceCoverage::Everything,
+        needs: &[Observable::Entry],
         ..counter(Events(|_, _, event| matches!(event, TraceEvent::Restore { .. })))
     },
     // Machines.
@@ -284,26 +272,26 @@ pub const COUNTERS: &[Counter] = &[
     Counter {
         name: "syncs",
         about: "syncs of a node, in a run with disk faults; only for `until`",
-        needs: TraceCoverage::Nothing,
+        needs: &[],
         ..counter(OnlyLive)
     },
     Counter {
         name: "packets",
         about: "packets of a node to other nodes; only for `until`",
-        needs: TraceCoverage::Nothing,
+        needs: &[],
         ..counter(OnlyLive)
     },
     Counter {
         name: "packets_per_s",
         about: "packets per second between nodes; only for a series",
-        needs: TraceCoverage::Nothing,
+        needs: &[],
         ..counter(Elsewhere)
     },
 ];
 
 /// The defaults of a counter: it needs logs that show the leaders.
 const fn counter(counting: Counting) -> Counter {
-    Counter { name: "", about: "", phrase: None, needs: TraceCoverage::Leaders, observables: &[], counting }
+    Counter { name: "", about: "", phrase: None, needs: &[Observable::Leader], counting }
 }
 
 pub(super) fn position(name: &str) -> usize {
@@ -318,7 +306,7 @@ impl Counter {
 
     /// Returns what the description of a system must add, so that its runs show this counter.
     pub fn lacks(&self, expected: &Expectations) -> Option<String> {
-        expected.lacks(self.needs, self.observables)
+        expected.shown.lacks(self.needs)
     }
 
     /// Whether each node has its own value.

@@ -17,20 +17,17 @@
 //!
 //! The rules about timers have tight limits, so they wait for all of this. The limits on service are long enough to include
 //! settling and reconnecting, so their [periods](Health::periods) begin at the heal.
-//!
-//! The constants here are times on the clocks of the nodes, which run faster with `--speed`. [`Health`] converts them to the
-//! clock of the history.
 
 use std::collections::BTreeSet;
 
 use crate::disturbance::{Disturbance, disturbances};
 use crate::history::{FaultEffect, NodeId, Time};
-use crate::{Evidence, MajorityService};
+use crate::{Evidence, MajorityService, Tolerance};
 
 const MILLISECOND: Time = 1_000_000;
 
 /// The time after a heal or a boot within which a node has handled the messages that waited for it.
-const SETTLING: Time = 1000 * MILLISECOND;
+pub const SETTLING: Time = 1000 * MILLISECOND;
 
 /// The backlog that is assumed for a link that loses or queues packets, and the longest one that is assumed for a slow disk.
 const BACKLOG_MAX: Time = 10_000 * MILLISECOND;
@@ -140,15 +137,12 @@ pub struct Episode {
 pub struct Health<'a> {
     pub(super) evidence: &'a Evidence,
     pub(super) episodes: Vec<Episode>,
-    /// The time that a node needs after a heal or a boot, on the clock of the history.
-    pub settling: Time,
 }
 
 impl<'a> Health<'a> {
     /// Derives the health from the recorded effects of the faults, and never from their names. So a new fault needs no change here.
     pub fn of(evidence: &'a Evidence) -> Self {
         let expected = &evidence.expectations;
-        let speed = Time::from(expected.speed.unwrap_or(1).max(1));
         let election_ms = match &expected.majority_service {
             MajorityService::Required(times) => times.answer_ms,
             MajorityService::NotJudged(_) => expected.raft.map_or(0, |raft| raft.election_ms),
@@ -165,12 +159,12 @@ impl<'a> Health<'a> {
             if fault.effect.is_empty() {
                 impact.dismissed.extend(&fault.nodes);
             }
-            let backlog = backlog(fault, &faults, BACKLOG_MAX / speed);
-            for window in windows(fault, expected.relies_on_clocks, speed) {
+            let backlog = backlog(fault, &faults);
+            for window in windows(fault, expected.relies_on_clocks) {
                 episodes.push(Episode { fault: fault.clone(), impact: impact.clone(), window, backlog });
             }
         }
-        Self { evidence, episodes, settling: SETTLING / speed }
+        Self { evidence, episodes }
     }
 
     /// Returns the faults that act at some time in the window. Backlog, settling and backoff are not included.
@@ -187,10 +181,10 @@ impl<'a> Health<'a> {
     /// if a fault ends just after an attempt, the next one comes about as long after the heal as the fault has lasted. The
     /// network of the simulation has no backoff.
     pub fn acting_on_connections(&self, window: Window) -> impl Iterator<Item = &Episode> {
-        let is_simulated = self.evidence.expectations.raft.is_some_and(|raft| raft.simulated);
+        let has_backoff = self.evidence.expectations.tolerance >= Tolerance::Backoff;
         self.episodes.iter().filter(move |episode| {
             let backoff =
-                if is_simulated { 0 } else { episode.window.until.saturating_sub(episode.window.from) };
+                if has_backoff { episode.window.until.saturating_sub(episode.window.from) } else { 0 };
             self.until_settled(episode).extended(backoff).overlaps(window)
         })
     }
@@ -211,7 +205,7 @@ impl<'a> Health<'a> {
     }
 
     fn until_settled(&self, episode: &Episode) -> Window {
-        episode.window.extended(episode.backlog).extended(self.settling)
+        episode.window.extended(episode.backlog).extended(SETTLING)
     }
 }
 
@@ -226,11 +220,11 @@ impl<'a> Health<'a> {
 /// step forward   |=|                    |=|-- size of the step --|
 /// step back      |=|-- size --|         |=|
 /// ```
-fn windows(fault: &Disturbance, relies_on_clocks: bool, speed: Time) -> Vec<Window> {
+fn windows(fault: &Disturbance, relies_on_clocks: bool) -> Vec<Window> {
     let whole = Window { from: fault.began, until: fault.ended.unwrap_or(Time::MAX) };
     let Some(step_ms) = fault.effect.clock_step_ms.filter(|_| !relies_on_clocks) else { return vec![whole] };
     // A jump forward fires timers at once. Only a jump back keeps them waiting.
-    let delay = |back_ms: i64| back_ms.max(0).unsigned_abs().saturating_mul(MILLISECOND) / speed;
+    let delay = |back_ms: i64| back_ms.max(0).unsigned_abs().saturating_mul(MILLISECOND);
     let step = Window { until: fault.injected, ..whole }.extended(delay(step_ms.saturating_neg()));
     let heal = Window { from: fault.healing.map_or(whole.until, |(began, _)| began), ..whole }
         .extended(delay(step_ms));
@@ -239,17 +233,17 @@ fn windows(fault: &Disturbance, relies_on_clocks: bool, speed: Time) -> Vec<Wind
 }
 
 /// Returns for how long after its heal a packet or a sync that the fault has delayed may still be on its way.
-fn backlog(fault: &Disturbance, all: &[Disturbance], longest: Time) -> Time {
+fn backlog(fault: &Disturbance, all: &[Disturbance]) -> Time {
     let links = &fault.effect.impaired_links;
     // A slow disk may just have begun a sync. Other faults without slow links have no delay.
     if links.is_empty() {
-        return fault.effect.delay().unwrap_or(0).min(longest);
+        return fault.effect.delay().unwrap_or(0).min(BACKLOG_MAX);
     }
-    // The delays of overlapping faults on one link add up. A fault that loses or queues packets states no delay, so `longest`
+    // The delays of overlapping faults on one link add up. A fault that loses or queues packets states no delay, so the maximum
     // is assumed for it.
     let sharing = all.iter().filter(|other| {
         !other.effect.impaired_links.is_disjoint(links)
             && other.touches(fault.began, fault.ended.unwrap_or(Time::MAX))
     });
-    sharing.map(|other| other.effect.delay().unwrap_or(longest)).fold(0, Time::saturating_add)
+    sharing.map(|other| other.effect.delay().unwrap_or(BACKLOG_MAX)).fold(0, Time::saturating_add)
 }

@@ -1,10 +1,10 @@
 //! Leadership intervals: the periods in which a node considered itself leader, according to its trace.
 
 use super::state::NodeState;
-use crate::Evidence;
 use crate::disturbance::disturbances;
 use crate::history::{NodeId, Time};
 use crate::trace::{Term, Trace};
+use crate::{Evidence, Observable};
 
 /// A period in which a node considered itself leader.
 pub struct LeadershipInterval {
@@ -35,7 +35,7 @@ impl LeadershipInterval {
 /// Returns all leadership intervals in the traces, ordered by their start. A leadership interval ends when the node
 /// records another role or term, or when its process ends for any reason.
 pub fn leadership_intervals(evidence: &Evidence) -> Vec<LeadershipInterval> {
-    let has_term = evidence.expectations.trace_coverage.has_terms();
+    let has_term = evidence.shows(Observable::Term);
     let mut intervals = Vec::new();
     for trace in &evidence.traces {
         let exits = untraced_exits(evidence, trace);

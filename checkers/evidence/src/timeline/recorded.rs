@@ -8,7 +8,7 @@ use super::state::TimelineEvent;
 use super::{CounterValues, Timeline};
 use crate::history::{Event, FaultPhase, Phase, Time, is_write};
 use crate::trace::TraceEvent;
-use crate::{Evidence, TraceCoverage, gaps};
+use crate::{Evidence, gaps};
 
 impl Timeline {
     /// Follows a run, and counts from its first request until its final reads.
@@ -47,7 +47,7 @@ impl Timeline {
     /// Returns the counters of a recorded run by name, without those that its evidence cannot show.
     pub fn totals(&self, evidence: &Evidence) -> BTreeMap<String, u64> {
         let expected = &evidence.expectations;
-        let is_traced = evidence.shows_leaders() && gaps::in_logs(evidence).is_none();
+        let has_timely_events = evidence.shows_leaders() && gaps::in_logs(evidence).is_none();
         let mut totals = BTreeMap::new();
         for counter in COUNTERS {
             let counted = self.counts.get(counter.name, None);
@@ -59,13 +59,10 @@ impl Timeline {
             };
             if let Some(value) = value
                 && counter.lacks(expected).is_none()
-                && (is_traced || counter.needs == TraceCoverage::Nothing)
+                && (has_timely_events || counter.needs.is_empty())
             {
                 totals.insert(counter.name.to_owned(), value);
             }
-        }
-        if expected.trace_coverage == TraceCoverage::LeadersWithoutTerms {
-            totals.remove("term_rise");
         }
         totals
     }

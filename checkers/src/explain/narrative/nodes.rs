@@ -7,11 +7,11 @@ use evidence::history::trace::{PreVoteAnswer, Role, SnapshotOrigin, Term, TraceE
 use evidence::history::{Event, NodeId, Time};
 use evidence::text::count;
 use evidence::timeline::{LeadershipInterval, NodeState, leadership_intervals};
-use evidence::{Evidence, Observable, TraceCoverage, gaps};
+use evidence::{Evidence, Observable, gaps};
 
 use super::faults::{FOLLOWER, heal_began, isolates};
 use super::{Fact, FactKind, Period, listed};
-use crate::explain::read::LOG_DELAY_NS;
+use crate::explain::read::LOG_DELAY;
 
 /// If a period has more elections, those between its second and its last one are only counted.
 const ELECTIONS_MAX: usize = 4;
@@ -101,8 +101,7 @@ impl<'a> Nodes<'a> {
     /// Returns a term if it may be printed. In a trace, 0 stands for an unknown term. Some logs show only the terms of leaders,
     /// so the last term of another node is no longer true.
     fn known(&self, term: Term) -> Option<Term> {
-        let coverage = self.evidence.expectations.trace_coverage;
-        (term > 0 && coverage.has_terms() && coverage.covers(TraceCoverage::Leadership)).then_some(term)
+        (term > 0 && self.evidence.shows(Observable::Role)).then_some(term)
     }
 
     /// Returns the campaigns of a node, each with its time and its term. A candidate votes for itself.
@@ -169,7 +168,7 @@ impl<'a> Nodes<'a> {
         if expected.raft?.pre_vote {
             has_asked.then_some("on")
         } else {
-            (has_campaigned && !has_asked && expected.shows(Observable::PreCandidate)).then_some("off")
+            (has_campaigned && !has_asked && self.evidence.shows(Observable::PreCandidate)).then_some("off")
         }
     }
 
@@ -214,7 +213,7 @@ impl<'a> Nodes<'a> {
         let others =
             self.leaders.iter().filter(|other| other.node != leader.node && other.from <= leader.from);
         // A line of a log may be read late, so a short overlap shows nothing there.
-        let delay = if self.evidence.is_traced() { 0 } else { LOG_DELAY_NS };
+        let delay = if self.evidence.is_traced() { 0 } else { self.evidence.history.machine_time(LOG_DELAY) };
         let rivals = others.filter(|other| other.until > leader.from.saturating_add(delay));
         if let Some(rival) = rivals.max_by_key(|rival| rival.term) {
             let what = if rival.has_term && rival.term == leader.term {
@@ -236,7 +235,9 @@ impl<'a> Nodes<'a> {
         let has_successor = self.leaders.iter().any(|other| other.term > leader.term && other.from <= until);
         if !has_successor && self.known(next.term).is_some_and(|term| term > leader.term) {
             let mut candidates = BTreeSet::new();
-            for &(_, by, event) in self.between(leader.from, until.saturating_add(LOG_DELAY_NS)) {
+            for &(_, by, event) in
+                self.between(leader.from, until.saturating_add(self.evidence.history.machine_time(LOG_DELAY)))
+            {
                 if *event == (TraceEvent::Vote { term: next.term, candidate: by }) && by != node {
                     candidates.insert(by);
                 }
@@ -385,8 +386,9 @@ impl<'a> Nodes<'a> {
         let mut predicate = "was without a leader".to_owned();
         // A node that never times out is a known cause of endless outages.
         let expected = &self.evidence.expectations;
-        let shows_timeouts = expected.shows(Observable::Candidate)
-            && (expected.shows(Observable::PreCandidate) || expected.raft.is_some_and(|raft| !raft.pre_vote));
+        let shows_timeouts = self.evidence.shows(Observable::Candidate)
+            && (self.evidence.shows(Observable::PreCandidate)
+                || expected.raft.is_some_and(|raft| !raft.pre_vote));
         let is_overdue =
             expected.raft.is_some_and(|raft| (until - lost_at) / 1_000_000 > 2 * raft.election_ms);
         let mut idle = expected.nodes.clone();

@@ -29,14 +29,14 @@ use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Unkno
 use evidence::history::NodeId;
 use evidence::history::trace::{LogIndex, Place, Term, Trace, TraceEvent};
 use evidence::text::count;
-use evidence::{Evidence, TraceCoverage};
+use evidence::{Evidence, Observable};
 use rustc_hash::FxHashMap;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "durable-commit",
     about: "a leader commits only an entry of its term that a majority has on disk, and followers commit only after a leader (Raft, Figure 2 and thesis 10.2.1)",
     promise: Some("commits are on a majority of disks"),
-    needs: TraceCoverage::Everything,
+    needs: &[Observable::Entry],
     ..Checker::new(check)
 };
 

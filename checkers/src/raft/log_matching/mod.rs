@@ -19,7 +19,7 @@ use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Unkno
 use crate::raft::{NO_ENTRIES, NO_TRUNCATION};
 use evidence::history::trace::{Digest, LogIndex, Place, Term, Trace, TraceEvent};
 use evidence::text::count;
-use evidence::{Evidence, Observable, TraceCoverage};
+use evidence::{Evidence, Observable};
 use rustc_hash::FxHashMap;
 
 /// What the traces show about the entry with a given index and term.
@@ -36,8 +36,7 @@ pub const CHECKER: Checker = Checker {
     name: "log-matching",
     about: "logs that agree on an entry's index and term agree on all entries up to it, and only conflicting entries are removed (Raft, Figure 3)",
     promise: Some("logs match"),
-    needs: TraceCoverage::Leaders,
-    observables: &[Observable::Truncation, Observable::Status],
+    needs: &[Observable::Leader, Observable::Truncation, Observable::Status],
     needs_times: true,
     ..Checker::new(check)
 };

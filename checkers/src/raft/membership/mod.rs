@@ -15,7 +15,7 @@ mod latest;
 use evidence::history::NodeId;
 use evidence::history::trace::{LogIndex, Place, Role, Term, Trace, TraceEvent};
 use evidence::text::{count, names};
-use evidence::{Evidence, TraceCoverage};
+use evidence::{Evidence, Observable};
 
 use super::Anomalies;
 use super::leader_logs::{KnownMembers, LeaderLogs};
@@ -25,7 +25,7 @@ pub(crate) const CHECKER: Checker = Checker {
     name: "membership",
     about: "membership changes one voter at a time, each change after the previous one is committed, and nodes use their latest configuration (Raft thesis, 4.1)",
     promise: Some("safe membership changes"),
-    needs: TraceCoverage::Everything,
+    needs: &[Observable::Entry],
     ..Checker::new(check)
 };
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evidence::{Observable, Quirk, TraceCoverage};
+use evidence::{Observable, Observables, Quirk};
 use serde::{Deserialize, Serialize};
 
 use super::Description;
@@ -29,7 +29,7 @@ macro_rules! table {
         pub struct LeaderTable {
             /// The output stream with the log. By default, standard error, or both streams with a library.
             pub(crate) log: Option<OutputStream>,
-            /// The command or request whose output the patterns are applied to, instead of a log; see [`TraceCoverage::Polled`].
+            /// The command or request whose output the patterns are applied to, instead of a log; see [`Observable::StepDown`].
             pub status: Option<CommandSpecs>,
             /// What the terms of the system promise.
             pub(crate) terms: Option<Terms>,
@@ -162,14 +162,16 @@ impl LeaderTable {
         self.status.as_ref()?.0.first()
     }
 
-    pub(crate) fn trace_coverage(&self) -> TraceCoverage {
+    /// Returns what the table shows about roles and terms.
+    fn roles_and_terms(&self) -> BTreeSet<Observable> {
+        use Observable::{Leader, Role, StepDown, Term};
         match self.terms {
-            Some(Terms::None) if self.status.is_some() => TraceCoverage::Nothing,
-            _ if self.status.is_some() => TraceCoverage::Polled,
-            Some(Terms::Durable) | None => TraceCoverage::Leadership,
-            Some(Terms::Volatile) if self.candidate.is_some() => TraceCoverage::Roles,
-            Some(Terms::Volatile) => TraceCoverage::Leaders,
-            Some(Terms::None) => TraceCoverage::LeadersWithoutTerms,
+            Some(Terms::None) if self.status.is_some() => BTreeSet::new(),
+            _ if self.status.is_some() => [Leader, Term].into(),
+            Some(Terms::Durable) | None => Observables::of_raft_log().0,
+            Some(Terms::Volatile) if self.candidate.is_some() => [Leader, StepDown, Term, Role].into(),
+            Some(Terms::Volatile) => [Leader, StepDown, Term].into(),
+            Some(Terms::None) => [Leader, StepDown].into(),
         }
     }
 }
@@ -200,8 +202,23 @@ impl Description {
         Some(table)
     }
 
-    /// Returns what the log and the actions can show.
-    pub(crate) fn observables(&self) -> BTreeSet<Observable> {
+    /// Returns what the runs of the system can show. `has_trace` says whether its nodes get `{trace}`.
+    pub(crate) fn observables(&self, has_trace: bool) -> Observables {
+        let mut shown = match self.leader_table() {
+            Some(table) => table.roles_and_terms(),
+            None if has_trace => self.node.trace.clone().unwrap_or_else(Observables::of_trace).0,
+            None => BTreeSet::new(),
+        };
+        // A leader that other nodes appoint need not keep the rules of Raft's elections.
+        if !self.members_vote() {
+            shown.retain(|kind| matches!(kind, Observable::Leader | Observable::StepDown | Observable::Term));
+        }
+        shown.extend(self.optional_observables());
+        Observables(shown)
+    }
+
+    /// Returns what further patterns, settings and actions show.
+    fn optional_observables(&self) -> BTreeSet<Observable> {
         let table = self.leader_table().filter(|table| table.status.is_none()).unwrap_or_default();
         let mut status = self.actions.get(&Action::Status).into_iter().flat_map(|specs| &specs.0);
         let shown = [
@@ -210,7 +227,7 @@ impl Description {
             (Observable::VoteReceived, table.vote_received.is_some()),
             (Observable::PreVoteGranted, table.pre_vote_granted.is_some()),
             (Observable::PreVoteRefused, table.pre_vote_refused.is_some()),
-            (Observable::PreVoteOutdated, table.pre_vote_outdated.is_some()),
+            (Observable::ExactTimers, self.settings.exact_timers),
             (Observable::Truncation, table.truncation.is_some()),
             (Observable::SnapshotTaken, table.snapshot_taken.is_some()),
             (Observable::SnapshotInstalled, table.snapshot_installed.is_some()),

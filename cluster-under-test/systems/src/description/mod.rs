@@ -5,7 +5,7 @@ pub use action_error::ActionError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use evidence::{Quirk, TraceCoverage};
+use evidence::{Observables, Quirk};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
@@ -279,7 +279,7 @@ pub struct NodeTable {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sync_after_boot: bool,
     /// The events that the node writes to `{trace}`; by default, all.
-    pub(crate) trace: Option<TraceCoverage>,
+    pub(crate) trace: Option<Observables>,
     /// The ports that the node opens at `{listen_address}`. With them, the relay needs no seccomp notifications.
     #[serde(default)]
     pub ports: Vec<u16>,

@@ -6,7 +6,7 @@ mod options;
 
 use crate::description::Description;
 use crate::{Action, DescriptionFile, NodeSpec, Settings};
-use evidence::{Expectations, NodeGroup, Observable, TraceCoverage};
+use evidence::{NodeGroup, Observable, Observables};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
@@ -22,10 +22,8 @@ pub struct System {
     pub file: DescriptionFile,
     /// Whether the nodes are part of this build of the harness. A plan then contains neither description nor program.
     pub is_built_in: bool,
-    /// The events about leaders, terms and logs that the traces of the nodes contain.
-    pub trace_coverage: TraceCoverage,
-    /// What the logs and the responses show in addition.
-    observables: BTreeSet<Observable>,
+    /// The kinds of events that the traces, the logs and the responses of the nodes can show.
+    pub shown: Observables,
     /// Whether the harness can observe which node leads, so that faults can target the leader.
     pub shows_leader: bool,
     /// The settings of the nodes, unless options change them.
@@ -50,20 +48,10 @@ impl System {
         let leader = description.leader_table();
         let placeholders = description.placeholders();
         let is_traced = placeholders.contains("trace");
-        let mut trace_coverage = match &leader {
-            Some(leader) => leader.trace_coverage(),
-            None if is_traced => description.node.trace.unwrap_or_default(),
-            None => TraceCoverage::Nothing,
-        };
-        // A leader that other nodes appoint need not keep the rules of Raft's elections.
-        if !description.members_vote() && trace_coverage.covers(TraceCoverage::Leadership) {
-            trace_coverage = TraceCoverage::Leaders;
-        }
         Self {
             is_built_in,
-            trace_coverage,
             further: file.groups().map(|(name, group)| (name.clone(), Self::new(group, false))).collect(),
-            observables: description.observables(),
+            shown: description.observables(is_traced),
             shows_leader: leader.is_some() || is_traced,
             default_settings: description.default_settings(),
             placeholders,
@@ -88,7 +76,7 @@ impl System {
 
     /// Whether the leaders have terms. If not, the harness numbers them for itself.
     pub fn has_terms(&self) -> bool {
-        self.trace_coverage.has_terms()
+        self.shown.contains(Observable::Term)
     }
 
     /// Returns the description that a plan must contain.
@@ -111,14 +99,5 @@ impl System {
         let has_timeout = self.settings.election_ms.is_some() || self.passes("election_ms");
         let timeouts = self.settings.failover_timeouts.unwrap_or(FAILOVER_TIMEOUTS);
         (has_timeout && timeouts > 0).then_some(election_ms.saturating_mul(timeouts))
-    }
-
-    /// Returns what the runs of this system show to the checkers, with defaults for all other expectations.
-    pub fn evidence(&self) -> Expectations {
-        Expectations {
-            trace_coverage: self.trace_coverage,
-            observables: self.observables.clone(),
-            ..Expectations::default()
-        }
     }
 }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use checkers::log_lines::printable;
 use checkers::text::count;
-use checkers::{CHECKERS, Checker, Verdict};
+use checkers::{CHECKERS, Checker, Observable, Verdict};
 use nemesis::faults::FAULTS;
 use systems::{Action, NodeSpec, Observe, System};
 
@@ -172,7 +172,7 @@ fn next_step(plan: &Plan, library: Option<&str>) -> String {
     }
     let system = plan.system();
     let has = |action| system.file.has(action);
-    let is_traced = system.trace_coverage.is_everything();
+    let is_traced = system.shown.contains(Observable::Entry);
     let steps = [
         (system.shows_leader, "add [leader]: faults then hit the leader, and elections are checked"),
         (

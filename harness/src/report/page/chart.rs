@@ -14,7 +14,7 @@ use checkers::history::{
 use checkers::plain::one_line;
 use checkers::text::{joined, seconds};
 use checkers::timeline::{LeadershipInterval, Timeline, leadership_intervals};
-use checkers::{Counterexample, Diagnosis, Evidence};
+use checkers::{Counterexample, Diagnosis, Evidence, Observable};
 use serde::Serialize;
 
 /// The maximum number of characters of a text. Values from a history can be megabytes long.
@@ -32,10 +32,9 @@ const BINS: u64 = 200;
 
 #[derive(Default, Serialize)]
 pub(crate) struct Chart {
-    /// The heading of a run that shares its axis with others. The axis shows `(time - origin) * speed`.
+    /// The heading of a run that shares its axis with others. The axis shows `time - origin`.
     title: String,
     origin: f64,
-    speed: u32,
     pub(super) end: f64,
     /// The period that is visible at first: the failure and the fault before it, or the whole run.
     pub(super) focus: (f64, f64),
@@ -147,7 +146,6 @@ impl Chart {
         });
         let traces = || evidence.traces.iter();
         let mut chart = Self {
-            speed: 1,
             end: ms(last),
             focus: (ms(focus.0), ms(focus.1)),
             onset: ms(last),
@@ -169,13 +167,12 @@ impl Chart {
         chart
     }
 
-    /// The chart of one side of a comparison. Its time is that of the counters: on the clocks of the nodes, which may run faster.
+    /// The chart of one side of a comparison.
     pub(crate) fn of_side(title: &str, evidence: &Evidence) -> Self {
         let chart = Self::new(evidence, &[], None);
         Self {
             title: short(title),
             origin: chart.focus.0,
-            speed: evidence.expectations.speed.unwrap_or(1).max(1),
             note: "Times are on the clocks of the nodes, from the start of the clients.".to_owned(),
             traces: Vec::new(),
             commits: BTreeMap::new(),
@@ -311,7 +308,7 @@ fn finding(symptom: &Diagnosis) -> Span {
 /// The terms of a node. Each lasts until the next, or until the process ends.
 fn terms(evidence: &Evidence, trace: &Trace, last: Time) -> Vec<Span> {
     let mut changes = Vec::new();
-    for (at, event) in evidence.timed(trace).filter(|_| evidence.expectations.trace_coverage.has_terms()) {
+    for (at, event) in evidence.timed(trace).filter(|_| evidence.shows(Observable::Term)) {
         let term = event.entered_term().filter(|term| *term > 0);
         if at < last && (term.is_some() || event.ends_process()) {
             changes.push((at, term));
@@ -337,7 +334,7 @@ fn elections(evidence: &Evidence) -> Vec<Span> {
             _ => {}
         }
     }
-    if evidence.expectations.trace_coverage.has_terms() {
+    if evidence.shows(Observable::Term) {
         campaigns.dedup_by_key(|(place, term)| (place.node(), *term));
     }
     campaigns
@@ -419,7 +416,7 @@ fn faults(evidence: &Evidence, active: &[Disturbance], last: Time, focus: (Time,
             Some(Outcome::Indeterminate) => ("unconfirmed", Some(format!("{name} (unconfirmed)"))),
             None => ("exited on its own", Some("exits by itself".to_owned())),
         };
-        let length = ms(until.saturating_sub(began)) * f64::from(evidence.expectations.speed.unwrap_or(1));
+        let length = ms(until.saturating_sub(began));
         let clock = disturbance.and_then(|fault| clock_offsets(fault, length));
         // The effect of a strobe, or of a step of the monotonic clock, has no offset. Its settings have.
         let lacks_offset =

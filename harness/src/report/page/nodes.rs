@@ -66,7 +66,7 @@ impl<'a> NodeSections<'a> {
             let mut lines =
                 Vec::from_iter(run.logs(id)[..2].iter().flat_map(|log| logs::timed_lines(run.path(), log)));
             for (at, _) in &mut lines {
-                *at = at.saturating_sub(evidence.history.header().origin_ns);
+                *at = evidence.history.time_of(*at);
             }
             // The last dump follows the end of the run.
             lines.retain(|(at, line)| !line.trim().is_empty() && (stacks.is_empty() || *at <= ns(chart.end)));

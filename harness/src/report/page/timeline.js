@@ -20,7 +20,7 @@ const duration = (ms) => (Math.abs(ms) < 1000 ? `${+ms.toPrecision(3)} ms` : `${
 
 /** Turns the lists of a chart into items, with times on the common axis. */
 function load(chart, side) {
-  const time = (at) => (at - chart.origin) * chart.speed;
+  const time = (at) => at - chart.origin;
   const run = { chart, end: time(chart.end), focus: chart.focus.map(time) };
   const add = (kind, values) =>
     values.map((value, i) => {
@@ -42,7 +42,7 @@ function load(chart, side) {
   run.operations = add("op", chart.operations.map(operation));
   run.bins = chart.bins.map(([counts, p50, p99], i) => ({
     ...{ from: time(i * chart.step), until: time((i + 1) * chart.step), p50, p99 },
-    rates: counts.map((count) => (count * 1000) / chart.step / chart.speed),
+    rates: counts.map((count) => (count * 1000) / chart.step),
   }));
   return run;
 }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use checkers::STOP_LIMIT_NS;
+use checkers::STOP_LIMIT;
 use checkers::log_lines::{is_logged_error, printable};
 use checkers::text::identity;
 use nix::sys::signal::Signal;
@@ -20,7 +20,6 @@ use crate::run::observer::Tail;
 const ERROR_PERIOD: Duration = Duration::from_secs(1);
 /// How often the same panic of a node is reported.
 const REPETITIONS_MAX: usize = 3;
-const STOP_LIMIT: Duration = Duration::from_nanos(STOP_LIMIT_NS);
 /// A report of a crash that is still incomplete after this time is taken as it is. Symbols for a backtrace load slowly.
 const REPORT_LIMIT: Duration = Duration::from_secs(3);
 /// The position of the standard error in [`Errors::streams`].

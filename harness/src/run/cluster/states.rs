@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use checkers::Observable;
 use checkers::trace::TraceEvent;
 use nemesis::faults::Needs;
 use systems::{Action, NodeSpec, StateComparison, StateDigest};
@@ -78,7 +79,7 @@ impl RunningCluster {
         // The pause of the clients counts in `write_gap_ms`. It is short in stepped time, and a search measures nothing.
         let is_harmless = (plan.stepped || !plan.search.is_empty())
             && !plan.expectations.bounds.iter().any(|bound| bound.is_upper);
-        let is_traced = plan.expectations.trace_coverage.is_everything();
+        let is_traced = plan.expectations.shown.contains(Observable::Entry);
         self.has_states() && is_proof && is_harmless && !is_traced
     }
 

@@ -2,6 +2,7 @@
 
 use crate::run::RunningCluster;
 use crate::run::step_controller::StepController;
+use checkers::Observable;
 use checkers::history::NodeId;
 use checkers::timeline::NodeState;
 use nemesis::clock::Clock;
@@ -77,7 +78,7 @@ impl StepControl for RunningCluster {
     fn committed(&self, node: NodeId) -> Option<u64> {
         let counts = self.observer().counts();
         match self.system_of(node).action(Action::Status) {
-            _ if self.shared.plan.expectations.trace_coverage.is_everything() => {
+            _ if self.shared.plan.expectations.shown.contains(Observable::Entry) => {
                 Some(counts.get("commits", Some(node)))
             }
             Some(file) => self

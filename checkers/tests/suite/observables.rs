@@ -6,8 +6,8 @@ use history_checker::trace::{
     Digest, PreVoteAnswer, Role, SnapshotOrigin, TraceEvent, TraceLine, TransferPhase,
 };
 use history_checker::{
-    Budget, CHECKERS, Checker, Evidence, Expectations, History, Trace, TraceCoverage, Verdict, check,
-    finding, raft,
+    Budget, CHECKERS, Checker, Evidence, Expectations, History, Observable, Observables, Trace, Verdict,
+    check, finding, raft,
 };
 
 const NODE: NodeId = NodeId(2);
@@ -55,7 +55,11 @@ fn an_event_is_read_as_it_was_written() {
     assert_eq!((trace.lines(), warnings.len()), (&lines[..], 0));
 }
 
-fn evidence(trace_coverage: TraceCoverage, roles: &[(Role, u64)]) -> Evidence {
+fn only_leaders() -> Observables {
+    Observables([Observable::Leader, Observable::StepDown, Observable::Term].into())
+}
+
+fn evidence(shown: Observables, roles: &[(Role, u64)]) -> Evidence {
     let header = Header { origin_ns: 0, system: "other".into(), workload: "register".into(), seed: 0 };
     let history = History::new(header, Vec::new()).expect("an empty history is well-formed");
     let boot = TraceEvent::Boot {
@@ -70,27 +74,24 @@ fn evidence(trace_coverage: TraceCoverage, roles: &[(Role, u64)]) -> Evidence {
     let lines = std::iter::once(boot).chain(roles).zip(1..);
     let lines = lines.map(|(event, at_ns)| TraceLine { at_ns, event }).collect();
     let traces = vec![Trace::new("trace.jsonl", NODE, lines)];
-    let expectations = Expectations { trace_coverage, nodes: vec![NODE], ..Expectations::default() };
+    let expectations = Expectations { shown, nodes: vec![NODE], ..Expectations::default() };
     Evidence { history, traces, expectations, checker_output: None }
 }
 
 #[test]
 fn checkers_without_the_necessary_events_are_left_out() {
     let roles = [(Role::Follower, 1), (Role::Leader, 2)];
-    let lacks = |trace_coverage, checker: &str| {
-        let findings = check(CHECKERS, &evidence(trace_coverage, &roles), Budget::default());
+    let lacks = |shown, checker: &str| {
+        let findings = check(CHECKERS, &evidence(shown, &roles), Budget::default());
         findings.iter().all(|finding| finding.checker != checker)
             && finding::not_checked(&findings).iter().any(|item| item.checker == checker)
     };
     for checker in ["log-matching", "durable-votes"] {
-        assert!(
-            lacks(TraceCoverage::Leadership, checker) && lacks(TraceCoverage::Leaders, checker),
-            "{checker}"
-        );
+        assert!(lacks(Observables::of_raft_log(), checker) && lacks(only_leaders(), checker), "{checker}");
     }
     for checker in ["election-safety", "monotone"] {
         assert!(
-            !lacks(TraceCoverage::Leadership, checker) && lacks(TraceCoverage::Nothing, checker),
+            !lacks(Observables::of_raft_log(), checker) && lacks(Observables::NONE, checker),
             "{checker}"
         );
     }
@@ -98,14 +99,11 @@ fn checkers_without_the_necessary_events_are_left_out() {
 
 #[test]
 fn counters_with_candidates_are_left_out_if_traces_contain_only_leaders() {
-    let seen = |trace_coverage| {
-        let mut evidence = evidence(trace_coverage, &[(Role::Leader, 2)]);
-        if trace_coverage == TraceCoverage::Leadership {
-            evidence.expectations.observables.insert(history_checker::Observable::PreVoteRefused);
-        }
-        history_checker::counters(&evidence)
-    };
-    let (of_leaders, of_roles) = (seen(TraceCoverage::Leaders), seen(TraceCoverage::Leadership));
+    let seen = |shown| history_checker::counters(&evidence(shown, &[(Role::Leader, 2)]));
+    let mut with_refusals = Observables::of_raft_log();
+    with_refusals.0.insert(Observable::PreVoteRefused);
+    let of_leaders = seen(only_leaders());
+    let of_roles = seen(with_refusals);
     assert!(
         of_leaders.contains_key("two_leaders") && !of_leaders.contains_key("refused_pre_votes"),
         "{of_leaders:?}"
@@ -114,7 +112,7 @@ fn counters_with_candidates_are_left_out_if_traces_contain_only_leaders() {
         of_leaders.keys().all(|name| of_roles.contains_key(name))
             && of_roles.contains_key("refused_pre_votes")
     );
-    assert!(seen(TraceCoverage::Nothing).keys().all(|name| of_leaders.contains_key(name)));
+    assert!(seen(Observables::NONE).keys().all(|name| of_leaders.contains_key(name)));
 }
 
 /// Common file systems never lose the name of a synced file, but a disk fault with `mode=strict` removes such names.
@@ -122,8 +120,10 @@ fn counters_with_candidates_are_left_out_if_traces_contain_only_leaders() {
 #[test]
 fn the_mode_of_a_disk_fault_is_reported_as_the_cause() {
     let cause = |lost_by_strict_mode: &[NodeId]| {
-        let mut evidence =
-            evidence(TraceCoverage::Leadership, &[(Role::Leader, 2), (Role::Follower, 2), (Role::Leader, 2)]);
+        let mut evidence = evidence(
+            Observables::of_raft_log(),
+            &[(Role::Leader, 2), (Role::Follower, 2), (Role::Leader, 2)],
+        );
         let (nodes, lost_by_strict_mode) = (vec![NODE], lost_by_strict_mode.iter().copied().collect());
         let effect = FaultEffect { lost_by_strict_mode, down: [NODE].into(), ..FaultEffect::default() };
         let effect = Box::new(effect);
@@ -150,7 +150,7 @@ fn roles_and_terms_of_a_log_are_judged() {
     let judged: &[&Checker] =
         &[&raft::election_safety::CHECKER, &raft::monotone::CHECKER, &raft::log_matching::CHECKER];
     let verdicts = |roles: &[(Role, u64)]| {
-        let findings = check(judged, &evidence(TraceCoverage::Leadership, roles), Budget::default());
+        let findings = check(judged, &evidence(Observables::of_raft_log(), roles), Budget::default());
         findings.into_iter().map(|finding| (finding.checker.clone(), finding.verdict())).collect::<Vec<_>>()
     };
     let of =
