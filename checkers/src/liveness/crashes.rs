@@ -172,8 +172,8 @@ fn is_expected(evidence: &Evidence, faults: &[Disturbance], end: &NodeExit) -> b
         // The disk reports no error for a flipped bit, but the node should notice it and refuse to run.
         None => faults
             .iter()
-            .filter(|fault| fault.fault == "bit-flip" && fault.shown && fault.touches(end.died, end.died))
-            .any(|fault| fault.nodes.contains(&end.node)),
+            .filter(|fault| fault.shown && fault.touches(end.died, end.died))
+            .any(|fault| fault.effect.corrupted.contains(&end.node)),
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use evidence::disturbance::Disturbance;
 use evidence::history::trace::{Trace, TraceEvent, TraceLine};
-use evidence::history::{Event, FaultPhase, NodeId, Operation, Phase, Time};
+use evidence::history::{Event, FINAL_HEAL, FaultPhase, NodeId, Operation, Phase, Time};
 use evidence::timeline::{Episode, Health, SETTLING, Window};
 use evidence::{Evidence, Observable, RaftSettings, Tolerance, gaps, overload};
 
@@ -26,7 +26,7 @@ const CPU_WAIT: Duration = Duration::from_secs(2);
 /// still records that heal, although it has no recovery phase.
 pub(super) fn has_all_faults(evidence: &Evidence) -> bool {
     let has = |phase| evidence.history.phase_start(phase).is_some();
-    let is_final_heal = |event: &Event| matches!(event, Event::Fault { fault, .. } if fault == "heal");
+    let is_final_heal = |event: &Event| matches!(event, Event::Fault { fault, .. } if fault == FINAL_HEAL);
     has(Phase::Recovery)
         || !has(Phase::Drive)
         || evidence.history.incidents().iter().any(|(_, event)| is_final_heal(event))

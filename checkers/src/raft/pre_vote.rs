@@ -246,9 +246,11 @@ impl<'r, 'a> PreVoteRules<'r, 'a> {
             _ => None,
         }));
         if !granted.is_empty() && !event.has_majority(|voter| voter == node.id || granted.contains(&voter)) {
-            // Under a `hold`, many rounds fall into one second of the logger.
+            // While the harness drives the clocks, many rounds fall into one second of the logger.
             if run.evidence.expectations.declares(Quirk::SampledLog)
-                && run.faults(Window::ending(event.at, run.election)).any(|fault| fault.fault == "hold")
+                && run
+                    .faults(Window::ending(event.at, run.election))
+                    .any(|fault| !fault.effect.driven.is_empty())
             {
                 return anomalies.excuse(Exception::Quirk, 1);
             }

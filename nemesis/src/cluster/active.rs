@@ -188,6 +188,8 @@ impl ActiveFault {
             clock_rate_percent: rate_percent(self.skewed.values().map(|skewed| skewed.change)),
             faulty_disk: self.disk_rules.keys().map(|&(node, _)| node).collect(),
             sync_delay_ms: self.sync_delay_ms.filter(|_| !self.disk_rules.is_empty()),
+            driven: self.controlled.clone(),
+            corrupted: self.flips.iter().map(|flip| flip.node).collect(),
             lost_unsynced: self.lost_unsynced.clone(),
             lost_by_strict_mode: self.lost_by_strict_mode.clone(),
             wiped: self.wiped.clone(),
@@ -202,7 +204,7 @@ impl ActiveFault {
             impaired: self.storms.keys().chain(self.slowed.keys()).chain(&self.armed).copied().collect(),
             ..FaultEffect::default()
         };
-        effect.faulty_disk.extend(self.flips.iter().map(|flip| flip.node));
+        effect.faulty_disk.extend(&effect.corrupted);
         effect.impaired.extend(self.tcp.keys().chain(self.processes.iter().map(|(node, _)| node)));
         effect.skewed.extend(&self.controlled);
         effect.impaired.extend(self.controlled.iter().chain(&self.paused_threads));

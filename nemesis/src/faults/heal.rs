@@ -21,8 +21,7 @@ use crate::cluster::{ActiveFault, Cluster};
 use crate::disk::Pattern;
 use crate::net::Rule;
 
-/// The name of the final heal in histories.
-pub const FINAL_HEAL: &str = "heal";
+pub use evidence::history::FINAL_HEAL;
 
 /// Undoes the changes in `active`, and removes them from `active`. `others` contains the changes of all other faults in
 /// force. A change that is in both `active` and `others` is not undone.

@@ -69,6 +69,9 @@ fn every_fault_records_the_effect_that_the_cluster_shows() {
                 // `slow` repeatedly stops and continues the node, and `restart-storm` repeatedly kills and restarts it.
                 "slow" | "restart-storm" => assert_eq!(effect, impaired, "{name}"),
                 "compact" => assert_eq!(effect.compacting, [NodeId(2)].into()),
+                "bit-flip" => {
+                    assert_eq!(effect, FaultEffect { corrupted: [NodeId(2)].into(), ..shown(&cluster) });
+                }
                 "lose-majority" => {
                     assert_eq!(effect, FaultEffect { backup: Some(BACKUP), ..shown(&cluster) });
                 }

@@ -37,9 +37,15 @@ pub struct FaultEffect {
     /// If these clocks run at another rate: that rate, in percent of the correct one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock_rate_percent: Option<i64>,
+    /// Skewed nodes whose clocks the harness moves forward at will, so that their timers expire in a chosen order.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub driven: BTreeSet<NodeId>,
     /// Nodes whose disks fail, are full, are slow or return wrong data.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub faulty_disk: BTreeSet<NodeId>,
+    /// Those of them with a damaged file, for which the disk reports no error.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub corrupted: BTreeSet<NodeId>,
     /// The time by which the faulty disks delay each sync, in milliseconds; `None` if they are not slow.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sync_delay_ms: Option<u64>,

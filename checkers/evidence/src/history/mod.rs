@@ -38,6 +38,9 @@ pub use watch_event::{Revision, WatchEvent};
 /// The version of the history format.
 pub(crate) const FORMAT: u32 = 1;
 
+/// What an [`Event::Fault`] has in place of the name of a fault if it is the final heal.
+pub const FINAL_HEAL: &str = "heal";
+
 /// Nanoseconds since the start of the run ([`Header::origin_ns`]). All times come from the same clock, which no fault
 /// changes. In [evidence](crate::Evidence::of_run), it runs at the speed of the clocks of the nodes.
 pub type Time = u64;

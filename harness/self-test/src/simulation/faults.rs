@@ -139,6 +139,7 @@ impl World {
                 machine.kill(shared);
                 let flipped = machine.disk.lock().flip(pattern, *spared as usize, &mut shared.rng);
                 flips.extend(flipped.map(|flip| (node, flip)));
+                effect.corrupted.insert(node);
                 self.revive(node);
                 &mut effect.faulty_disk
             }
