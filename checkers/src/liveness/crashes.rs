@@ -22,7 +22,7 @@ use crate::finding::{
     ViolationForm, listed,
 };
 
-/// The longest time between a cause, such as a disk error, a clock skew or a panic, and the exit that is attributed to it. A node
+/// The longest time between a cause, such as a disk error or a panic, and the exit that is attributed to it. A node
 /// may print a backtrace first.
 pub const STOP_LIMIT: Duration = Duration::from_secs(5);
 /// How often a node may exit because it cannot join the cluster yet, between two injections or heals.
@@ -146,7 +146,7 @@ struct NodeExit {
 
 /// Returns whether the node has exited on purpose, and had a reason to.
 ///
-/// The intent was recorded during the run, for example from the last log line. For a clock skew or a disk error, it does not
+/// The intent was recorded during the run, for example from the last log line. For a disk error, it does not
 /// suffice: a matching fault must have been in force, so that a node that stops without a cause is still reported.
 fn is_expected(evidence: &Evidence, faults: &[Disturbance], end: &NodeExit) -> bool {
     let recent = faults.iter().filter(|fault| {
@@ -154,14 +154,6 @@ fn is_expected(evidence: &Evidence, faults: &[Disturbance], end: &NodeExit) -> b
     });
     let mut effects = recent.map(|fault| &fault.effect);
     match end.intent {
-        Some(ExitIntent::ClockSkew) => {
-            // A node compares its clock with the others, so it may also stop if at least half of all clocks are skewed.
-            let is_skewed = |node: &&NodeId| effects.clone().any(|effect| effect.skewed.contains(node));
-            let nodes = evidence.expectations.topology().peers(end.node);
-            let skewed = nodes.iter().filter(is_skewed).count();
-            is_skewed(&&end.node) || (skewed > 0 && 2 * skewed >= nodes.len())
-        }
-        // A declared stop on clock skew may take the form of a crash. In all other cases, a crash is a violation.
         _ if end.crash => false,
         Some(ExitIntent::Booting | ExitIntent::Removed) => true,
         Some(ExitIntent::Retry) => end.retries <= RETRIES_MAX,

@@ -1,6 +1,5 @@
 //! Nodes that panic, die or stop on purpose.
 
-use serde_json::json;
 use test_runner::{Needs, require};
 
 use crate::support::{Checkout, assert_contains, with_store};
@@ -54,23 +53,6 @@ fn retries_are_counted_and_limited() {
         "{text}"
     );
     assert_eq!(checkout.events("death").len(), 12);
-}
-
-#[apply(case)]
-fn a_stop_on_clock_skew_is_excused_only_with_its_declared_message() {
-    require(Needs::Steps);
-    let checkout = Checkout::with_python();
-    let store = checkout.edited("store.toml", "restart = true", "");
-    for (message, status, exceptions) in
-        [("the clock is off", 0, json!({ "expected-exit": 1 })), ("another message", 1, json!(null))]
-    {
-        let declared =
-            format!("[exceptions]\nstop-on-clock-skew = {{ reason = 'leases need it', log = '{message}' }}");
-        checkout.write("store.toml", &format!("{store}\n{declared}"));
-        let test = "test --system store.toml --mode stepped --seed 1 --rate 20 --param flaw=clock-guard";
-        checkout.run(status, &format!("{test} --scenario one-clock-step.toml --recovery-limit 5"));
-        assert_eq!(checkout.finding("crashes")["exceptions"], exceptions);
-    }
 }
 
 #[apply(case)]

@@ -675,8 +675,6 @@ pub enum ExitIntent {
     Removed,
     /// The last line of its log matches `node.retry`.
     Retry,
-    /// Its log has the message with which, according to its description, it stops when clocks differ.
-    ClockSkew,
 }
 
 /// The phases of a run, in order.

@@ -55,7 +55,7 @@ impl Exception {
                 "unless the run is stepped: a delay within the longer time limits of an overloaded machine; or a timer that is late or early fewer than three times, or on at most two thirds of its occasions, which load can explain"
             }
             Self::ExpectedExit => {
-                "a node exits on purpose: because of a fault of its own disk or clock, after its removal, or to attempt its boot or its join again"
+                "a node exits on purpose: because of a fault of its own disk, after its removal, or to attempt its boot or its join again"
             }
             Self::OptionalStep => {
                 "a fault did not take effect, or a wait or a step command did not succeed, and the plan does not require it"
@@ -88,7 +88,6 @@ impl Exception {
 pub enum Quirk {
     PartialPartition,
     FaultyDisk,
-    StopOnClockSkew,
     LateFounder,
     TermAfterResignation,
     ResumedLeader,
@@ -108,9 +107,6 @@ impl Quirk {
                 "an outage while two nodes are cut off from each other, and a third is connected with both; outside of named scenarios, turning PreVote or CheckQuorum off declares it"
             }
             Self::FaultyDisk => "an outage while the disk of a running node hangs or fails",
-            Self::StopOnClockSkew => {
-                "a node stops with the declared message, while its own clock or those of half of the nodes are skewed, or within 5 s afterwards"
-            }
             Self::LateFounder => {
                 "an initial member that is initialized after the others serve campaigns for term 1 without PreVotes"
             }

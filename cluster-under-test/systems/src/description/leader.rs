@@ -181,8 +181,7 @@ impl Description {
     pub fn quirks(&self) -> BTreeMap<Quirk, String> {
         let of_library =
             self.library.as_deref().and_then(Preset::of).into_iter().flat_map(|preset| preset.quirks);
-        let own = self.exceptions.iter().map(|(&quirk, declared)| (quirk, declared.reason().to_owned()));
-        of_library.chain(own).collect()
+        of_library.chain(self.exceptions.clone()).collect()
     }
 
     /// Returns the table `[leader]`, completed by the preset of the library.

@@ -155,7 +155,7 @@ pub struct Description {
     pub excluded_faults: BTreeMap<String, String>,
     /// The exceptions that the checkers make only for this system.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub exceptions: BTreeMap<Quirk, Declaration>,
+    pub exceptions: BTreeMap<Quirk, String>,
     /// The errors that even a healthy cluster returns. The outcome of their operations stays unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) expected_errors: Option<pattern::Pattern>,
@@ -186,37 +186,6 @@ impl FailpointTable {
     /// Returns all points.
     pub fn all(&self) -> Vec<&str> {
         self.usual.iter().chain(&self.rare).map(String::as_str).collect()
-    }
-}
-
-/// Why a system needs an exception.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(untagged, deny_unknown_fields, expecting = "expected the reason, or a table with `reason` and `log`")]
-pub enum Declaration {
-    /// The reason alone.
-    Reason(String),
-    /// The form for a deliberate stop.
-    Logged {
-        /// The reason.
-        reason: String,
-        /// A pattern for the message with which the node stops.
-        log: String,
-    },
-}
-
-impl Declaration {
-    /// The reason, for reports.
-    pub(crate) fn reason(&self) -> &str {
-        let (Self::Reason(reason) | Self::Logged { reason, .. }) = self;
-        reason
-    }
-
-    /// The pattern for the message of a deliberate stop.
-    pub fn log(&self) -> Option<&str> {
-        match self {
-            Self::Reason(_) => None,
-            Self::Logged { log, .. } => Some(log),
-        }
     }
 }
 

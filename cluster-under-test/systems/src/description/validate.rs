@@ -1,6 +1,5 @@
 //! Checks what the types of a description do not: placeholders, ranges, and fields that depend on each other.
 
-use evidence::Quirk;
 use nemesis::clock::SPEED_MAX;
 use std::fmt;
 use std::path::Path;
@@ -335,22 +334,9 @@ impl Description {
         for fault in &defaults.tolerates {
             nemesis::faults::find(fault).map_err(FieldError::at("defaults.tolerates"))?;
         }
-        for (exception, declaration) in &self.exceptions {
+        for (exception, reason) in &self.exceptions {
             let field = &format!("exceptions.{exception}");
-            require(
-                !declaration.reason().trim().is_empty(),
-                field,
-                "write why the system needs this exception",
-            )?;
-            if *exception != Quirk::StopOnClockSkew {
-                require(declaration.log().is_none(), field, "write only the reason, without `log`")?;
-                continue;
-            }
-            match declaration.log().map(regex::Regex::new) {
-                Some(Ok(log)) => require(!log.is_match(""), field, "`log` matches every message")?,
-                Some(Err(error)) => require(false, field, error)?,
-                None => require(false, field, "write { reason = \"…\", log = 'the message of the stop' }")?,
-            }
+            require(!reason.trim().is_empty(), field, "write why the system needs this exception")?;
         }
         Ok(())
     }

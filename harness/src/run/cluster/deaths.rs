@@ -9,7 +9,6 @@ use std::process::ExitStatus;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use checkers::Quirk;
 use checkers::history::{Event, ExitIntent, NodeId};
 use nemesis::clock::{NodeClock, Notice};
 use nemesis::cluster::{ClusterError, Processes};
@@ -248,11 +247,7 @@ impl RunningCluster {
         {
             return Some(ExitIntent::Retry);
         }
-        let stop = compiled(system.exceptions.get(&Quirk::StopOnClockSkew)?.log()?);
-        // The message must be the reason for the end. An earlier warning about the clock excuses no other crash.
-        let message = logged.report.as_ref().map(|(_, text)| text).or(logged.last_message.as_ref())?;
-        (stop.is_match(message) && signal(status).is_none_or(|signal| signal == Signal::SIGABRT))
-            .then_some(ExitIntent::ClockSkew)
+        None
     }
 
     /// Starts a thread that records the errors of the nodes, and each node that ends by itself.
@@ -272,7 +267,7 @@ impl RunningCluster {
             {
                 tracing::warn!(%node, status, "node died by itself");
                 recorder.record(|time| Event::Death { time, node, status, crash, cause, intent, log });
-                if after_disk_error || intent == Some(ExitIntent::ClockSkew) {
+                if after_disk_error {
                     stopped.push(node);
                 }
             }
@@ -281,7 +276,7 @@ impl RunningCluster {
                 recorder.record_and_stop(|time| Event::NotSteppable { time, text });
             }
             // Restart nodes that stopped deliberately, once their faults are healed. The heal of a disk fault restarts only
-            // nodes that had stopped by then, and that of a clock fault restarts none.
+            // nodes that had stopped by then.
             let is_healed = |node: &mut NodeId| {
                 !is_last && recorder.in_force().iter().all(|(_, nodes)| !nodes.contains(node))
             };
