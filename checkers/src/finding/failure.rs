@@ -9,7 +9,7 @@
 use evidence::history::{NodeId, Time};
 use serde::{Deserialize, Serialize};
 
-use super::{Anomaly, AnomalyKind, Finding};
+use super::{Anomaly, AnomalyKind, DamageKind, Finding};
 
 /// Where and when an anomaly occurred.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,22 +41,8 @@ pub fn failures(findings: &[Finding]) -> Vec<Vec<Symptom<'_>>> {
     let mut rest = symptoms(findings);
     let mut failures = Vec::new();
     while !rest.is_empty() {
-        // If each of two symptoms can be the consequence of the other, the causal order of the findings decides. Which one was
-        // noticed first differs between the runs of one bug.
-        let is_lead =
-            |one: &Symptom<'_>| rest.iter().all(|other| !other.can_cause(one) || one.can_cause(other));
-        let first = rest.iter().position(is_lead).unwrap_or(0);
-        // So does the order of two checkers that both notice a lost term.
-        let twins = (first..rest.len()).filter(|&at| {
-            [at, first].iter().all(|&one| rest[one].anomaly.kind == AnomalyKind::TermLostAtARestart)
-                && is_lead(&rest[at])
-        });
-        let lead = twins.min_by_key(|&at| &rest[at].finding.checker).unwrap_or(first);
-        let mut failure = vec![rest.remove(lead)];
-        while let Some(next) = rest
-            .iter()
-            .position(|next| failure[0].precedes(next) && failure.iter().any(|known| known.can_cause(next)))
-        {
+        let mut failure = vec![rest.remove(next_lead(&rest))];
+        while let Some(next) = rest.iter().position(|next| next.can_follow(&failure)) {
             failure.push(rest.remove(next));
         }
         failures.push(failure);
@@ -68,6 +54,27 @@ pub fn failures(findings: &[Finding]) -> Vec<Vec<Symptom<'_>>> {
     failures
 }
 
+/// Returns the position of the symptom that leads the next failure.
+///
+/// If each of two symptoms can be the consequence of the other, the first in the list leads. Which one was noticed first would
+/// differ between the runs of one bug.
+fn next_lead(symptoms: &[Symptom<'_>]) -> usize {
+    let mut lead = symptoms.iter().position(|symptom| symptom.can_lead(symptoms)).unwrap_or(0);
+    // Two checkers notice a lost term, and the order of their findings differs between runs too. So their names decide.
+    if symptoms[lead].anomaly.kind == AnomalyKind::TermLostAtARestart {
+        for (position, other) in symptoms.iter().enumerate() {
+            if other.anomaly.kind == AnomalyKind::TermLostAtARestart
+                && other.finding.checker < symptoms[lead].finding.checker
+                && other.can_lead(symptoms)
+            {
+                lead = position;
+            }
+        }
+    }
+    lead
+}
+
+/// Returns the symptoms in the causal order of their findings, and those of one finding in a fixed order.
 fn symptoms(findings: &[Finding]) -> Vec<Symptom<'_>> {
     let mut symptoms = Vec::new();
     for finding in findings {
@@ -97,6 +104,17 @@ impl Symptom<'_> {
         self.anomaly.extent.as_ref().map(|extent| (extent.onset_ns, extent.proven_ns))
     }
 
+    /// Returns whether this symptom can also be the cause of each one that can have caused it.
+    fn can_lead(&self, all: &[Self]) -> bool {
+        all.iter().all(|other| !other.can_cause(self) || self.can_cause(other))
+    }
+
+    /// Returns whether this symptom can be a further consequence within a failure.
+    fn can_follow(&self, failure: &[Self]) -> bool {
+        failure[0].precedes(self) && failure.iter().any(|known| known.can_cause(self))
+    }
+
+    /// Returns whether this symptom had begun when the other one was proven.
     fn precedes(&self, other: &Self) -> bool {
         let (Some((onset, proven)), Some((_, other_proven))) = (self.period(), other.period()) else {
             return false;
@@ -133,58 +151,5 @@ impl Symptom<'_> {
             _ => false,
         };
         is_possible && self.precedes(other)
-    }
-}
-
-/// What a kind of anomaly shows to be wrong.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DamageKind {
-    /// A term, a vote, a log, the members or the data are damaged or forgotten.
-    State,
-    /// A response is wrong or unsafe, but the state may be intact.
-    Answer,
-    /// The events of a watch are wrong.
-    Events,
-    /// A rule of PreVote or CheckQuorum is broken. Safety does not depend on them.
-    Timer,
-    /// An election was needless.
-    Election,
-    /// A node panics, dies or spins.
-    Crash,
-    /// A node makes no progress.
-    Lag,
-    /// The cluster makes no progress.
-    Outage,
-    /// A measure of the whole run is out of bounds.
-    Bound,
-}
-
-impl AnomalyKind {
-    /// Returns whether it is a violation or a death.
-    pub fn is_symptom(self) -> bool {
-        self.is_violation() || self == Self::NodeExitedWithoutACrash
-    }
-
-    /// Returns whether a node or the cluster made no progress within a time limit.
-    pub fn is_lack_of_progress(self) -> bool {
-        self == Self::NodeSpins || matches!(self.damage_kind(), DamageKind::Lag | DamageKind::Outage)
-    }
-
-    /// The kinds are declared in sections, one for each [`DamageKind`].
-    pub(crate) fn damage_kind(self) -> DamageKind {
-        let sections = [
-            (Self::NewLeaderAppendedNoNoOp, DamageKind::Answer),
-            (Self::LostEvent, DamageKind::Events),
-            (Self::LeaderWithoutAQuorum, DamageKind::Timer),
-            (Self::TermJump, DamageKind::Election),
-            (Self::NodePanicked, DamageKind::Crash),
-            (Self::FollowerDoesNotCatchUp, DamageKind::Lag),
-            (Self::WritesDidNotRecover, DamageKind::Outage),
-            (Self::OutOfBounds, DamageKind::Bound),
-        ];
-        sections
-            .iter()
-            .rfind(|(first, _)| *first <= self)
-            .map_or(DamageKind::State, |(_, damage_kind)| *damage_kind)
     }
 }

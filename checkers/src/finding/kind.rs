@@ -9,8 +9,6 @@ use serde::{Deserialize, Serialize};
 
 /// A kind of anomaly. Its name in files and on the command line is the variant in kebab case: `stale-read`. To reword a
 /// title, change [`AnomalyKind::title`] and keep the name.
-///
-/// The section of a kind decides what can follow from it in a [failure](super::failures). Add a new kind at the end of its section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray)]
 #[serde(rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "the name of each variant is its description")]
