@@ -6,8 +6,8 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use evidence::history::Source;
 use evidence::history::{Event, FaultPhase, History, NodeId, Outcome, Phase, Time, is_update, is_write};
+use evidence::history::{Observation, Source};
 use evidence::summary::{FaultCounts, OperationCounts, Summary};
 use evidence::text::log_lines::printable;
 use evidence::text::{count, joined, names, seconds};
@@ -26,13 +26,28 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let history = &evidence.history;
     let summary = Summary::of(evidence);
+    let exercised = exercised(evidence, &summary);
+    let events =
+        Opportunities::new(history.operations().len() + history.incidents().len(), "the history is empty");
+    let mut finding = with_counts(Finding::new(events, Vec::new(), exercised.join(", ")), &summary);
+
+    let doubts = doubts(evidence, &summary);
+    if !doubts.is_empty() {
+        finding.anomalies.push(Anomaly::new(AnomalyKind::WhatTheRunExercised, exercised, Vec::new()));
+        return finding.doubting(doubts);
+    }
+    let optional = not_installed(&summary) + expired_waits(history).len();
+    with_unchecked_parts(evidence, finding.excusing(Exception::OptionalStep, optional))
+}
+
+/// Returns all reasons why the run is not valid, even if no other checker finds anything.
+fn doubts(evidence: &Evidence, summary: &Summary) -> Vec<Doubt> {
     let expected = &evidence.expectations;
     let history = &evidence.history;
     let mut doubts = Vec::new();
     let mut doubt = |reason, text| doubts.push(Doubt::new(reason, text));
-    let has_ended = history.phase_start(Phase::End).is_some();
-    let unread = unread_keys(history);
 
     for text in invalid_responses(history).into_iter().chain(undeclared_replies(evidence)) {
         doubt(UnknownReason::UnreadableResponse, text);
@@ -49,7 +64,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if let Some(text) = gaps::real_time(evidence) {
         doubt(UnknownReason::MissingEvidence, text);
     }
-    for text in unexercised_parts(evidence, &summary) {
+    for text in unexercised_parts(evidence, summary) {
         doubt(UnknownReason::NotExercised, text);
     }
     for text in history.incidents().iter().filter_map(|(_, event)| receipts::heal(event)) {
@@ -59,12 +74,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if let Some(text) = history.incidents().iter().find_map(|(_, event)| receipts::unused_disk(event)) {
         doubt(UnknownReason::MissingEvidence, text);
     }
-    if has_ended {
+    if history.phase_start(Phase::End).is_some() {
         for text in never_healed(history) {
             doubt(UnknownReason::UnprovenHeal, text);
         }
-        let lost = unread.iter().filter(|(_, (_, is_read))| !is_read).map(|(key, _)| key).collect::<Vec<_>>();
-        if let Some(key) = lost.first() {
+        let mut lost = unread_keys(history);
+        lost.retain(|_, reads| !reads.is_answered);
+        if let Some(key) = lost.keys().next() {
             let text =
                 format!("no node answered the final reads of {}, such as {key}", count(lost.len(), "key"));
             doubt(UnknownReason::MissingEvidence, text);
@@ -72,54 +88,49 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     } else if expected.complete {
         doubt(UnknownReason::Incomplete, "the run ended early".to_owned());
     }
-
-    let mut exercised = exercised(&summary);
-    if evidence.shows(Observable::Leader) {
-        let changes = count(summary.leader_changes as usize, "leader change");
-        exercised.insert(1, format!("{changes} up to term {}", summary.terms));
-    }
-    let receipts = history.incidents().iter().flat_map(|(_, event)| match event {
-        Event::Fault { receipt, .. } => &receipt.evidence[..],
-        _ => &[],
-    });
-    let expired =
-        Vec::from_iter(receipts.filter(|seen| matches!(seen.source, Source::Expired | Source::Waived)));
-    if let Some(first) = expired.iter().find(|seen| expected.every_step && seen.source == Source::Expired) {
+    if expected.every_step
+        && let Some(wait) = expired_waits(history).iter().find(|wait| wait.source == Source::Expired)
+    {
         let text = format!(
             "the scenario timed out waiting until {}; if that may happen, begin the line with `optional`",
-            printable(&first.seen, 100)
+            printable(&wait.seen, 100)
         );
         doubt(UnknownReason::NotExercised, text);
     }
-    if let Some(first) = expired.first() {
-        exercised.push(format!(
-            "{} timed out, such as until {}",
-            count(expired.len(), "wait"),
-            printable(&first.seen, 100)
-        ));
+    doubts
+}
+
+/// Adds what a run has not shown, although it may be valid without that.
+fn with_unchecked_parts(evidence: &Evidence, mut finding: Finding) -> Finding {
+    let unread = unread_keys(&evidence.history);
+    if let Some((key, reads)) = unread.first_key_value() {
+        let keys = count(unread.len(), "key");
+        let nodes = names(&Vec::from_iter(&reads.failed));
+        let missing = format!("the final reads of {keys} failed on some nodes, such as {key} on {nodes}");
+        finding = finding.without("every node has every key", &missing);
     }
-    let events =
-        Opportunities::new(history.operations().len() + history.incidents().len(), "the history is empty");
-    let mut finding = with_counts(Finding::new(events, Vec::new(), exercised.join(", ")), &summary);
-    if doubts.is_empty() {
-        finding = finding.excusing(Exception::OptionalStep, not_installed(&summary) + expired.len());
-        if let Some((key, (nodes, _))) = unread.first_key_value() {
-            let (keys, nodes) = (count(unread.len(), "key"), names(&Vec::from_iter(nodes.iter().copied())));
-            let missing = format!("the final reads of {keys} failed on some nodes, such as {key} on {nodes}");
-            finding = finding.without("every node has every key", &missing);
+    let expected = &evidence.expectations;
+    if expected.successor && !expected.faults.is_empty() && leadership_intervals(evidence).is_empty() {
+        let missing = if expected.lacks_logs { NO_LOGS } else { "no log patterns show leaders and terms" };
+        finding = finding.without("a successor takes over", missing);
+    }
+    finding
+}
+
+/// Returns the waits of the scenario that timed out, including the optional ones.
+fn expired_waits(history: &History) -> Vec<&Observation> {
+    let mut waits = Vec::new();
+    for (_, event) in history.incidents() {
+        if let Event::Fault { receipt, .. } = event {
+            waits.extend(
+                receipt
+                    .evidence
+                    .iter()
+                    .filter(|seen| matches!(seen.source, Source::Expired | Source::Waived)),
+            );
         }
-        let is_unseen =
-            expected.successor && !expected.faults.is_empty() && leadership_intervals(evidence).is_empty();
-        return if is_unseen {
-            let missing =
-                if expected.lacks_logs { NO_LOGS } else { "no log patterns show leaders and terms" };
-            finding.without("a successor takes over", missing)
-        } else {
-            finding
-        };
     }
-    finding.anomalies.push(Anomaly::new(AnomalyKind::WhatTheRunExercised, exercised, Vec::new()));
-    finding.doubting(doubts)
+    waits
 }
 
 /// Describes the further workloads that wrote nothing for the faults to damage. The operations of the main one would hide that.
@@ -258,22 +269,31 @@ fn undeclared_replies(evidence: &Evidence) -> Option<String> {
     ))
 }
 
-/// Returns the keys whose final reads through a node have all failed, each with these nodes, and whether any node answered.
-fn unread_keys(history: &History) -> BTreeMap<&str, (BTreeSet<NodeId>, bool)> {
+/// The results of the final reads of one key.
+#[derive(Default)]
+struct FinalReads {
+    /// The nodes through which all of them failed.
+    failed: BTreeSet<NodeId>,
+    /// Whether any node answered.
+    is_answered: bool,
+}
+
+/// Returns the keys whose final reads have failed through at least one node.
+fn unread_keys(history: &History) -> BTreeMap<&str, FinalReads> {
     let from = history.phase_start(Phase::FinalReads).unwrap_or(Time::MAX);
-    let mut keys = BTreeMap::<&str, (BTreeSet<NodeId>, bool)>::new();
+    let mut keys = BTreeMap::<&str, FinalReads>::new();
     for read in history.operations().iter().filter(|operation| operation.invoked_at >= from) {
         let (true, Some(key), Some(node)) = (read.op.is_read(), read.op.key(), read.node) else { continue };
-        let (failed, is_read) = keys.entry(key).or_default();
-        *is_read |= read.reply().is_some();
+        let reads = keys.entry(key).or_default();
         // The successful read is the last attempt.
         if read.reply().is_some() {
-            failed.remove(&node)
+            reads.is_answered = true;
+            reads.failed.remove(&node);
         } else {
-            failed.insert(node)
-        };
+            reads.failed.insert(node);
+        }
     }
-    keys.retain(|_, (failed, _)| !failed.is_empty());
+    keys.retain(|_, reads| !reads.failed.is_empty());
     keys
 }
 
@@ -328,16 +348,25 @@ fn never_healed(history: &History) -> impl Iterator<Item = String> {
 }
 
 /// Describes what the run exercised, one line per item.
-fn exercised(summary: &Summary) -> Vec<String> {
+fn exercised(evidence: &Evidence, summary: &Summary) -> Vec<String> {
     let OperationCounts { ok, fail, info } = summary.operations;
     let operations = count((ok + fail + info) as usize, "operation");
     let mut lines = vec![format!("{operations} ({ok} ok, {fail} fail, {info} info)")];
+    if evidence.shows(Observable::Leader) {
+        let changes = count(summary.leader_changes as usize, "leader change");
+        lines.push(format!("{changes} up to term {}", summary.terms));
+    }
     for fault in &summary.faults {
         let mut line = format!("{} took effect {}", fault.name, count(fault.installed as usize, "time"));
         if fault.skipped + fault.indeterminate > 0 {
             line.push_str(&format!(" ({} skipped, {} unconfirmed)", fault.skipped, fault.indeterminate));
         }
         lines.push(line);
+    }
+    let expired = expired_waits(&evidence.history);
+    if let Some(first) = expired.first() {
+        let waits = count(expired.len(), "wait");
+        lines.push(format!("{waits} timed out, such as until {}", printable(&first.seen, 100)));
     }
     lines
 }

@@ -19,8 +19,8 @@ use evidence::timeline::leadership_intervals;
 use evidence::{Evidence, Exception};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, Stall, UnknownReason, ViolationForm,
-    Workloads,
+    Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, Stall, UnknownReason,
+    ViolationForm, Workloads,
 };
 
 pub(crate) const CHECKER: Checker = Checker {
@@ -43,160 +43,187 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             "the plan contains no nodes that should recover",
         );
     }
-    let limit = expected.recovery_limit_ms.saturating_mul(1_000_000);
-    // If the run was interrupted before the limit, a node that has not served yet might still have done so. Only the phase `End`
-    // shows a complete run. `FinalReads` does not, because a run that a violation has stopped early records that phase too.
-    let cut_short = history.phase_start(Phase::End).is_none()
-        && counted_between(history, healed_at, history.last_time()) < limit;
-    let deadline = Deadline { history, healed_at, limit, cut_short };
-
-    // Anomalies that an exit explains get their own identity. Otherwise, a user who accepts a known crash and the outage that
-    // follows it would also accept a hang without a crash.
-    let topology = expected.topology();
-    let servers = topology.servers();
-    let down = BTreeSet::from_iter(topology.all().into_iter().filter(|&node| stayed_dead(history, node, 0)));
-    let identify = |anomalies: &mut [Anomaly], is_explained: bool| {
-        if is_explained {
-            anomalies.iter_mut().for_each(|anomaly| "after a node exited".clone_into(&mut anomaly.identity));
-        }
+    let mut recovery = Recovery {
+        evidence,
+        deadline: Deadline::new(history, healed_at, expected.recovery_limit_ms.saturating_mul(1_000_000)),
+        only_writer: only_writer(evidence, healed_at),
+        served: BTreeMap::new(),
+        late: Vec::new(),
+        undecided: Vec::new(),
     };
-    let exits = FaultEffect { down: down.clone(), ..FaultEffect::default() };
-    let lacks_majority = !StablePeriod::under(&topology, &[exits], 0).spares_majority();
+    for node in expected.topology().servers() {
+        recovery.judge_node(node);
+    }
+    recovery.judge_writes();
+    // If exits have left no majority, they explain the outage of the surviving nodes too.
+    if !exits_spare_majority(evidence) {
+        for anomaly in &mut recovery.late {
+            anomaly.identity = AFTER_AN_EXIT.to_owned();
+        }
+    }
+    recovery.finding()
+}
 
-    // 1. Each node must serve in time. A request that was sent before the heal counts if it completed afterwards.
-    let only_writer = only_writer(evidence, healed_at);
-    let (mut served, mut late, mut undecided) = (BTreeMap::new(), Vec::new(), Vec::new());
-    for &node in &servers {
-        let requests = history.operations().iter().filter(|operation| {
-            operation.node == Some(node) && operation.completed_at.is_none_or(|at| at >= healed_at)
-        });
-        late.extend(deadline.without_reads(node, requests.clone()));
-        let updates = requests.clone().filter(|operation| is_update(operation)).count();
+/// The identity of the violations that an exit explains. Without it, a user who accepts a known crash and the outage that follows
+/// it would also accept a hang without a crash.
+const AFTER_AN_EXIT: &str = "after a node exited";
+
+/// The results for the nodes that have been judged so far.
+struct Recovery<'a> {
+    evidence: &'a Evidence,
+    deadline: Deadline<'a>,
+    /// See [`only_writer`].
+    only_writer: Option<NodeId>,
+    /// When each node served again.
+    served: BTreeMap<NodeId, Time>,
+    late: Vec<Anomaly>,
+    /// What had not recovered when the history ended before the limit.
+    undecided: Vec<String>,
+}
+
+impl Recovery<'_> {
+    /// Each node must serve in time. A request that was sent before the heal counts if it completed afterwards.
+    fn judge_node(&mut self, node: NodeId) {
+        let Deadline { history, healed_at, limit, .. } = self.deadline;
+        let mut requests = Vec::new();
+        for operation in history.operations() {
+            if operation.node == Some(node) && operation.completed_at.is_none_or(|at| at >= healed_at) {
+                requests.push(operation);
+            }
+        }
+        self.late.extend(self.deadline.without_reads(node, requests.iter().copied()));
+
         // Any successful request suffices if the node got no update that must succeed, as with locks, or if only the leader
         // accepts writes.
-        let must_write = updates > 0 && only_writer.is_none();
-        let (what, requests) = match must_write {
-            true => ("write", requests.filter(|operation| is_update(operation)).collect::<Vec<_>>()),
-            false => ("request", requests.collect()),
+        let must_write = self.only_writer.is_none() && requests.iter().any(|request| is_update(request));
+        let (what, first) = if must_write {
+            requests.retain(|request| is_update(request));
+            ("write", self.deadline.first_write(requests.iter().copied()))
+        } else {
+            ("request", requests.iter().filter_map(|request| request.returned()).min())
         };
-        let succeeded = requests
-            .iter()
-            .filter(|request| if must_write { is_write(request) } else { request.reply().is_some() });
-        let first = succeeded.filter_map(|request| request.completed_at).min();
-        served.extend(first.map(|at| (node, at)));
-        let (kind, line) = match deadline.judge(first) {
-            Served::InTime => continue,
-            Served::Undecided => {
-                undecided.push(node.to_string());
-                continue;
-            }
+        if let Some(at) = first {
+            self.served.insert(node, at);
+        }
+
+        let (kind, line) = match self.deadline.judge(first) {
+            Served::InTime => return,
+            Served::Undecided => return self.undecided.push(node.to_string()),
             Served::Late(took) => {
                 (AnomalyKind::NodeDidNotRecoverInTime, format!("{node} served its first {what} {took}"))
             }
             Served::Never => {
-                let (all, limit, healed) = (count(requests.len(), what), seconds(limit), seconds(healed_at));
-                let line = format!("{node} served 0 of {all} within {limit} after the heal at {healed}");
+                let line = format!(
+                    "{node} served 0 of {} within {} after the heal at {}",
+                    count(requests.len(), what),
+                    seconds(limit),
+                    seconds(healed_at)
+                );
                 (AnomalyKind::NodeDidNotRecover, line)
             }
         };
-        let mut anomaly = deadline.anomaly(kind, line, Some(node));
-        let failed = requests.iter().rfind(|request| request.reply().is_none());
-        anomaly.events.extend(failed.map(|request| history.locate(request.invoke_event)));
-        identify(std::slice::from_mut(&mut anomaly), down.contains(&node));
-        late.push(anomaly);
+        let mut anomaly = self.deadline.anomaly(kind, line, Some(node));
+        if let Some(failed) = requests.iter().rfind(|request| request.reply().is_none()) {
+            anomaly.events.push(history.locate(failed.invoke_event));
+        }
+        if stayed_down(history, node, 0) {
+            anomaly.identity = AFTER_AN_EXIT.to_owned();
+        }
+        self.late.push(anomaly);
     }
 
-    // 2. Some node must acknowledge a write in time. This also covers the cases in which stage 1 accepted any request.
-    let first_write = history.operations().iter().filter(|operation| is_write(operation));
-    let first_write =
-        first_write.filter_map(|operation| operation.completed_at).filter(|&at| at >= healed_at).min();
-    match deadline.judge(first_write) {
-        Served::InTime => {}
-        Served::Late(took) => {
-            let line = format!("the first write succeeded {took}");
-            late.push(deadline.anomaly(AnomalyKind::WritesDidNotRecoverInTime, line, None));
+    /// Some node must acknowledge a write in time, even if any request sufficed for each single node.
+    fn judge_writes(&mut self) {
+        let deadline = &self.deadline;
+        match deadline.judge(deadline.first_write(deadline.history.operations().iter())) {
+            Served::InTime => {}
+            Served::Late(took) => {
+                let line = format!("the first write succeeded {took}");
+                self.late.push(deadline.anomaly(AnomalyKind::WritesDidNotRecoverInTime, line, None));
+            }
+            Served::Never => {
+                let line = format!("no write succeeded within {} after the heal", seconds(deadline.limit));
+                self.late.push(deadline.anomaly(AnomalyKind::WritesDidNotRecover, line, None));
+            }
+            Served::Undecided => self.undecided.push("writes".to_owned()),
         }
-        Served::Never => {
-            let line = format!("no write succeeded within {} after the heal", seconds(limit));
-            late.push(deadline.anomaly(AnomalyKind::WritesDidNotRecover, line, None));
-        }
-        Served::Undecided => undecided.push("writes".to_owned()),
     }
 
-    // If exits have left no majority, they explain the outage of the surviving nodes too.
-    identify(&mut late, lacks_majority);
-
-    // Count the nodes that were in time only because overloaded time is discounted.
-    let extended = served
-        .values()
-        .filter(|&&at| at - healed_at > limit && matches!(deadline.judge(Some(at)), Served::InTime))
-        .count();
-    // A node that served and then exited has not recovered for good. The checker `crashes` judges the exit; here, the node is
-    // only reported as not checked.
-    let dead: Vec<NodeId> =
-        served.keys().copied().filter(|&node| stayed_dead(history, node, healed_at)).collect();
-    served.retain(|node, _| !dead.contains(node));
-
-    // 3. Lateness is a violation only if the limit was fair. It was not if the boot took over `SLOW_BOOT` and over a third of
-    //    the limit, or if the machine was so slow that the timeouts of nodes and clients expired by themselves.
-    let boot = history.phase_start(Phase::Drive).unwrap_or(0);
-    let is_overloaded = was_severe(history, healed_at, history.last_time());
-    let finding = if !late.is_empty()
-        && boot > SLOW_BOOT
-        && history.machine_time(Duration::from_nanos(boot)) > limit / BOOTS_PER_RECOVERY
-    {
-        let summary = format!(
-            "the cluster did not recover within {}, but its boot alone took {}; increase --recovery-limit",
-            seconds(limit),
-            seconds(boot)
-        );
-        Finding::unknown(UnknownReason::Overload, summary)
-    } else if !late.is_empty() && is_overloaded {
-        Finding::unknown(
-            UnknownReason::Overload,
-            "the cluster did not recover, but the machine was too slow for its timeouts; reduce the load or --speed",
-        )
-    } else if late.is_empty() && !undecided.is_empty() {
-        let summary = format!(
+    /// Returns why the run shows neither a recovery nor a violation, if that is so.
+    fn doubt(&self) -> Option<Doubt> {
+        if !self.late.is_empty() {
+            return Some(Doubt::new(UnknownReason::Overload, self.deadline.why_unfair()?));
+        }
+        if self.undecided.is_empty() {
+            return None;
+        }
+        let text = format!(
             "the run ended {} after the heal, before these nodes had recovered: {}",
-            seconds(history.last_time() - healed_at),
-            undecided.join(", ")
+            seconds(self.evidence.history.last_time() - self.deadline.healed_at),
+            self.undecided.join(", ")
         );
-        Finding::unknown(UnknownReason::Incomplete, summary)
-    } else {
-        let slowest = served.iter().max_by_key(|(_, at)| **at);
-        let valid = slowest.map_or_else(String::new, |(node, &at)| {
-            format!(
-                "{} served requests again, {node} last, {} after the heal",
-                count(served.len(), "node"),
-                seconds(at - healed_at)
-            )
-        });
-        Finding::new(
-            Opportunities::new(servers.len() - dead.len(), "all nodes ended after the heal"),
-            late,
-            valid,
-        )
-    };
-    let mut finding = finding.excusing(Exception::Load, extended);
-    if let Some(node) = only_writer {
-        let missing = format!("before the first fault, only {node} accepted writes");
-        finding = finding.without("every node accepts writes again", &missing);
+        Some(Doubt::new(UnknownReason::Incomplete, text))
     }
-    for group in topology.0.iter().filter(|group| !group.serves) {
-        finding =
-            finding.without(&format!("each node of the group {} recovers", group.name), "it has no clients");
+
+    /// Describes a recovery that was in time.
+    fn summary(&self) -> String {
+        let Some((slowest, at)) = self.served.iter().max_by_key(|(_, at)| **at) else { return String::new() };
+        let nodes = count(self.served.len(), "node");
+        let took = seconds(at - self.deadline.healed_at);
+        format!("{nodes} served requests again, {slowest} last, {took} after the heal")
     }
-    if !dead.is_empty() {
-        finding = finding.without("every node recovers", &format!("{} ended after the heal", names(&dead)));
+
+    fn finding(mut self) -> Finding {
+        let Deadline { history, healed_at, .. } = self.deadline;
+        let topology = self.evidence.expectations.topology();
+        let servers = topology.servers().len();
+        let extended = self.served.values().filter(|&&at| self.deadline.is_extended_for(at)).count();
+        // A node that served and then exited has not recovered for good. The checker `crashes` judges the exit; here, the node is
+        // only reported as not checked.
+        let mut exited = Vec::from_iter(self.served.keys().copied());
+        exited.retain(|&node| stayed_down(history, node, healed_at));
+        self.served.retain(|node, _| !exited.contains(node));
+
+        let summary = self.summary();
+        let opportunities = Opportunities::new(servers - exited.len(), "all nodes ended after the heal");
+        let mut finding = match self.doubt() {
+            Some(doubt) => Finding::unknown(doubt.reason, doubt.text),
+            None => Finding::new(opportunities, self.late, summary),
+        };
+        if let Some(node) = self.only_writer {
+            let missing = format!("before the first fault, only {node} accepted writes");
+            finding = finding.without("every node accepts writes again", &missing);
+        }
+        for group in topology.0.iter().filter(|group| !group.serves) {
+            finding = finding
+                .without(&format!("each node of the group {} recovers", group.name), "it has no clients");
+        }
+        if !exited.is_empty() {
+            finding =
+                finding.without("every node recovers", &format!("{} ended after the heal", names(&exited)));
+        }
+        for (node, at) in self.served {
+            finding = finding
+                .with_checked(&format!("{node} served after ms"), ((at - healed_at) / 1_000_000) as usize);
+        }
+        finding.excusing(Exception::Load, extended).with_checked("nodes", servers)
     }
-    served.iter().fold(finding.with_checked("nodes", servers.len()), |finding, (node, at)| {
-        finding.with_checked(&format!("{node} served after ms"), ((at - healed_at) / 1_000_000) as usize)
-    })
+}
+
+/// Returns whether the cluster can serve without the nodes that have exited for good.
+fn exits_spare_majority(evidence: &Evidence) -> bool {
+    let topology = evidence.expectations.topology();
+    let mut exits = FaultEffect::default();
+    for node in topology.all() {
+        if stayed_down(&evidence.history, node, 0) {
+            exits.down.insert(node);
+        }
+    }
+    StablePeriod::under(&topology, &[exits], 0).spares_majority()
 }
 
 /// Returns whether the node exited by itself after `healed_at`, and served no request that was sent after this exit.
-fn stayed_dead(history: &History, node: NodeId, healed_at: Time) -> bool {
+fn stayed_down(history: &History, node: NodeId, healed_at: Time) -> bool {
     let served = history
         .operations()
         .iter()
@@ -211,24 +238,25 @@ fn stayed_dead(history: &History, node: NodeId, healed_at: Time) -> bool {
 /// was healthy, so those failures show its normal behaviour.
 fn only_writer(evidence: &Evidence, healed_at: Time) -> Option<NodeId> {
     let first_fault = disturbances(evidence).first().map_or(healed_at, |fault| fault.began);
-    let operations = evidence.history.operations().iter();
-    let early = operations.take_while(|operation| operation.invoked_at < first_fault);
-    let updates =
-        early.filter(|update| is_update(update) && update.completed_at.is_some_and(|at| at < first_fault));
-    // A reply that has changed nothing, such as the mismatch of a compare-and-set, is neither an accepted write nor a refusal.
-    let asked: BTreeSet<NodeId> = updates
-        .clone()
-        .filter(|update| is_write(update) || update.reply().is_none())
-        .filter_map(|update| update.node)
-        .collect();
-    let accepted = updates.filter(|update| is_write(update));
-    let writers: BTreeSet<NodeId> = accepted.filter_map(|update| update.node).collect();
-    // A few requests can fail for other reasons. A write through a node that has never led shows that followers do forward.
-    let leaders: BTreeSet<NodeId> =
-        leadership_intervals(evidence).iter().map(|interval| interval.node).collect();
-    let mut writes = evidence.history.operations().iter().filter(|operation| is_write(operation));
-    if !leaders.is_empty() && writes.any(|write| write.node.is_some_and(|node| !leaders.contains(&node))) {
-        return None;
+    let leaders = BTreeSet::from_iter(leadership_intervals(evidence).iter().map(|interval| interval.node));
+    let mut asked = BTreeSet::new();
+    let mut writers = BTreeSet::new();
+    for operation in evidence.history.operations() {
+        let Some(node) = operation.node else { continue };
+        // A few requests can fail for other reasons. A write through a node that has never led shows that followers do forward.
+        if is_write(operation) && !leaders.is_empty() && !leaders.contains(&node) {
+            return None;
+        }
+        if !is_update(operation) || operation.completed_at.is_none_or(|at| at >= first_fault) {
+            continue;
+        }
+        // A reply that has changed nothing, such as the mismatch of a compare-and-set, is neither an accepted write nor a refusal.
+        if is_write(operation) {
+            writers.insert(node);
+            asked.insert(node);
+        } else if operation.reply().is_none() {
+            asked.insert(node);
+        }
     }
     writers.first().copied().filter(|_| writers.len() == 1 && asked.len() > 1)
 }
@@ -258,7 +286,45 @@ enum Served {
     Undecided,
 }
 
-impl Deadline<'_> {
+impl<'a> Deadline<'a> {
+    fn new(history: &'a History, healed_at: Time, limit: Time) -> Self {
+        // If the run was interrupted before the limit, a node that has not served yet might still have done so. Only `End` shows a
+        // complete run. `FinalReads` does not, because a run that a violation has stopped early records that too.
+        let cut_short = history.phase_start(Phase::End).is_none()
+            && counted_between(history, healed_at, history.last_time()) < limit;
+        Self { history, healed_at, limit, cut_short }
+    }
+
+    /// Returns the first time after the heal at which one of these operations was acknowledged as a write.
+    fn first_write(&self, operations: impl Iterator<Item = &'a Operation>) -> Option<Time> {
+        let writes = operations.filter(|operation| is_write(operation));
+        writes.filter_map(Operation::returned).filter(|&at| at >= self.healed_at).min()
+    }
+
+    /// Returns whether a success was in time only because overloaded time counts in part.
+    fn is_extended_for(&self, at: Time) -> bool {
+        at - self.healed_at > self.limit && counted_between(self.history, self.healed_at, at) <= self.limit
+    }
+
+    /// Returns why even a correct system could have missed the limit on this machine, if it could.
+    fn why_unfair(&self) -> Option<String> {
+        let history = self.history;
+        let boot = history.phase_start(Phase::Drive).unwrap_or(0);
+        let restart = history.machine_time(Duration::from_nanos(boot));
+        if boot > SLOW_BOOT && restart > self.limit / BOOTS_PER_RECOVERY {
+            return Some(format!(
+                "the cluster did not recover within {}, but its boot alone took {}; increase --recovery-limit",
+                seconds(self.limit),
+                seconds(boot)
+            ));
+        }
+        if was_severe(history, self.healed_at, history.last_time()) {
+            let text = "the cluster did not recover, but the machine was too slow for its timeouts; reduce the load or --speed";
+            return Some(text.to_owned());
+        }
+        None
+    }
+
     /// Classifies the time of the first success, if there was one. Overloaded time counts only in part.
     fn judge(&self, at: Option<Time>) -> Served {
         match at {
@@ -273,11 +339,7 @@ impl Deadline<'_> {
     }
 
     /// Reports a node that serves other requests, but has failed all reads until the end of the limit.
-    fn without_reads<'a>(
-        &self,
-        node: NodeId,
-        requests: impl Iterator<Item = &'a Operation>,
-    ) -> Option<Anomaly> {
+    fn without_reads(&self, node: NodeId, requests: impl Iterator<Item = &'a Operation>) -> Option<Anomaly> {
         let (reads, others): (Vec<_>, Vec<_>) = requests.partition(|request| request.op.is_read());
         // A response that the description cannot decode may be correct, so it counts as an answer. The checker `coverage` makes
         // such a run unknown.

@@ -9,11 +9,11 @@
 //!
 //! A gap never spans two periods. Each change may force a new election, so the cluster gets the whole limit again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use evidence::connectivity::StablePeriod;
-use evidence::disturbance::{disturbances, until_healed};
+use evidence::disturbance::{Disturbance, disturbances, until_healed};
 use evidence::history::{Completion, NodeId, OpKind, Operation, Phase, Time, is_update, is_write};
 use evidence::overload::{counted, counted_between, was_severe};
 use evidence::text::{joined, seconds};
@@ -33,6 +33,7 @@ const USUAL_TIMES: ClientTimes = ClientTimes { answer: 1000 * MILLISECOND, timeo
 pub(crate) struct Service<'a> {
     evidence: &'a Evidence,
     health: Health<'a>,
+    faults: Vec<Disturbance>,
     times: ClientTimes,
     /// Requests that were not served promptly, in the order of their invocation.
     late: Vec<&'a Operation>,
@@ -60,6 +61,7 @@ impl<'a> Service<'a> {
         Self {
             evidence,
             health: Health::of(evidence),
+            faults: disturbances(evidence),
             times,
             late,
             anomalies: Vec::new(),
@@ -81,100 +83,92 @@ impl<'a> Service<'a> {
     /// Checks whether a connected majority served clients while faults were injected. The checker `recovery` checks the
     /// service after the heal. Returns the number of periods in which an outage would have been a violation.
     pub(crate) fn judge_majority(&mut self, planned: &TimeLimit) -> usize {
-        let (evidence, history) = (self.evidence, &self.evidence.history);
+        let history = &self.evidence.history;
         let began = history.phase_start(Phase::Drive).unwrap_or(0);
-        let boot = history.machine_time(Duration::from_nanos(began));
         let healed = history.phase_start(Phase::Recovery).unwrap_or(Time::MAX);
-        let served = self.served(|operation| is_update(operation) && is_write(operation));
-        let faults = disturbances(evidence);
-        let has_faults = !faults.is_empty();
-        // While a fault is being injected or healed, the state of nodes and links is uncertain, so such periods are skipped.
-        let driven =
-            |period: &&StablePeriod| period.settled && period.from >= began && period.until <= healed;
-        let mut judged = 0;
-        let usual = planned.total();
+        let written = self.served(|operation| is_update(operation) && is_write(operation));
+        let mut opportunities = 0;
         // A period that is no longer than the planned limit cannot contain a violation.
-        for period in self.health.periods(usual).iter().filter(driven) {
-            // 1. Measure the longest gap. Only updates that were sent to a node that must serve can show one, but a success on
-            //    any node ends it. Without a majority, the gap is still measured, so that an exception can be counted.
-            let majority = period.serving_majority().or_else(|| period.star());
-            let voters = period.topology.voters();
-            let must_serve = |node: NodeId| {
-                period.serves(node)
-                    && (period.is_voter(node) || !voters.contains(&node))
-                    && majority.as_ref().is_none_or(|nodes| nodes.contains(&node))
-            };
-            let is_due =
-                |operation: &&Operation| is_update(operation) && operation.node.is_some_and(must_serve);
-            let updates = self.late.iter().copied().filter(is_due);
-            let gap = self.times.longest_gap(updates, &served, (period.from, period.until));
-
-            // 2. Extend the planned limit by what this period adds, such as the boot of a restarted node. A gap that fits only
-            //    into the extension is no violation, but is counted.
-            let terms = planned.in_period(period, majority.as_ref(), &faults, boot, self.delay(period));
-            let limit = terms.total();
-            if let Some(gap) =
-                gap.filter(|gap| majority.is_some() && usual < gap.length() && gap.length() <= limit)
-            {
-                let without_load = planned.in_period(period, majority.as_ref(), &faults, boot, 0).total();
-                self.extended.push(if gap.length() > without_load {
-                    Exception::Load
-                } else {
-                    Exception::UnhealthyPeriod
-                });
+        for period in &self.health.periods(planned.total()) {
+            // While a fault is being injected or healed, the state of nodes and links is uncertain.
+            if !period.settled || period.from < began || period.until > healed {
+                continue;
             }
-
-            // 3. A longer gap is a violation unless an exception applies. Without a gap, the exceptions are tested for the whole
-            //    period: if one applies, an outage would have been ignored, so the period was no opportunity for a violation.
-            let gap = gap.filter(|gap| gap.length() > limit);
-            let mut requested = history.operations().iter().filter(is_due).map(|update| update.invoked_at);
-            let is_requested = requested.any(|at| (period.from..period.until).contains(&at));
-            // If requests are rare, there may be neither a gap nor a success. Such a period shows nothing.
-            let is_served = served.iter().any(|at| (period.from..=period.until).contains(at));
-            let (from, until) = gap.map_or((period.from, period.until), |known| (known.from, known.until));
-            let outage = Outage {
-                evidence,
-                health: &self.health,
-                period,
-                majority,
-                from,
-                until,
-                election: self.times.answer,
-            };
-            match (outage.exception(), gap) {
-                (Some(exception), Some(_)) => {
-                    self.ignored.entry(exception).or_default().push(until - from);
+            // Only updates that were sent to a node that must serve can show a gap, but a write on any node ends it. Without a
+            // majority, the gap is still measured, so that an exception can be counted.
+            let demand = Demand::in_period(period);
+            let updates = self.late.iter().copied().filter(|operation| demand.includes(operation));
+            let gap = self.times.longest_gap(updates, &written, (period.from, period.until));
+            let limit = self.extended_limit(planned, &demand, self.delay(period));
+            match gap {
+                Some(gap) if gap.length() > limit.total() => {
+                    self.judge_outage(&demand, &gap, &limit);
+                    continue;
                 }
-                (None, Some(gap)) => {
-                    let (majority, others): (Vec<NodeId>, Vec<NodeId>) =
-                        outage.majority.iter().flatten().partition(|node| voters.contains(node));
-                    let majority = joined(&majority, ", ");
-                    let nodes = match period.centre().filter(|_| period.connected_majority().is_none()) {
-                        Some(centre) => format!("{centre} is connected with all nodes"),
-                        None if others.is_empty() => format!("{majority} are a connected majority"),
-                        None => format!(
-                            "{majority} are a connected majority, and reach {}",
-                            joined(&others, ", ")
-                        ),
-                    };
-                    let what = format!("{nodes}, but no update succeeded");
-                    let mut causes = outage.cause();
-                    causes.push(format!("the limit consists of {terms}"));
-                    self.add(AnomalyKind::NoServiceByAConnectedMajority, &what, causes, &gap, limit);
+                Some(gap) if gap.length() > planned.total() && demand.majority.is_some() => {
+                    let is_load = gap.length() > self.extended_limit(planned, &demand, 0).total();
+                    self.extended.push(if is_load { Exception::Load } else { Exception::UnhealthyPeriod });
                 }
-                // In a run with faults, only periods under a fault count: service between the faults shows no fault tolerance.
-                (None, None)
-                    if is_requested
-                        && is_served
-                        && until - from > limit
-                        && period.disturbed == has_faults =>
-                {
-                    judged += 1;
-                }
-                (_, None) => {}
+                _ => {}
+            }
+            if period.until - period.from > limit.total() && self.could_have_failed(&demand, &written) {
+                opportunities += 1;
             }
         }
-        judged
+        opportunities
+    }
+
+    /// Extends the planned limit by what a period adds, such as the boot of a restarted node, or timers that were late.
+    fn extended_limit(&self, planned: &TimeLimit, demand: &Demand<'_>, lateness: Time) -> TimeLimit {
+        let history = &self.evidence.history;
+        let boot = Duration::from_nanos(history.phase_start(Phase::Drive).unwrap_or(0));
+        planned.in_period(
+            demand.period,
+            demand.majority.as_ref(),
+            &self.faults,
+            history.machine_time(boot),
+            lateness,
+        )
+    }
+
+    /// A gap above the limit is a violation, unless an exception applies.
+    fn judge_outage(&mut self, demand: &Demand<'_>, gap: &ServiceGap, limit: &TimeLimit) {
+        let outage = self.outage(demand, gap.from, gap.until);
+        if let Some(exception) = outage.exception() {
+            self.ignored.entry(exception).or_default().push(gap.length());
+            return;
+        }
+        let what = format!("{}, but no update succeeded", demand.describe());
+        let mut causes = outage.cause();
+        causes.push(format!("the limit consists of {limit}"));
+        self.add(AnomalyKind::NoServiceByAConnectedMajority, &what, causes, gap, limit.total());
+    }
+
+    /// Returns whether an outage during a whole period would have been noticed, and would have been a violation.
+    fn could_have_failed(&self, demand: &Demand<'_>, written: &[Time]) -> bool {
+        let StablePeriod { from, until, disturbed, .. } = *demand.period;
+        // In a run with faults, service between them shows no fault tolerance.
+        if !disturbed && !self.faults.is_empty() {
+            return false;
+        }
+        // If requests are rare, there may be neither a gap nor a success. Such a period shows nothing.
+        let mut operations = self.evidence.history.operations().iter();
+        let is_requested =
+            operations.any(|update| (from..until).contains(&update.invoked_at) && demand.includes(update));
+        let is_served = written.iter().any(|at| (from..=until).contains(at));
+        is_requested && is_served && self.outage(demand, from, until).exception().is_none()
+    }
+
+    fn outage<'s>(&'s self, demand: &Demand<'s>, from: Time, until: Time) -> Outage<'s> {
+        Outage {
+            evidence: self.evidence,
+            health: &self.health,
+            period: demand.period,
+            majority: demand.majority.clone(),
+            from,
+            until,
+            election: self.times.answer,
+        }
     }
 
     /// Reports a gap that is longer than `limit`, with its causes and the faults in force, unless an overload may explain it.
@@ -239,5 +233,49 @@ impl<'a> Service<'a> {
             let what = format!("{node} served no {kind}");
             self.add(AnomalyKind::UnavailableForTooLong, &what, Vec::new(), &gap, limit);
         }
+    }
+}
+
+/// Which nodes must serve in one period.
+struct Demand<'a> {
+    period: &'a StablePeriod,
+    /// A connected majority, or all nodes of a star, with the nodes of other groups that they use. `None` if there is neither.
+    majority: Option<BTreeSet<NodeId>>,
+    /// The nodes that vote unless a fault removes them.
+    voters: Vec<NodeId>,
+}
+
+impl<'a> Demand<'a> {
+    fn in_period(period: &'a StablePeriod) -> Self {
+        Self {
+            period,
+            majority: period.serving_majority().or_else(|| period.star()),
+            voters: period.topology.voters(),
+        }
+    }
+
+    /// Returns whether the operation is an update that was sent to one of these nodes.
+    fn includes(&self, operation: &Operation) -> bool {
+        let Some(node) = operation.node else { return false };
+        is_update(operation)
+            && self.period.serves(node)
+            && (self.period.is_voter(node) || !self.voters.contains(&node))
+            && self.majority.as_ref().is_none_or(|nodes| nodes.contains(&node))
+    }
+
+    /// Says why these nodes must serve.
+    fn describe(&self) -> String {
+        if self.period.connected_majority().is_none()
+            && let Some(centre) = self.period.centre()
+        {
+            return format!("{centre} is connected with all nodes");
+        }
+        let (voters, others): (Vec<NodeId>, Vec<NodeId>) =
+            self.majority.iter().flatten().partition(|node| self.voters.contains(node));
+        let mut text = format!("{} are a connected majority", joined(&voters, ", "));
+        if !others.is_empty() {
+            text += &format!(", and reach {}", joined(&others, ", "));
+        }
+        text
     }
 }
