@@ -157,6 +157,11 @@ impl<'a> NodeEvents<'a> {
         Self { id: trace.node(), trace, events }
     }
 
+    /// Returns each event with all that precede it.
+    pub(super) fn with_earlier(&self) -> impl Iterator<Item = (&NodeEvent<'a>, &[NodeEvent<'a>])> {
+        self.events.iter().enumerate().map(|(index, event)| (event, &self.events[..index]))
+    }
+
     /// Returns the events from `from` to `until`, both included.
     pub(super) fn between(&self, from: Time, until: Time) -> &[NodeEvent<'a>] {
         let events = &self.events[..self.events.partition_point(|event| event.at <= until)];
@@ -233,6 +238,11 @@ impl<'a> ClusterEvents<'a> {
 
     pub(super) fn node(&self, id: NodeId) -> Option<&NodeEvents<'a>> {
         self.nodes.iter().find(|node| node.id == id)
+    }
+
+    /// Returns the tenure of the leader of a term.
+    pub(super) fn tenure(&self, term: Term) -> Option<&Tenure<'a>> {
+        self.tenures.iter().find(|tenure| tenure.elected.term == term)
     }
 
     /// Returns all events, grouped by node.

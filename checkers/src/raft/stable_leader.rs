@@ -107,7 +107,7 @@ fn step_down(run: &Conditions<'_>, tenure: &Tenure<'_>, anomalies: &mut Anomalie
 /// Judges a campaign or a PreVote round of a node that was in `term`.
 fn challenge(run: &Conditions<'_>, event: &NodeEvent<'_>, term: Term, anomalies: &mut Anomalies<'_>) {
     let events = run.events();
-    let Some(tenure) = events.tenures.iter().find(|tenure| tenure.elected.term == term) else { return };
+    let Some(tenure) = events.tenure(term) else { return };
     let leader = tenure.leader();
     let candidate = event.place.node();
     let period = explaining(run, event);

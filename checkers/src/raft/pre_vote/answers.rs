@@ -1,0 +1,164 @@
+//! A node with a live leader grants no PreVote, and one without a leader does not refuse because of one.
+
+use evidence::Exception;
+use evidence::history::Time;
+use evidence::history::trace::{Place, PreVoteAnswer, Role};
+use evidence::text::seconds;
+use evidence::timeline::{Episode, Window};
+
+use super::{has_all_answers, is_leaderless};
+use crate::finding::AnomalyKind;
+use crate::raft::Anomalies;
+use crate::raft::conditions::{Conditions, MILLISECOND};
+use crate::raft::events::{ElectionEvent, NodeEvent, Tenure};
+use crate::raft::repeated::RepeatedViolations;
+
+const WRONG_GRANT: AnomalyKind = AnomalyKind::PreVoteGrantedDespiteALeader;
+const WRONG_REFUSAL: AnomalyKind = AnomalyKind::PreVoteRefusedWithoutALeader;
+
+pub(super) fn judge(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
+    grants(run, anomalies);
+    refusals(run, anomalies);
+    answers_to_former_leaders(run, anomalies);
+}
+
+/// A node with a live leader grants nothing. Load makes timers late but never early, so no slack is needed.
+fn grants(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
+    for event in run.events().all() {
+        let ElectionEvent::Answer { candidate, answer: PreVoteAnswer::Granted, .. } = event.kind else {
+            continue;
+        };
+        if event.role == Role::Leader && (has_all_answers(run) || run.settings.check_quorum) {
+            let what = format!("granted a PreVote to {candidate} while it led term {}", event.term);
+            anomalies.add(WRONG_GRANT, event.place, &what, &[]);
+        } else if let Some((contact, age)) = recent_message(run, event) {
+            let what = format!(
+                "granted a PreVote to {candidate} only {} ms after a message from its leader",
+                age / MILLISECOND
+            );
+            let contact = (contact, format!("followed the leader of term {}", event.term));
+            anomalies.add(WRONG_GRANT, event.place, &what, &[contact]);
+        } else if let Some((tenure, heard)) = recent_leader(run, event) {
+            let what = format!(
+                "granted a PreVote to {candidate}, although the heartbeats of {} had reached it until at least {}",
+                tenure.leader(),
+                seconds(heard)
+            );
+            let elected = (tenure.elected.place, format!("became leader of term {}", event.term));
+            anomalies.add(WRONG_GRANT, event.place, &what, &[elected]);
+        }
+    }
+}
+
+/// Returns an append or a commit of a follower within the last half of an election timeout, and its age.
+fn recent_message<'a>(run: &Conditions<'_>, event: &NodeEvent<'a>) -> Option<(Place<'a>, Time)> {
+    if event.role != Role::Follower || !has_all_answers(run) {
+        return None;
+    }
+    let contact = event.progress?;
+    let age = event.at.saturating_sub(run.evidence.time(contact));
+    let is_recent =
+        age < run.election / 2 && !run.health.is_skewed(contact.node(), Window::ending(event.at, age));
+    is_recent.then_some((contact, age))
+}
+
+/// Returns the leader that a follower has certainly heard within the last election timeout, and a time until which it has.
+///
+/// No log shows heartbeats. But if timers are punctual, they arrive for as long as no fault acts on the link. The margin
+/// allows for the interval between two of them, and for a timer that counts whole ticks.
+fn recent_leader<'r, 'a>(run: &'r Conditions<'a>, event: &NodeEvent<'_>) -> Option<(&'r Tenure<'a>, Time)> {
+    // Some libraries refuse because of a leader only with CheckQuorum.
+    if event.role != Role::Follower || !run.is_punctual() || !run.settings.check_quorum {
+        return None;
+    }
+    let node = event.place.node();
+    let whole_ticks = run.election - run.election % run.heartbeat;
+    let defended = whole_ticks.checked_sub(2 * run.heartbeat + run.election / 10)?;
+    let heard = event.at.checked_sub(defended)?;
+    let connected = Window::ending(heard, run.election);
+    let whole = Window { until: event.at, ..connected };
+    let tenure = run.events().tenure(event.term)?;
+    // Any other event, such as a timeout or a new role, may have made the node forget its leader.
+    let events = run.events().node(node)?.between(whole.from, whole.until);
+    let is_certain = tenure.elected.at <= whole.from
+        && tenure.until() > whole.until
+        && events.iter().all(|other| matches!(other.kind, ElectionEvent::Answer { .. }))
+        && run.are_connected(tenure.leader(), node, connected)
+        && run.is_steady(node, whole);
+    is_certain.then_some((tenure, heard))
+}
+
+/// A node refuses because of a leader only if it can have one.
+fn refusals(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
+    let mut logged = RepeatedViolations { is_proven: run.is_punctual(), ..RepeatedViolations::default() };
+    for event in run.events().all() {
+        let ElectionEvent::Answer { candidate, answer: PreVoteAnswer::LeaderAlive, .. } = event.kind else {
+            continue;
+        };
+        let Some(reason) = why_leaderless(run, event) else { continue };
+        let what = format!("refused a PreVote to {candidate} because of a live leader, although {reason}");
+        if has_all_answers(run) || event.role == Role::Follower {
+            anomalies.add(WRONG_REFUSAL, event.place, &what, &[]);
+        } else if event.role == Role::PreCandidate {
+            // The refusals of a node within one election timeout count once.
+            logged.wrong.insert((event.place.node(), event.at / run.election), (event.place, what));
+        }
+    }
+    logged.report(WRONG_REFUSAL, Exception::Load, anomalies);
+}
+
+/// Says why the node cannot have had a leader at this event; `None` if it can.
+fn why_leaderless(run: &Conditions<'_>, event: &NodeEvent<'_>) -> Option<String> {
+    match event.role {
+        Role::Leader => None,
+        Role::PreCandidate | Role::Candidate => Some("it was seeking election itself".to_owned()),
+        Role::Follower => {
+            let node = event.place.node();
+            let period = Window::ending(event.at, run.election + run.slack);
+            let is_certain = run.is_punctual()
+                && event.progress.is_none_or(|contact| run.evidence.time(contact) < period.from)
+                && is_leaderless(run, node, period)
+                && run.is_steady(node, period);
+            is_certain.then(|| format!("no leader can have reached it since {}", seconds(period.from)))
+        }
+    }
+}
+
+/// A follower stops trusting its leader an election timeout after that node has given up. A timer may take two ticks of a tenth more.
+fn answers_to_former_leaders(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
+    let mut refusals = RepeatedViolations::default();
+    for event in run.events().all() {
+        let ElectionEvent::Answer { candidate, answer, .. } = event.kind else { continue };
+        let led = run
+            .events()
+            .tenures
+            .iter()
+            .find(|tenure| tenure.leader() == candidate && tenure.elected.term == event.term);
+        let Some(since) = led.map(Tenure::until) else { continue };
+        let node = event.place.node();
+        let period = Window { from: since, until: event.at };
+        // A leader that was killed sends nothing late. Any other fault between the two may have held back a heartbeat.
+        let may_delay = |Episode { fault, impact, .. }: &Episode| {
+            impact.affects_link(candidate, node)
+                && (impact.affects_node(node) || !fault.effect.down.contains(&candidate))
+        };
+        if event.role != Role::Follower
+            || event.at.saturating_sub(since) < run.election * 12 / 10
+            || run.health.acting(period).any(may_delay)
+        {
+            continue;
+        }
+        if answer == PreVoteAnswer::LeaderAlive {
+            let what = format!(
+                "refused a PreVote to {candidate} because of a live leader, although {candidate} had not led since {}",
+                seconds(since)
+            );
+            refusals.is_proven |=
+                run.is_punctual() && !run.health.acting_on_connections(period).any(may_delay);
+            refusals.wrong.insert((node, event.term), (event.place, what));
+        } else {
+            refusals.right += 1;
+        }
+    }
+    refusals.report(WRONG_REFUSAL, Exception::Load, anomalies);
+}
