@@ -63,6 +63,7 @@
 mod check;
 pub mod client;
 mod coverage;
+#[doc(hidden)]
 pub mod explain;
 pub mod finding;
 pub mod linearizable;
@@ -79,11 +80,8 @@ pub use evidence::timeline::{self, COUNTERS, Counter, Timeline};
 pub use evidence::{
     Bound, CheckerOutput, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService,
     NO_LOGS, NodeGroup, Observable, Observables, Quirk, RaftSettings, ServiceTimes, TimeLimit, Tolerance,
-    Topology, disturbance, history, overload, text,
+    Topology, disturbance, history, overload,
 };
-pub use explain::counterexample::Counterexample;
-pub use explain::diagnosis::{Diagnosis, completed_at, diagnose, headline};
-pub use explain::picture;
 pub use finding::{Budget, Checker, Finding, NotChecked, UnknownReason, Verdict, verdict};
 pub use history::History;
 pub use history::json::{Malformed, Warning};
@@ -91,7 +89,16 @@ pub use history::trace::{self, Trace};
 pub use linearizable::CHECKER as LINEARIZABLE;
 pub use liveness::STOP_LIMIT;
 pub use liveness::bounds::counters;
-pub use text::{log_lines, plain};
+
+// For the reports of the harness. Like the module `explain`, these are not part of the stable interface.
+#[doc(hidden)]
+pub use evidence::text::{self, log_lines, plain};
+#[doc(hidden)]
+pub use explain::{
+    counterexample::Counterexample,
+    diagnosis::{Diagnosis, completed_at, diagnose, headline},
+    picture,
+};
 
 /// The number of random cases of a unit test: all of them in the second tier, which sets `THOROUGH`, and otherwise a fifth.
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Rules that every checker and counter must follow, and rules for the crate as a library.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 
 use history_checker::timeline::{COUNTERS, Counter};
@@ -43,22 +43,31 @@ fn nothing_is_valid_for_a_run_without_events() {
     let history = History::new(header, Vec::new()).expect("an empty history is well-formed");
     let expectations = Expectations { complete: true, ..Expectations::default() };
     let evidence = Evidence { history, traces: Vec::new(), expectations, checker_output: None };
-    for checker in CHECKERS.iter().filter(|checker| checker.name != "crashes") {
+    for checker in CHECKERS {
         let finding = checker.check(&evidence, Budget::default());
         assert_eq!(finding.verdict(), Verdict::Unknown, "{}: {}", checker.name, finding.summary);
     }
 }
 
-/// Other projects can use the crate only if it does not depend on other members of the workspace.
+/// Other projects can use the checkers without the harness, and so without Linux.
 #[test]
-fn no_dependency_is_a_member_of_the_workspace() {
-    let manifest = std::fs::read_to_string(manifest_dir().join("Cargo.toml")).expect("the manifest");
-    let dependencies = manifest.split("[dependencies]").nth(1).expect("dependencies");
-    let dependencies = dependencies.split("\n[").next().expect("a section");
-    for member in ["harness", "nemesis", "cluster-under-test"] {
-        assert!(!dependencies.contains(member), "checkers depends on {member}");
+fn the_checkers_depend_on_no_crate_of_the_harness() {
+    // The lock file has the real name of each package, however a manifest refers to it.
+    let lock = std::fs::read_to_string(manifest_dir().join("../Cargo.lock")).expect("the lock file");
+    let mut members = BTreeMap::new();
+    for package in lock.split("[[package]]").skip(1).filter(|package| !package.contains("\nsource = ")) {
+        let mut quoted = package.split('"').skip(1).step_by(2);
+        members.insert(quoted.next().expect("a name"), Vec::from_iter(quoted));
     }
-    assert!(!dependencies.contains("path"), "checkers depends on a path");
+    for (name, allowed) in [
+        ("history-evidence", &[][..]),
+        ("history-checker", &["history-evidence"]),
+        ("history-import", &["history-checker"]),
+    ] {
+        let mut dependencies = members[name].clone();
+        dependencies.retain(|dependency| members.contains_key(dependency));
+        assert_eq!(dependencies, allowed, "{name}");
+    }
 }
 
 #[test]
