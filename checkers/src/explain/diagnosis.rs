@@ -8,8 +8,8 @@ use evidence::text::{names, seconds};
 use serde::Serialize;
 
 use crate::explain::AnomalyCase;
+use crate::explain::circumstances::Circumstances;
 use crate::explain::narrative::capitalized;
-use crate::explain::story::NodeStory;
 use crate::finding::{Anomaly, AnomalyKind, Finding, Harm, Symptom, ViolationForm, failures};
 
 /// What the evidence shows about one symptom.
@@ -24,7 +24,7 @@ pub struct Diagnosis {
     /// What was observed, in one or two sentences.
     pub observed: String,
     /// What had happened to the affected nodes, the most telling sentence first.
-    pub story: Vec<String>,
+    pub circumstances: Vec<String>,
     /// The faults that were in force, and the earlier ones. The symptom may need none of them.
     pub faults: Vec<String>,
     /// The event that completes its proof.
@@ -74,8 +74,8 @@ impl Diagnosis {
     fn of(evidence: &Evidence, Symptom { finding, anomaly, nodes, .. }: Symptom<'_>) -> Self {
         let case = AnomalyCase::new(evidence, anomaly);
         let extent = anomaly.extent.clone().unwrap_or_else(|| case.extent(anomaly));
-        let surroundings = NodeStory { case: &case, anomaly, extent: &extent };
-        let mut story = surroundings.sentences();
+        let surroundings = Circumstances { case: &case, anomaly, extent: &extent };
+        let mut circumstances = surroundings.sentences();
         let mut observed = anomaly.text.first().unwrap_or(&anomaly.title).clone();
         let event = case.event_at(anomaly.at);
         if let Some(event) = &event {
@@ -85,7 +85,7 @@ impl Diagnosis {
             observed += &format!(" ({time}{})", event.event);
             for trace in &evidence.traces {
                 for (place, _) in trace.named(&[&event.event]) {
-                    story.extend(place.quote());
+                    circumstances.extend(place.quote());
                 }
             }
         }
@@ -95,7 +95,7 @@ impl Diagnosis {
             title: anomaly.title.clone(),
             nodes,
             observed: message(&replaced_leader.unwrap_or_else(|| sentence(&observed))),
-            story: story.iter().map(|line| message(line)).collect(),
+            circumstances: circumstances.iter().map(|line| message(line)).collect(),
             faults: surroundings.faults(),
             event: event.map(|event| event.event),
             finding: Finding { anomalies: vec![anomaly.clone()], ..finding.clone() },
@@ -129,9 +129,9 @@ impl Diagnosis {
         format!("{}{on} (failed check: {})", self.title, self.checker)
     }
 
-    /// Returns the observation, the story and the faults.
+    /// Returns the observation, the circumstances and the faults.
     pub fn sentences(&self) -> impl Iterator<Item = &String> {
-        std::iter::once(&self.observed).chain(&self.story).chain(&self.faults)
+        std::iter::once(&self.observed).chain(&self.circumstances).chain(&self.faults)
     }
 }
 

@@ -1,5 +1,5 @@
 //! Explains a run in plain text. Every run gets its [narrative]. For an invalid one, the text also describes one symptom, the
-//! story of its node, the faults in force, the leader of each term, and the violated rule. A timeline shows what the nodes did
+//! circumstances of its node, the faults in force, the leader of each term, and the violated rule. A timeline shows what the nodes did
 //! and what clients observed around the violation.
 //!
 //! The explanation contains only what the evidence shows, and no guesses. If evidence is missing, for example the
@@ -20,13 +20,13 @@ use crate::explain::diagnosis::diagnose;
 use crate::finding::{Anomaly, AnomalyKind, Checker, DamageKind, Extent, Finding, Stall, Verdict};
 
 pub(crate) mod cause;
+mod circumstances;
 pub(crate) mod counterexample;
 pub(crate) mod diagnosis;
 mod json;
 pub mod narrative;
 pub mod picture;
 mod read;
-mod story;
 
 pub use counterexample::describe;
 pub use diagnosis::Moments;

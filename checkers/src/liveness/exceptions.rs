@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use evidence::connectivity::StablePeriod;
 use evidence::history::trace::{PreVoteAnswer, TraceEvent};
 use evidence::history::{NodeId, Time};
-use evidence::timeline::{Episode, Health, LeadershipInterval, Window, leadership_intervals};
+use evidence::timeline::{FaultPeriod, Health, LeadershipInterval, Window, leadership_intervals};
 use evidence::{Evidence, Exception, Expectations, Observable, Quirk};
 
 use crate::raft::log_view::LogView;
@@ -203,7 +203,7 @@ impl Outage<'_> {
     /// on the node or its links shortly before the period.
     fn may_be_behind(&self, node: NodeId) -> bool {
         let recently = Window::ending(self.period.from, self.election.saturating_mul(CATCH_UP_TIMEOUTS));
-        let hinders = |Episode { impact, .. }: &Episode| {
+        let hinders = |FaultPeriod { impact, .. }: &FaultPeriod| {
             impact.affects_node(node)
                 || self.evidence.expectations.nodes.iter().any(|&other| impact.affects_packets(node, other))
         };

@@ -9,7 +9,7 @@ use std::time::Duration;
 use evidence::disturbance::Disturbance;
 use evidence::history::trace::{Trace, TraceEvent, TraceLine};
 use evidence::history::{Event, FINAL_HEAL, FaultPhase, NodeId, Operation, Phase, Time};
-use evidence::timeline::{Episode, Health, SETTLING, Window};
+use evidence::timeline::{FaultPeriod, Health, SETTLING, Window};
 use evidence::{Evidence, Observable, RaftSettings, Tolerance, gaps, overload};
 
 use super::events::{ClusterEvents, ElectionEvent, NodeEvent, Tenure};
@@ -104,7 +104,7 @@ impl<'a> Conditions<'a> {
                     && !self
                         .health
                         .acting(end)
-                        .any(|episode| episode.impact.slow.iter().any(|&(_, to)| to == leader))
+                        .any(|acting| acting.impact.slow.iter().any(|&(_, to)| to == leader))
             });
             running.any(|leader| period.lacks_majority(leader))
         })
@@ -149,7 +149,7 @@ impl<'a> Conditions<'a> {
 
     /// Returns the faults that may act at some time in the period.
     pub(super) fn faults(&self, period: Window) -> impl Iterator<Item = &Disturbance> {
-        self.health.acting(period).map(|episode| &episode.fault)
+        self.health.acting(period).map(|acting| &acting.fault)
     }
 
     /// Returns whether the node ran during the whole period, with timers and a disk that were on time.
@@ -193,12 +193,12 @@ impl<'a> Conditions<'a> {
     /// A connection may still be late, so one such period proves nothing.
     pub(super) fn seem_connected(&self, one: NodeId, other: NodeId, period: Window) -> bool {
         let recently = Window { from: period.from.saturating_sub(self.election), ..period };
-        !self.health.in_force(recently).any(|episode| episode.impact.affects_link(one, other))
+        !self.health.in_force(recently).any(|acting| acting.impact.affects_link(one, other))
     }
 
     /// Returns whether a message that `from` sent long before may arrive at the steady node `to` in the period.
     pub(super) fn may_arrive_late(&self, from: NodeId, to: NodeId, period: Window) -> bool {
-        self.health.acting_on_connections(period).any(|Episode { fault, impact, .. }| {
+        self.health.acting_on_connections(period).any(|FaultPeriod { fault, impact, .. }| {
             let resumes =
                 fault.effect.stopped.contains(&from) && fault.ended.is_some_and(|end| end <= period.until);
             let is_slow = fault.effect.impaired.contains(&from) && impact.affects_node(from);
@@ -214,7 +214,7 @@ impl<'a> Conditions<'a> {
         };
         if self.faults(period).any(is_cut) {
             // A cut does not stop the packets that are already on their way.
-            return !self.health.acting(period).any(|episode| episode.impact.slow.contains(&(from, to)));
+            return !self.health.acting(period).any(|acting| acting.impact.slow.contains(&(from, to)));
         }
         self.is_halted(from, period) && !self.may_arrive_late(from, to, period)
     }

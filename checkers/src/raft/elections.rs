@@ -60,7 +60,7 @@ fn traced_events(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
     let events = &ClusterEvents::new(evidence);
     let mut campaigns: Vec<_> = events.all().filter(|event| may_campaign(event)).collect();
     campaigns.sort_by_key(|event| event.term);
-    let mut judge = ElectionRules { events, campaigns, anomalies };
+    let mut judge = ElectionCheck { events, campaigns, anomalies };
     for node in &events.nodes {
         let mut log_at_term_start = None;
         for event in &node.events {
@@ -95,14 +95,14 @@ fn may_campaign(event: &NodeEvent<'_>) -> bool {
     }
 }
 
-struct ElectionRules<'a, 'e> {
+struct ElectionCheck<'a, 'e> {
     events: &'a ClusterEvents<'a>,
     /// The events that may have begun a campaign, ordered by term.
     campaigns: Vec<&'a NodeEvent<'a>>,
     anomalies: &'a mut Anomalies<'e>,
 }
 
-impl<'a> ElectionRules<'a, '_> {
+impl<'a> ElectionCheck<'a, '_> {
     /// Returns the campaigns in `term` that did not begin after `event`. A node can campaign twice in a term if it
     /// crashes before the term is durable.
     fn campaigns(&self, term: Term, event: &NodeEvent<'_>) -> impl Iterator<Item = &'a NodeEvent<'a>> {

@@ -25,7 +25,7 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let mut check = SnapshotRules {
+    let mut check = SnapshotCheck {
         evidence,
         applied: applied(evidence),
         anomalies: Anomalies::new(evidence),
@@ -79,7 +79,7 @@ fn applied(evidence: &Evidence) -> FxHashMap<LogIndex, FirstApplied<'_>> {
     applied
 }
 
-struct SnapshotRules<'a> {
+struct SnapshotCheck<'a> {
     evidence: &'a Evidence,
     applied: FxHashMap<LogIndex, FirstApplied<'a>>,
     anomalies: Anomalies<'a>,
@@ -92,7 +92,7 @@ struct SnapshotRules<'a> {
     restores: usize,
 }
 
-impl<'a> SnapshotRules<'a> {
+impl<'a> SnapshotCheck<'a> {
     fn event(&mut self, place: Place<'a>, event: &TraceEvent) {
         match *event {
             TraceEvent::Boot { snapshot_index, .. } => self.reached = Some(snapshot_index),

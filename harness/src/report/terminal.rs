@@ -221,7 +221,7 @@ fn failure(text: &mut String, symptoms: &[Diagnosis], next: &NextSteps) {
         line(text, "origin", &format!("probably {}", origin.heading()));
         line(text, "", &origin.observed);
     }
-    for sentence in &origin.story {
+    for sentence in &origin.circumstances {
         line(text, "", sentence);
     }
     let mut others = Vec::from_iter(symptoms[1..].iter().filter(|symptom| !headline.contains(symptom)));

@@ -115,7 +115,7 @@ pub(crate) fn stories(evidence: &Evidence, findings: &[Finding]) -> BTreeMap<Pro
     for symptom in checkers::diagnose(evidence, findings).iter().flatten() {
         let mut story = checkers::explain::narrative::short(evidence, Some(std::slice::from_ref(symptom)));
         story.truncate(1);
-        story.extend(symptom.story.iter().take(5).cloned());
+        story.extend(symptom.circumstances.iter().take(5).cloned());
         stories.insert(Problem::of(&symptom.finding, symptom.anomaly()), story);
     }
     stories

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::health::{Episode, Health, Impact, Window};
+use super::health::{FaultPeriod, Health, Impact, Window};
 use crate::disturbance::Disturbance;
 use crate::history::trace::TraceEvent;
 use crate::history::{Event, FaultEffect, FaultPhase, NodeId, Outcome, Time};
@@ -88,7 +88,7 @@ impl Health<'_> {
     /// Finds the stable periods that last longer than `length`.
     pub fn periods(&self, length: Time) -> Vec<StablePeriod> {
         let evidence = self.evidence;
-        let faults: Vec<_> = self.episodes.iter().map(|episode| &episode.fault).collect();
+        let faults: Vec<_> = self.fault_periods.iter().map(|acting| &acting.fault).collect();
         let traced = Traced::of(evidence);
         let changing = changing(evidence, &faults);
         let mut edges = BTreeSet::from([0, evidence.history.last_time()]);
@@ -113,7 +113,7 @@ impl Health<'_> {
         let boots = traced.boots.iter().flat_map(|(&node, boots)| boots.iter().map(move |&at| (node, at)));
         edges.extend(boots.filter(|&(node, at)| steady(node, at)).map(|(_, at)| at));
         // The step of a clock wears off before its heal. This begins a period only if the rest is long enough to be judged.
-        for end in self.episodes.iter().map(|episode| episode.window.until) {
+        for end in self.fault_periods.iter().map(|acting| acting.window.until) {
             if edges.range(end..).next().is_some_and(|next| next - end > length) {
                 edges.insert(end);
             }
@@ -169,12 +169,12 @@ impl StablePeriod {
     fn with<'a>(
         mut self,
         evidence: &Evidence,
-        episodes: impl Iterator<Item = &'a Episode> + Clone,
+        fault_periods: impl Iterator<Item = &'a FaultPeriod> + Clone,
         traced: &Traced,
     ) -> Self {
         self.topology = evidence.expectations.topology();
         self.running = BTreeSet::from_iter(self.topology.all());
-        for Episode { fault, impact, .. } in episodes.clone() {
+        for FaultPeriod { fault, impact, .. } in fault_periods.clone() {
             let effect = &fault.effect;
             if fault.healing.is_none_or(|(_, healed)| self.from < healed) {
                 self.add(effect, impact);
@@ -188,7 +188,7 @@ impl StablePeriod {
         }
         let possible = possible_voters(
             &self.topology.voters(),
-            episodes.map(|episode| &episode.fault),
+            fault_periods.map(|acting| &acting.fault),
             self.from,
             self.until,
         );

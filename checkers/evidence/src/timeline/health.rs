@@ -121,7 +121,7 @@ impl Impact {
 
 /// A period in which a fault acts. Most faults have one, from their injection to their heal.
 #[derive(Clone, Debug)]
-pub struct Episode {
+pub struct FaultPeriod {
     /// The fault, or an unexpected exit of a node.
     pub fault: Disturbance,
     /// What it acts on.
@@ -136,7 +136,7 @@ pub struct Episode {
 #[derive(Debug)]
 pub struct Health<'a> {
     pub(super) evidence: &'a Evidence,
-    pub(super) episodes: Vec<Episode>,
+    pub(super) fault_periods: Vec<FaultPeriod>,
 }
 
 impl<'a> Health<'a> {
@@ -149,10 +149,10 @@ impl<'a> Health<'a> {
         };
         let faults = disturbances(evidence);
         // The faults are ordered by their start, so all that can be in force at the start of one have been classified before it.
-        let mut episodes: Vec<Episode> = Vec::new();
+        let mut fault_periods: Vec<FaultPeriod> = Vec::new();
         for fault in &faults {
-            let earlier = episodes.iter().filter(|episode| episode.window.until >= fault.began);
-            let slight_delays = earlier.map(|episode| episode.impact.slight_delay).sum();
+            let earlier = fault_periods.iter().filter(|acting| acting.window.until >= fault.began);
+            let slight_delays = earlier.map(|acting| acting.impact.slight_delay).sum();
             let mut impact =
                 Impact::of(&fault.effect, slight_delays, election_ms.saturating_mul(MILLISECOND));
             // A request without a lasting effect, such as a transfer, acts on the nodes that receive it.
@@ -161,51 +161,56 @@ impl<'a> Health<'a> {
             }
             let backlog = backlog(fault, &faults);
             for window in windows(fault, expected.relies_on_clocks) {
-                episodes.push(Episode { fault: fault.clone(), impact: impact.clone(), window, backlog });
+                fault_periods.push(FaultPeriod {
+                    fault: fault.clone(),
+                    impact: impact.clone(),
+                    window,
+                    backlog,
+                });
             }
         }
-        Self { evidence, episodes }
+        Self { evidence, fault_periods }
     }
 
     /// Returns the faults that act at some time in the window. Backlog, settling and backoff are not included.
-    pub fn in_force(&self, window: Window) -> impl Iterator<Item = &Episode> + Clone {
-        self.episodes.iter().filter(move |episode| episode.window.overlaps(window))
+    pub fn in_force(&self, window: Window) -> impl Iterator<Item = &FaultPeriod> + Clone {
+        self.fault_periods.iter().filter(move |acting| acting.window.overlaps(window))
     }
 
     /// Like [`Self::in_force`], but until the backlog has arrived and the nodes have settled.
-    pub fn acting(&self, window: Window) -> impl Iterator<Item = &Episode> {
-        self.episodes.iter().filter(move |episode| self.until_settled(episode).overlaps(window))
+    pub fn acting(&self, window: Window) -> impl Iterator<Item = &FaultPeriod> {
+        self.fault_periods.iter().filter(move |acting| self.until_settled(acting).overlaps(window))
     }
 
     /// Like [`Self::acting`], but until the connections work again. TCP and programs double the time between their attempts. So
     /// if a fault ends just after an attempt, the next one comes about as long after the heal as the fault has lasted. The
     /// network of the simulation has no backoff.
-    pub fn acting_on_connections(&self, window: Window) -> impl Iterator<Item = &Episode> {
+    pub fn acting_on_connections(&self, window: Window) -> impl Iterator<Item = &FaultPeriod> {
         let has_backoff = self.evidence.expectations.tolerance >= Tolerance::Backoff;
-        self.episodes.iter().filter(move |episode| {
+        self.fault_periods.iter().filter(move |acting| {
             let backoff =
-                if has_backoff { episode.window.until.saturating_sub(episode.window.from) } else { 0 };
-            self.until_settled(episode).extended(backoff).overlaps(window)
+                if has_backoff { acting.window.until.saturating_sub(acting.window.from) } else { 0 };
+            self.until_settled(acting).extended(backoff).overlaps(window)
         })
     }
 
     /// Whether no fault acted on the process, the clocks or the disk of the node.
     pub fn is_node_healthy(&self, node: NodeId, window: Window) -> bool {
-        !self.acting(window).any(|episode| episode.impact.affects_node(node))
+        !self.acting(window).any(|acting| acting.impact.affects_node(node))
     }
 
     /// Whether no fault can have lost or delayed a message between two nodes.
     pub fn is_link_healthy(&self, one: NodeId, other: NodeId, window: Window) -> bool {
-        !self.acting_on_connections(window).any(|episode| episode.impact.affects_link(one, other))
+        !self.acting_on_connections(window).any(|acting| acting.impact.affects_link(one, other))
     }
 
     /// Whether a timer of the node may have expired early.
     pub fn is_skewed(&self, node: NodeId, window: Window) -> bool {
-        self.acting(window).any(|episode| episode.fault.effect.skewed.contains(&node))
+        self.acting(window).any(|acting| acting.fault.effect.skewed.contains(&node))
     }
 
-    fn until_settled(&self, episode: &Episode) -> Window {
-        episode.window.extended(episode.backlog).extended(SETTLING)
+    fn until_settled(&self, acting: &FaultPeriod) -> Window {
+        acting.window.extended(acting.backlog).extended(SETTLING)
     }
 }
 
@@ -213,7 +218,7 @@ impl<'a> Health<'a> {
 ///
 /// A stepped clock is set once and then runs at its normal rate. So the step moves only the timers that are pending, and by at
 /// most its size. The heal is the opposite step. In between, timers work normally, and only a system that relies on the time of
-/// its clocks can be affected by the offset. For other systems, the fault is two short episodes:
+/// its clocks can be affected by the offset. For other systems, the fault is two short periods:
 ///
 /// ```text
 ///                inject                 heal
@@ -228,7 +233,7 @@ fn windows(fault: &Disturbance, relies_on_clocks: bool) -> Vec<Window> {
     let step = Window { until: fault.injected, ..whole }.extended(delay(step_ms.saturating_neg()));
     let heal = Window { from: fault.healing.map_or(whole.until, |(began, _)| began), ..whole }
         .extended(delay(step_ms));
-    // If the fault is healed before the first step has worn off, the two episodes merge.
+    // If the fault is healed before the first step has worn off, the two periods merge.
     if step.until < heal.from { vec![step, heal] } else { vec![Window { from: step.from, ..heal }] }
 }
 

@@ -22,7 +22,7 @@ mod state;
 use std::collections::BTreeMap;
 
 pub use counters::{COUNTERS, Counter};
-pub use health::{Episode, Health, Impact, SETTLING, Window};
+pub use health::{FaultPeriod, Health, Impact, SETTLING, Window};
 pub use leadership::{LeadershipInterval, leadership_intervals};
 pub use state::{ClusterState, NodeState, TimelineEvent};
 

@@ -4,7 +4,7 @@ use evidence::Exception;
 use evidence::history::Time;
 use evidence::history::trace::{Place, PreVoteAnswer, Role};
 use evidence::text::seconds;
-use evidence::timeline::{Episode, Window};
+use evidence::timeline::{FaultPeriod, Window};
 
 use super::{has_all_answers, is_leaderless};
 use crate::finding::AnomalyKind;
@@ -138,7 +138,7 @@ fn answers_to_former_leaders(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>
         let node = event.place.node();
         let period = Window { from: since, until: event.at };
         // A leader that was killed sends nothing late. Any other fault between the two may have held back a heartbeat.
-        let may_delay = |Episode { fault, impact, .. }: &Episode| {
+        let may_delay = |FaultPeriod { fault, impact, .. }: &FaultPeriod| {
             impact.affects_link(candidate, node)
                 && (impact.affects_node(node) || !fault.effect.down.contains(&candidate))
         };

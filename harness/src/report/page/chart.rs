@@ -295,7 +295,7 @@ fn node_names(evidence: &Evidence) -> Vec<String> {
 
 fn finding(symptom: &Diagnosis) -> Span {
     let anomaly = symptom.anomaly();
-    let story = symptom.story.iter().filter(|line| !anomaly.text.contains(line));
+    let story = symptom.circumstances.iter().filter(|line| !anomaly.text.contains(line));
     let lines = anomaly.text.iter().chain(story).chain(&symptom.faults);
     let onset = anomaly.extent.as_ref().map_or(0, |extent| extent.onset_ns);
     Span {

@@ -142,7 +142,7 @@ impl<'a> RunPage<'a> {
                     div.story tabindex="0" {
                         @if let Some(shown) = self.diagnosis { p { (one_line(&shown.observed)) } }
                         (hints)
-                        @for sentence in self.diagnosis.iter().flat_map(|shown| &shown.story) { p { (one_line(sentence)) } }
+                        @for sentence in self.diagnosis.iter().flat_map(|shown| &shown.circumstances) { p { (one_line(sentence)) } }
                         @for (number, symptom) in others {
                             p { "Also: " a href={ "#finding=" (number) } { (one_line(&symptom.heading())) } }
                         }

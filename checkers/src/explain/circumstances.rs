@@ -21,17 +21,17 @@ use crate::finding::{Anomaly, DamageKind, Extent};
 const NAMED_MAX: usize = 3;
 /// Maximum length of a quoted error, in characters.
 const QUOTE_CHARS: usize = 240;
-/// A refusal leaves nothing behind, so the story lists it only from this time before the onset.
+/// A refusal leaves nothing behind, so it is listed only from this time before the onset.
 const RECENT_NS: Time = 2_000_000_000;
 
 /// An anomaly with its surroundings.
-pub(super) struct NodeStory<'a> {
+pub(super) struct Circumstances<'a> {
     pub(super) case: &'a AnomalyCase<'a>,
     pub(super) anomaly: &'a Anomaly,
     pub(super) extent: &'a Extent,
 }
 
-impl NodeStory<'_> {
+impl Circumstances<'_> {
     /// Returns the sentences, the most telling first.
     pub(super) fn sentences(&self) -> Vec<String> {
         let Some(&node) = self.extent.nodes.first() else { return Vec::new() };
