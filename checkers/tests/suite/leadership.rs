@@ -45,6 +45,7 @@ fn read(run: &Path) -> Evidence {
         let name = format!("nodes/{node}/trace.jsonl");
         Trace::parse(&text(&name), &name, node).expect("a trace").0
     };
-    let traces = (1..=3).map(|number| trace(NodeId(number))).collect();
-    Evidence { history, traces, expectations: Expectations::default(), checker_output: None }
+    let nodes = Vec::from_iter((1..=3).map(NodeId));
+    let traces = nodes.iter().copied().map(trace).collect();
+    Evidence::of_run(history, traces, Expectations { nodes, ..Expectations::default() })
 }
