@@ -218,10 +218,11 @@ const ENGINES: [Engine; 3] = [Engine::DepthFirst, Engine::Sets, Engine::All];
 #[test]
 fn without_reductions_the_engines_agree_with_brute_force() {
     let (mut illegal, mut refuted_by_zones) = (0, 0);
-    for seed in 0..10_000 {
+    let histories = crate::cases(20_000);
+    for seed in 0..histories {
         let calls = history(seed, 7);
         let expected = brute_force(&Cell::default(), &calls);
-        illegal += u32::from(!expected);
+        illegal += u64::from(!expected);
         for engine in ENGINES {
             assert_eq!(
                 judge_by(engine, &calls, Reductions::NONE),
@@ -249,8 +250,9 @@ fn without_reductions_the_engines_agree_with_brute_force() {
             ObjectJudgement::Unknown { .. } => panic!("small histories are decided: {calls:#?}"),
         }
     }
-    assert!((2_000..8_000).contains(&illegal), "{illegal} of 10,000 are illegal: too one-sided");
-    assert!(refuted_by_zones > 1_000, "only {refuted_by_zones} were refuted by zones");
+    let percent = 100 * illegal / histories;
+    assert!((20..80).contains(&percent), "{percent} % are illegal: too one-sided");
+    assert!(refuted_by_zones > histories / 10, "only {refuted_by_zones} were refuted by zones");
 }
 
 #[test]

@@ -205,11 +205,11 @@ fn transactions(seed: u64, final_read: bool) -> History {
     history(events)
 }
 
-/// Judges 4,000 histories. Returns the number of illegal histories, and the number of illegal histories that the
-/// checker found.
-fn compare_transactions(final_read: bool, consistency: Consistency) -> (u32, u32) {
+/// Compares the verdicts of the checker and of a brute-force search on random histories.
+fn compare_transactions(final_read: bool, consistency: Consistency) {
+    let histories = cases(5_000);
     let (mut illegal, mut found) = (0, 0);
-    for seed in 0..4_000 {
+    for seed in 0..histories.into() {
         let history = transactions(seed, final_read);
         let finding = judge(&TRANSACTIONS, &history, consistency);
         let realtime = consistency == Consistency::Linearizable;
@@ -225,15 +225,15 @@ fn compare_transactions(final_read: bool, consistency: Consistency) -> (u32, u32
         illegal += u32::from(!legal);
         found += u32::from(finding.verdict() == Verdict::Invalid);
     }
-    (illegal, found)
+    let percent = 100 * illegal / histories;
+    assert!((10..90).contains(&percent), "{percent} % are illegal: too one-sided");
+    assert_eq!(illegal, found);
 }
 
 #[test]
 fn transactions_agree_with_brute_force_when_every_list_is_read_at_the_end() {
     for consistency in [Consistency::Linearizable, Consistency::Sequential] {
-        let (illegal, found) = compare_transactions(true, consistency);
-        assert!((400..3_600).contains(&illegal), "{illegal} of 4,000 are illegal: too one-sided");
-        assert_eq!(illegal, found);
+        compare_transactions(true, consistency);
     }
 }
 
@@ -242,9 +242,7 @@ fn transactions_agree_with_brute_force_when_every_list_is_read_at_the_end() {
 #[test]
 fn transactions_agree_with_brute_force_if_some_appends_were_never_read() {
     for consistency in [Consistency::Linearizable, Consistency::Sequential] {
-        let (illegal, found) = compare_transactions(false, consistency);
-        assert!(illegal > 400);
-        assert_eq!(illegal, found);
+        compare_transactions(false, consistency);
     }
 }
 
@@ -285,7 +283,7 @@ fn step_registers(state: &mut BTreeMap<String, Register>, operation: &Operation)
 }
 
 fn compare_registers(keys: usize, unique: bool) {
-    let (mut illegal, histories) = (0, cases(3_000));
+    let (mut illegal, histories) = (0, cases(12_000));
     for seed in 0..u64::from(histories) {
         let history = registers(seed, keys, unique);
         let finding = judge(&SEQUENTIAL, &history, Consistency::Sequential);

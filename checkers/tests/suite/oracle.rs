@@ -35,13 +35,15 @@ fn is_linearizable(calls: &[Call<Register>]) -> bool {
 
 fn agrees_with_brute_force(shape: Shape) {
     let illegal = Cell::new(0);
-    for_all(10_000, shape, |history| {
+    let histories = cases(20_000);
+    for_all(histories, shape, |history| {
         let calls = calls(history);
         let expected = brute_force(&calls);
         assert_eq!(is_linearizable(&calls), expected, "{calls:#?}");
         illegal.set(illegal.get() + u32::from(!expected));
     });
-    assert!((500..9_500).contains(&illegal.get()), "{} of 10,000 are illegal: too one-sided", illegal.get());
+    let percent = 100 * illegal.get() / histories;
+    assert!((5..95).contains(&percent), "{percent} % are illegal: too one-sided");
 }
 
 #[test]
@@ -64,7 +66,7 @@ fn agrees_with_brute_force_on_unique_values() {
 #[test]
 fn agrees_with_the_tester_of_stateright() {
     let shape = Shape { operations: 10, clients: 3, values: 4, ties: false };
-    for_all(10_000, shape, |history| {
+    for_all(cases(10_000), shape, |history| {
         let calls = calls(history);
         assert_eq!(is_linearizable(&calls), stateright(&calls), "{calls:#?}");
     });
@@ -157,7 +159,7 @@ fn the_histories_contain_every_kind_of_operation() {
 #[test]
 fn every_counterexample_fits_on_a_page() {
     let shape = Shape { operations: 40, clients: 6, values: 200, ties: true };
-    for_all(2_000, shape, |history| {
+    for_all(cases(4_000), shape, |history| {
         let evidence = Evidence {
             history: history.clone(),
             traces: Vec::new(),

@@ -24,9 +24,9 @@ pub(crate) struct Shape {
     pub(crate) ties: bool,
 }
 
-/// Returns the number of random cases: `thorough` with `THOROUGH=1`, otherwise a fifth of `thorough`.
+/// Returns the number of random cases: `thorough` with `THOROUGH=1`, otherwise a twentieth of `thorough`.
 pub(crate) fn cases(thorough: u32) -> u32 {
-    if std::env::var_os("THOROUGH").is_some() { thorough } else { thorough / 5 }
+    if std::env::var_os("THOROUGH").is_some() { thorough } else { thorough.div_ceil(20) }
 }
 
 /// Tests a property with `cases` random histories. The histories are the same in every run.

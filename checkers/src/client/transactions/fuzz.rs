@@ -134,7 +134,7 @@ fn from_environment(name: &str, default: u64) -> u64 {
 #[test]
 fn every_level_agrees_with_the_oracle() {
     let first = from_environment("TRANSACTION_SEED", 0);
-    let count = from_environment("TRANSACTION_HISTORIES", crate::cases(1_500));
+    let count = from_environment("TRANSACTION_HISTORIES", crate::cases(3_000));
     println!("{count} histories from seed {first}");
     for level in Level::all() {
         let mut forbidden = 0;
@@ -164,7 +164,7 @@ fn every_level_agrees_with_the_oracle() {
 #[test]
 fn a_history_satisfies_all_levels_that_a_satisfied_level_implies() {
     let levels: Vec<Level> = Level::all().collect();
-    for seed in 0..500 {
+    for seed in 0..crate::cases(1_000) {
         let transactions = history(seed);
         let satisfied = |level: &&Level| oracle::satisfies(&transactions, **level);
         let satisfied: Vec<&Level> = levels.iter().filter(satisfied).collect();
@@ -177,6 +177,7 @@ fn a_history_satisfies_all_levels_that_a_satisfied_level_implies() {
 
 /// Each list is used only for a short time, so its last appends are often unread.
 #[test]
+#[ignore = "second tier"]
 fn a_long_history_without_final_reads_is_decided() {
     let mut rng = SeededRng(1);
     let mut transactions = Transactions { keys: vec!["x".into(); 412], ..Transactions::default() };
@@ -213,6 +214,7 @@ fn a_long_history_without_final_reads_is_decided() {
 
 /// Each broken variant of a rule must give a wrong verdict for at least one history.
 #[test]
+#[ignore = "second tier"]
 fn broken_rules_are_detected() {
     let detects = |level: &str, breaks: &dyn Fn(&mut LevelRules, &mut Isolation, &mut Observations)| {
         let level: Level = level.parse().expect("the level exists");
