@@ -8,7 +8,7 @@
 use std::io::{self, BufWriter, Write};
 use std::process::ExitCode;
 
-use history_checker::history::{Completion, Event, Header, NodeId, Op, Phase, ProcessId, write_line};
+use history_checker::history::{Completion, Event, Header, NodeId, Op, ProcessId, RunStage, write_line};
 use history_checker::model::{Register, SequentialSpec};
 
 /// The parameters of the history.
@@ -71,7 +71,7 @@ impl Run {
             (0..self.clients).map(|process| Client { process, open: None }).collect();
         let (mut time, mut processes, mut invoked) = (0, self.clients, 0);
         let mut write = |event: &Event| writeln!(out, "{}", write_line(event));
-        write(&Event::Phase { time, phase: Phase::Drive })?;
+        write(&Event::Stage { time, stage: RunStage::Drive })?;
         while invoked < self.operations || clients.iter().any(|client| client.open.is_some()) {
             let client = &mut clients[rng.below(self.clients)];
             let process =
@@ -101,9 +101,9 @@ impl Run {
             };
             write(&Event::Complete { time, process, completion })?;
         }
-        for phase in [Phase::Recovery, Phase::FinalReads, Phase::End] {
+        for stage in [RunStage::Recovery, RunStage::FinalReads, RunStage::End] {
             time += PACE;
-            write(&Event::Phase { time, phase })?;
+            write(&Event::Stage { time, stage })?;
         }
         out.flush()
     }

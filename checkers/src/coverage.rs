@@ -6,7 +6,7 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use evidence::history::{Event, FaultPhase, History, NodeId, Outcome, Phase, Time, is_update, is_write};
+use evidence::history::{Event, FaultAction, History, NodeId, Outcome, RunStage, Time, is_update, is_write};
 use evidence::history::{Observation, Source};
 use evidence::summary::{FaultCounts, OperationCounts, Summary};
 use evidence::text::log_lines::printable;
@@ -74,7 +74,7 @@ fn doubts(evidence: &Evidence, summary: &Summary) -> Vec<Doubt> {
     if let Some(text) = history.incidents().iter().find_map(|(_, event)| receipts::unused_disk(event)) {
         doubt(UnknownReason::MissingEvidence, text);
     }
-    if history.phase_start(Phase::End).is_some() {
+    if history.stage_start(RunStage::End).is_some() {
         for text in never_healed(history) {
             doubt(UnknownReason::UnprovenHeal, text);
         }
@@ -136,7 +136,7 @@ fn expired_waits(history: &History) -> Vec<&Observation> {
 /// Describes the further workloads that wrote nothing for the faults to damage. The operations of the main one would hide that.
 fn idle_workloads(history: &History) -> Vec<String> {
     let header = history.header();
-    let healed = history.phase_start(Phase::Recovery).unwrap_or(history.last_time());
+    let healed = history.stage_start(RunStage::Recovery).unwrap_or(history.last_time());
     let mut idle = Vec::new();
     for (position, name) in header.workloads().enumerate().skip(1) {
         let mut own =
@@ -194,7 +194,7 @@ fn unexercised_parts(evidence: &Evidence, summary: &Summary) -> Vec<String> {
     if missing_items.is_empty()
         && !expected.faults.is_empty()
         && installed < others
-        && history.phase_start(Phase::Recovery).is_some()
+        && history.stage_start(RunStage::Recovery).is_some()
     {
         missing_items.push(format!("only {installed} of {} faults took effect", installed + others));
         missing_items.extend(summary.faults.iter().find_map(|counts| not_injected(history, counts)));
@@ -203,11 +203,11 @@ fn unexercised_parts(evidence: &Evidence, summary: &Summary) -> Vec<String> {
         Event::Fault { injection, receipt, .. } if receipt.outcome != Outcome::Skipped => *injection,
         _ => None,
     });
-    if injected.max() < expected.last_scenario && history.phase_start(Phase::Recovery).is_some() {
+    if injected.max() < expected.last_scenario && history.stage_start(RunStage::Recovery).is_some() {
         missing_items.push("the last scenario injected no fault; a scenario needs a known leader and service from all nodes within the recovery limit".to_owned());
     }
 
-    if expected.successor && history.phase_start(Phase::Recovery).is_some() {
+    if expected.successor && history.stage_start(RunStage::Recovery).is_some() {
         missing_items.extend(no_successor(evidence));
     }
     missing_items
@@ -248,7 +248,7 @@ fn undeclared_replies(evidence: &Evidence) -> Option<String> {
         let Some(reason) = operation.reason().filter(|reason| reason.undeclared) else { continue };
         // An outage can outlast its cause, and other checkers judge its length. So the cluster must have been healthy, with
         // one leader, since this node last served such a request.
-        let from = last_success.get(&endpoint).copied().or(history.phase_start(Phase::Drive)).unwrap_or(0);
+        let from = last_success.get(&endpoint).copied().or(history.stage_start(RunStage::Drive)).unwrap_or(0);
         let until = operation.completed_at?;
         let around = from.saturating_sub(SETTLING)..=until.saturating_add(SETTLING);
         let has_election = leaders.iter().skip(1).any(|leader| around.contains(&leader.from))
@@ -280,7 +280,7 @@ struct FinalReads {
 
 /// Returns the keys whose final reads have failed through at least one node.
 fn unread_keys(history: &History) -> BTreeMap<&str, FinalReads> {
-    let from = history.phase_start(Phase::FinalReads).unwrap_or(Time::MAX);
+    let from = history.stage_start(RunStage::FinalReads).unwrap_or(Time::MAX);
     let mut keys = BTreeMap::<&str, FinalReads>::new();
     for read in history.operations().iter().filter(|operation| operation.invoked_at >= from) {
         let (true, Some(key), Some(node)) = (read.op.is_read(), read.op.key(), read.node) else { continue };
@@ -314,7 +314,7 @@ fn no_successor(evidence: &Evidence) -> Option<String> {
 /// Explains why a fault is missing. A run that ended early needs no explanation for the faults that it did not attempt.
 fn not_injected(history: &History, counts: &FaultCounts) -> Option<String> {
     if counts.indeterminate == 0 {
-        history.phase_start(Phase::Recovery)?;
+        history.stage_start(RunStage::Recovery)?;
         if counts.installed + counts.skipped == 0 {
             return Some(format!("the harness never tried to inject {}", counts.name));
         }
@@ -322,16 +322,16 @@ fn not_injected(history: &History, counts: &FaultCounts) -> Option<String> {
     history.incidents().iter().find_map(|(_, event)| receipts::injection(event, &counts.name))
 }
 
-/// Returns the faults that were never healed. The recovery phase and the final reads took place while these faults were
+/// Returns the faults that were never healed. The recovery stage and the final reads took place while these faults were
 /// still in force. Each injection needs its own heal, even if another fault affects the same nodes.
 fn never_healed(history: &History) -> impl Iterator<Item = String> {
     let mut open = Vec::new();
     for (_, event) in history.incidents() {
-        let Event::Fault { time, fault, phase, nodes, receipt, .. } = event else { continue };
-        match phase {
-            FaultPhase::Inject if receipt.outcome == Outcome::Skipped => (),
-            FaultPhase::Inject => open.push((fault, nodes, *time)),
-            FaultPhase::Heal => {
+        let Event::Fault { time, fault, action, nodes, receipt, .. } = event else { continue };
+        match action {
+            FaultAction::Inject if receipt.outcome == Outcome::Skipped => (),
+            FaultAction::Inject => open.push((fault, nodes, *time)),
+            FaultAction::Heal => {
                 // If two injections have the same fault and the same nodes, the first heal belongs to the first
                 // injection.
                 let healed =

@@ -12,7 +12,7 @@
 use std::collections::{HashMap, HashSet};
 
 use checkers::history::{
-    Completion, Edn, Event, FaultPhase, History, MicroOp, Op, Operation, ProcessId, Recorded, Reply, Time,
+    Completion, Edn, Event, FaultAction, History, MicroOp, Op, Operation, ProcessId, Recorded, Reply, Time,
     Value, Values,
 };
 
@@ -82,17 +82,17 @@ fn ordered(history: &History) -> Vec<ExportedEvent<'_>> {
                     what: RowEvent::Complete(&operation.op, completion),
                 });
             }
-            Recorded::Incident(Event::Fault { fault, phase, nodes, .. }) => {
-                let verb = match phase {
-                    FaultPhase::Inject => "start",
-                    FaultPhase::Heal => "stop",
+            Recorded::Incident(Event::Fault { fault, action, nodes, .. }) => {
+                let verb = match action {
+                    FaultAction::Inject => "start",
+                    FaultAction::Heal => "stop",
                 };
                 let nodes = nodes.iter().map(|node| Edn::Text(node.to_string())).collect();
                 let what =
                     RowEvent::Fault { function: format!("{verb}-{fault}"), nodes: Edn::Sequence(nodes) };
                 rows.push(ExportedEvent { time, process: None, what });
             }
-            // Jepsen has no events for deaths and phases.
+            // Jepsen has no events for deaths and stages.
             Recorded::Incident(_) => {}
         }
     }

@@ -248,7 +248,7 @@ fn discount_without_logs(evidence: &Evidence, findings: &mut [Finding]) {
 mod tests {
     use super::*;
     use crate::finding::{Anomaly, AnomalyKind};
-    use evidence::history::{Event, FaultPhase, Outcome, Receipt, Source};
+    use evidence::history::{Event, FaultAction, Outcome, Receipt, Source};
     use evidence::history::{Header, History};
 
     fn verdicts_after_an_unproven_heal(source: Source) -> [Verdict; 2] {
@@ -258,7 +258,7 @@ mod tests {
             began: 1,
             injection: None,
             fault: "heal".into(),
-            phase: FaultPhase::Heal,
+            action: FaultAction::Heal,
             nodes: Vec::new(),
             receipt: Receipt { outcome: Outcome::Indeterminate, evidence },
             effect: Box::default(),

@@ -5,7 +5,7 @@
 //! enqueue. A dequeue with an unknown outcome may have taken one element, and such a drain any number. If they can explain
 //! all missing elements, the verdict is unknown. These are the rules of the checker `total-queue` of Jepsen.
 
-use evidence::history::{History, Op, Operation, Phase, Reply, Time, by_key};
+use evidence::history::{History, Op, Operation, Reply, RunStage, Time, by_key};
 use evidence::text::count;
 use evidence::{Consistency, Evidence};
 
@@ -47,7 +47,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 fn emptied<'a>(history: &History, operations: &[&'a Operation]) -> Option<&'a Operation> {
     let mut backwards = operations.iter().rev().copied();
     if !history.is_imported() {
-        let start = history.phase_start(Phase::End).and(history.phase_start(Phase::FinalReads))?;
+        let start = history.stage_start(RunStage::End).and(history.stage_start(RunStage::FinalReads))?;
         let last = backwards.find(|operation| operation.reply().is_some())?;
         return (last.invoked_at >= start && last.reply() == Some(&Reply::Dequeue { value: None }))
             .then_some(last);

@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::finding::{
     Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, Opportunities, UnknownReason, Workloads,
 };
-use evidence::history::{NodeId, Object, Op, Operation, Phase, Reply, Time, Value, by_key};
+use evidence::history::{NodeId, Object, Op, Operation, Reply, RunStage, Time, Value, by_key};
 use evidence::text::{count, seconds};
 use evidence::{Consistency, Evidence};
 use rustc_hash::FxHashSet;
@@ -50,7 +50,7 @@ pub(crate) const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let history = &evidence.history;
-    let Some(end) = history.phase_start(Phase::FinalReads) else {
+    let Some(end) = history.stage_start(RunStage::FinalReads) else {
         return Finding::unknown(UnknownReason::Incomplete, "the run ended before its final reads");
     };
     // Reads that have failed are in the history too, so this concerns only a workload without any.

@@ -4,7 +4,7 @@
 //! trace events themselves, so this module looks up these events in the evidence.
 
 use evidence::history::event_ref::lines_of;
-use evidence::history::trace::{PreVoteAnswer, Role, SnapshotOrigin, Term, TraceEvent, TransferPhase};
+use evidence::history::trace::{PreVoteAnswer, Role, SnapshotOrigin, Term, TraceEvent, TransferProgress};
 use evidence::history::{Completion, EventRef, NodeId, Op, Operation, ProcessId, Time};
 use evidence::{Evidence, Observable};
 use serde::Serialize;
@@ -184,11 +184,11 @@ pub fn describe(evidence: &Evidence, event: &TraceEvent) -> String {
         TraceEvent::SnapshotSent { index, to } => {
             format!("starts to send a snapshot up to {index} to {to}")
         }
-        TraceEvent::Transfer { to, phase, .. } => match phase {
-            TransferPhase::Requested => format!("starts to transfer its leadership to {to}"),
-            TransferPhase::Sent => format!("sends TimeoutNow to {to}"),
-            TransferPhase::Done => format!("has transferred its leadership to {to}"),
-            TransferPhase::Abandoned => format!("abandons the transfer to {to}"),
+        TraceEvent::Transfer { to, progress, .. } => match progress {
+            TransferProgress::Requested => format!("starts to transfer its leadership to {to}"),
+            TransferProgress::Sent => format!("sends TimeoutNow to {to}"),
+            TransferProgress::Done => format!("has transferred its leadership to {to}"),
+            TransferProgress::Abandoned => format!("abandons the transfer to {to}"),
         },
         TraceEvent::VoteStored { term } => format!("has stored its vote of term {term}"),
         TraceEvent::State { index, state } => format!("has state {state} at index {index}"),

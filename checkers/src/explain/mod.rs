@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use evidence::disturbance::{Disturbance, until_healed};
 use evidence::history::trace::{Trace, TraceEvent};
-use evidence::history::{Completion, Event, EventRef, FaultPhase, NodeId, OpKind, Outcome, Time};
+use evidence::history::{Completion, Event, EventRef, FaultAction, NodeId, OpKind, Outcome, Time};
 use evidence::text::plain::one_line;
 use evidence::text::{joined, seconds};
 use evidence::timeline::{LeadershipInterval, leadership_intervals};
@@ -387,7 +387,7 @@ impl<'a> AnomalyCase<'a> {
 
     fn fault_lines(&self) -> Vec<TimelineLine> {
         let line = |event: &Event| match event {
-            Event::Fault { time, began, fault, phase, nodes, receipt, .. } => {
+            Event::Fault { time, began, fault, action, nodes, receipt, .. } => {
                 let doubt = match receipt.outcome {
                     Outcome::Installed => "",
                     Outcome::Skipped => return None,
@@ -396,7 +396,7 @@ impl<'a> AnomalyCase<'a> {
                 // A fault can cause other events before its evidence is complete. So the timeline lists an injection at
                 // the time when it began.
                 let (at, what) =
-                    if *phase == FaultPhase::Inject { (began, "FAULT") } else { (time, "healed:") };
+                    if *action == FaultAction::Inject { (began, "FAULT") } else { (time, "healed:") };
                 Some((*at, format!("{what} {fault} of {}{doubt}", joined(nodes, "+"))))
             }
             Event::Death { time, node, .. } => Some((*time, format!("{node} exits on its own"))),

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evidence::history::{History, Op, Operation, Phase, Reply};
+use evidence::history::{History, Op, Operation, Reply, RunStage};
 
 use super::decide::longest_order;
 use crate::finding::{Anomaly, AnomalyKind};
@@ -394,7 +394,7 @@ impl Explanation<'_> {
     /// Returns whether a value that no later operation observed is lost: at the end of the run, clients read the key
     /// through a majority of the nodes, no read returned the value, and no other write can have replaced it.
     fn is_lost(&self, value: u64) -> bool {
-        let Some(final_reads) = self.history.phase_start(Phase::FinalReads) else { return false };
+        let Some(final_reads) = self.history.stage_start(RunStage::FinalReads) else { return false };
         let is_final =
             |operation: &&&Operation| operation.invoked_at >= final_reads && needs(operation).is_some();
         let last = self.operations.iter().filter(is_final);

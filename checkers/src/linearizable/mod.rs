@@ -41,7 +41,7 @@ pub use decide::{has_order, judge};
 pub use live::LiveCheck;
 
 use evidence::history::keys::for_each_key;
-use evidence::history::{History, Object, Op, Operation, Phase, Reply, by_key};
+use evidence::history::{History, Object, Op, Operation, Reply, RunStage, by_key};
 use evidence::text::{count, seconds};
 use evidence::{Consistency, Evidence};
 
@@ -76,7 +76,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     if let Some(reason) = object.unsupported_reason(history) {
         return Finding::unknown(UnknownReason::CheckerFailed, reason);
     }
-    let has_ended = history.phase_start(Phase::FinalReads).is_some();
+    let has_ended = history.stage_start(RunStage::FinalReads).is_some();
     let is_plain_write = |operation: &Operation| matches!(operation.op, Op::Write { .. });
     if has_ended && !history.operations().is_empty() && history.operations().iter().all(is_plain_write) {
         return Finding::skipped("the workload has no reads");

@@ -9,7 +9,7 @@
 //! For example, with PreVote, a follower that returns after a partition must not raise the term: that is an assertion. Without
 //! PreVote, the same scenario is expected to raise the term. If it does not, it could not have shown a broken PreVote either.
 
-use evidence::history::{Event, FaultPhase, Outcome, Phase};
+use evidence::history::{Event, FaultAction, Outcome, RunStage};
 use evidence::timeline::{Counter, Timeline};
 use evidence::{Evidence, NO_LOGS, overload};
 use std::collections::BTreeMap;
@@ -45,7 +45,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let counted = counters(evidence);
     let was_scenario_completed = was_scenario_completed(evidence);
     let history = &evidence.history;
-    let (from, until) = (history.phase_start(Phase::Drive).unwrap_or(0), history.last_time());
+    let (from, until) = (history.stage_start(RunStage::Drive).unwrap_or(0), history.last_time());
     // The share of the run that counts towards time limits: 1 without overload, and 1/5 if all of it was overloaded.
     let counted_share = overload::counted_between(history, from, until) as f64 / (until - from).max(1) as f64;
     let mut broken = Vec::new();
@@ -109,16 +109,16 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 }
 
 /// Returns whether the whole scenario took place: every planned fault was injected, every injection took effect, and the run
-/// reached its recovery phase.
+/// reached its recovery stage.
 fn was_scenario_completed(evidence: &Evidence) -> bool {
     let history = &evidence.history;
     let injections = history.incidents().iter().filter_map(|(_, event)| match event {
-        Event::Fault { phase: FaultPhase::Inject, fault, receipt, .. } => Some((fault, receipt.outcome)),
+        Event::Fault { action: FaultAction::Inject, fault, receipt, .. } => Some((fault, receipt.outcome)),
         _ => None,
     });
     let injections = injections.collect::<Vec<_>>();
     let expected = &evidence.expectations.faults;
-    history.phase_start(Phase::Recovery).is_some()
+    history.stage_start(RunStage::Recovery).is_some()
         && injections.iter().all(|(_, outcome)| *outcome == Outcome::Installed)
         && expected.iter().all(|known| injections.iter().any(|(fault, _)| **fault == known.name))
 }

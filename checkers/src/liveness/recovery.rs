@@ -12,7 +12,9 @@ use std::time::Duration;
 
 use evidence::connectivity::StablePeriod;
 use evidence::disturbance::disturbances;
-use evidence::history::{Event, FaultEffect, History, NodeId, Operation, Phase, Time, is_update, is_write};
+use evidence::history::{
+    Event, FaultEffect, History, NodeId, Operation, RunStage, Time, is_update, is_write,
+};
 use evidence::overload::{counted_between, was_severe};
 use evidence::text::{count, names, seconds};
 use evidence::timeline::leadership_intervals;
@@ -34,8 +36,8 @@ pub(crate) const CHECKER: Checker = Checker {
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let history = &evidence.history;
     let expected = &evidence.expectations;
-    let Some(healed_at) = history.phase_start(Phase::Recovery) else {
-        return Finding::unknown(UnknownReason::Incomplete, "the run ended before its recovery phase");
+    let Some(healed_at) = history.stage_start(RunStage::Recovery) else {
+        return Finding::unknown(UnknownReason::Incomplete, "the run ended before its recovery stage");
     };
     if expected.nodes.is_empty() {
         return Finding::unknown(
@@ -290,7 +292,7 @@ impl<'a> Deadline<'a> {
     fn new(history: &'a History, healed_at: Time, limit: Time) -> Self {
         // If the run was interrupted before the limit, a node that has not served yet might still have done so. Only `End` shows a
         // complete run. `FinalReads` does not, because a run that a violation has stopped early records that too.
-        let cut_short = history.phase_start(Phase::End).is_none()
+        let cut_short = history.stage_start(RunStage::End).is_none()
             && counted_between(history, healed_at, history.last_time()) < limit;
         Self { history, healed_at, limit, cut_short }
     }
@@ -309,7 +311,7 @@ impl<'a> Deadline<'a> {
     /// Returns why even a correct system could have missed the limit on this machine, if it could.
     fn why_unfair(&self) -> Option<String> {
         let history = self.history;
-        let boot = history.phase_start(Phase::Drive).unwrap_or(0);
+        let boot = history.stage_start(RunStage::Drive).unwrap_or(0);
         let restart = history.machine_time(Duration::from_nanos(boot));
         if boot > SLOW_BOOT && restart > self.limit / BOOTS_PER_RECOVERY {
             return Some(format!(
@@ -366,7 +368,7 @@ impl<'a> Deadline<'a> {
         let served = own.filter(|operation| operation.reply().is_some() && counts(operation));
         let last =
             served.filter_map(|operation| operation.completed_at).filter(|at| *at < self.healed_at).max();
-        let from = last.or(self.history.phase_start(Phase::Drive)).unwrap_or(0);
+        let from = last.or(self.history.stage_start(RunStage::Drive)).unwrap_or(0);
         Stall { node, from, until: self.healed_at.saturating_add(self.limit).min(self.history.last_time()) }
     }
 
@@ -376,7 +378,7 @@ impl<'a> Deadline<'a> {
         anomaly.stall = Some(self.stall(node, is_write));
         for &(index, ref event) in self.history.incidents() {
             match event {
-                Event::Phase { phase: Phase::Recovery, .. } => {
+                Event::Stage { stage: RunStage::Recovery, .. } => {
                     anomaly.events.push(self.history.locate(index));
                 }
                 Event::Death { time, node: dead, status, .. } if node.is_none_or(|node| node == *dead) => {

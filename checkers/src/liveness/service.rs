@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use evidence::connectivity::StablePeriod;
 use evidence::disturbance::{Disturbance, disturbances, until_healed};
-use evidence::history::{Completion, NodeId, OpKind, Operation, Phase, Time, is_update, is_write};
+use evidence::history::{Completion, NodeId, OpKind, Operation, RunStage, Time, is_update, is_write};
 use evidence::overload::{counted, counted_between, was_severe};
 use evidence::text::{joined, seconds};
 use evidence::timeline::Health;
@@ -84,8 +84,8 @@ impl<'a> Service<'a> {
     /// service after the heal. Returns the number of periods in which an outage would have been a violation.
     pub(crate) fn judge_majority(&mut self, planned: &TimeLimit) -> usize {
         let history = &self.evidence.history;
-        let began = history.phase_start(Phase::Drive).unwrap_or(0);
-        let healed = history.phase_start(Phase::Recovery).unwrap_or(Time::MAX);
+        let began = history.stage_start(RunStage::Drive).unwrap_or(0);
+        let healed = history.stage_start(RunStage::Recovery).unwrap_or(Time::MAX);
         let written = self.served(|operation| is_update(operation) && is_write(operation));
         let mut opportunities = 0;
         // A period that is no longer than the planned limit cannot contain a violation.
@@ -121,7 +121,7 @@ impl<'a> Service<'a> {
     /// Extends the planned limit by what a period adds, such as the boot of a restarted node, or timers that were late.
     fn extended_limit(&self, planned: &TimeLimit, demand: &Demand<'_>, lateness: Time) -> TimeLimit {
         let history = &self.evidence.history;
-        let boot = Duration::from_nanos(history.phase_start(Phase::Drive).unwrap_or(0));
+        let boot = Duration::from_nanos(history.stage_start(RunStage::Drive).unwrap_or(0));
         planned.in_period(
             demand.period,
             demand.majority.as_ref(),

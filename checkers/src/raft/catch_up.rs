@@ -5,7 +5,7 @@
 
 use evidence::connectivity::StablePeriod;
 use evidence::history::trace::{LogIndex, Place, Trace, TraceEvent};
-use evidence::history::{NodeId, Phase, Time};
+use evidence::history::{NodeId, RunStage, Time};
 use evidence::overload::counted_between;
 use evidence::text::seconds;
 use evidence::timeline::Health;
@@ -37,11 +37,11 @@ pub(super) fn limit(evidence: &Evidence) -> Time {
 pub(super) fn judge<'a>(evidence: &'a Evidence, anomalies: &mut Anomalies<'a>) -> usize {
     let history = &evidence.history;
     let Some(began) =
-        history.phase_start(Phase::Drive).filter(|_| super::conditions::has_all_faults(evidence))
+        history.stage_start(RunStage::Drive).filter(|_| super::conditions::has_all_faults(evidence))
     else {
         return 0;
     };
-    let healed = history.phase_start(Phase::Recovery).unwrap_or(history.last_time());
+    let healed = history.stage_start(RunStage::Recovery).unwrap_or(history.last_time());
     // A link or a disk that is still faulty after its heal can keep any node behind.
     if history.incidents().iter().any(|(_, event)| receipts::failed_heal(event).is_some()) {
         return 0;

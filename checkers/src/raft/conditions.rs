@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use evidence::disturbance::Disturbance;
 use evidence::history::trace::{Trace, TraceEvent, TraceLine};
-use evidence::history::{Event, FINAL_HEAL, FaultPhase, NodeId, Operation, Phase, Time};
+use evidence::history::{Event, FINAL_HEAL, FaultAction, NodeId, Operation, RunStage, Time};
 use evidence::timeline::{FaultPeriod, Health, SETTLING, Window};
 use evidence::{Evidence, Observable, RaftSettings, Tolerance, gaps, overload};
 
@@ -23,12 +23,12 @@ const LOAD_SLACK_MIN: Time = 10 * SECOND;
 const CPU_WAIT: Duration = Duration::from_secs(2);
 
 /// A history that ends before the final heal may lack the fault that explains a later line of a trace. A run that is cut short
-/// still records that heal, although it has no recovery phase.
+/// still records that heal, although it has no recovery stage.
 pub(super) fn has_all_faults(evidence: &Evidence) -> bool {
-    let has = |phase| evidence.history.phase_start(phase).is_some();
+    let has = |stage| evidence.history.stage_start(stage).is_some();
     let is_final_heal = |event: &Event| matches!(event, Event::Fault { fault, .. } if fault == FINAL_HEAL);
-    has(Phase::Recovery)
-        || !has(Phase::Drive)
+    has(RunStage::Recovery)
+        || !has(RunStage::Drive)
         || evidence.history.incidents().iter().any(|(_, event)| is_final_heal(event))
 }
 
@@ -249,7 +249,7 @@ impl<'a> Conditions<'a> {
         let since = later.next()?.1.time();
         // If the fault has no heal of its own, any heal may have ended it.
         let healed = later.find_map(|(index, event)| match event {
-            Event::Fault { phase: FaultPhase::Heal, began, .. }
+            Event::Fault { action: FaultAction::Heal, began, .. }
                 if fault.heal.is_none_or(|heal| heal == *index) =>
             {
                 Some(*began)

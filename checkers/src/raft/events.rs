@@ -2,7 +2,7 @@
 
 use evidence::Evidence;
 use evidence::history::trace::{
-    LogIndex, Place, PreVoteAnswer, Role, Term, Trace, TraceEvent, TransferPhase,
+    LogIndex, Place, PreVoteAnswer, Role, Term, Trace, TraceEvent, TransferProgress,
 };
 use evidence::history::{NodeId, Time};
 
@@ -139,7 +139,7 @@ impl<'a> NodeEvents<'a> {
                     ElectionEvent::Answer { term, candidate, answer }
                 }
                 TraceEvent::CampaignLost { .. } => ElectionEvent::CampaignLost,
-                TraceEvent::Transfer { to, phase: TransferPhase::Sent, .. } => {
+                TraceEvent::Transfer { to, progress: TransferProgress::Sent, .. } => {
                     ElectionEvent::TransferSent { to }
                 }
                 TraceEvent::Exit | TraceEvent::Failpoint { .. } => ElectionEvent::Exit,

@@ -7,7 +7,7 @@
 //!
 //! A violation rarely causes a stale read that a client observes, but the trace of the node always shows it.
 
-use evidence::history::trace::{LogIndex, Place, Role, Term, TraceEvent, TransferPhase};
+use evidence::history::trace::{LogIndex, Place, Role, Term, TraceEvent, TransferProgress};
 use evidence::text::count;
 use evidence::{Evidence, Observable};
 
@@ -108,7 +108,7 @@ impl<'a> ReadServer<'a> {
             {
                 self.applied = Some(HighestApplied { index, term: self.term, place });
             }
-            TraceEvent::Transfer { term, phase: TransferPhase::Sent, .. } => {
+            TraceEvent::Transfer { term, progress: TransferProgress::Sent, .. } => {
                 self.timeout_now = Some((term, place));
             }
             _ => {}

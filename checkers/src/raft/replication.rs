@@ -5,7 +5,7 @@
 //! real processes get the much longer limit of [`catch_up`].
 
 use evidence::history::trace::{LogIndex, TraceEvent, TraceLine};
-use evidence::history::{Phase, Time};
+use evidence::history::{RunStage, Time};
 use evidence::overload::counted_between;
 use evidence::restorations::{clusters, restorations};
 use evidence::text::{count, names, seconds};
@@ -124,8 +124,9 @@ fn commit_index<'a>(run: &Conditions<'a>, node: &NodeEvents<'a>, until: Time) ->
 fn last_reports(evidence: &Evidence, mut anomalies: Anomalies<'_>) -> Finding {
     let history = &evidence.history;
     let expected = &evidence.expectations;
-    let Some(from) =
-        history.phase_start(Phase::FinalReads).filter(|_| history.phase_start(Phase::Recovery).is_some())
+    let Some(from) = history
+        .stage_start(RunStage::FinalReads)
+        .filter(|_| history.stage_start(RunStage::Recovery).is_some())
     else {
         return Finding::skipped("the run ended early");
     };

@@ -4,7 +4,7 @@ use evidence::Evidence;
 use evidence::connectivity::{Configurations, possible_voters};
 use evidence::disturbance::{Disturbance, disturbances};
 use evidence::history::trace::{Role, TraceEvent};
-use evidence::history::{Event, NodeId, Phase, Time};
+use evidence::history::{Event, NodeId, RunStage, Time};
 
 use crate::finding::Finding;
 
@@ -12,7 +12,7 @@ pub(super) const NOT_FIXED: &str = "the voters changed, and a log does not show 
 
 /// Returns the time at which the boot was over. Before it, the cluster may have had fewer members.
 pub(super) fn booted_at(evidence: &Evidence) -> Time {
-    evidence.history.phase_start(Phase::Drive).unwrap_or(0)
+    evidence.history.stage_start(RunStage::Drive).unwrap_or(0)
 }
 
 /// Returns all nodes of a system without a trace, and the time until which they were its voters.

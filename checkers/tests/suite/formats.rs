@@ -2,8 +2,8 @@
 //! file, the line and the field.
 
 use history_checker::history::{
-    Completion, Event, FaultEffect, FaultPhase, Header, MicroOp, NodeId, Op, Outcome, Phase, ProcessId,
-    Receipt, Reply, Source, WatchEvent, write_line,
+    Completion, Event, FaultAction, FaultEffect, Header, MicroOp, NodeId, Op, Outcome, ProcessId, Receipt,
+    Reply, RunStage, Source, WatchEvent, write_line,
 };
 use history_checker::{History, Trace};
 
@@ -53,7 +53,7 @@ fn every_event() -> Vec<Event> {
         (Op::Read { key: key() }, Completion::Info { reason: "timeout".into() }),
     ];
     let process = ProcessId(0);
-    let mut events = vec![Event::Phase { time: 0, phase: Phase::Drive }];
+    let mut events = vec![Event::Stage { time: 0, stage: RunStage::Drive }];
     for ((op, completion), time) in completions.into_iter().zip(1..) {
         let node = Some(NodeId(2)).filter(|_| time > 1);
         events.push(Event::Invoke { time, process, node, op });
@@ -64,7 +64,7 @@ fn every_event() -> Vec<Event> {
         began: 22,
         injection: Some(4),
         fault: "kill".into(),
-        phase: FaultPhase::Inject,
+        action: FaultAction::Inject,
         nodes: vec![NodeId(1), NodeId(3)],
         receipt: Receipt {
             outcome: Outcome::Installed,
@@ -85,7 +85,7 @@ fn every_event() -> Vec<Event> {
         crash: true,
         log: vec!["panicked".into()],
     });
-    events.push(Event::Phase { time: 25, phase: Phase::End });
+    events.push(Event::Stage { time: 25, stage: RunStage::End });
     events
 }
 

@@ -1,9 +1,9 @@
 //! Tests for systems whose traces contain fewer kinds of events than the traces of raft-kv. Each written event must be
 //! read back unchanged. A checker must not judge a run if the traces cannot contain the events that the checker needs.
 
-use history_checker::history::{Event, FaultEffect, FaultPhase, Header, NodeId, Outcome, Receipt};
+use history_checker::history::{Event, FaultAction, FaultEffect, Header, NodeId, Outcome, Receipt};
 use history_checker::trace::{
-    Digest, PreVoteAnswer, Role, SnapshotOrigin, TraceEvent, TraceLine, TransferPhase,
+    Digest, PreVoteAnswer, Role, SnapshotOrigin, TraceEvent, TraceLine, TransferProgress,
 };
 use history_checker::{
     Budget, CHECKERS, Checker, Evidence, Expectations, History, Observable, Observables, Trace, Verdict,
@@ -42,7 +42,7 @@ fn an_event_is_read_as_it_was_written() {
         TraceEvent::Read { term, index, lease_age_ms: Some(40) },
         TraceEvent::MembersCommitted { index },
         TraceEvent::SnapshotSent { index, to: candidate },
-        TraceEvent::Transfer { term, to: candidate, phase: TransferPhase::Done },
+        TraceEvent::Transfer { term, to: candidate, progress: TransferProgress::Done },
         TraceEvent::State { index, state },
         TraceEvent::GroupRole { group: "g2".into(), role: Role::Leader, term },
         TraceEvent::Failpoint { name: "here".into() },
@@ -128,10 +128,10 @@ fn the_mode_of_a_disk_fault_is_reported_as_the_cause() {
         let effect = FaultEffect { lost_by_strict_mode, down: [NODE].into(), ..FaultEffect::default() };
         let effect = Box::new(effect);
         let receipt = Receipt { outcome: Outcome::Installed, evidence: Vec::new() };
-        let (fault, phase) = ("power-loss".to_owned(), FaultPhase::Inject);
+        let (fault, action) = ("power-loss".to_owned(), FaultAction::Inject);
         let injection = None;
         let events =
-            vec![Event::Fault { time: 2, began: 1, injection, fault, phase, nodes, receipt, effect }];
+            vec![Event::Fault { time: 2, began: 1, injection, fault, action, nodes, receipt, effect }];
         evidence.history = History::new(evidence.history.header().clone(), events).expect("well-formed");
         let findings = check(&[&raft::election_safety::CHECKER], &evidence, Budget::default());
         assert_eq!(findings[0].verdict(), Verdict::Invalid);

@@ -64,7 +64,7 @@ use history_checker::history::trace::{
     Digest, LogIndex, Members, ReportedSettings, Role, SecondResponse, Term, TraceEvent, TraceLine,
 };
 use history_checker::history::{
-    Backup, Completion, Event, FailureReason, FaultEffect, FaultPhase, Header, MicroOp, NodeId, Op,
+    Backup, Completion, Event, FailureReason, FaultAction, FaultEffect, Header, MicroOp, NodeId, Op,
     ProcessId, Receipt, Reply, Source, WatchEvent,
 };
 use serde::de::value::Error;
@@ -325,11 +325,11 @@ impl<'a> StoryLine<'a> {
 
     fn event(&mut self, time: u64) -> Event {
         match self.next() {
-            "phase" => Event::Phase { time, phase: self.named() },
+            "phase" => Event::Stage { time, stage: self.named() },
             "fault" => {
                 let word = self.next();
                 let (fault, injection) = word.split_once('#').unwrap_or((word, ""));
-                let (fault, injection, phase) = (fault.to_owned(), injection.parse().ok(), self.named());
+                let (fault, injection, action) = (fault.to_owned(), injection.parse().ok(), self.named());
                 let mut receipt = Receipt { outcome: self.named(), evidence: Vec::new() };
                 while self.accept("damages") {
                     receipt.evidence.push(Source::DiskLoss.saw("emptied").on(self.node()).of(self.next()));
@@ -339,15 +339,15 @@ impl<'a> StoryLine<'a> {
                     self.accept("backup").then(|| Backup { began_ns: self.time(), ended_ns: self.time() });
                 let delay_ms = self.accept("delay").then(|| self.number());
                 let (nodes, cut) = self.nodes_and_cut(&fault);
-                let mut effect = match phase {
-                    FaultPhase::Inject if fault == "delay" && !cut.is_empty() => FaultEffect {
+                let mut effect = match action {
+                    FaultAction::Inject if fault == "delay" && !cut.is_empty() => FaultEffect {
                         impaired: cut.iter().flat_map(|&(from, to)| [from, to]).collect(),
                         impaired_links: cut,
                         ..FaultEffect::default()
                     },
-                    FaultPhase::Inject if cut.is_empty() => effect_of(&fault, &nodes),
-                    FaultPhase::Inject => FaultEffect { cut, ..FaultEffect::default() },
-                    FaultPhase::Heal => FaultEffect::default(),
+                    FaultAction::Inject if cut.is_empty() => effect_of(&fault, &nodes),
+                    FaultAction::Inject => FaultEffect { cut, ..FaultEffect::default() },
+                    FaultAction::Heal => FaultEffect::default(),
                 };
                 if fault == "delay" {
                     effect.packet_delay_ms = delay_ms;
@@ -357,7 +357,7 @@ impl<'a> StoryLine<'a> {
                     effect.sync_delay_ms = delay_ms;
                 }
                 let effect = Box::new(FaultEffect { backup, ..effect });
-                Event::Fault { time, began, injection, fault, phase, nodes, receipt, effect }
+                Event::Fault { time, began, injection, fault, action, nodes, receipt, effect }
             }
             "spin" => {
                 Event::Spin { time, node: self.node(), began: self.time(), cpu_ms: self.parse("a time") }
@@ -604,7 +604,9 @@ impl<'a> StoryLine<'a> {
                 let (index, term) = self.entry();
                 TraceEvent::Read { term, index, lease_age_ms: self.accept("lease").then(|| self.number()) }
             }
-            "transfer" => TraceEvent::Transfer { phase: self.named(), to: self.node(), term: self.number() },
+            "transfer" => {
+                TraceEvent::Transfer { progress: self.named(), to: self.node(), term: self.number() }
+            }
             "state" => TraceEvent::State { index: self.number(), state: self.digest() },
             "configuration" => {
                 let settings = [("version".to_owned(), self.value_of("version").to_owned())].into();

@@ -21,7 +21,7 @@ use std::path::Path;
 use evidence::trace::TraceLine;
 
 use crate::raft::events::traced;
-pub use crate::raft::events::{Digest, PreVoteAnswer, SnapshotOrigin, TraceEvent, TransferPhase};
+pub use crate::raft::events::{Digest, PreVoteAnswer, SnapshotOrigin, TraceEvent, TransferProgress};
 use crate::raft::{NodeId, Recovered};
 
 /// Writes the trace of one node.

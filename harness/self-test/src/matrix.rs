@@ -3,7 +3,7 @@
 //! A [`Row`] says how one bug is sought. It can be simulated here, or written as an entry of a suite, which `harness suite` runs
 //! on real processes.
 
-use checkers::history::Phase;
+use checkers::history::RunStage;
 use checkers::{Finding, UnknownReason, Verdict};
 use harness::error::Result;
 use harness::report::statistics;
@@ -185,8 +185,8 @@ fn measure(run: &SimulatedRun, counter: &str) -> f64 {
         return value as f64;
     }
     let history = &run.evidence.history;
-    let start = |phase| history.phase_start(phase).unwrap_or_else(|| history.last_time());
-    run.messages as f64 * 1e9 / (start(Phase::Recovery) - start(Phase::Drive)).max(1) as f64
+    let start = |stage| history.stage_start(stage).unwrap_or_else(|| history.last_time());
+    run.messages as f64 * 1e9 / (start(RunStage::Recovery) - start(RunStage::Drive)).max(1) as f64
 }
 
 fn spec(words: &str) -> RunSpec {

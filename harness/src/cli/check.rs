@@ -6,7 +6,7 @@ use std::process::{self, ExitCode};
 use std::time::{Duration, Instant};
 
 use checkers::finding::Doubt;
-use checkers::history::Phase;
+use checkers::history::RunStage;
 use checkers::transactions::Level;
 use checkers::{Budget, Finding, UnknownReason, Verdict, plain};
 use history_import::{CheckOptions, InitialValue, ModelName};
@@ -305,7 +305,7 @@ fn watch(path: &Path, args: &Args) -> Result<Judged> {
                     let count = operations.ok + operations.fail + operations.info;
                     eprintln!("  {count} operations: {verdict} so far");
                     // Only the harness records the end.
-                    let is_complete = judged.record.evidence.history.phase_start(Phase::End).is_some();
+                    let is_complete = judged.record.evidence.history.stage_start(RunStage::End).is_some();
                     latest = Some(judged);
                     if verdict == Verdict::Invalid || is_complete {
                         break;

@@ -120,7 +120,7 @@ pub struct Plan {
     /// The size of the large values of registers, if there are any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_bytes: Option<u32>,
-    /// The minimum duration of the drive phase, in which clients send requests. The phase also lasts until the schedule has
+    /// The minimum duration of the drive stage, in which clients send requests. The phase also lasts until the schedule has
     /// ended.
     pub time_limit_ms: u64,
     /// The time after which no further script begins. Only random faults have one.

@@ -248,7 +248,7 @@ impl Planner {
         let mut disk_faults = FAULTS.iter().filter(|fault| fault.needs == Needs::Disks);
         plan.measures_disks =
             self.source.may_use(Needs::Disks) && disk_faults.any(|fault| context.suits_any_script(fault));
-        // The question is whether the system serves at all, and the recovery phase shows that.
+        // The question is whether the system serves at all, and the recovery stage shows that.
         plan.expectations.ok_operations_min = 1;
         plan.expectations.operation_kinds.clear();
         self.base.admit(plan)

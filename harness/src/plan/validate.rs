@@ -24,7 +24,7 @@ use crate::workload::{self, Workload};
 const PROCESSES_MAX: u32 = 10_000;
 /// Maximum rate of operations per second. No cluster can serve a higher rate.
 pub(crate) const RATE_MAX: u32 = 1_000_000;
-/// Maximum duration of a phase of the run: one day.
+/// Maximum duration of a stage of the run: one day.
 const PHASE_MAX_S: u64 = 86_400;
 /// Limits of the TCP parameters. The kernel limits each retransmission timeout to 120 s and each name to 15 bytes.
 const TCP_RTO_MIN_MAX_MS: u64 = 60_000;

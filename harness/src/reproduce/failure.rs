@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use checkers::history::{Event, ExitIntent, FaultPhase, Outcome, Phase, Time};
+use checkers::history::{Event, ExitIntent, FaultAction, Outcome, RunStage, Time};
 use checkers::timeline::leadership_intervals;
 use checkers::{Evidence, Finding, LINEARIZABLE, UnknownReason, Verdict};
 use nemesis::faults::Fault;
@@ -111,7 +111,7 @@ pub(crate) fn of_error(error: &Error, plan: &Plan) -> Vec<Occurrence> {
     let mut all = Vec::new();
     let mut has_booted = true;
     if let Some(record) = &record {
-        has_booted = record.evidence.history.phase_start(Phase::Drive).is_some();
+        has_booted = record.evidence.history.stage_start(RunStage::Drive).is_some();
         let findings = read_findings(&record.path).map(|found| found.findings).unwrap_or_default();
         let exits = RunFailure::in_record(record, &findings, &Problem::is_of_system);
         all.extend(exits.into_iter().flatten().map(|failure| failure.occurrence));
@@ -211,7 +211,7 @@ pub(crate) fn faults_before(evidence: &Evidence, until: Time) -> FaultNames {
     let mut names = Vec::new();
     for (_, event) in evidence.history.incidents() {
         match event {
-            Event::Fault { began, time, fault, phase: FaultPhase::Inject, receipt, effect, .. }
+            Event::Fault { began, time, fault, action: FaultAction::Inject, receipt, effect, .. }
                 if receipt.outcome == Outcome::Installed =>
             {
                 let has_killed = !effect.down.is_empty();
@@ -245,7 +245,12 @@ fn injections(evidence: &Evidence, until: Time) -> BTreeMap<usize, String> {
     let mut all = BTreeMap::new();
     for (_, event) in evidence.history.incidents() {
         if let Event::Fault {
-            began, fault, phase: FaultPhase::Inject, receipt, injection: Some(number), ..
+            began,
+            fault,
+            action: FaultAction::Inject,
+            receipt,
+            injection: Some(number),
+            ..
         } = event
             && receipt.outcome != Outcome::Skipped
             && *began <= until
@@ -279,7 +284,7 @@ fn with_recorded_roles(plan: &Plan, evidence: &Evidence) -> Schedule {
     let leaders = leadership_intervals(evidence);
     let mut recorded = BTreeMap::new();
     for (_, event) in evidence.history.incidents() {
-        let Event::Fault { began, phase: FaultPhase::Inject, injection: Some(number), nodes, .. } = event
+        let Event::Fault { began, action: FaultAction::Inject, injection: Some(number), nodes, .. } = event
         else {
             continue;
         };

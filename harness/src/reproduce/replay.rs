@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use checkers::UnknownReason;
 use checkers::finding::AnomalyKind;
-use checkers::history::{Phase, Time};
+use checkers::history::{RunStage, Time};
 use nemesis::faults::Needs;
 use nemesis::script::Instruction;
 use serde::{Deserialize, Serialize};
@@ -107,7 +107,7 @@ impl Sought {
             return Ok(ReplayOutcome::Inconclusive(format!("{name} did not take effect")));
         }
         // A cluster that a known crash has stopped cannot show whether it has also lost its data.
-        let final_reads = evidence.history.phase_start(Phase::FinalReads).unwrap_or(Time::MAX);
+        let final_reads = evidence.history.stage_start(RunStage::FinalReads).unwrap_or(Time::MAX);
         let was_read = evidence
             .history
             .operations()

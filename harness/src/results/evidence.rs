@@ -90,7 +90,7 @@ pub(super) fn check_belongs(plan: &Plan, history: &History) -> Result<()> {
         | Event::Complete { .. }
         | Event::Overload { .. }
         | Event::NotSteppable { .. }
-        | Event::Phase { .. } => &[],
+        | Event::Stage { .. } => &[],
     });
     let last =
         operation_nodes.chain(affected_nodes.copied()).max().filter(|node| !plan.node_ids().contains(node));

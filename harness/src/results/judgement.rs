@@ -1,7 +1,7 @@
 //! The result of the checkers for a run or a history, with what the reports show beside it.
 
 use checkers::explain::narrative;
-use checkers::history::{Header, History, Phase};
+use checkers::history::{Header, History, RunStage};
 use checkers::transactions::{self, Boundary};
 use checkers::{
     Budget, Checker, Diagnosis, Evidence, Finding, Summary, UnknownReason, Verdict, Warning, picture,
@@ -118,8 +118,8 @@ pub(super) fn judgement(
 /// the history must not be reported as valid.
 fn truncated_history(evidence: &Evidence, findings: &[Finding], warnings: &[Warning]) -> Option<Finding> {
     let history = &evidence.history;
-    let is_recorded_run = history.phase_start(Phase::Drive).is_some();
-    let has_no_end = is_recorded_run && history.phase_start(Phase::End).is_none();
+    let is_recorded_run = history.stage_start(RunStage::Drive).is_some();
+    let has_no_end = is_recorded_run && history.stage_start(RunStage::End).is_none();
     // A partly written line at the end of a trace is normal, because nodes are killed.
     let lost = warnings.iter().find(|warning| warning.lacks_end && !warning.file.ends_with("trace.jsonl"));
     let is_reported = findings

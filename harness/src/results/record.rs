@@ -10,7 +10,7 @@
 
 use std::path::{Path, PathBuf};
 
-use checkers::history::Phase;
+use checkers::history::RunStage;
 use checkers::{Budget, CHECKERS, Evidence, Finding, NO_LOGS, NotChecked, Verdict, Warning};
 use history_import::CheckOptions;
 
@@ -142,7 +142,9 @@ fn check_without_plan(evidence: &Evidence, budget: Budget) -> Vec<Finding> {
     let mut findings = checkers::check(&checkers, evidence, budget);
     // The history of another program need not record crashes.
     findings.retain(|finding| finding.checker != "crashes" || finding.verdict() != Verdict::Valid);
-    if let Some(last) = findings.last_mut().filter(|_| evidence.history.phase_start(Phase::Drive).is_some()) {
+    if let Some(last) =
+        findings.last_mut().filter(|_| evidence.history.stage_start(RunStage::Drive).is_some())
+    {
         last.not_checked.push(NotChecked {
             checker: "coverage".to_owned(),
             promise: "the rules of Raft, recovery and availability".to_owned(),

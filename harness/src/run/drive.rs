@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::monotonic_ns;
-use checkers::history::{Completion, NodeId, Op, Phase, Reply};
+use checkers::history::{Completion, NodeId, Op, Reply, RunStage};
 use checkers::timeline::TimelineEvent;
 use checkers::{Consistency, overload};
 use nemesis::clock::stepped;
@@ -68,11 +68,11 @@ const FURTHER_CLIENTS_PER_NODE: u32 = 3;
 const FURTHER_PERIOD: Duration = Duration::from_millis(1300);
 const PROGRESS_PERIOD: Duration = Duration::from_millis(250);
 
-/// What all phases and client tasks of a run share.
+/// What all stages and client tasks of a run share.
 pub(super) struct Driver {
     /// The plan in real time.
     pub(super) plan: Plan,
-    /// The expected length of the drive phase.
+    /// The expected length of the drive stage.
     pub(super) duration: Duration,
     pub(super) cluster: RunningCluster,
     pub(super) recorder: Arc<Recorder>,
@@ -86,7 +86,7 @@ pub(super) struct Driver {
 /// For each node, a client process that is free for an extra request (see `Driver::send`).
 type IdleProcesses = Arc<Mutex<BTreeMap<NodeId, ClientProcess>>>;
 
-/// How the phases of a run have ended.
+/// How the stages of a run have ended.
 pub(super) struct DriveOutcome {
     /// The number of packets that the nodes sent to each other until the last fault was healed.
     pub(super) packets: u64,
@@ -95,14 +95,14 @@ pub(super) struct DriveOutcome {
 }
 
 impl Driver {
-    /// Runs the clients and the nemesis through all phases of a run. When this function returns, all faults are healed,
+    /// Runs the clients and the nemesis through all stages of a run. When this function returns, all faults are healed,
     /// even after an error.
     pub(super) async fn drive(self: Arc<Self>) -> Result<DriveOutcome> {
         let Self { plan, recorder, stop, .. } = &*self;
         let end_of_clients = StopRequest::default();
         let workers = self.ready(self.workers()).await;
 
-        recorder.phase(Phase::Drive);
+        recorder.stage(RunStage::Drive);
         let mut clients = self.start_clients(workers, &end_of_clients);
         let monitor =
             if plan.stepped { self.pace_outages() } else { super::overload::monitor(Arc::clone(recorder)) }?;
@@ -119,7 +119,7 @@ impl Driver {
         if !stop.requested() {
             event::enter(Stage::Recovering { had_faults: plan.schedule.injections().next().is_some() });
             let probes = self.ready(self.probes()).await;
-            recorder.phase(Phase::Recovery);
+            recorder.stage(RunStage::Recovery);
             has_recovered = self.probe_all_nodes(probes).await;
         }
         end_of_clients.request();
@@ -141,7 +141,7 @@ impl Driver {
         }
         self.wait_for_statuses(has_recovered).await;
         event::enter(Stage::Reading);
-        recorder.phase(Phase::FinalReads);
+        recorder.stage(RunStage::FinalReads);
         let (unresponsive, have_caught_up) = tokio::join!(self.final_reads(), self.wait_for_laggards());
         for node in &unresponsive {
             event::warn(format!(
@@ -149,10 +149,10 @@ impl Driver {
             ));
         }
         drop(monitor);
-        // Record the `End` phase only if no final read is missing. If the history has no `End` phase, the checkers consider
+        // Record the `End` stage only if no final read is missing. If the history has no `End` stage, the checkers consider
         // the run incomplete.
         if unresponsive.is_empty() && !stop.requested() {
-            recorder.phase(Phase::End);
+            recorder.stage(RunStage::End);
         }
         Ok(DriveOutcome { packets, is_stuck: !has_recovered || !have_caught_up || !unresponsive.is_empty() })
     }
@@ -398,7 +398,7 @@ impl Driver {
         }
     }
 
-    /// The processes of the drive and recovery phases.
+    /// The processes of the drive and recovery stages.
     fn workers(self: &Arc<Self>) -> Vec<ClientProcess> {
         let plan = &self.plan;
         let nodes = self.cluster.server_ids();
@@ -568,7 +568,7 @@ impl Driver {
     /// reads show whether the newer value still exists: a stale read is less serious than a lost write.
     async fn read_again(self: &Arc<Self>) {
         let Some(key) = self.recorder.violation() else { return };
-        self.recorder.phase(Phase::FinalReads);
+        self.recorder.stage(RunStage::FinalReads);
         let reads = self.generators[MAIN].lock().final_reads();
         let Some(read) = reads.into_iter().find(|read| read.key() == Some(&key)) else { return };
         let mut readers = JoinSet::new();

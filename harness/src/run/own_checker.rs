@@ -9,7 +9,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use checkers::history::{Completion, Object, Op, Operation, Phase, Reply};
+use checkers::history::{Completion, Object, Op, Operation, Reply, RunStage};
 use checkers::{CheckerOutput, History};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -66,7 +66,7 @@ fn save(run: &RunDir, output: &CheckerOutput) -> Result<()> {
 fn execute(mut command: Command, history: &History, limit: Duration) -> io::Result<CheckerOutput> {
     // With files instead of pipes, the program may read and print as much as it likes, in any order.
     let (mut stdin, stdout, stderr) = (tempfile::tempfile()?, tempfile::tempfile()?, tempfile::tempfile()?);
-    let final_reads = history.phase_start(Phase::FinalReads);
+    let final_reads = history.stage_start(RunStage::FinalReads);
     let mut writer = BufWriter::new(&stdin);
     for operation in history.operations() {
         let is_final = final_reads.is_some_and(|began| operation.invoked_at >= began);

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use checkers::history::{
-    Completion, Event, FaultPhase, Header, NodeId, Op, Outcome, Phase, ProcessId, Time, write_line,
+    Completion, Event, FaultAction, Header, NodeId, Op, Outcome, ProcessId, RunStage, Time, write_line,
 };
 use checkers::linearizable::LiveCheck;
 use nemesis::actor::FaultRecord;
@@ -114,15 +114,15 @@ impl Recorder {
 
     /// Records an injection or a heal by the nemesis.
     pub(crate) fn fault(&self, record: &FaultRecord) {
-        let FaultRecord { injection, fault, phase, nodes, receipt, .. } = record;
-        tracing::info!(%fault, ?phase, ?nodes, outcome = ?receipt.outcome, "nemesis");
-        match *phase {
-            FaultPhase::Inject if receipt.outcome == Outcome::Installed => {
+        let FaultRecord { injection, fault, action, nodes, receipt, .. } = record;
+        tracing::info!(%fault, ?action, ?nodes, outcome = ?receipt.outcome, "nemesis");
+        match *action {
+            FaultAction::Inject if receipt.outcome == Outcome::Installed => {
                 self.in_force.lock().push(record.clone());
             }
-            FaultPhase::Inject => (),
-            FaultPhase::Heal if fault == FINAL_HEAL => self.in_force.lock().clear(),
-            FaultPhase::Heal => self.in_force.lock().retain(|active| active.injection != *injection),
+            FaultAction::Inject => (),
+            FaultAction::Heal if fault == FINAL_HEAL => self.in_force.lock().clear(),
+            FaultAction::Heal => self.in_force.lock().retain(|active| active.injection != *injection),
         }
         self.record(|time| {
             let mut record = record.clone();
@@ -152,9 +152,9 @@ impl Recorder {
         self.record(|time| Event::Overload { time, began: time.saturating_sub(period), slowdown });
     }
 
-    /// Records the start of a phase.
-    pub(crate) fn phase(&self, phase: Phase) {
-        self.record(|time| Event::Phase { time, phase });
+    /// Records the start of a stage.
+    pub(crate) fn stage(&self, stage: RunStage) {
+        self.record(|time| Event::Stage { time, stage });
     }
 
     /// The faults that are injected and not yet healed, each with its nodes.

@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use checkers::Evidence;
-use checkers::history::{Event, FaultPhase, Outcome, Phase as RunPhase, Receipt, Source, Time};
+use checkers::history::{Event, FaultAction, Outcome, Receipt, RunStage, Source, Time};
 use checkers::log_lines::printable;
 use checkers::timeline::Timeline;
 use nemesis::faults::Needs;
@@ -115,14 +115,14 @@ impl Coverage {
         }
         let history = &evidence.history;
         let records = script_records(schedule, evidence);
-        let recovery = history.phase_start(RunPhase::Recovery);
-        let final_reads = history.phase_start(RunPhase::FinalReads).unwrap_or(history.last_time());
+        let recovery = history.stage_start(RunStage::Recovery);
+        let final_reads = history.stage_start(RunStage::FinalReads).unwrap_or(history.last_time());
 
         // First, give each script that has begun a window of time. It extends to the first fault of the next script, because
         // the victim may still be catching up after the heal. It opens at the script's own first fault, or, if waits or load
         // precede that fault, at the end of the previous script.
         let mut windows = Vec::new();
-        let mut previous_end = history.phase_start(RunPhase::Drive).unwrap_or(0);
+        let mut previous_end = history.stage_start(RunStage::Drive).unwrap_or(0);
         for (position, script) in schedule.0.iter().enumerate().take(goals.len()) {
             let Some((first_fault, end)) = records[position].period else { break };
             let has_prelude = !matches!(script.steps.first(), Some(Instruction::Inject(_)));
@@ -157,7 +157,7 @@ impl Coverage {
             let is_covered = has_occurred && is_installed;
             coverage.count(&goal.combination, has_occurred, is_covered);
 
-            // If the run ended before its recovery phase, its last script was interrupted. It might still have provoked the
+            // If the run ended before its recovery stage, its last script was interrupted. It might still have provoked the
             // phase or completed the action, so it must not raise the load or count as a failed action.
             if position + 1 == windows.len() && recovery.is_none() {
                 continue;
@@ -312,7 +312,7 @@ fn script_records<'a>(schedule: &Schedule, evidence: &'a Evidence) -> Vec<Script
     }
     let mut records = Vec::from_iter(schedule.0.iter().map(|_| ScriptRecord::default()));
     for (_, event) in evidence.history.incidents() {
-        let Event::Fault { time, began, injection: Some(number), phase, receipt, .. } = event else {
+        let Event::Fault { time, began, injection: Some(number), action, receipt, .. } = event else {
             continue;
         };
         let Some(&(position, nth)) = places.get(*number) else { continue };
@@ -322,7 +322,7 @@ fn script_records<'a>(schedule: &Schedule, evidence: &'a Evidence) -> Vec<Script
             record.period = Some((*began, *time));
         }
         record.period = record.period.map(|(first, _)| (first.min(*began), *time));
-        if *phase == FaultPhase::Inject {
+        if *action == FaultAction::Inject {
             record.receipts.push((nth, receipt));
         }
     }

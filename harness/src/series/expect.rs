@@ -6,7 +6,7 @@
 //! same symptoms, it can add conditions, such as a preceding fault, without which the violation counts as another bug.
 
 use checkers::finding::AnomalyKind;
-use checkers::history::{Event, FaultPhase, Outcome, Time};
+use checkers::history::{Event, FaultAction, Outcome, Time};
 use checkers::{CHECKERS, Evidence, Finding};
 use raft_kv::bugs::Bug;
 use serde::{Deserialize, Serialize};
@@ -144,7 +144,7 @@ impl Expect {
         let mut has_listed_fault = false;
         let mut has_lost_unsynced = false;
         for (_, event) in evidence.history.incidents() {
-            if let Event::Fault { began, fault, phase: FaultPhase::Inject, receipt, effect, .. } = event
+            if let Event::Fault { began, fault, action: FaultAction::Inject, receipt, effect, .. } = event
                 && receipt.outcome != Outcome::Skipped
                 && *began <= shown_at
             {

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use checkers::explain::narrative;
-use checkers::history::Phase;
+use checkers::history::RunStage;
 use checkers::{Evidence, Summary, UnknownReason, Verdict};
 use journal::SeriesJournal;
 use nemesis::faults::{FAULTS, Fault};
@@ -444,7 +444,7 @@ impl<'a> Worker<'a> {
         // A violation explains why the rest of its run was not exercised. If it is accepted, that run has still tested nothing.
         let has_faults = summary.faults.iter().any(|fault| fault.installed > 0)
             || plan.schedule.injections().next().is_none();
-        let has_ended = evidence.history.phase_start(Phase::End).is_some();
+        let has_ended = evidence.history.stage_start(RunStage::End).is_some();
         if !(tally.failures.is_empty() || (has_ended && has_faults && summary.operations.ok > 0)) {
             tally.inconclusive = 1;
         }
@@ -529,8 +529,8 @@ fn covered(plan: &Plan, summary: &Summary, values: &BTreeMap<String, f64>) -> Co
 
 /// The counters of a run. Durations and rates are on the clocks of the nodes, which may run faster than real time.
 fn counters(&FinishedRun { evidence, run, .. }: &FinishedRun<'_>) -> BTreeMap<String, f64> {
-    let phase = |phase| evidence.history.phase_start(phase).unwrap_or_else(|| evidence.history.last_time());
-    let driven_ns = phase(Phase::Recovery).saturating_sub(phase(Phase::Drive)).max(1);
+    let stage = |stage| evidence.history.stage_start(stage).unwrap_or_else(|| evidence.history.last_time());
+    let driven_ns = stage(RunStage::Recovery).saturating_sub(stage(RunStage::Drive)).max(1);
     let packets =
         run.read_traffic("packets").map(|packets| (PACKETS.to_owned(), packets * 1e9 / driven_ns as f64));
     checkers::counters(evidence)

@@ -154,7 +154,7 @@ pub(crate) struct Load {
     pub concurrency: u32,
     /// Operations per second, of all clients together.
     pub rate: u32,
-    /// Duration of the drive phase, in which clients send requests and the nemesis injects faults.
+    /// Duration of the drive stage, in which clients send requests and the nemesis injects faults.
     pub time_limit_s: u64,
 }
 
@@ -169,7 +169,7 @@ pub struct ClientSlot {
 }
 
 impl ClientSlot {
-    /// A slot for the drive phase, in which clients send requests and the nemesis injects faults. At every node, slots
+    /// A slot for the drive stage, in which clients send requests and the nemesis injects faults. At every node, slots
     /// that send all kinds of operations alternate with slots that only read.
     pub fn of(number: u32, nodes: usize) -> Self {
         let is_mixed = (number as usize / nodes).is_multiple_of(2);
@@ -177,7 +177,7 @@ impl ClientSlot {
     }
 
     /// The slot of the client that checks whether a node serves requests again. `slots` is the number of slots of the
-    /// drive phase.
+    /// drive stage.
     pub fn probe(slots: u32, node: NodeId) -> Self {
         Self { number: slots + u32::from(node.0), part: Part::Mixed }
     }

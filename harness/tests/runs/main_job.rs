@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use checkers::Evidence;
-use checkers::history::{Event, FaultPhase, NodeId, Outcome, Time};
+use checkers::history::{Event, FaultAction, NodeId, Outcome, Time};
 use checkers::trace::{Role, Term, TraceEvent};
 use harness::plan::Plan;
 use harness::results::evidence::read_evidence;
@@ -38,10 +38,10 @@ impl Record {
     fn injections(&self) -> Vec<Injection> {
         let mut injections = BTreeMap::new();
         for (_, event) in self.0.history.incidents() {
-            let Event::Fault { time, began, fault, phase, nodes, receipt, injection, .. } = event else {
+            let Event::Fault { time, began, fault, action, nodes, receipt, injection, .. } = event else {
                 continue;
             };
-            if *phase == FaultPhase::Inject && receipt.outcome == Outcome::Installed {
+            if *action == FaultAction::Inject && receipt.outcome == Outcome::Installed {
                 let (fault, nodes) = (fault.clone(), nodes.clone());
                 injections
                     .insert(injection, Injection { fault, nodes, began: *began, period: *time..Time::MAX });

@@ -18,7 +18,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use evidence::history::{FaultEffect, FaultPhase, NodeId, Outcome, Receipt, Source};
+use evidence::history::{FaultAction, FaultEffect, NodeId, Outcome, Receipt, Source};
 
 use super::NemesisError;
 use super::injector::{Changes, Ended, Injector, Task, TaskState};
@@ -98,8 +98,8 @@ impl<I: Injector> Stage<I> {
 }
 
 impl<I: Injector> OpenFault<'_, I> {
-    fn record(&self, phase: FaultPhase) -> FaultRecord {
-        FaultRecord::new(phase, Some(self.number), self.injection.fault.name, &self.nodes)
+    fn record(&self, action: FaultAction) -> FaultRecord {
+        FaultRecord::new(action, Some(self.number), self.injection.fault.name, &self.nodes)
     }
 
     fn span(&self) -> tracing::span::EnteredSpan {
@@ -333,7 +333,7 @@ impl<'a, I: Injector> Injections<'a, I> {
             self.recent_targets.splice(..0, open.nodes.iter().copied());
         }
         self.new_effects.push((effect.clone(), open.leader));
-        let record = FaultRecord { effect, ..open.record(FaultPhase::Inject) };
+        let record = FaultRecord { effect, ..open.record(FaultAction::Inject) };
         let error =
             self.records.add(record, open.changes.began().unwrap_or(open.began), result, Some(target));
         if error.is_some() {
@@ -359,7 +359,7 @@ impl<'a, I: Injector> Injections<'a, I> {
     }
 
     fn record_skipped(&mut self, open: OpenFault<'a, I>) {
-        let record = open.record(FaultPhase::Inject);
+        let record = open.record(FaultAction::Inject);
         let last_skip = open.last_skip.expect("a skipped injection has a reason");
         self.records.add(record, self.time_source.now(), Ok(last_skip), Some(&open.injection.target));
     }
@@ -443,7 +443,7 @@ impl<'a, I: Injector> Injections<'a, I> {
                 Ok(())
             }
             TaskState::Ended(ended) => {
-                let error = self.records.add(open.record(FaultPhase::Heal), open.began, ended.0, None);
+                let error = self.records.add(open.record(FaultAction::Heal), open.began, ended.0, None);
                 fatal("heal", open.injection.fault, error)
             }
         }
@@ -463,7 +463,7 @@ impl<'a, I: Injector> Injections<'a, I> {
         let began = self.time_source.now();
         let state = self.injector.heal_everything(std::mem::take(&mut self.removed));
         let (healed, _) = self.finish(state);
-        let record = FaultRecord::new(FaultPhase::Heal, None, heal::FINAL_HEAL, &self.injector.nodes());
+        let record = FaultRecord::new(FaultAction::Heal, None, heal::FINAL_HEAL, &self.injector.nodes());
         match self.records.add(record, began, healed, None) {
             Some(source) => result.and(Err(NemesisError { action: "heal", fault: heal::FINAL_HEAL, source })),
             None => result,

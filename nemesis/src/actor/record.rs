@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use evidence::history::{
-    Event, FaultEffect, FaultPhase, NodeId, Observation, Outcome, Receipt, Source, Time,
+    Event, FaultAction, FaultEffect, NodeId, Observation, Outcome, Receipt, Source, Time,
 };
 use evidence::text::joined;
 
@@ -26,7 +26,7 @@ pub struct FaultRecord {
     /// The fault's name, or [`FINAL_HEAL`](crate::faults::heal::FINAL_HEAL).
     pub fault: String,
     /// Whether the record describes an injection or a heal.
-    pub phase: FaultPhase,
+    pub action: FaultAction,
     /// The target nodes.
     pub nodes: Vec<NodeId>,
     /// The outcome and its evidence.
@@ -40,19 +40,19 @@ pub struct FaultRecord {
 
 impl FaultRecord {
     /// Returns the record of an injection or a heal that has no result yet.
-    pub(crate) fn new(phase: FaultPhase, injection: Option<usize>, fault: &str, nodes: &[NodeId]) -> Self {
+    pub(crate) fn new(action: FaultAction, injection: Option<usize>, fault: &str, nodes: &[NodeId]) -> Self {
         let receipt = Receipt { outcome: Outcome::Indeterminate, evidence: Vec::new() };
         let fault = fault.to_owned();
         let nodes = nodes.to_vec();
         let effect = FaultEffect::default();
-        Self { injection, fault, phase, nodes, receipt, took: Duration::ZERO, effect }
+        Self { injection, fault, action, nodes, receipt, took: Duration::ZERO, effect }
     }
 
     /// The event of the history for a record that is complete at this time.
     pub fn into_event(self, time: Time) -> Event {
-        let Self { injection, fault, phase, nodes, receipt, took, effect } = self;
+        let Self { injection, fault, action, nodes, receipt, took, effect } = self;
         let began = time.saturating_sub(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
-        Event::Fault { time, began, injection, fault, phase, nodes, receipt, effect: Box::new(effect) }
+        Event::Fault { time, began, injection, fault, action, nodes, receipt, effect: Box::new(effect) }
     }
 }
 
@@ -85,7 +85,7 @@ impl Records<'_> {
         // A fault counts as having taken effect only with an observation of the cluster. Evidence that only repeats the
         // settings of the fault (`Source::Params`) is no such observation.
         let is_observed = receipt.evidence.iter().any(|seen| seen.source != Source::Params);
-        if record.phase == FaultPhase::Inject && receipt.outcome == Outcome::Installed && !is_observed {
+        if record.action == FaultAction::Inject && receipt.outcome == Outcome::Installed && !is_observed {
             receipt.outcome = Outcome::Indeterminate;
             receipt.evidence.push(Source::Error.saw("success was reported without evidence"));
         }

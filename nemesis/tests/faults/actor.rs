@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use evidence::history::{FaultPhase, NodeId, Outcome, Source};
+use evidence::history::{FaultAction, NodeId, Outcome, Source};
 use nemesis::actor::{self, Execution, FaultRecord, NemesisError, NemesisWaker, TimeSource, WaitEnd};
 use nemesis::script::Schedule;
 use serde_json::json;
@@ -80,13 +80,13 @@ fn run(cluster: &mut TestCluster, steps: &str, stop_at_ms: u64) -> RunResult {
     let (mut lines, mut records) = (Vec::new(), Vec::new());
     let result = actor::run(cluster, &pace, execution(&schedule(steps)), &mut |record| {
         let at = pace.now().as_millis() - 77_000;
-        let phase = match record.phase {
-            FaultPhase::Inject => "inject",
-            FaultPhase::Heal => "heal",
+        let action = match record.action {
+            FaultAction::Inject => "inject",
+            FaultAction::Heal => "heal",
         };
         let nodes = record.nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join("+");
         let outcome = format!("{:?}", record.receipt.outcome).to_lowercase();
-        lines.push(format!("{at} {phase} {} {nodes} {outcome}", record.fault));
+        lines.push(format!("{at} {action} {} {nodes} {outcome}", record.fault));
         records.push(record);
     });
     RunResult { result, lines, records }

@@ -58,7 +58,7 @@ impl HistoryClock {
             | Event::NodeError { time, .. }
             | Event::ChildCrash { time, .. }
             | Event::NotSteppable { time, .. }
-            | Event::Phase { time, .. } => *time = self.time(*time),
+            | Event::Stage { time, .. } => *time = self.time(*time),
         }
     }
 }

@@ -581,7 +581,7 @@ pub enum Event {
         /// The name of the fault, as in `harness list faults`.
         fault: String,
         /// Whether the nemesis injected or healed the fault.
-        phase: FaultPhase,
+        action: FaultAction,
         /// The affected nodes.
         nodes: Vec<NodeId>,
         /// The outcome, with evidence.
@@ -654,12 +654,12 @@ pub enum Event {
         /// The real time of the computation, divided by its CPU time.
         slowdown: u32,
     },
-    /// A phase of the run begins.
-    Phase {
-        /// The time when the phase begins.
+    /// A stage of the run begins.
+    Stage {
+        /// The time when the stage begins.
         time: Time,
-        /// The phase.
-        phase: Phase,
+        /// The stage.
+        stage: RunStage,
     },
 }
 
@@ -677,24 +677,24 @@ pub enum ExitIntent {
     Retry,
 }
 
-/// The phases of a run, in order.
+/// The stages of a run, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Phase {
+pub enum RunStage {
     /// Clients send operations while the nemesis injects faults.
     Drive,
     /// All faults have been healed, and clients continue to send operations. Every node must serve clients again.
     Recovery,
     /// Clients read every key through every node.
     FinalReads,
-    /// The run has ended as planned. If a history does not contain the phase `End`, the run was interrupted.
+    /// The run has ended as planned. If a history does not contain the stage `End`, the run was interrupted.
     End,
 }
 
 /// What the nemesis did with a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum FaultPhase {
+pub enum FaultAction {
     /// The nemesis injected the fault.
     Inject,
     /// The nemesis healed the fault.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::clock::HistoryClock;
 use super::{
-    Completion, Edn, Event, FailureReason, Header, MicroOp, NodeId, Object, Op, Phase, ProcessId, Reply,
+    Completion, Edn, Event, FailureReason, Header, MicroOp, NodeId, Object, Op, ProcessId, Reply, RunStage,
     Time, Value, Values,
 };
 use crate::history::EventRef;
@@ -46,7 +46,7 @@ pub(super) struct Events {
     operations: Vec<Operation>,
     /// The positions of the completed operations in `operations`, in the order of their completions.
     completions: Vec<u32>,
-    /// The events that do not belong to an operation: faults, deaths and phases.
+    /// The events that do not belong to an operation: faults, deaths and stages.
     incidents: Vec<(EventIndex, Event)>,
     last_time: Time,
 }
@@ -58,7 +58,7 @@ pub enum Recorded<'h> {
     Invoke(&'h Operation),
     /// The operation was completed with this result.
     Complete(&'h Operation, &'h Completion),
-    /// An event that does not belong to an operation: a fault, a death or a phase.
+    /// An event that does not belong to an operation: a fault, a death or a stage.
     Incident(&'h Event),
 }
 
@@ -155,7 +155,7 @@ impl History {
     /// Converts the recorded times to clocks that ran `speed` times faster than real time after the boot.
     pub(crate) fn convert_to_speed(&mut self, speed: u32) {
         assert_eq!(self.clock, HistoryClock::REAL, "a history is converted only once");
-        let Some(booted_at) = self.phase_start(Phase::Drive) else { return };
+        let Some(booted_at) = self.stage_start(RunStage::Drive) else { return };
         let clock = HistoryClock { speed: speed.max(1), booted_at };
         for operation in &mut self.events.operations {
             operation.invoked_at = clock.time(operation.invoked_at);
@@ -178,7 +178,7 @@ impl History {
         self.clock.duration(real.as_nanos().try_into().unwrap_or(Time::MAX))
     }
 
-    /// Returns the history of each workload, with all faults and phases. Events keep their indexes, and so their lines.
+    /// Returns the history of each workload, with all faults and stages. Events keep their indexes, and so their lines.
     pub fn by_workload(&self) -> Vec<History> {
         let mut views = Vec::new();
         for (position, name) in self.header.workloads().enumerate() {
@@ -243,7 +243,7 @@ impl History {
         &self.events.operations
     }
 
-    /// Returns the events that do not belong to an operation (faults, deaths and phases), in the order of recording.
+    /// Returns the events that do not belong to an operation (faults, deaths and stages), in the order of recording.
     pub fn incidents(&self) -> &[(EventIndex, Event)] {
         &self.events.incidents
     }
@@ -277,10 +277,10 @@ impl History {
         self.recorded().map(|(_, recorded)| recorded.to_event()).collect()
     }
 
-    /// Returns the time when a phase began; `None` if the run did not reach the phase.
-    pub fn phase_start(&self, phase: Phase) -> Option<Time> {
+    /// Returns the time when a stage began; `None` if the run did not reach the stage.
+    pub fn stage_start(&self, stage: RunStage) -> Option<Time> {
         self.incidents().iter().find_map(|(_, event)| match event {
-            &Event::Phase { time, phase: begun } if begun == phase => Some(time),
+            &Event::Stage { time, stage: begun } if begun == stage => Some(time),
             _ => None,
         })
     }
@@ -326,7 +326,7 @@ impl Event {
             | Event::Spin { time, .. }
             | Event::NotSteppable { time, .. }
             | Event::Overload { time, .. }
-            | Event::Phase { time, .. } => time,
+            | Event::Stage { time, .. } => time,
         }
     }
 }

@@ -67,12 +67,12 @@ pub fn write_line(event: &Event) -> String {
             };
             format!(r#""type":"{kind}","process":{process},{result}"#)
         }
-        Event::Fault { began, injection, fault, phase, nodes, receipt, effect, .. } => {
-            let (injection, fault, phase) =
-                (optional("injection", injection), to_json(fault), to_json(phase));
+        Event::Fault { began, injection, fault, action, nodes, receipt, effect, .. } => {
+            let (injection, fault, action) =
+                (optional("injection", injection), to_json(fault), to_json(action));
             let (nodes, effect, receipt) = (to_json(nodes), to_json(effect), to_json(receipt));
             format!(
-                r#""began":{began},"type":"fault"{injection},"fault":{fault},"phase":{phase},"nodes":{nodes},"effect":{effect},"receipt":{receipt}"#
+                r#""began":{began},"type":"fault"{injection},"fault":{fault},"phase":{action},"nodes":{nodes},"effect":{effect},"receipt":{receipt}"#
             )
         }
         Event::Death { node, status, crash, cause, intent, log, .. } => {
@@ -96,7 +96,7 @@ pub fn write_line(event: &Event) -> String {
         Event::Overload { began, slowdown, .. } => {
             format!(r#""began":{began},"type":"overload","slowdown":{slowdown}"#)
         }
-        Event::Phase { phase, .. } => format!(r#""type":"phase","phase":{}"#, to_json(phase)),
+        Event::Stage { stage, .. } => format!(r#""type":"phase","phase":{}"#, to_json(stage)),
     };
     format!(r#"{{"time":{},{fields}}}"#, event.time())
 }
@@ -254,7 +254,7 @@ fn read_event(line: &Line<'_>) -> Result<Event, Malformed> {
         "overload" => {
             Ok(Event::Overload { time, began: line.field("began")?, slowdown: line.field("slowdown")? })
         }
-        "phase" => Ok(Event::Phase { time, phase: line.field("phase")? }),
+        "phase" => Ok(Event::Stage { time, stage: line.field("phase")? }),
         unknown => Err(line.malformed(
             "type",
             format!(
@@ -265,13 +265,13 @@ fn read_event(line: &Line<'_>) -> Result<Event, Malformed> {
 }
 
 fn read_fault(line: &Line<'_>, time: Time) -> Result<Event, Malformed> {
-    let (fault, phase, nodes) = (line.field("fault")?, line.field("phase")?, line.field("nodes")?);
+    let (fault, action, nodes) = (line.field("fault")?, line.field("phase")?, line.field("nodes")?);
     let (receipt, began) = (line.field("receipt")?, line.field("began")?);
     if began > time {
         return Err(line.malformed("began", format!("{began} is after the event's own time, {time}")));
     }
     let (injection, effect) = (line.optional("injection")?, line.field("effect")?);
-    Ok(Event::Fault { time, began, injection, fault, phase, nodes, receipt, effect })
+    Ok(Event::Fault { time, began, injection, fault, action, nodes, receipt, effect })
 }
 
 fn read_op(line: &Line<'_>) -> Result<Op, Malformed> {

@@ -308,7 +308,8 @@ pub enum TraceEvent {
         /// The target.
         to: NodeId,
         /// The progress of the transfer.
-        phase: TransferPhase,
+        #[serde(rename = "phase")]
+        progress: TransferProgress,
     },
     /// The storage has reported that a vote is durable.
     VoteStored {
@@ -468,7 +469,7 @@ pub enum PreVoteAnswer {
 /// The progress of a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum TransferPhase {
+pub enum TransferProgress {
     /// The leadership transfer was requested.
     #[serde(rename = "asked")]
     Requested,
@@ -734,7 +735,7 @@ fn read_event(line: &Line<'_>) -> Result<TraceEvent, Malformed> {
         "transfer" => TraceEvent::Transfer {
             term: number(line, "term")?,
             to: line.field("to")?,
-            phase: line.field("phase")?,
+            progress: line.field("phase")?,
         },
         "vote_stored" => TraceEvent::VoteStored { term: number(line, "term")? },
         "state" => TraceEvent::State { index: number(line, "index")?, state: line.field("state")? },

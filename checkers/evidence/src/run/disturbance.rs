@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use crate::history::trace::TraceEvent;
-use crate::history::{Event, EventIndex, FaultEffect, FaultPhase, NodeId, Outcome, Phase, Time};
+use crate::history::{Event, EventIndex, FaultAction, FaultEffect, NodeId, Outcome, RunStage, Time};
 use crate::run::Evidence;
 use crate::text::joined;
 
@@ -71,14 +71,14 @@ pub fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
     let mut all: Vec<Disturbance> = Vec::new();
     for &(index, ref event) in evidence.history.incidents() {
         match event {
-            Event::Fault { phase: FaultPhase::Inject, receipt, .. }
+            Event::Fault { action: FaultAction::Inject, receipt, .. }
                 if receipt.outcome == Outcome::Skipped => {}
             Event::Fault {
                 time,
                 began,
                 injection,
                 fault,
-                phase: FaultPhase::Inject,
+                action: FaultAction::Inject,
                 nodes,
                 receipt,
                 effect,
@@ -97,7 +97,7 @@ pub fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
                 healing: None,
             }),
             Event::Fault {
-                time, began, injection, fault, phase: FaultPhase::Heal, nodes, receipt, ..
+                time, began, injection, fault, action: FaultAction::Heal, nodes, receipt, ..
             } => {
                 let mut returned = BTreeSet::new();
                 for healed in undone(&mut all, *injection, fault, nodes) {
@@ -135,7 +135,7 @@ pub fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
                     healing: None,
                 });
             }
-            Event::Phase { time, phase: Phase::Recovery } => {
+            Event::Stage { time, stage: RunStage::Recovery } => {
                 open(&mut all).for_each(|disturbance| disturbance.ended = Some(*time));
             }
             _ => {}

@@ -4,7 +4,7 @@
 //! work, this assumption is false, and an outage says nothing about the system. Violations of safety still count,
 //! because no fault permits them.
 
-use crate::history::{Event, FaultPhase, Observation, Outcome, Receipt, Source};
+use crate::history::{Event, FaultAction, Observation, Outcome, Receipt, Source};
 use crate::text::seconds;
 
 /// Only probes count, because they do not involve the system. If a node does not start again, the heal is
@@ -18,7 +18,7 @@ pub fn failed_heal(event: &Event) -> Option<String> {
 /// An uncertain heal can also mean that the fault was incomplete. For example, the packets that passed through a cut
 /// link are counted only when the link is healed.
 pub fn heal(event: &Event) -> Option<String> {
-    let Event::Fault { time, fault, phase: FaultPhase::Heal, receipt, .. } = event else { return None };
+    let Event::Fault { time, fault, action: FaultAction::Heal, receipt, .. } = event else { return None };
     (receipt.outcome == Outcome::Indeterminate).then(|| {
         format!("the harness could not prove the end of {fault} at {}: {}", seconds(*time), reason(receipt))
     })
@@ -26,7 +26,7 @@ pub fn heal(event: &Event) -> Option<String> {
 
 /// Reports an injection of the fault `name` if it was skipped, or if the evidence does not show its effect.
 pub fn injection(event: &Event, name: &str) -> Option<String> {
-    let Event::Fault { fault, phase: FaultPhase::Inject, receipt, .. } = event else { return None };
+    let Event::Fault { fault, action: FaultAction::Inject, receipt, .. } = event else { return None };
     match receipt.outcome {
         _ if fault != name => None,
         Outcome::Installed => None,

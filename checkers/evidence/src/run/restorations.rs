@@ -11,7 +11,7 @@
 
 use super::Evidence;
 use crate::history::trace::{Place, TraceEvent};
-use crate::history::{Completion, Event, FaultPhase, History, Operation, Time};
+use crate::history::{Completion, Event, FaultAction, History, Operation, Time};
 use crate::text::seconds;
 
 /// The times of one restoration.
@@ -30,10 +30,10 @@ pub struct Restored {
 pub fn restorations(history: &History) -> Vec<Restored> {
     let (mut all, mut lost) = (Vec::new(), None);
     for (_, event) in history.incidents() {
-        let Event::Fault { time, began, injection, fault, phase, effect, .. } = event else { continue };
+        let Event::Fault { time, began, injection, fault, action, effect, .. } = event else { continue };
         if let Some(backup) = effect.backup {
             lost = Some(((injection, fault), backup));
-        } else if *phase == FaultPhase::Heal
+        } else if *action == FaultAction::Heal
             && let Some((_, backup)) = lost.take_if(|(injected, _)| *injected == (injection, fault))
         {
             let (backup_began, backup_ended) =

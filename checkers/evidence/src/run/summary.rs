@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Observable;
 use crate::history::trace::Term;
-use crate::history::{Completion, Event, FaultPhase, History, Outcome};
+use crate::history::{Completion, Event, FaultAction, History, Outcome};
 use crate::run::Evidence;
 
 /// The numbers that show what a run exercised.
@@ -81,7 +81,7 @@ fn count_operations(history: &History) -> OperationCounts {
 fn count_faults(history: &History) -> Vec<FaultCounts> {
     let mut faults: BTreeMap<&str, FaultCounts> = BTreeMap::new();
     for (_, event) in history.incidents() {
-        let Event::Fault { fault, phase: FaultPhase::Inject, receipt, .. } = event else { continue };
+        let Event::Fault { fault, action: FaultAction::Inject, receipt, .. } = event else { continue };
         let counts = faults
             .entry(fault)
             .or_insert_with(|| FaultCounts { name: fault.clone(), ..FaultCounts::default() });

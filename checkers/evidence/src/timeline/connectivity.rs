@@ -1,7 +1,7 @@
 //! Connectivity: which nodes run, are connected, vote, or have other faults in each period of a run.
 //!
 //! These periods are the [`Health`] of a run, cut into pieces for questions about majorities. A new period starts
-//! whenever a fault starts or is healed, a node dies or boots, a configuration changes, or a phase of the run begins.
+//! whenever a fault starts or is healed, a node dies or boots, a configuration changes, or a stage of the run begins.
 //! While a fault is being installed or healed, its effect may be incomplete. So a period with an incomplete effect is
 //! not *settled*, and checkers draw no conclusions from this period. A change of members is different: it can take a
 //! minute, but only one node is in doubt. So a majority must do without this node, in the old and in the new configuration.
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::health::{FaultPeriod, Health, Impact, Window};
 use crate::disturbance::Disturbance;
 use crate::history::trace::TraceEvent;
-use crate::history::{Event, FaultEffect, FaultPhase, NodeId, Outcome, Time};
+use crate::history::{Event, FaultAction, FaultEffect, NodeId, Outcome, Time};
 use crate::{Evidence, Topology};
 
 /// The maximum number of node sets that the search for a connected majority tries. For common partitions, the search
@@ -92,9 +92,9 @@ impl Health<'_> {
         let traced = Traced::of(evidence);
         let changing = changing(evidence, &faults);
         let mut edges = BTreeSet::from([0, evidence.history.last_time()]);
-        let phases =
-            evidence.history.incidents().iter().filter(|(_, event)| matches!(event, Event::Phase { .. }));
-        edges.extend(phases.map(|(_, event)| event.time()));
+        let stages =
+            evidence.history.incidents().iter().filter(|(_, event)| matches!(event, Event::Stage { .. }));
+        edges.extend(stages.map(|(_, event)| event.time()));
         edges.extend(changing.iter().flat_map(|&(from, until)| [from, until]));
         edges.extend(faults.iter().flat_map(|fault| [Some(fault.began), fault.ended]).flatten());
         for fault in faults.iter().filter(|fault| !fault.effect.removed.is_empty()) {
@@ -379,7 +379,7 @@ fn changing(evidence: &Evidence, faults: &[&Disturbance]) -> Vec<(Time, Time)> {
         })
     };
     let changing = |event: &Event| match event {
-        Event::Fault { phase: FaultPhase::Inject, receipt, .. } if receipt.outcome == Outcome::Skipped => {
+        Event::Fault { action: FaultAction::Inject, receipt, .. } if receipt.outcome == Outcome::Skipped => {
             None
         }
         // A slow disk acts at once, but its proof takes as long as a sync.

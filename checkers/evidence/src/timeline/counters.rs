@@ -4,7 +4,7 @@
 
 use super::state::ClusterState;
 use crate::history::{NodeId, Time};
-use crate::trace::{PreVoteAnswer, Role, SnapshotOrigin, TraceEvent, TransferPhase};
+use crate::trace::{PreVoteAnswer, Role, SnapshotOrigin, TraceEvent, TransferProgress};
 use crate::{Expectations, Observable};
 use Counting::{Answers, Duration, Elsewhere, Events, OnlyLive, Onsets, Value};
 
@@ -138,7 +138,7 @@ pub const COUNTERS: &[Counter] = &[
         about: "requests of a leader to its successor to campaign (Raft thesis, 3.10)",
         needs: &[Observable::Leader, Observable::Transfer],
         ..counter(Events(|_, _, event| {
-            matches!(event, TraceEvent::Transfer { phase: TransferPhase::Sent, .. })
+            matches!(event, TraceEvent::Transfer { progress: TransferProgress::Sent, .. })
         }))
     },
     // Elections.

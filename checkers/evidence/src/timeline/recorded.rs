@@ -6,7 +6,7 @@ use super::counters::{COUNTERS, Counting};
 use super::leadership::untraced_exits;
 use super::state::TimelineEvent;
 use super::{CounterValues, Timeline};
-use crate::history::{Event, FaultPhase, Phase, Time, is_write};
+use crate::history::{Event, FaultAction, RunStage, Time, is_write};
 use crate::trace::TraceEvent;
 use crate::{Evidence, gaps};
 
@@ -15,12 +15,12 @@ impl Timeline {
     pub fn of(evidence: &Evidence) -> Self {
         let history = &evidence.history;
         // After the last event of a run, the harness stops the nodes.
-        let last = history.phase_start(Phase::Drive).map_or(Time::MAX, |_| history.last_time());
-        let end = history.phase_start(Phase::FinalReads).unwrap_or(last);
+        let last = history.stage_start(RunStage::Drive).map_or(Time::MAX, |_| history.last_time());
+        let end = history.stage_start(RunStage::FinalReads).unwrap_or(last);
         let mut timeline = Self::new(&evidence.expectations.topology());
         for (time, event) in events(evidence).into_iter().take_while(|(time, _)| *time <= end) {
             timeline.follow(time, event);
-            if let TimelineEvent::Incident(Event::Phase { phase: Phase::Drive, .. }) = event {
+            if let TimelineEvent::Incident(Event::Stage { stage: RunStage::Drive, .. }) = event {
                 timeline.counts = CounterValues::default();
                 timeline.marks.clear();
             }
@@ -74,7 +74,7 @@ fn events(evidence: &Evidence) -> Vec<(Time, TimelineEvent<'_>)> {
     for (_, event) in evidence.history.incidents() {
         let time = match event {
             // A fault acts before its evidence is complete.
-            Event::Fault { began, phase: FaultPhase::Inject, .. } => *began,
+            Event::Fault { began, action: FaultAction::Inject, .. } => *began,
             _ => event.time(),
         };
         events.push((time, TimelineEvent::Incident(event)));

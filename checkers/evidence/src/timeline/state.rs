@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Topology;
 use crate::connectivity::StablePeriod;
-use crate::history::{Event, FaultEffect, FaultPhase, NodeId, Op, Outcome, Phase, Time};
+use crate::history::{Event, FaultAction, FaultEffect, NodeId, Op, Outcome, RunStage, Time};
 use crate::trace::{Role, Term, TraceEvent};
 
 /// Something that happens in a run.
@@ -27,7 +27,7 @@ pub enum TimelineEvent<'a> {
         /// The operation and the time of its request, if it has changed the state.
         write: Option<(&'a Op, Time)>,
     },
-    /// A fault, a heal or a new phase.
+    /// A fault, a heal or a new stage.
     Incident(&'a Event),
 }
 
@@ -50,7 +50,7 @@ pub struct ClusterState {
     /// The term in which the boot ended, and the highest term of any node.
     pub(super) first_term: Term,
     pub(crate) highest_term: Term,
-    /// Whether the recovery phase has begun.
+    /// Whether the recovery stage has begun.
     pub(super) is_healed: bool,
     /// The times of the last won election and the last heal.
     pub(super) last_election: Time,
@@ -246,10 +246,10 @@ impl ClusterState {
 
     fn follow_incident(&mut self, event: &Event) {
         match event {
-            Event::Fault { began, injection, fault, phase, nodes, receipt, effect, .. } => {
+            Event::Fault { began, injection, fault, action, nodes, receipt, effect, .. } => {
                 let identity = (*injection, fault.clone(), nodes.clone());
                 // An injection without evidence of its effect may still have had one, so only a skipped one is not in force.
-                if *phase == FaultPhase::Inject && receipt.outcome != Outcome::Skipped {
+                if *action == FaultAction::Inject && receipt.outcome != Outcome::Skipped {
                     self.outage.get_or_insert(0);
                     self.faults.push(FaultInForce { identity, began: *began, effect: (**effect).clone() });
                 } else if let Some(healed) = self.faults.iter().position(|fault| fault.identity == identity) {
@@ -258,12 +258,12 @@ impl ClusterState {
                 }
             }
             // Clients begin here. The elections and the time without writes during the boot are not counted.
-            Event::Phase { phase: Phase::Drive, .. } => {
+            Event::Stage { stage: RunStage::Drive, .. } => {
                 self.first_term = self.highest_term;
                 self.without_write = 0;
             }
-            // In every later phase, all faults have been healed.
-            Event::Phase { .. } => {
+            // In every later stage, all faults have been healed.
+            Event::Stage { .. } => {
                 self.is_healed = true;
                 self.faults.clear();
             }

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 
 use evidence::Evidence;
 use evidence::disturbance::{Disturbance, until_healed};
-use evidence::history::{NodeId, Phase, Time};
+use evidence::history::{NodeId, RunStage, Time};
 use evidence::text::count;
 use evidence::text::plain::message;
 
@@ -155,7 +155,7 @@ fn left_out(periods: usize) -> Option<String> {
 
 /// Afterwards, the harness reads the final state and stops the nodes.
 fn end_of_clients(evidence: &Evidence) -> Time {
-    evidence.history.phase_start(Phase::FinalReads).unwrap_or(evidence.history.last_time())
+    evidence.history.stage_start(RunStage::FinalReads).unwrap_or(evidence.history.last_time())
 }
 
 /// Returns the periods of a run up to the time `end`.
@@ -171,7 +171,7 @@ fn periods(evidence: &Evidence, end: Time) -> Vec<Period> {
         pattern: Default::default(),
     };
     let mut periods = Vec::new();
-    let mut current = begin(evidence.history.phase_start(Phase::Drive).unwrap_or(0).min(end));
+    let mut current = begin(evidence.history.stage_start(RunStage::Drive).unwrap_or(0).min(end));
     for fault in until_healed(evidence) {
         if fault.is_death() || fault.began > end {
             continue;

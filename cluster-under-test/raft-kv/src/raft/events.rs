@@ -1,7 +1,7 @@
 //! The events that a node reports in its [trace](crate::trace). The checkers define them, because they specify the format.
 
 pub(crate) use evidence::trace::Members as MemberIds;
-pub use evidence::trace::{Digest, PreVoteAnswer, SnapshotOrigin, TraceEvent, TransferPhase};
+pub use evidence::trace::{Digest, PreVoteAnswer, SnapshotOrigin, TraceEvent, TransferProgress};
 
 use super::{Entry, Member, NodeId, Payload, RequestId, Suffrage};
 use crate::hash::Hasher;

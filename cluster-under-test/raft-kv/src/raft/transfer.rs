@@ -9,7 +9,7 @@
 //! transfer, these followers do vote, so the leader's lease ends when a client requests the transfer. The leader gets
 //! no new lease in this term, because `TimeoutNow` may arrive late.
 
-use super::events::{TraceEvent, TransferPhase, traced};
+use super::events::{TraceEvent, TransferProgress, traced};
 use super::{Message, NodeId, Output, Raft, RejectReason, RequestId, RoleState, Term};
 
 /// A transfer that is in progress and whose client still waits for the reply.
@@ -48,7 +48,7 @@ impl Raft {
         }
         let deadline = self.now + u64::from(self.config.election_ticks);
         self.transfer = Some(Transfer { request, to, term: self.term, deadline, sent: false });
-        self.trace_transfer(to, self.term, TransferPhase::Requested);
+        self.trace_transfer(to, self.term, TransferProgress::Requested);
         self.send_updates(to);
         self.advance_transfer();
     }
@@ -68,7 +68,7 @@ impl Raft {
         }
         transfer.sent = true;
         let to = transfer.to;
-        self.trace_transfer(to, self.term, TransferPhase::Sent);
+        self.trace_transfer(to, self.term, TransferProgress::Sent);
         self.send(to, Message::TimeoutNow);
     }
 
@@ -85,10 +85,10 @@ impl Raft {
     pub(super) fn end_transfer(&mut self, leader: NodeId) {
         let Some(Transfer { request, to, term, .. }) = self.transfer.take() else { return };
         if leader == to {
-            self.trace_transfer(to, term, TransferPhase::Done);
+            self.trace_transfer(to, term, TransferProgress::Done);
             self.outputs.push(Output::Transferred { request });
         } else {
-            self.trace_transfer(to, term, TransferPhase::Abandoned);
+            self.trace_transfer(to, term, TransferProgress::Abandoned);
             self.outputs.push(Output::Rejected { request, reason: RejectReason::NotLeader });
         }
     }
@@ -98,12 +98,12 @@ impl Raft {
         if let Some(Transfer { request, to, term, .. }) =
             self.transfer.take_if(|transfer| transfer.deadline <= now)
         {
-            self.trace_transfer(to, term, TransferPhase::Abandoned);
+            self.trace_transfer(to, term, TransferProgress::Abandoned);
             self.outputs.push(Output::Rejected { request, reason: RejectReason::TransferTimedOut });
         }
     }
 
-    fn trace_transfer(&mut self, to: NodeId, term: Term, phase: TransferPhase) {
-        self.trace(TraceEvent::Transfer { term, to: traced(to), phase });
+    fn trace_transfer(&mut self, to: NodeId, term: Term, progress: TransferProgress) {
+        self.trace(TraceEvent::Transfer { term, to: traced(to), progress });
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use evidence::history::NodeId;
 use evidence::text::log_lines::without_colours;
 use evidence::trace::{
-    Digest, PreVoteAnswer, Progress, Role, SnapshotOrigin, Term, TraceEvent, TransferPhase,
+    Digest, PreVoteAnswer, Progress, Role, SnapshotOrigin, Term, TraceEvent, TransferProgress,
 };
 use regex::Regex;
 
@@ -452,7 +452,7 @@ impl LogReader {
             Some(TraceEvent::Transfer {
                 term,
                 to: node(groups).unwrap_or(this.id),
-                phase: TransferPhase::Sent,
+                progress: TransferProgress::Sent,
             })
         });
         add(&table.voters, &|groups| {

@@ -5,7 +5,7 @@
 //! simulated               faults             time       HTTP           main loop, clocks  disk      TCP
 //! ```
 //!
-//! A run has the phases of a real run, and takes milliseconds. It uses one thread.
+//! A run has the stages of a real run, and takes milliseconds. It uses one thread.
 
 mod agenda;
 mod clients;

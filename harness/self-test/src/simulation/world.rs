@@ -1,11 +1,11 @@
-//! The simulated cluster with its clients, the main loop, and the phases of a run.
+//! The simulated cluster with its clients, the main loop, and the stages of a run.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use checkers::history::{Event, Header, NodeId, Phase, ProcessId, Time, write_line};
+use checkers::history::{Event, Header, NodeId, ProcessId, RunStage, Time, write_line};
 use checkers::timeline::{Timeline, TimelineEvent};
 use checkers::trace::{Digest, Members, Progress, ReportedSettings, TraceEvent};
 use checkers::{Evidence, History, Trace};
@@ -30,7 +30,7 @@ use harness::error::{Error, Result};
 use harness::plan::{Plan, RandomStream};
 use harness::workload::{self, ClientSlot, Generator};
 
-/// The interval at which the end of a phase is checked.
+/// The interval at which the end of a stage is checked.
 const PHASE_POLL: Time = 50 * MILLISECOND;
 
 /// The interval between the requests for the status of the black box. It is about that of a real run at its default speed.
@@ -84,7 +84,7 @@ pub(super) fn index(node: NodeId) -> usize {
     usize::from(node.0) - 1
 }
 
-/// Runs all phases of a plan. If `with_files` is true, the recording also contains the text of the files.
+/// Runs all stages of a plan. If `with_files` is true, the recording also contains the text of the files.
 pub(super) fn run(
     &Simulation { ref plan, environment }: &Simulation,
     with_files: bool,
@@ -96,7 +96,7 @@ pub(super) fn run(
     let knows_leader = |machine: &SimMachine| machine.raft().is_some_and(|raft| raft.leader().is_some());
     world.run_while(limit, |world| !world.machines.iter().all(knows_leader));
 
-    world.phase(Phase::Drive);
+    world.stage(RunStage::Drive);
     for (number, &node) in (0..plan.concurrency).zip(nodes.iter().cycle()) {
         world.add_client(plan, node, Job::Work(ClientSlot::of(number, nodes.len())));
     }
@@ -104,7 +104,7 @@ pub(super) fn run(
     let mut world = inject_faults(plan, world)?;
     world.run_until(end);
 
-    world.phase(Phase::Recovery);
+    world.stage(RunStage::Recovery);
     for &node in &nodes {
         world.add_client(plan, node, Job::Probe(ClientSlot::probe(plan.concurrency, node)));
     }
@@ -117,7 +117,7 @@ pub(super) fn run(
     let is_busy = |world: &World| world.is_busy(0);
     world.run_while(limit, is_busy);
 
-    world.phase(Phase::FinalReads);
+    world.stage(RunStage::FinalReads);
     // With traces, one node per key is enough, because they show whether all nodes have the same state.
     let (reads, shares) =
         (world.shared.generator.final_reads(), if plan.described.is_some() { 1 } else { nodes.len() });
@@ -131,7 +131,7 @@ pub(super) fn run(
         world.inspect(limit);
     }
     if !is_busy(&world) {
-        world.phase(Phase::End);
+        world.stage(RunStage::End);
     }
     Ok(world.recording(plan, with_files))
 }
@@ -202,10 +202,10 @@ impl World {
         self.clients.push(SimClient::new(self.clients.len() as u32, node, job, plan, &mut self.shared));
     }
 
-    fn phase(&mut self, phase: Phase) {
+    fn stage(&mut self, stage: RunStage) {
         // After a message storm, the faults are healed, but the run does not reach its final reads.
-        if !self.shared.network.is_flooded || matches!(phase, Phase::Drive | Phase::Recovery) {
-            self.shared.record(|time| Event::Phase { time, phase });
+        if !self.shared.network.is_flooded || matches!(stage, RunStage::Drive | RunStage::Recovery) {
+            self.shared.record(|time| Event::Stage { time, stage });
         }
     }
 

@@ -9,7 +9,7 @@ use checkers::disturbance::{Disturbance, until_healed};
 use checkers::explain::{Moments, describe};
 use checkers::history::trace::{Role, Trace, TraceEvent};
 use checkers::history::{
-    Completion, Event, FaultPhase, NodeId, Observation, Operation, Outcome, Phase, Receipt, Source, Time,
+    Completion, Event, FaultAction, NodeId, Observation, Operation, Outcome, Receipt, RunStage, Source, Time,
 };
 use checkers::plain::one_line;
 use checkers::text::{joined, seconds};
@@ -134,7 +134,7 @@ impl Chart {
         let disturbances = until_healed(evidence);
         let focus = match shown.zip(moments.as_ref().and_then(|moments| moments.period)) {
             Some((shown, period)) => focus(period, &shown.nodes, &disturbances, last),
-            None => (history.phase_start(Phase::Drive).unwrap_or(0), last),
+            None => (history.stage_start(RunStage::Drive).unwrap_or(0), last),
         };
         let leader = |led: LeadershipInterval| {
             Span::at(led.from, [led.node], &format!("leader{}", led.term_after(" of term ")))
@@ -392,7 +392,7 @@ fn faults(evidence: &Evidence, active: &[Disturbance], last: Time, focus: (Time,
     let mut faults = Vec::new();
     for &(index, ref event) in evidence.history.incidents() {
         let (name, nodes, began, at, receipt) = match event {
-            Event::Fault { time, began, fault, phase: FaultPhase::Inject, nodes, receipt, .. } => {
+            Event::Fault { time, began, fault, action: FaultAction::Inject, nodes, receipt, .. } => {
                 (fault.clone(), nodes.clone(), *began, *time, Some(receipt))
             }
             Event::Death { time, node, .. } => ("exit".to_owned(), vec![*node], *time, *time, None),

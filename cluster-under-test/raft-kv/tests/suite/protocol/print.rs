@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raft_kv::raft::{
     AppendOutcome, Envelope, Message, NodeId, Output, Payload, RejectReason, RequestId, Role, Term,
 };
-use raft_kv::trace::{SnapshotOrigin, TraceEvent, TransferPhase};
+use raft_kv::trace::{SnapshotOrigin, TraceEvent, TransferProgress};
 
 use super::monitor::name;
 use super::network::{Event, Network};
@@ -138,11 +138,11 @@ fn trace(event: &TraceEvent, slow_disk: bool) -> Option<String> {
         TraceEvent::Read { lease_age_ms: Some(age), .. } => {
             format!("reads under a lease that is {age} ms old")
         }
-        TraceEvent::Transfer { to, phase, .. } => match phase {
-            TransferPhase::Requested => format!("starts a transfer to {to}"),
-            TransferPhase::Sent => return None,
-            TransferPhase::Done => format!("has transferred its leadership to {to}"),
-            TransferPhase::Abandoned => format!("abandons the transfer to {to}"),
+        TraceEvent::Transfer { to, progress, .. } => match progress {
+            TransferProgress::Requested => format!("starts a transfer to {to}"),
+            TransferProgress::Sent => return None,
+            TransferProgress::Done => format!("has transferred its leadership to {to}"),
+            TransferProgress::Abandoned => format!("abandons the transfer to {to}"),
         },
         TraceEvent::Durable { index, .. } if slow_disk => format!("is durable up to {index}"),
         _ => return None,
