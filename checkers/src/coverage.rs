@@ -14,7 +14,9 @@ use evidence::text::{count, joined, names, seconds};
 use evidence::timeline::{Health, SETTLING, Timeline, Window, leadership_intervals};
 use evidence::{Evidence, Exception, NO_LOGS, Observable, gaps, receipts};
 
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, UnknownReason};
+use crate::finding::{
+    Budget, Checker, Doubt, Finding, Opportunities, UnknownReason, Violation, ViolationKind,
+};
 
 /// The number of undeclared replies of a healthy cluster from which a run is unknown.
 const UNDECLARED_MIN: usize = 3;
@@ -35,7 +37,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 
     let doubts = doubts(evidence, &summary);
     if !doubts.is_empty() {
-        finding.anomalies.push(Anomaly::new(AnomalyKind::WhatTheRunExercised, exercised, Vec::new()));
+        finding.violations.push(Violation::new(ViolationKind::WhatTheRunExercised, exercised, Vec::new()));
         return finding.doubting(doubts);
     }
     let optional = not_installed(&summary) + expired_waits(history).len();

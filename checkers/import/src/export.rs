@@ -92,7 +92,7 @@ fn ordered(history: &History) -> Vec<ExportedEvent<'_>> {
                     RowEvent::Fault { function: format!("{verb}-{fault}"), nodes: Edn::Sequence(nodes) };
                 rows.push(ExportedEvent { time, process: None, what });
             }
-            // Jepsen has no events for deaths and stages.
+            // Jepsen has no events for unexpected exits and stages.
             Recorded::Incident(_) => {}
         }
     }

@@ -8,7 +8,7 @@ use evidence::{Evidence, NO_LOGS, gaps};
 
 use crate::explain::{cause, diagnosis};
 use crate::finding::{
-    Anomaly, Budget, Checker, Clusters, Doubt, Finding, UnknownReason, Verdict, ViolationForm, Workloads,
+    Budget, Checker, Clusters, Doubt, Finding, UnknownReason, Verdict, Violation, ViolationForm, Workloads,
     exceptions,
 };
 
@@ -116,8 +116,8 @@ fn name_workload(finding: &mut Finding, workload: &str) {
     for text in finding.doubts.iter_mut().map(|doubt| &mut doubt.text).chain([&mut finding.summary]) {
         text.insert_str(0, &format!("{workload}: "));
     }
-    for anomaly in &mut finding.anomalies {
-        anomaly.text.push(format!("in the workload {workload}"));
+    for violation in &mut finding.violations {
+        violation.text.push(format!("in the workload {workload}"));
     }
     finding.summarize();
 }
@@ -125,11 +125,11 @@ fn name_workload(finding: &mut Finding, workload: &str) {
 /// Adds the finding of one checker for a further workload.
 fn sum(mut all: Finding, mut further: Finding) -> Finding {
     // A node that does not serve fails every workload, but that is one violation.
-    let stalled = |anomaly: &Anomaly| anomaly.stall.map(|stall| (anomaly.kind, stall.node));
-    let known = Vec::from_iter(all.anomalies.iter().filter_map(stalled));
-    let is_known = |anomaly: &mut Anomaly| stalled(anomaly).is_some_and(|own| known.contains(&own));
-    all.total += further.total.saturating_sub(further.anomalies.extract_if(.., is_known).count());
-    all.anomalies.extend(further.anomalies);
+    let stalled = |violation: &Violation| violation.stall.map(|stall| (violation.kind, stall.node));
+    let known = Vec::from_iter(all.violations.iter().filter_map(stalled));
+    let is_known = |violation: &mut Violation| stalled(violation).is_some_and(|own| known.contains(&own));
+    all.total += further.total.saturating_sub(further.violations.extract_if(.., is_known).count());
+    all.violations.extend(further.violations);
 
     all.summary += &format!("; {}", further.summary);
     all.not_checked.extend(further.not_checked);
@@ -197,7 +197,7 @@ fn check_clusters(
     findings.sort_by_key(Finding::verdict);
     let mut worst = findings.pop().expect("a run has at least one cluster");
     for other in findings {
-        worst.anomalies.extend(other.violations().cloned());
+        worst.violations.extend(other.proven_violations().cloned());
         worst.total += other.total;
         worst = worst.doubting(other.doubts);
     }
@@ -217,10 +217,10 @@ fn discount_outages(evidence: &Evidence, findings: &mut [Finding]) {
             continue;
         }
         let is_outage = finding.violation_form == ViolationForm::Outage;
-        finding.anomalies.retain(|anomaly| {
-            is_outage && diagnosis::completed_at(evidence, anomaly).is_some_and(|at| at < failed_at)
+        finding.violations.retain(|violation| {
+            is_outage && diagnosis::completed_at(evidence, violation).is_some_and(|at| at < failed_at)
         });
-        finding.total = finding.anomalies.len();
+        finding.total = finding.violations.len();
         finding.doubts.push(Doubt::new(UnknownReason::UnprovenHeal, format!("not judged, because {failed}")));
         finding.summarize();
     }
@@ -236,7 +236,7 @@ fn discount_without_logs(evidence: &Evidence, findings: &mut [Finding]) {
             form == ViolationForm::Outage || (form.depends_on_heals() && gaps::may_hide_real_time(evidence));
         if expected.lacks_logs && is_excusable && finding.verdict() == Verdict::Invalid {
             let text = format!("{}; a log could excuse that, but {NO_LOGS}", finding.summary);
-            finding.anomalies.clear();
+            finding.violations.clear();
             finding.total = 0;
             finding.doubts.push(Doubt::new(UnknownReason::MissingEvidence, text));
             finding.summarize();
@@ -247,7 +247,7 @@ fn discount_without_logs(evidence: &Evidence, findings: &mut [Finding]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::finding::{Anomaly, AnomalyKind};
+    use crate::finding::{Violation, ViolationKind};
     use evidence::history::{Event, FaultAction, Outcome, Receipt, Source};
     use evidence::history::{Header, History};
 
@@ -266,7 +266,7 @@ mod tests {
         let header = Header { origin_ns: 0, system: "test".into(), workload: "register".into(), seed: 0 };
         let mut findings = [&liveness::recovery::CHECKER, &linearizable::CHECKER].map(|checker| Finding {
             violation_form: checker.violation_form,
-            anomalies: vec![Anomaly::new(AnomalyKind::NodeDidNotRecover, Vec::new(), Vec::new())],
+            violations: vec![Violation::new(ViolationKind::NodeDidNotRecover, Vec::new(), Vec::new())],
             ..Finding::default()
         });
         discount_outages(&History::new(header, vec![heal]).expect("well-formed").into(), &mut findings);

@@ -9,10 +9,10 @@ use evidence::history::{History, Op, Operation, Reply, RunStage, Time, by_key};
 use evidence::text::count;
 use evidence::{Consistency, Evidence};
 
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, FindingBuilder, Opportunities};
+use crate::finding::{Budget, Checker, Finding, FindingBuilder, Opportunities, ViolationKind};
 use crate::linearizable::queue::{Duplicates, QueueCalls};
 
-/// The maximum number of lost elements whose enqueues an anomaly lists.
+/// The maximum number of lost elements whose enqueues a violation lists.
 const LISTED_MAX: usize = 5;
 
 /// The checker of at-least-once delivery.
@@ -79,7 +79,7 @@ fn check_lost(queue: &QueueCalls<'_>, emptied: Option<&Operation>, report: &mut 
     }
     let proof: Vec<_> = lost.iter().take(LISTED_MAX).map(|&(_, enqueue)| enqueue).chain([emptied]).collect();
     report.checked("lost elements", lost.len());
-    report.anomaly(AnomalyKind::LostElement, &proof, &|| {
+    report.violation(ViolationKind::LostElement, &proof, &|| {
         let taken = (open > 0).then(|| format!("{uncertain} one element each"));
         std::iter::once(format!("acknowledged, but never dequeued: {missing}")).chain(taken).collect()
     });

@@ -18,7 +18,7 @@
 use evidence::history::{History, Time, Value, Values, by_key};
 use evidence::text::{count, seconds};
 
-use crate::finding::{AnomalyKind, Finding, FindingBuilder, Opportunities};
+use crate::finding::{Finding, FindingBuilder, Opportunities, ViolationKind};
 use crate::linearizable::set::{Elements, SetRead};
 /// Checks that the sets of a history lose no element.
 pub fn eventual_set(history: &History) -> Finding {
@@ -73,7 +73,7 @@ fn check_lost(set: &Elements<'_>, report: &mut FindingBuilder<'_>) {
         let proof: Vec<_> =
             element.proof().into_iter().chain(element.last_seen).chain([read.operation]).collect();
         report.checked("lost elements", missed.len());
-        report.anomaly(AnomalyKind::LostElement, &proof, &|| {
+        report.violation(ViolationKind::LostElement, &proof, &|| {
             let since = element.known_since().unwrap_or_default();
             vec![format!(
                 "{}, the {which} read, lacks {}, although the set had contained {} for {}",

@@ -9,7 +9,7 @@ use evidence::history::{Completion, EventIndex, History, Op, Operation, Recorded
 use evidence::text::{count, seconds};
 use evidence::{Consistency, Evidence};
 
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
+use crate::finding::{Budget, Checker, Finding, Opportunities, UnknownReason, Violation, ViolationKind};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "exclusion",
@@ -27,7 +27,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     // The campaigns of the processes that consider themselves leader, each followed by the later elections of its key.
     let mut claims: Vec<Vec<Elected<'_>>> = Vec::new();
-    let mut anomalies = Vec::new();
+    let mut violations = Vec::new();
     for (index, event) in history.recorded() {
         match event {
             // The claim of a process that never resigns is not judged, because its end is unknown.
@@ -41,7 +41,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 };
                 let ended = claims.extract_if(.., is_own).next().filter(|claim| claim.len() > 1);
                 if let (Some(claim), Op::Resign { key }) = (ended, op) {
-                    anomalies.push(anomaly(history, key, &claim, index, event.time()));
+                    violations.push(violation(history, key, &claim, index, event.time()));
                 }
             }
             Recorded::Complete(campaign, &Completion::Ok(Reply::Elected { token })) => {
@@ -54,14 +54,20 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     let valid = format!("{}, at most one at a time", count(elections, "leader"));
-    Finding::new(Opportunities::new(elections, "no process was elected"), anomalies, valid)
+    Finding::new(Opportunities::new(elections, "no process was elected"), violations, valid)
         .with_checked("leaders", elections)
 }
 
 /// A successful campaign, with its token and the time of the reply.
 type Elected<'a> = (&'a Operation, Value, Time);
 
-fn anomaly(history: &History, key: &str, claim: &[Elected<'_>], end: EventIndex, resigned: Time) -> Anomaly {
+fn violation(
+    history: &History,
+    key: &str,
+    claim: &[Elected<'_>],
+    end: EventIndex,
+    resigned: Time,
+) -> Violation {
     let (listed, more) = claim.split_at(claim.len().min(1 + OTHERS_MAX));
     let (mut text, resigned) = (Vec::new(), seconds(resigned));
     for (position, (campaign, token, time)) in listed.iter().enumerate() {
@@ -74,9 +80,9 @@ _ => format!("p{process} was elected with token {token} at {time}"),
     text.extend((!more.is_empty()).then(|| format!("and {} more", count(more.len(), "leader"))));
     let events = listed.iter().filter_map(|(campaign, ..)| campaign.complete_event).chain([end]);
     let events = events.map(|event| history.locate(event)).collect();
-    Anomaly::new(AnomalyKind::TwoLeadersAtTheSameTime, text, events)
+    Violation::new(ViolationKind::TwoLeadersAtTheSameTime, text, events)
 }
 
-/// The maximum number of other leaders that an anomaly lists. While a process is paused for a long time, hundreds of
+/// The maximum number of other leaders that a violation lists. While a process is paused for a long time, hundreds of
 /// other processes may be elected.
 const OTHERS_MAX: usize = 3;

@@ -9,7 +9,7 @@ use evidence::history::{Completion, Object, Recorded, Reply};
 use evidence::text::{count, seconds};
 use evidence::{Evidence, Exception};
 
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, Workloads};
+use crate::finding::{Budget, Checker, Finding, Opportunities, Violation, ViolationKind, Workloads};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "leases",
@@ -22,7 +22,7 @@ pub(crate) const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let (history, faults) = (&evidence.history, disturbances(evidence));
-    let (mut last, mut renewals, mut skewed, mut anomalies) = (HashMap::new(), 0, 0, Vec::new());
+    let (mut last, mut renewals, mut skewed, mut violations) = (HashMap::new(), 0, 0, Vec::new());
     let mut invoked = HashMap::new();
     for (index, event) in history.recorded() {
         let now = event.time();
@@ -45,13 +45,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 let (key, [from, now]) = (operation.op.key().unwrap_or_default(), [from, now].map(seconds));
                 let text = format!("{key} was renewed at {from} for {ttl_ms} ms, but had ended at {now}");
                 let events = [renewal, index].map(|event| history.locate(event)).into();
-                anomalies.push(Anomaly::new(AnomalyKind::LeaseEndedEarly, vec![text], events));
+                violations.push(Violation::new(ViolationKind::LeaseEndedEarly, vec![text], events));
             }
             _ => {}
         }
     }
     let valid = format!("{}, and no lease ended early", count(renewals, "renewal"));
-    Finding::new(Opportunities::new(renewals, "no lease was renewed"), anomalies, valid)
+    Finding::new(Opportunities::new(renewals, "no lease was renewed"), violations, valid)
         .with_checked("renewals", renewals)
         .excusing(Exception::UnhealthyPeriod, skewed)
 }

@@ -7,7 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason, listed};
+use crate::finding::{
+    Budget, Checker, Finding, Opportunities, UnknownReason, Violation, ViolationKind, listed,
+};
 use evidence::Evidence;
 use evidence::Observable;
 use evidence::history::trace::{LogIndex, Trace, TraceEvent};
@@ -55,10 +57,12 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         );
     }
     let listed = listed(repeated.values(), |(operations, _, indexes)| indexes.len() > operations.len());
-    let anomalies = listed.map(|(operations, node, indexes)| anomaly(evidence, operations, *node, indexes));
+    let violations =
+        listed.map(|(operations, node, indexes)| violation(evidence, operations, *node, indexes));
     let valid = format!("{} in the logs, none repeated", count(entries, "operation"));
-    let finding = Finding::new(Opportunities::new(entries, "the logs are empty"), anomalies.collect(), valid)
-        .of_total(repeated.len());
+    let finding =
+        Finding::new(Opportunities::new(entries, "the logs are empty"), violations.collect(), valid)
+            .of_total(repeated.len());
     let mut unread = evidence.expectations.nodes.clone();
     unread.retain(|&node| {
         !evidence.traces.iter().any(|trace| trace.node() == node && logged(trace).next().is_some())
@@ -82,27 +86,27 @@ fn logged(trace: &Trace) -> impl Iterator<Item = (LogIndex, &Op)> {
     })
 }
 
-fn anomaly(
+fn violation(
     evidence: &Evidence,
     operations: &[&Operation],
     node: NodeId,
     indexes: &BTreeSet<LogIndex>,
-) -> Anomaly {
+) -> Violation {
     let op = &operations[0].op;
     let key = op.on_key();
     let often = |times| if times == 1 { "once".to_owned() } else { count(times, "time") };
     let (invoked, times) = (often(operations.len()), indexes.len());
     let (kind, failed) = if times > operations.len() {
-        (AnomalyKind::OperationRepeatedInTheLog, String::new())
+        (ViolationKind::OperationRepeatedInTheLog, String::new())
     } else {
         let failed = operations.iter().filter(|operation| operation.failed()).count();
-        (AnomalyKind::FailedOperationInTheLog, format!(" and it failed {}", often(failed)))
+        (ViolationKind::FailedOperationInTheLog, format!(" and it failed {}", often(failed)))
     };
     let times = often(times);
     let indexes = indexes.iter().map(LogIndex::to_string).collect::<Vec<_>>().join(", ");
     let events =
         operations.iter().flat_map(|operation| [Some(operation.invoke_event), operation.complete_event]);
-    Anomaly::new(
+    Violation::new(
         kind,
         vec![
             format!("clients invoked {op}{key} {invoked}{failed}, but the log of {node} contains it {times}"),

@@ -25,7 +25,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, Opportunities, UnknownReason, Workloads,
+    Budget, Checker, Clusters, Finding, Opportunities, UnknownReason, Violation, ViolationKind, Workloads,
 };
 use evidence::history::{NodeId, Object, Op, Operation, Reply, RunStage, Time, Value, by_key};
 use evidence::text::{count, seconds};
@@ -86,12 +86,12 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             "{writes} not checked, because their keys were not read from a majority of the nodes at the end"
         )
     });
-    let mut anomalies = anomaly(evidence, &lost, checked, all).into_iter().collect::<Vec<_>>();
-    anomalies.iter_mut().for_each(|anomaly| anomaly.text.extend(rest.clone()));
+    let mut violations = violation(evidence, &lost, checked, all).into_iter().collect::<Vec<_>>();
+    violations.iter_mut().for_each(|violation| violation.text.extend(rest.clone()));
     let valid = format!("none of {} was lost", count(checked.writes, "acknowledged write"));
     let finding = Finding::new(
         Opportunities::new(checked.writes, "no written key was read at the end"),
-        anomalies,
+        violations,
         valid,
     )
     .with_checked("acknowledged writes", checked.writes)
@@ -164,13 +164,13 @@ impl Shown {
     }
 }
 
-/// Creates one anomaly for all lost writes, with the first lost write as an example.
-fn anomaly(
+/// Creates one violation for all lost writes, with the first lost write as an example.
+fn violation(
     evidence: &Evidence,
     lost: &[(&Operation, &Operation)],
     checked: Scope,
     all: Scope,
-) -> Option<Anomaly> {
+) -> Option<Violation> {
     let acknowledged_at = |write: &Operation| write.completed_at.unwrap_or(write.invoked_at);
     let &(first, read) = lost.iter().min_by_key(|(write, _)| acknowledged_at(write))?;
     let &(last, _) = lost.iter().max_by_key(|(write, _)| acknowledged_at(write))?;
@@ -205,5 +205,5 @@ fn anomaly(
     let missed = later.find(|read| Shown::by(read, &of_key).is_some_and(|shown| shown.lacks((first, value))));
     let events = [first.complete_event, missed.unwrap_or(read).complete_event].into_iter().flatten();
     let events = events.map(|event| evidence.history.locate(event)).collect();
-    Some(Anomaly { title, ..Anomaly::new(AnomalyKind::LostWrite, text, events) })
+    Some(Violation { title, ..Violation::new(ViolationKind::LostWrite, text, events) })
 }

@@ -8,7 +8,9 @@ use evidence::history::trace::{Place, SecondResponse, TraceEvent};
 use evidence::history::{Completion, OpKind, Operation};
 use evidence::text::count;
 
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason, listed};
+use crate::finding::{
+    Budget, Checker, Finding, Opportunities, UnknownReason, Violation, ViolationKind, listed,
+};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "one-response",
@@ -31,10 +33,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     wrong.sort_by_key(|(_, responses)| {
         (!matches!(responses.first, Completion::Fail { .. }), responses.op.kind() == OpKind::Read)
     });
-    let anomalies = listed(&wrong, |(_, responses)| matches!(responses.first, Completion::Fail { .. }))
-        .map(|&(place, responses)| anomaly(evidence, place, responses));
+    let violations = listed(&wrong, |(_, responses)| matches!(responses.first, Completion::Fail { .. }))
+        .map(|&(place, responses)| violation(evidence, place, responses));
     let valid = format!("{}, without a contradiction", count(all, "second response"));
-    Finding::new(Opportunities::new(all, "no request had two responses"), anomalies.collect(), valid)
+    Finding::new(Opportunities::new(all, "no request had two responses"), violations.collect(), valid)
         .of_total(wrong.len())
         .with_checked("second responses", all)
 }
@@ -55,11 +57,11 @@ fn contradict(responses: &SecondResponse) -> bool {
     }
 }
 
-fn anomaly(
+fn violation(
     evidence: &Evidence,
     place: Place<'_>,
     SecondResponse { op, first, second }: &SecondResponse,
-) -> Anomaly {
+) -> Violation {
     let (history, node) = (&evidence.history, place.node());
     let describe = |completion: &Completion| match completion {
         Completion::Ok(_) => format!("a success ({})", history.values().result(op, Some(completion))),
@@ -75,11 +77,11 @@ fn anomaly(
     };
     let key = op.on_key();
     let kind = match first {
-        Completion::Fail { .. } => AnomalyKind::RejectedRequestAcknowledgedLater,
-        Completion::Ok(_) | Completion::Info { .. } => AnomalyKind::AcknowledgementContradictedLater,
+        Completion::Fail { .. } => ViolationKind::RejectedRequestAcknowledgedLater,
+        Completion::Ok(_) | Completion::Info { .. } => ViolationKind::AcknowledgementContradictedLater,
     };
     let (first, second) = (describe(first), describe(second));
-    Anomaly::new(
+    Violation::new(
         kind,
         vec![format!("a client of {node} sent {op}{key} once, and received {first}, then {second}")],
         events,

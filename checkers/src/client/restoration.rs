@@ -13,7 +13,7 @@ use evidence::text::{count, seconds};
 
 use crate::client::lost_writes::{Shown, written};
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason, Workloads,
+    Budget, Checker, Finding, Opportunities, UnknownReason, Violation, ViolationKind, Workloads,
 };
 
 pub(crate) const CHECKER: Checker = Checker {
@@ -31,7 +31,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return Finding::unknown(UnknownReason::NotExercised, "not checked: the cluster was not restored");
     };
     let of_cluster = |(index, restored)| missing_write(&view(history, &all, index + 1), restored);
-    let anomalies = all.iter().enumerate().filter_map(of_cluster).collect::<Vec<_>>();
+    let violations = all.iter().enumerate().filter_map(of_cluster).collect::<Vec<_>>();
 
     let updates = || history.operations().iter().filter(|operation| is_write(operation));
     let (mut kept, mut uncertain, mut lost) = (0, 0, 0);
@@ -48,7 +48,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let later = updates().filter(|update| update.invoked_at > restored.ended);
         Some(later.filter_map(|update| update.completed_at).min()? - restored.began)
     };
-    if anomalies.is_empty() && (kept == 0 || resumed(last).is_none()) {
+    if violations.is_empty() && (kept == 0 || resumed(last).is_none()) {
         let when = if kept == 0 { "before the backup" } else { "after the restoration" };
         return Finding::unknown(
             UnknownReason::NotExercised,
@@ -62,7 +62,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         count(all.len(), "restoration"),
         seconds(slowest),
     );
-    Finding::new(Opportunities::new(kept, "no update preceded a backup"), anomalies, valid)
+    Finding::new(Opportunities::new(kept, "no update preceded a backup"), violations, valid)
         .with_checked("updates before a backup", kept)
         .with_checked("updates during a backup", uncertain)
         .with_checked("updates lost after a backup", lost)
@@ -70,7 +70,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 }
 
 /// Compares the first read of each key in the view of a restored cluster with the writes before the backup.
-fn missing_write(view: &History, restored: &Restored) -> Option<Anomaly> {
+fn missing_write(view: &History, restored: &Restored) -> Option<Violation> {
     if !matches!(view.object(), Object::Register | Object::Set | Object::List) {
         return None;
     }
@@ -103,6 +103,6 @@ fn missing_write(view: &History, restored: &Restored) -> Option<Anomaly> {
         format!("after the restoration at {}: {}", seconds(restored.ended), view.result(read)),
     ];
     let events = [write.complete_event, read.complete_event].into_iter().flatten();
-    let kind = AnomalyKind::WriteMissingAfterARestoration;
-    Some(Anomaly::new(kind, text, events.map(|event| view.locate(event)).collect()))
+    let kind = ViolationKind::WriteMissingAfterARestoration;
+    Some(Violation::new(kind, text, events.map(|event| view.locate(event)).collect()))
 }

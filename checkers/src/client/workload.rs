@@ -18,7 +18,9 @@ use evidence::text::log_lines::printable;
 use evidence::{CheckerOutput, Evidence};
 use serde::Deserialize;
 
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, UnknownReason};
+use crate::finding::{
+    Budget, Checker, Doubt, Finding, Opportunities, UnknownReason, Violation, ViolationKind,
+};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "workload",
@@ -96,7 +98,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     checked.iter().fold(finding, |finding, (what, count)| finding.with_checked(what, *count)).doubting(doubts)
 }
 
-fn violation(history: &History, kind: &str, text: &str, ids: &[usize]) -> Anomaly {
+fn violation(history: &History, kind: &str, text: &str, ids: &[usize]) -> Violation {
     let operations = Vec::from_iter(ids.iter().filter_map(|&id| history.operations().get(id)));
     let mut lines = vec![printable(text, QUOTED_CHARS)];
     for operation in operations.iter().take(LISTED_MAX) {
@@ -106,7 +108,11 @@ fn violation(history: &History, kind: &str, text: &str, ids: &[usize]) -> Anomal
     }
     let events = operations.iter().map(|operation| history.locate(operation.invoke_event)).collect();
     let kind = printable(kind, NAME_CHARS);
-    Anomaly { identity: kind.clone(), title: kind, ..Anomaly::new(AnomalyKind::BrokenPromise, lines, events) }
+    Violation {
+        identity: kind.clone(),
+        title: kind,
+        ..Violation::new(ViolationKind::BrokenPromise, lines, events)
+    }
 }
 
 /// Describes a failure of the program. The reason for a crash is usually at the end of its output.

@@ -1,7 +1,7 @@
 //! Finds causes outside the system under test that can explain a violation. Rule out these causes before you report a
 //! bug.
 //!
-//! An external cause does not change the verdict. It is added to the text of the anomaly.
+//! An external cause does not change the verdict. It is added to the text of the violation.
 
 use evidence::Evidence;
 use evidence::disturbance::{Disturbance, disturbances};
@@ -9,7 +9,7 @@ use evidence::history::{History, Op, Operation, Reply, is_update};
 use evidence::text::log_lines::printable;
 use evidence::text::{names, seconds};
 
-use crate::finding::{Anomaly, Finding, Verdict};
+use crate::finding::{Finding, Verdict, Violation};
 
 /// Adds a likely cause to each invalid finding if it depends on an update that a client of a described system called failed,
 /// or if an earlier power loss with `mode=strict` removed directory entries
@@ -20,27 +20,27 @@ pub(crate) fn add(evidence: &Evidence, findings: &mut [Finding]) {
     }
     if !evidence.is_traced() {
         let invalid = findings.iter_mut().filter(|finding| finding.verdict() == Verdict::Invalid);
-        for anomaly in invalid
+        for violation in invalid
             .filter(|finding| !finding.violation_form.depends_on_heals())
-            .flat_map(|finding| &mut finding.anomalies)
+            .flat_map(|finding| &mut finding.violations)
         {
-            let cause = refusal(&evidence.history, anomaly);
-            anomaly.text.extend(cause);
+            let cause = refusal(&evidence.history, violation);
+            violation.text.extend(cause);
         }
     }
     let mut strict = disturbances(evidence);
     strict.retain(|fault| !fault.effect.lost_by_strict_mode.is_empty());
-    for anomaly in findings.iter_mut().flat_map(|finding| &mut finding.anomalies) {
-        let fault = strict.iter().rfind(|fault| Some(fault.began) <= anomaly.proven());
-        anomaly.text.extend(fault.map(strict_mode_cause));
+    for violation in findings.iter_mut().flat_map(|finding| &mut finding.violations) {
+        let fault = strict.iter().rfind(|fault| Some(fault.began) <= violation.proven());
+        violation.text.extend(fault.map(strict_mode_cause));
     }
 }
 
-/// Quotes the response to a failed update that the anomaly names, or that is the only source of a value that it names. The
+/// Quotes the response to a failed update that the violation names, or that is the only source of a value that it names. The
 /// description decides which responses are refusals, and it may be wrong.
-fn refusal(history: &History, anomaly: &Anomaly) -> Option<String> {
+fn refusal(history: &History, violation: &Violation) -> Option<String> {
     let is_named = |operation: &&Operation| {
-        anomaly.events.iter().any(|event| {
+        violation.events.iter().any(|event| {
             event.line == history.line(operation.invoke_event)
                 && *event == history.locate(operation.invoke_event)
         })

@@ -12,10 +12,10 @@ use evidence::history::{Event, NodeId, Source, Time};
 use evidence::text::log_lines::{is_logged_error, is_warning, printable, readable};
 use evidence::text::{count, names, seconds};
 
-use super::AnomalyCase;
+use super::ViolationCase;
 use super::counterexample::describe;
 use super::narrative::settings;
-use crate::finding::{Anomaly, DamageKind, Extent};
+use crate::finding::{DamageKind, Extent, Violation};
 
 /// The maximum number of faults, files or nodes that are named. The others are counted.
 const NAMED_MAX: usize = 3;
@@ -24,10 +24,10 @@ const QUOTE_CHARS: usize = 240;
 /// A refusal leaves nothing behind, so it is listed only from this time before the onset.
 const RECENT_NS: Time = 2_000_000_000;
 
-/// An anomaly with its surroundings.
+/// A violation with its surroundings.
 pub(super) struct Circumstances<'a> {
-    pub(super) case: &'a AnomalyCase<'a>,
-    pub(super) anomaly: &'a Anomaly,
+    pub(super) case: &'a ViolationCase<'a>,
+    pub(super) violation: &'a Violation,
     pub(super) extent: &'a Extent,
 }
 
@@ -37,8 +37,8 @@ impl Circumstances<'_> {
         let Some(&node) = self.extent.nodes.first() else { return Vec::new() };
         let error = self.last_error(node);
         let mut sentences = Vec::from_iter(self.milestones(node));
-        // The anomaly of a crash already quotes its message.
-        if let Some((at, text)) = error.filter(|_| self.anomaly.kind.damage_kind() != DamageKind::Crash) {
+        // The violation of a crash already quotes its message.
+        if let Some((at, text)) = error.filter(|_| self.violation.kind.damage_kind() != DamageKind::Crash) {
             sentences.push(format!(
                 "Last {} of {node}, by {}: {}",
                 if is_warning(text) { "warning" } else { "error" },
@@ -63,7 +63,7 @@ impl Circumstances<'_> {
         let Extent { ref nodes, onset_ns, proven_ns } = *self.extent;
         let near = self.near();
         let mut faults = Vec::from_iter(
-            self.case.faults.iter().filter(|fault| !fault.is_death() && fault.began <= proven_ns),
+            self.case.faults.iter().filter(|fault| !fault.is_unexpected_exit() && fault.began <= proven_ns),
         );
         faults.sort_by_key(|fault| {
             let hits = !fault.effect.is_empty() && fault.nodes.iter().any(|node| nodes.contains(node));
@@ -217,7 +217,7 @@ impl Circumstances<'_> {
         self.case.faults.iter().any(|fault| fault.began <= at && !fault.effect.removed.is_empty())
     }
 
-    /// Returns the fatal message or the last error of the process that the node had when the anomaly was proven.
+    /// Returns the fatal message or the last error of the process that the node had when the violation was proven.
     fn last_error(&self, node: NodeId) -> Option<(Time, &str)> {
         let evidence = self.case.evidence;
         let proven = self.extent.proven_ns;
@@ -230,12 +230,12 @@ impl Circumstances<'_> {
             .case
             .faults
             .iter()
-            .filter(|fault| !fault.is_death() && fault.effect.down.contains(&node))
+            .filter(|fault| !fault.is_unexpected_exit() && fault.effect.down.contains(&node))
             .map(|fault| fault.began);
         let started = boots.chain(kills).filter(|at| *at <= proven).max().unwrap_or(0);
         // A node has served despite its warnings before the first fault, such as those about the settings of the kernel.
         let first_fault =
-            self.case.faults.iter().find(|fault| !fault.is_death()).map_or(0, |fault| fault.began);
+            self.case.faults.iter().find(|fault| !fault.is_unexpected_exit()).map_or(0, |fault| fault.began);
         let errors = evidence.history.incidents().iter().filter_map(|(_, event)| match event {
             Event::NodeError { time, panic: false, text, .. } if *time < first_fault && is_warning(text) => {
                 None
@@ -245,7 +245,7 @@ impl Circumstances<'_> {
             {
                 Some((*time, &**text))
             }
-            Event::Death { time, node: of, cause, .. } if *of == node && !cause.is_empty() => {
+            Event::UnexpectedExit { time, node: of, cause, .. } if *of == node && !cause.is_empty() => {
                 Some((*time, &**cause))
             }
             _ => None,
@@ -255,7 +255,7 @@ impl Circumstances<'_> {
 
     /// Quotes the most frequent error of the clients during a stall. The errors of a node under a fault say nothing.
     fn client_error(&self) -> Option<String> {
-        let stall = self.anomaly.stall?;
+        let stall = self.violation.stall?;
         let mut errors = BTreeMap::<&str, usize>::new();
         for operation in self.case.evidence.history.operations() {
             if let (Some(reason), Some(node), Some(at)) =

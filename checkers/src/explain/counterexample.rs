@@ -1,6 +1,6 @@
-//! A counterexample: the operations and trace events that prove an anomaly.
+//! A counterexample: the operations and trace events that prove a violation.
 //!
-//! An anomaly refers to its events by file and line. But programs, pictures and bug reports need the operations and
+//! A violation refers to its events by file and line. But programs, pictures and bug reports need the operations and
 //! trace events themselves, so this module looks up these events in the evidence.
 
 use evidence::history::event_ref::lines_of;
@@ -9,9 +9,9 @@ use evidence::history::{Completion, EventRef, NodeId, Op, Operation, ProcessId, 
 use evidence::{Evidence, Observable};
 use serde::Serialize;
 
-use crate::finding::Anomaly;
+use crate::finding::Violation;
 
-/// The operations and trace events that prove an anomaly. In `findings.json`, the field `core` contains the
+/// The operations and trace events that prove a violation. In `findings.json`, the field `core` contains the
 /// counterexample.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Counterexample {
@@ -63,9 +63,9 @@ pub struct CoreEvent {
 }
 
 impl Counterexample {
-    /// Looks up the events of an anomaly in the evidence.
-    pub fn of(evidence: &Evidence, anomaly: &Anomaly) -> Counterexample {
-        let named: Vec<&EventRef> = anomaly.events.iter().collect();
+    /// Looks up the events of a violation in the evidence.
+    pub fn of(evidence: &Evidence, violation: &Violation) -> Counterexample {
+        let named: Vec<&EventRef> = violation.events.iter().collect();
         let history = &evidence.history;
         let named_lines = lines_of(history.name(), &named);
         let operation = |operation: &Operation| {

@@ -7,10 +7,10 @@ use evidence::text::plain::message;
 use evidence::text::{names, seconds};
 use serde::Serialize;
 
-use crate::explain::AnomalyCase;
+use crate::explain::ViolationCase;
 use crate::explain::circumstances::Circumstances;
 use crate::explain::narrative::capitalized;
-use crate::finding::{Anomaly, AnomalyKind, Finding, Harm, Symptom, ViolationForm, failures};
+use crate::finding::{Finding, Harm, Symptom, Violation, ViolationForm, ViolationKind, failures};
 
 /// What the evidence shows about one symptom.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -29,7 +29,7 @@ pub struct Diagnosis {
     pub faults: Vec<String>,
     /// The event that completes its proof.
     pub event: Option<EventRef>,
-    /// The finding of the checker, with only the first anomaly of this symptom.
+    /// The finding of the checker, with only the first violation of this symptom.
     #[serde(skip)]
     pub finding: Finding,
 }
@@ -58,11 +58,11 @@ pub fn diagnose(evidence: &Evidence, findings: &[Finding]) -> Vec<Vec<Diagnosis>
 
 /// Returns the symptoms of a failure that its headline names: the worst one, and beside two leaders also the loss of data.
 pub fn headline(failure: &[Diagnosis]) -> Vec<&Diagnosis> {
-    let with_harm = |harm| failure.iter().find(|symptom| symptom.anomaly().kind.harm() == harm);
-    let Some(worst) = failure.iter().min_by_key(|symptom| symptom.anomaly().kind.harm()) else {
+    let with_harm = |harm| failure.iter().find(|symptom| symptom.violation().kind.harm() == harm);
+    let Some(worst) = failure.iter().min_by_key(|symptom| symptom.violation().kind.harm()) else {
         return Vec::new();
     };
-    let second = match worst.anomaly().kind.harm() {
+    let second = match worst.violation().kind.harm() {
         Harm::LostWrites => with_harm(Harm::TwoLeaders),
         Harm::TwoLeaders => with_harm(Harm::LostCommits),
         _ => None,
@@ -71,16 +71,16 @@ pub fn headline(failure: &[Diagnosis]) -> Vec<&Diagnosis> {
 }
 
 impl Diagnosis {
-    fn of(evidence: &Evidence, Symptom { finding, anomaly, nodes, .. }: Symptom<'_>) -> Self {
-        let case = AnomalyCase::new(evidence, anomaly);
-        let extent = anomaly.extent.clone().unwrap_or_else(|| case.extent(anomaly));
-        let surroundings = Circumstances { case: &case, anomaly, extent: &extent };
+    fn of(evidence: &Evidence, Symptom { finding, violation, nodes, .. }: Symptom<'_>) -> Self {
+        let case = ViolationCase::new(evidence, violation);
+        let extent = violation.extent.clone().unwrap_or_else(|| case.extent(violation));
+        let surroundings = Circumstances { case: &case, violation, extent: &extent };
         let mut circumstances = surroundings.sentences();
-        let mut observed = anomaly.text.first().unwrap_or(&anomaly.title).clone();
-        let event = case.event_at(anomaly.at);
+        let mut observed = violation.text.first().unwrap_or(&violation.title).clone();
+        let event = case.event_at(violation.at);
         if let Some(event) = &event {
             let lacks_time =
-                anomaly.at != Some(event.at) && anomaly.stall.is_none() && evidence.history.has_times();
+                violation.at != Some(event.at) && violation.stall.is_none() && evidence.history.has_times();
             let time = if lacks_time { seconds(event.at) + ", " } else { String::new() };
             observed += &format!(" ({time}{})", event.event);
             for trace in &evidence.traces {
@@ -89,22 +89,22 @@ impl Diagnosis {
                 }
             }
         }
-        let replaced_leader = case.replaced_leader().filter(|_| anomaly.kind == AnomalyKind::StaleRead);
+        let replaced_leader = case.replaced_leader().filter(|_| violation.kind == ViolationKind::StaleRead);
         Self {
             checker: finding.checker.clone(),
-            title: anomaly.title.clone(),
+            title: violation.title.clone(),
             nodes,
             observed: message(&replaced_leader.unwrap_or_else(|| sentence(&observed))),
             circumstances: circumstances.iter().map(|line| message(line)).collect(),
             faults: surroundings.faults(),
             event: event.map(|event| event.event),
-            finding: Finding { anomalies: vec![anomaly.clone()], ..finding.clone() },
+            finding: Finding { violations: vec![violation.clone()], ..finding.clone() },
         }
     }
 
     /// Returns where the symptom is in time.
     pub fn moments(&self, evidence: &Evidence) -> Moments {
-        let case = AnomalyCase::new(evidence, self.anomaly());
+        let case = ViolationCase::new(evidence, self.violation());
         // States are compared only now and then, so they may have diverged at any time.
         let has_time = self.finding.violation_form != ViolationForm::DifferenceAtTheEnd;
         Moments {
@@ -118,9 +118,9 @@ impl Diagnosis {
         }
     }
 
-    /// Returns the first anomaly of the symptom.
-    pub fn anomaly(&self) -> &Anomaly {
-        &self.finding.anomalies[0]
+    /// Returns the first violation of the symptom.
+    pub fn violation(&self) -> &Violation {
+        &self.finding.violations[0]
     }
 
     /// Returns the title, the nodes and the checker: `stale read on n1 (failed check: linearizable)`.
@@ -135,16 +135,16 @@ impl Diagnosis {
     }
 }
 
-/// Adds the extent to each violation and death.
+/// Adds the extent to each violation and unexpected exit.
 pub(crate) fn locate(evidence: &Evidence, findings: &mut [Finding]) {
     for finding in findings {
-        for anomaly in finding.anomalies.iter_mut().filter(|anomaly| anomaly.kind.is_symptom()) {
-            let mut extent = AnomalyCase::new(evidence, anomaly).extent(anomaly);
+        for violation in finding.violations.iter_mut().filter(|violation| violation.kind.is_symptom()) {
+            let mut extent = ViolationCase::new(evidence, violation).extent(violation);
             // States are compared only now and then, so they may have diverged at any time.
             if finding.violation_form == ViolationForm::DifferenceAtTheEnd {
                 extent.onset_ns = 0;
             }
-            anomaly.extent = Some(extent);
+            violation.extent = Some(extent);
         }
     }
 }
@@ -153,7 +153,7 @@ pub(crate) fn locate(evidence: &Evidence, findings: &mut [Finding]) {
 pub(crate) fn order(evidence: &Evidence, findings: &mut [Finding], pair: [&str; 2]) {
     let violated = |checker: &str| {
         let finding = findings.iter().position(|finding| finding.checker == checker)?;
-        Some((finding, completed_at(evidence, findings[finding].anomalies.first()?)?))
+        Some((finding, completed_at(evidence, findings[finding].violations.first()?)?))
     };
     if let (Some((first, at)), Some((second, earlier))) = (violated(pair[0]), violated(pair[1]))
         && first < second
@@ -168,11 +168,12 @@ pub(crate) fn order(evidence: &Evidence, findings: &mut [Finding], pair: [&str; 
 pub(crate) fn refine_kinds(evidence: &Evidence, findings: &mut [Finding]) {
     for finding in findings {
         let mut is_refined = false;
-        for (position, anomaly) in finding.anomalies.iter_mut().enumerate() {
-            if anomaly.kind == AnomalyKind::StaleReadOrLostWrite
-                && AnomalyCase::new(evidence, anomaly).replaced_leader().is_some()
+        for (position, violation) in finding.violations.iter_mut().enumerate() {
+            if violation.kind == ViolationKind::StaleReadOrLostWrite
+                && ViolationCase::new(evidence, violation).replaced_leader().is_some()
             {
-                (anomaly.kind, anomaly.title) = (AnomalyKind::StaleRead, AnomalyKind::StaleRead.title());
+                (violation.kind, violation.title) =
+                    (ViolationKind::StaleRead, ViolationKind::StaleRead.title());
                 is_refined |= position == 0;
             }
         }
@@ -182,9 +183,9 @@ pub(crate) fn refine_kinds(evidence: &Evidence, findings: &mut [Finding]) {
     }
 }
 
-/// Returns the time of the last event of an anomaly.
-pub fn completed_at(evidence: &Evidence, anomaly: &Anomaly) -> Option<Time> {
-    let (history, named) = (&evidence.history, Vec::from_iter(&anomaly.events));
+/// Returns the time of the last event of a violation.
+pub fn completed_at(evidence: &Evidence, violation: &Violation) -> Option<Time> {
+    let (history, named) = (&evidence.history, Vec::from_iter(&violation.events));
     let lines = lines_of(history.name(), &named);
     let of_history = history.recorded().filter(|(index, _)| lines.contains(&history.line(*index)));
     let of_traces = evidence.traces.iter().flat_map(|trace| trace.named(&named));

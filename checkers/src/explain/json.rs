@@ -6,12 +6,12 @@ use evidence::{Evidence, Exception};
 use serde::Serialize;
 
 use super::counterexample::Counterexample;
-use crate::finding::{Anomaly, Doubt, Finding, NotChecked, Verdict, not_checked, verdict};
+use crate::finding::{Doubt, Finding, NotChecked, Verdict, Violation, not_checked, verdict};
 
 /// The version of `findings.json`.
 const FORMAT: u32 = 1;
 
-/// Returns the text of `findings.json`. The file contains the findings. The field `core` of each anomaly contains the
+/// Returns the text of `findings.json`. The file contains the findings. The field `core` of each violation contains the
 /// counterexample.
 pub fn to_json(findings: &[Finding], evidence: &Evidence) -> String {
     #[derive(Serialize)]
@@ -32,20 +32,22 @@ pub fn to_json(findings: &[Finding], evidence: &Evidence) -> String {
         doubts: &'a [Doubt],
         #[serde(skip_serializing_if = "BTreeMap::is_empty")]
         exceptions: &'a BTreeMap<Exception, usize>,
-        anomalies: Vec<AnomalyWithCore<'a>>,
+        #[serde(rename = "anomalies")]
+        violations: Vec<ViolationWithCore<'a>>,
         checked: &'a BTreeMap<String, u64>,
     }
     #[derive(Serialize)]
-    struct AnomalyWithCore<'a> {
+    struct ViolationWithCore<'a> {
         #[serde(flatten)]
-        anomaly: &'a Anomaly,
+        violation: &'a Violation,
         core: Counterexample,
     }
     let mut entries = Vec::new();
     for finding in findings {
-        let Finding { checker, summary, doubts, exceptions, anomalies, checked, .. } = finding;
-        let with_core = |anomaly| AnomalyWithCore { anomaly, core: Counterexample::of(evidence, anomaly) };
-        let anomalies = anomalies.iter().map(with_core).collect();
+        let Finding { checker, summary, doubts, exceptions, violations, checked, .. } = finding;
+        let with_core =
+            |violation| ViolationWithCore { violation, core: Counterexample::of(evidence, violation) };
+        let violations = violations.iter().map(with_core).collect();
         entries.push(FindingWithCores {
             checker,
             verdict: finding.verdict(),
@@ -53,7 +55,7 @@ pub fn to_json(findings: &[Finding], evidence: &Evidence) -> String {
             opportunities: finding.opportunities,
             doubts,
             exceptions,
-            anomalies,
+            violations,
             checked,
         });
     }

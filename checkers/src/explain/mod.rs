@@ -17,7 +17,7 @@ use evidence::{Evidence, Observable};
 
 use crate::explain::counterexample::{CoreEvent, CoreOperation, Counterexample};
 use crate::explain::diagnosis::diagnose;
-use crate::finding::{Anomaly, AnomalyKind, Checker, DamageKind, Extent, Finding, Stall, Verdict};
+use crate::finding::{Checker, DamageKind, Extent, Finding, Stall, Verdict, Violation, ViolationKind};
 
 pub(crate) mod cause;
 mod circumstances;
@@ -32,9 +32,9 @@ pub use counterexample::describe;
 pub use diagnosis::Moments;
 pub use json::to_json;
 
-/// The time between the start of the timeline and the first event of the anomaly.
+/// The time between the start of the timeline and the first event of the violation.
 const LEAD_NS: Time = 500_000_000;
-/// The maximum length of the period that contains the anomaly and the last election before it.
+/// The maximum length of the period that contains the violation and the last election before it.
 pub(crate) const PERIOD_MAX_NS: Time = 10_000_000_000;
 /// An operation that takes longer than this time has two lines in the timeline: one for its start and one for its end.
 const LONG_NS: Time = 50_000_000;
@@ -81,13 +81,13 @@ pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding],
         section("Failures, and what followed from each (select one with --symptom NUMBER)", list);
     }
     section("What happened", narrative::long(evidence));
-    let (anomaly, name) = (diagnosis.anomaly(), &diagnosis.checker);
-    let case = AnomalyCase::new(evidence, anomaly);
+    let (violation, name) = (diagnosis.violation(), &diagnosis.checker);
+    let case = ViolationCase::new(evidence, violation);
     // The first line of a crash has its message and its place. The rest is mostly a stack, which would hide the events.
-    let mut proof = anomaly.text.clone();
-    let is_crash = anomaly.kind.damage_kind() == DamageKind::Crash && !proof.is_empty();
+    let mut proof = violation.text.clone();
+    let is_crash = violation.kind.damage_kind() == DamageKind::Crash && !proof.is_empty();
     let log = if is_crash { proof.split_off(1) } else { Vec::new() };
-    section(&format!("Evidence ({name}: {})", anomaly.title), proof);
+    section(&format!("Evidence ({name}: {})", violation.title), proof);
     let (from, until) = (seconds(case.from), seconds(case.until));
     // Of another tool's history, only the operations are read, so nothing is known about its faults and leaders.
     if !evidence.history.is_imported() {
@@ -102,13 +102,13 @@ pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding],
     text
 }
 
-/// An anomaly, with the faults and the leaders of its run.
-pub(crate) struct AnomalyCase<'a> {
+/// A violation, with the faults and the leaders of its run.
+pub(crate) struct ViolationCase<'a> {
     evidence: &'a Evidence,
     core: Counterexample,
-    /// The deaths and panics that belong to the anomaly.
+    /// The unexpected exits and panics that belong to the violation.
     incidents: Vec<CaseEvent>,
-    /// Whether the anomaly is an answer that is only old. Other answers do not show that the node read its own state.
+    /// Whether the violation is an answer that is only old. Other answers do not show that the node read its own state.
     is_stale_read: bool,
     /// The time without progress, for a violation of liveness.
     stall: Option<Stall>,
@@ -118,7 +118,7 @@ pub(crate) struct AnomalyCase<'a> {
     until: Time,
 }
 
-/// An event of an anomaly.
+/// An event of a violation.
 #[derive(Clone)]
 pub(crate) struct CaseEvent {
     pub(crate) at: Time,
@@ -129,7 +129,7 @@ pub(crate) struct CaseEvent {
 /// The importance of a line of the timeline. If there are too many lines, the least important ones are left out.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
-    Anomaly,
+    Violation,
     FaultOrLeader,
     Other,
 }
@@ -159,23 +159,23 @@ fn folded(lines: Vec<TimelineLine>) -> Vec<TimelineLine> {
     kept
 }
 
-impl<'a> AnomalyCase<'a> {
-    pub(crate) fn new(evidence: &'a Evidence, anomaly: &Anomaly) -> Self {
-        let core = Counterexample::of(evidence, anomaly);
+impl<'a> ViolationCase<'a> {
+    pub(crate) fn new(evidence: &'a Evidence, violation: &Violation) -> Self {
+        let core = Counterexample::of(evidence, violation);
         let mut times = core.times();
         let incidents = evidence.history.incidents().iter().filter_map(|(index, event)| {
-            let (Event::Death { time, node, .. }
+            let (Event::UnexpectedExit { time, node, .. }
             | Event::NodeError { time, node, .. }
             | Event::ChildCrash { time, node, .. }) = *event
             else {
                 return None;
             };
             let event = evidence.history.locate(*index);
-            anomaly.events.contains(&event).then_some(CaseEvent { at: time, node: Some(node), event })
+            violation.events.contains(&event).then_some(CaseEvent { at: time, node: Some(node), event })
         });
         let incidents = incidents.collect::<Vec<_>>();
         times.extend(incidents.iter().map(|incident| incident.at));
-        let stall = anomaly.stall;
+        let stall = violation.stall;
         times.extend(stall.iter().flat_map(|stall| [stall.from, stall.until]));
         let last = evidence.history.last_time();
         let first = times.iter().copied().min().unwrap_or(0);
@@ -184,16 +184,17 @@ impl<'a> AnomalyCase<'a> {
         // Otherwise, any leaders in the traces are too unreliable to be reported.
         let leaders =
             if evidence.shows(Observable::Leader) { leadership_intervals(evidence) } else { Vec::new() };
-        let (is_stale_read, from) = (anomaly.kind == AnomalyKind::StaleRead, first.saturating_sub(LEAD_NS));
+        let (is_stale_read, from) =
+            (violation.kind == ViolationKind::StaleRead, first.saturating_sub(LEAD_NS));
         Self { evidence, core, incidents, is_stale_read, stall, faults, leaders, from, until }
     }
 
-    /// Returns the last event of the anomaly, which completes the proof of the violation.
+    /// Returns the last event of the violation, which completes the proof of the violation.
     pub(crate) fn last_event(&self) -> Option<CaseEvent> {
         self.events().max_by_key(|event| event.at)
     }
 
-    /// Returns the event of the anomaly at the given time, or else its last event.
+    /// Returns the event of the violation at the given time, or else its last event.
     pub(crate) fn event_at(&self, at: Option<Time>) -> Option<CaseEvent> {
         self.events().filter(|event| Some(event.at) == at).last().or_else(|| self.last_event())
     }
@@ -232,7 +233,7 @@ impl<'a> AnomalyCase<'a> {
         Some((last.completed_ns?, format!("acknowledged: {}{}", last.text, last.op.on_key())))
     }
 
-    /// Returns the last leader that was elected before the anomaly was complete.
+    /// Returns the last leader that was elected before the violation was complete.
     pub(crate) fn last_election(&self) -> Option<&LeadershipInterval> {
         let (_, at) = self.period_from_onset().or(self.last_event().map(|last| (0, last.at)))?;
         self.leaders.iter().filter(|interval| interval.from <= at).max_by_key(|interval| interval.from)
@@ -244,19 +245,19 @@ impl<'a> AnomalyCase<'a> {
         Some((onset.saturating_sub(LEAD_NS), self.until.min(onset.saturating_add(PERIOD_MAX_NS / 2))))
     }
 
-    /// Returns the period that contains the anomaly and the last election before the anomaly. Returns `None` if the
-    /// anomaly refers to no events.
+    /// Returns the period that contains the violation and the last election before the violation. Returns `None` if the
+    /// violation refers to no events.
     pub(crate) fn period(&self) -> Option<(Time, Time)> {
         let until = self.last_event()?.at;
         // If a write was lost long after it was acknowledged, the whole period would be too long to show. So the period
-        // covers at most the last `PERIOD_MAX_NS` before the end of the anomaly.
+        // covers at most the last `PERIOD_MAX_NS` before the end of the violation.
         let first = self.from.saturating_add(LEAD_NS).max(until.saturating_sub(PERIOD_MAX_NS)).min(until);
         let election = self.last_election().map(|leader| leader.from);
         let election = election.filter(|from| until - from <= PERIOD_MAX_NS);
         Some((election.map_or(first, |from| from.min(first)), until))
     }
 
-    /// Returns the nodes that took part in the anomaly.
+    /// Returns the nodes that took part in the violation.
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
         let of_traces = self.core.trace.iter().map(|event| event.node);
         // Of the nodes that answered clients, only the node that answered the last read or watch is included, because
@@ -267,7 +268,7 @@ impl<'a> AnomalyCase<'a> {
         Vec::from_iter(of_traces.chain(reader).collect::<BTreeSet<_>>())
     }
 
-    /// Returns the nodes on which a fault can have caused the anomaly. The nodes that acknowledged the newer values are not
+    /// Returns the nodes on which a fault can have caused the violation. The nodes that acknowledged the newer values are not
     /// involved in a stale read.
     pub(crate) fn involved(&self) -> Vec<NodeId> {
         if self.is_stale_read {
@@ -279,21 +280,21 @@ impl<'a> AnomalyCase<'a> {
         self.events().filter_map(|event| event.node).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// Returns where and when the anomaly occurred.
-    fn extent(&self, anomaly: &Anomaly) -> Extent {
+    /// Returns where and when the violation occurred.
+    fn extent(&self, violation: &Violation) -> Extent {
         let mut onset_ns = self.events().map(|event| event.at).min().unwrap_or(0);
-        let shown_by = self.event_at(anomaly.at).and_then(|event| event.node);
+        let shown_by = self.event_at(violation.at).and_then(|event| event.node);
         let mut nodes = self.involved();
         if let Some(stall) = self.stall {
             onset_ns = stall.from;
-        } else if let (Some(at), Some(node)) = (anomaly.at, shown_by) {
+        } else if let (Some(at), Some(node)) = (violation.at, shown_by) {
             // One step of one node is wrong, and the earlier events only prove that. But what a node lacks after a restart,
             // it lost when it went down.
             let restart = self
                 .faults
                 .iter()
                 .rfind(|fault| fault.effect.down.contains(&node) && (onset_ns..=at).contains(&fault.began));
-            if anomaly.kind.damage_kind() == DamageKind::State {
+            if violation.kind.damage_kind() == DamageKind::State {
                 onset_ns = restart.map_or(at, |fault| fault.began);
             }
             nodes = vec![node];
@@ -301,7 +302,7 @@ impl<'a> AnomalyCase<'a> {
         if nodes.is_empty() {
             nodes.clone_from(&self.evidence.expectations.nodes);
         }
-        if anomaly.kind.damage_kind() == DamageKind::Outage {
+        if violation.kind.damage_kind() == DamageKind::Outage {
             // The nodes without a fault should have served, above all their leader.
             let leader = self.leaders_between(self.until, self.until).pop().map(|leader| leader.node);
             nodes.sort_by_key(|&node| (self.is_under_fault(node, self.until), Some(node) != leader));
@@ -323,18 +324,18 @@ impl<'a> AnomalyCase<'a> {
         leaders
     }
 
-    /// Describes the state of the cluster at the last event of the anomaly.
+    /// Describes the state of the cluster at the last event of the violation.
     fn state(&self) -> Vec<String> {
         let (at, mut lines) = (self.until, Vec::new());
         for fault in self.faults.iter().filter(|fault| fault.touches(at, at)) {
             let since = seconds(fault.began);
-            lines.push(match fault.is_death() {
+            lines.push(match fault.is_unexpected_exit() {
                 true => format!("{} was down since {since}: it had exited on its own", fault.nodes[0]),
                 false => format!("{} was in force since {since}", fault.label()),
             });
         }
         if lines.is_empty() {
-            let faults = self.faults.iter().filter(|fault| !fault.is_death());
+            let faults = self.faults.iter().filter(|fault| !fault.is_unexpected_exit());
             let healed = faults.filter_map(|fault| Some((fault.ended.filter(|ended| *ended <= at)?, fault)));
             lines.push(match healed.max_by_key(|(ended, _)| *ended) {
                 Some((ended, last)) => format!(
@@ -378,7 +379,7 @@ impl<'a> AnomalyCase<'a> {
         let led = self.leaders_between(self.from, self.from).into_iter();
         let led = led.map(|led| (led.from, format!("{} leads{}", led.node, led.term_after(" term "))));
         let in_force = self.faults.iter().filter(|fault| fault.touches(self.from, self.from));
-        let in_force = in_force.map(|fault| match fault.is_death() {
+        let in_force = in_force.map(|fault| match fault.is_unexpected_exit() {
             true => (fault.began, format!("{} exits on its own", fault.nodes[0])),
             false => (fault.began, format!("FAULT {}", fault.label())),
         });
@@ -399,7 +400,7 @@ impl<'a> AnomalyCase<'a> {
                     if *action == FaultAction::Inject { (began, "FAULT") } else { (time, "healed:") };
                 Some((*at, format!("{what} {fault} of {}{doubt}", joined(nodes, "+"))))
             }
-            Event::Death { time, node, .. } => Some((*time, format!("{node} exits on its own"))),
+            Event::UnexpectedExit { time, node, .. } => Some((*time, format!("{node} exits on its own"))),
             Event::ChildCrash { time, node, .. } => Some((*time, format!("a process of {node} crashes"))),
             Event::Spin { began, node, .. } => Some((*began, format!("{node} begins to spin"))),
             Event::NodeError { time, node, panic: true, .. } => Some((*time, format!("{node} panics"))),
@@ -442,7 +443,7 @@ impl<'a> AnomalyCase<'a> {
         for (place, event) in self.evidence.events() {
             let (node, at) = (place.node(), self.evidence.time(place));
             let text = match event {
-                // The events of the anomaly are added below, with their line numbers.
+                // The events of the violation are added below, with their line numbers.
                 _ if self.core.trace.iter().any(|event| event.node == node && event.time_ns == at) => {
                     continue;
                 }
@@ -463,7 +464,7 @@ impl<'a> AnomalyCase<'a> {
             lines.push((Rank::Other, at, text));
         }
         for CoreEvent { node, time_ns, event, line, .. } in &self.core.trace {
-            lines.push((Rank::Anomaly, *time_ns, format!("{node} {event}   ◀ line {line} of its trace")));
+            lines.push((Rank::Violation, *time_ns, format!("{node} {event}   ◀ line {line} of its trace")));
         }
         lines
     }
@@ -476,10 +477,10 @@ impl<'a> AnomalyCase<'a> {
             let ended =
                 operation.completed_ns.filter(|_| matches!(operation.completion, Some(Completion::Ok(_))));
             if ended.is_none_or(|ended| ended - invoked_ns > LONG_NS) {
-                lines.push((Rank::Anomaly, *invoked_ns, format!("{client} requests: {text}{key}")));
+                lines.push((Rank::Violation, *invoked_ns, format!("{client} requests: {text}{key}")));
             }
             lines.extend(
-                ended.map(|at| (Rank::Anomaly, at, format!("{client}: {text}{key}   ◀ acknowledged"))),
+                ended.map(|at| (Rank::Violation, at, format!("{client}: {text}{key}   ◀ acknowledged"))),
             );
         }
         lines

@@ -12,13 +12,13 @@ use evidence::history::{Completion, NodeId, OpKind, Reply, Time};
 use evidence::text::seconds;
 use evidence::timeline::LeadershipInterval;
 
-use super::AnomalyCase;
+use super::ViolationCase;
 use crate::explain::counterexample::CoreOperation;
 
 /// The maximum delay between an election and the time when the harness reads the log line that shows the election.
 pub(super) const LOG_DELAY: Duration = Duration::from_millis(50);
 
-impl AnomalyCase<'_> {
+impl ViolationCase<'_> {
     /// Explains in two sentences why a replaced leader gave a stale answer to a read. Returns `None` if the evidence
     /// does not show that a replaced leader caused the stale answer.
     pub(crate) fn replaced_leader(&self) -> Option<String> {
@@ -80,7 +80,7 @@ impl AnomalyCase<'_> {
         new.term > old.term && new.from >= old.from && !self.voters(new).is_empty()
     }
 
-    /// Returns whether the anomaly breaks the rules for reads of a system that uses Raft.
+    /// Returns whether the violation breaks the rules for reads of a system that uses Raft.
     fn breaks_rules_for_reads(&self) -> bool {
         self.is_stale_read && self.evidence.shows(Observable::DurableTerm)
     }

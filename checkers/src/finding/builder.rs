@@ -1,34 +1,34 @@
-//! Collects the anomalies of a checker that judges the objects of a history one after the other.
+//! Collects the violations of a checker that judges the objects of a history one after the other.
 
 use evidence::history::{History, ONLY_KEY, Operation};
 use evidence::text::count;
 
-use super::{ANOMALIES_MAX, Anomaly, AnomalyKind, Finding, Opportunities, UnknownReason};
+use super::{Finding, Opportunities, UnknownReason, VIOLATIONS_MAX, Violation, ViolationKind};
 
-/// The maximum number of operations that an anomaly lists.
+/// The maximum number of operations that a violation lists.
 const LISTED_MAX: usize = 8;
 
 /// The results of a checker so far.
 pub(crate) struct FindingBuilder<'a> {
     /// The history that is judged.
     pub(crate) history: &'a History,
-    /// The first anomalies, and the first one of each kind.
-    anomalies: Vec<Anomaly>,
-    /// The number of anomalies, including those that are not in the list.
+    /// The first violations, and the first one of each kind.
+    violations: Vec<Violation>,
+    /// The number of violations, including those that are not in the list.
     total: usize,
     /// The first reason why the history could not be judged completely.
     undecided: Option<String>,
     /// The objects for which a search used up its budget.
-    unfinished: Vec<Anomaly>,
+    unfinished: Vec<Violation>,
     checked: Vec<(&'static str, usize)>,
 }
 
 impl<'a> FindingBuilder<'a> {
-    /// Starts without anomalies.
+    /// Starts without violations.
     pub(crate) fn new(history: &'a History) -> FindingBuilder<'a> {
         FindingBuilder {
             history,
-            anomalies: Vec::new(),
+            violations: Vec::new(),
             total: 0,
             undecided: None,
             unfinished: Vec::new(),
@@ -36,16 +36,17 @@ impl<'a> FindingBuilder<'a> {
         }
     }
 
-    /// Adds an anomaly that the operations in `proof` prove. `text` is called only if the anomaly is listed. It returns a
+    /// Adds a violation that the operations in `proof` prove. `text` is called only if the violation is listed. It returns a
     /// headline that is understandable on its own, and after it any further lines.
-    pub(crate) fn anomaly(
+    pub(crate) fn violation(
         &mut self,
-        kind: AnomalyKind,
+        kind: ViolationKind,
         proof: &[&Operation],
         text: &dyn Fn() -> Vec<String>,
     ) {
         self.total += 1;
-        if self.anomalies.len() >= ANOMALIES_MAX && self.anomalies.iter().any(|listed| listed.kind == kind) {
+        if self.violations.len() >= VIOLATIONS_MAX && self.violations.iter().any(|listed| listed.kind == kind)
+        {
             return;
         }
         let mut text = text();
@@ -62,26 +63,26 @@ impl<'a> FindingBuilder<'a> {
         let more = indexes.len() - listed.len();
         let more = (more > 0).then(|| format!("  … and {}", count(more, "more operation")));
         text.splice(1..1, listed.iter().map(|operation| self.history.row(operation)).chain(more));
-        // One defect can cause thousands of anomalies of one kind, so the list begins with one of each kind.
+        // One defect can cause thousands of violations of one kind, so the list begins with one of each kind.
         let is_repeated =
-            |at: &usize| self.anomalies[..*at].iter().any(|other| other.kind == self.anomalies[*at].kind);
-        let is_new = self.anomalies.iter().all(|listed| listed.kind != kind);
+            |at: &usize| self.violations[..*at].iter().any(|other| other.kind == self.violations[*at].kind);
+        let is_new = self.violations.iter().all(|listed| listed.kind != kind);
         let position =
-            (0..self.anomalies.len()).find(is_repeated).filter(|_| is_new).unwrap_or(self.anomalies.len());
-        self.anomalies.insert(position, Anomaly::new(kind, text, self.history.places(&listed)));
+            (0..self.violations.len()).find(is_repeated).filter(|_| is_new).unwrap_or(self.violations.len());
+        self.violations.insert(position, Violation::new(kind, text, self.history.places(&listed)));
     }
 
-    /// Adds the result of a search: no anomaly, a violation, or an anomaly of the kind [`AnomalyKind::Undecided`].
-    pub(crate) fn add(&mut self, result: Option<Anomaly>) {
-        let Some(anomaly) = result else { return };
-        if anomaly.kind == AnomalyKind::Undecided {
-            return self.unfinished.push(anomaly);
+    /// Adds the result of a search: no violation, a violation, or a violation of the kind [`ViolationKind::Undecided`].
+    pub(crate) fn add(&mut self, result: Option<Violation>) {
+        let Some(violation) = result else { return };
+        if violation.kind == ViolationKind::Undecided {
+            return self.unfinished.push(violation);
         }
         self.total += 1;
-        self.anomalies.push(anomaly);
+        self.violations.push(violation);
     }
 
-    /// Records that a part of the history cannot be judged. The reason becomes the summary if there is no anomaly.
+    /// Records that a part of the history cannot be judged. The reason becomes the summary if there is no violation.
     pub(crate) fn undecided(&mut self, reason: &str) {
         self.undecided.get_or_insert_with(|| reason.to_owned());
     }
@@ -91,7 +92,7 @@ impl<'a> FindingBuilder<'a> {
         self.undecided(&format!("line {}: {reason}", self.history.line(operation.invoke_event)));
     }
 
-    /// Returns the number of anomalies.
+    /// Returns the number of violations.
     pub(crate) fn total(&self) -> usize {
         self.total
     }
@@ -101,11 +102,11 @@ impl<'a> FindingBuilder<'a> {
         self.checked.push((what, number));
     }
 
-    /// Returns the finding. `valid` is the summary if everything was judged and there is no anomaly. Judging these
+    /// Returns the finding. `valid` is the summary if everything was judged and there is no violation. Judging these
     /// operations is the purpose of a history, so a history without an opportunity has tested too little.
     pub(crate) fn finish(mut self, checker: &str, opportunities: Opportunities<'_>, valid: &str) -> Finding {
         let mut finding = if self.total > 0 {
-            Finding::new(opportunities, self.anomalies, valid).of_total(self.total)
+            Finding::new(opportunities, self.violations, valid).of_total(self.total)
         } else if let Some(reason) = self.undecided {
             Finding::unknown(UnknownReason::Undecided, reason)
         } else if opportunities.count == 0 {
@@ -115,8 +116,8 @@ impl<'a> FindingBuilder<'a> {
             )
         } else if let Some(first) = self.unfinished.first() {
             let summary = format!("{} undecided: {}", count(self.unfinished.len(), "key"), first.text[0]);
-            self.unfinished.truncate(ANOMALIES_MAX);
-            Finding { anomalies: self.unfinished, ..Finding::unknown(UnknownReason::Undecided, summary) }
+            self.unfinished.truncate(VIOLATIONS_MAX);
+            Finding { violations: self.unfinished, ..Finding::unknown(UnknownReason::Undecided, summary) }
         } else {
             Finding::new(opportunities, Vec::new(), valid)
         };

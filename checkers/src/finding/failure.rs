@@ -1,4 +1,4 @@
-//! Groups the violations and deaths of a run into failures.
+//! Groups the violations and unexpected exits of a run into failures.
 //!
 //! One bug often violates many rules: a node forgets its term, so a term has two leaders, so a write is lost, so a node
 //! panics. Each of these is a *symptom*. A *failure* is a leading symptom with those that can be its consequences.
@@ -9,12 +9,12 @@
 use evidence::history::{NodeId, Time};
 use serde::{Deserialize, Serialize};
 
-use super::{Anomaly, AnomalyKind, DamageKind, Finding};
+use super::{DamageKind, Finding, Violation, ViolationKind};
 
-/// Where and when an anomaly occurred.
+/// Where and when a violation occurred.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extent {
-    /// The affected nodes, beginning with the one that showed the anomaly. All nodes for an outage.
+    /// The affected nodes, beginning with the one that showed the violation. All nodes for an outage.
     pub nodes: Vec<NodeId>,
     /// The earliest time at which it can have begun, such as that of the lost write or of the last progress; 0 if it is unknown.
     pub onset_ns: Time,
@@ -22,13 +22,13 @@ pub struct Extent {
     pub proven_ns: Time,
 }
 
-/// The anomalies of one checker that have the same kind and identity.
+/// The violations of one checker that have the same kind and identity.
 #[derive(Clone, Debug)]
 pub struct Symptom<'a> {
     /// The finding that contains them.
     pub finding: &'a Finding,
     /// The one that was proven first.
-    pub anomaly: &'a Anomaly,
+    pub violation: &'a Violation,
     /// The nodes that any of them affects.
     pub nodes: Vec<NodeId>,
     /// When the last one was proven.
@@ -48,8 +48,8 @@ pub fn failures(findings: &[Finding]) -> Vec<Vec<Symptom<'_>>> {
         failures.push(failure);
     }
     failures.sort_by_key(|failure| {
-        let worst = failure.iter().map(|symptom| symptom.anomaly.kind.harm()).min();
-        (worst, failure[0].anomaly.proven())
+        let worst = failure.iter().map(|symptom| symptom.violation.kind.harm()).min();
+        (worst, failure[0].violation.proven())
     });
     failures
 }
@@ -61,9 +61,9 @@ pub fn failures(findings: &[Finding]) -> Vec<Vec<Symptom<'_>>> {
 fn next_lead(symptoms: &[Symptom<'_>]) -> usize {
     let mut lead = symptoms.iter().position(|symptom| symptom.can_lead(symptoms)).unwrap_or(0);
     // Two checkers notice a lost term, and the order of their findings differs between runs too. So their names decide.
-    if symptoms[lead].anomaly.kind == AnomalyKind::TermLostAtARestart {
+    if symptoms[lead].violation.kind == ViolationKind::TermLostAtARestart {
         for (position, other) in symptoms.iter().enumerate() {
-            if other.anomaly.kind == AnomalyKind::TermLostAtARestart
+            if other.violation.kind == ViolationKind::TermLostAtARestart
                 && other.finding.checker < symptoms[lead].finding.checker
                 && other.can_lead(symptoms)
             {
@@ -78,15 +78,16 @@ fn next_lead(symptoms: &[Symptom<'_>]) -> usize {
 fn symptoms(findings: &[Finding]) -> Vec<Symptom<'_>> {
     let mut symptoms = Vec::new();
     for finding in findings {
-        let mut rest = Vec::from_iter(finding.anomalies.iter().filter(|anomaly| anomaly.kind.is_symptom()));
-        rest.sort_by_key(|anomaly| anomaly.kind);
+        let mut rest =
+            Vec::from_iter(finding.violations.iter().filter(|violation| violation.kind.is_symptom()));
+        rest.sort_by_key(|violation| violation.kind);
         while let Some(&first) = rest.first() {
             let mut same = Vec::from_iter(
                 rest.extract_if(.., |other| other.kind == first.kind && other.identity == first.identity),
             );
-            same.sort_by_key(|anomaly| anomaly.proven());
-            let mut symptom = Symptom { finding, anomaly: same[0], nodes: Vec::new(), until: 0 };
-            for extent in same.iter().flat_map(|anomaly| &anomaly.extent) {
+            same.sort_by_key(|violation| violation.proven());
+            let mut symptom = Symptom { finding, violation: same[0], nodes: Vec::new(), until: 0 };
+            for extent in same.iter().flat_map(|violation| &violation.extent) {
                 symptom.nodes.extend(&extent.nodes);
                 symptom.until = extent.proven_ns;
             }
@@ -99,9 +100,9 @@ fn symptoms(findings: &[Finding]) -> Vec<Symptom<'_>> {
 }
 
 impl Symptom<'_> {
-    /// Returns the onset of the first anomaly, and the time at which it was proven.
+    /// Returns the onset of the first violation, and the time at which it was proven.
     pub fn period(&self) -> Option<(Time, Time)> {
-        self.anomaly.extent.as_ref().map(|extent| (extent.onset_ns, extent.proven_ns))
+        self.violation.extent.as_ref().map(|extent| (extent.onset_ns, extent.proven_ns))
     }
 
     /// Returns whether this symptom can also be the cause of each one that can have caused it.
@@ -122,7 +123,7 @@ impl Symptom<'_> {
         // An unknown onset must not cover every earlier crash and election of the run.
         let needs_proof = onset == 0
             && matches!(
-                other.anomaly.kind.damage_kind(),
+                other.violation.kind.damage_kind(),
                 DamageKind::Crash | DamageKind::Timer | DamageKind::Election
             );
         other_proven >= if needs_proof { proven } else { onset }
@@ -136,7 +137,7 @@ impl Symptom<'_> {
             self.nodes == other.nodes || other.nodes.iter().any(|node| self.nodes.contains(node));
         let has_all_nodes = other.nodes.iter().all(|node| self.nodes.contains(node));
         let overlaps = other.period().is_some_and(|(onset, _)| onset <= self.until);
-        let is_possible = match (self.anomaly.kind.damage_kind(), other.anomaly.kind.damage_kind()) {
+        let is_possible = match (self.violation.kind.damage_kind(), other.violation.kind.damage_kind()) {
             // Replication spreads a damaged state. Elections, outages and bounds concern the whole cluster.
             (State, _)
             | (Timer | Election, Election)

@@ -4,7 +4,7 @@
 //! The first broken rule, such as a campaign without a PreVote majority, tells a developer where to look. But what a reader must
 //! not miss is that writes were lost. The rank only orders a report, and never changes a verdict.
 
-use super::AnomalyKind;
+use super::ViolationKind;
 
 /// What a violation means for the users of a system, the worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,7 +27,7 @@ pub enum Harm {
     Doubt,
 }
 
-/// What a kind of anomaly shows to be wrong.
+/// What a kind of violation shows to be wrong.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DamageKind {
     /// A term, a vote, a log, the members or the data are damaged or forgotten.
@@ -50,8 +50,8 @@ pub(crate) enum DamageKind {
     Bound,
 }
 
-impl AnomalyKind {
-    /// Returns whether it is a violation or a death.
+impl ViolationKind {
+    /// Returns whether it is a violation or an unexpected exit.
     pub fn is_symptom(self) -> bool {
         self.is_violation() || self == Self::NodeExitedWithoutACrash
     }

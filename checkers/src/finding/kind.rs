@@ -1,4 +1,4 @@
-//! The kinds of anomalies. Signatures, suites and saved failures compare kinds, never texts.
+//! The kinds of violations. Signatures, suites and saved failures compare kinds, never texts.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,12 +7,12 @@ use evidence::text::ParseError;
 use serde::de::IntoDeserializer;
 use serde::{Deserialize, Serialize};
 
-/// A kind of anomaly. Its name in files and on the command line is the variant in kebab case: `stale-read`. To reword a
-/// title, change [`AnomalyKind::title`] and keep the name.
+/// A kind of violation. Its name in files and on the command line is the variant in kebab case: `stale-read`. To reword a
+/// title, change [`ViolationKind::title`] and keep the name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray)]
 #[serde(rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "the name of each variant is its description")]
-pub enum AnomalyKind {
+pub enum ViolationKind {
     // Damaged state: the rules of Raft, which the traces of the nodes show.
     RequestAppliedTwice,
     DifferentStatesAfterTheSameIndex,
@@ -120,7 +120,7 @@ pub enum AnomalyKind {
     GNonadjacent,
     G2Item,
 
-    // Wrong answers: a user's own workload. The identity of the anomaly has the kind that their checker has named.
+    // Wrong answers: a user's own workload. The identity of the violation has the kind that their checker has named.
     BrokenPromise,
 
     // The events of watches.
@@ -175,7 +175,7 @@ pub enum AnomalyKind {
     WhatTheRunExercised,
 }
 
-impl AnomalyKind {
+impl ViolationKind {
     /// All kinds.
     pub const ALL: &[Self] = <Self as strum::VariantArray>::VARIANTS;
 
@@ -204,18 +204,18 @@ const TERMS: [(&str, &str); 4] = [
     ("step down", "step-down"),
 ];
 
-impl fmt::Display for AnomalyKind {
+impl fmt::Display for ViolationKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
     }
 }
 
-impl FromStr for AnomalyKind {
+impl FromStr for ViolationKind {
     type Err = ParseError;
 
     fn from_str(name: &str) -> Result<Self, ParseError> {
         Self::deserialize(name.into_deserializer()).map_err(|_: serde::de::value::Error| {
-            ParseError(format!("there is no kind of anomaly `{name}`; the field `kind` in findings.json names it, for example stale-read"))
+            ParseError(format!("there is no kind of violation `{name}`; the field `kind` in findings.json names it, for example stale-read"))
         })
     }
 }

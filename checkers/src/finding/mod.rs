@@ -28,7 +28,7 @@ pub(crate) use checker::{Clusters, Workloads};
 pub use failure::{Extent, Symptom, failures};
 pub(crate) use harm::DamageKind;
 pub use harm::Harm;
-pub use kind::AnomalyKind;
+pub use kind::ViolationKind;
 pub use verdict::{Doubt, Opportunities, UnknownReason, Verdict, verdict};
 
 /// The result of one checker.
@@ -47,15 +47,16 @@ pub struct Finding {
     pub exceptions: BTreeMap<Exception, usize>,
     /// A one-line result that is understandable on its own.
     pub summary: String,
-    /// The violations, or the details of an unknown verdict.
-    pub anomalies: Vec<Anomaly>,
+    /// The violations, or the details of an unknown verdict. Files use the name that Jepsen has for them.
+    #[serde(rename = "anomalies")]
+    pub violations: Vec<Violation>,
     /// The number of checked items by kind: `operations`, `keys`, `leaders`, ….
     pub checked: BTreeMap<String, u64>,
     /// The promises that the verdict does not cover. See [`not_checked`] for those of a whole run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub not_checked: Vec<NotChecked>,
 
-    /// The number of anomalies, including those that are not in the list.
+    /// The number of violations, including those that are not in the list.
     #[serde(skip)]
     pub total: usize,
     /// What the checker looks for.
@@ -76,10 +77,10 @@ pub struct NotChecked {
 
 /// Events that together prove a violation of the property.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Anomaly {
-    /// The kind of anomaly. Programs compare only kinds, so the texts can be reworded.
-    pub kind: AnomalyKind,
-    /// What distinguishes anomalies of one kind that have different causes: the message and place of a crash, or the
+pub struct Violation {
+    /// The kind of violation. Programs compare only kinds, so the texts can be reworded.
+    pub kind: ViolationKind,
+    /// What distinguishes violations of one kind that have different causes: the message and place of a crash, or the
     /// measure of a bound. It contains nothing that differs between runs, and is empty for most kinds.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub identity: String,
@@ -87,7 +88,7 @@ pub struct Anomaly {
     pub title: String,
     /// The explanation, line by line.
     pub text: Vec<String>,
-    /// The events that prove the anomaly.
+    /// The events that prove the violation.
     pub events: Vec<EventRef>,
     /// Where and when it occurred. [`completed`](crate::completed) derives this from the events.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -111,10 +112,10 @@ pub struct Stall {
     pub until: Time,
 }
 
-impl Anomaly {
-    /// Creates an anomaly with the title of its kind. The first line of `text` must be understandable on its own.
-    pub fn new(kind: AnomalyKind, text: Vec<String>, events: Vec<EventRef>) -> Anomaly {
-        Anomaly {
+impl Violation {
+    /// Creates a violation with the title of its kind. The first line of `text` must be understandable on its own.
+    pub fn new(kind: ViolationKind, text: Vec<String>, events: Vec<EventRef>) -> Violation {
+        Violation {
             kind,
             identity: String::new(),
             title: kind.title(),
@@ -211,14 +212,15 @@ impl Finding {
     /// found no violation. [`Checker::check`] adds the name of the checker, also for the following functions.
     pub fn new(
         opportunities: Opportunities<'_>,
-        violations: Vec<Anomaly>,
+        violations: Vec<Violation>,
         held: impl Into<String>,
     ) -> Finding {
         let total = violations.len();
         let finding = Finding {
             opportunities: opportunities.count,
             summary: if opportunities.count > 0 { held.into() } else { opportunities.missing.to_owned() },
-            anomalies: listed(violations, |anomaly| (anomaly.kind, anomaly.identity.clone())).collect(),
+            violations: listed(violations, |violation| (violation.kind, violation.identity.clone()))
+                .collect(),
             ..Finding::default()
         };
         finding.of_total(total)
@@ -271,9 +273,9 @@ impl Finding {
         self
     }
 
-    /// Returns the anomalies that violate the property.
-    pub fn violations(&self) -> impl Iterator<Item = &Anomaly> {
-        self.anomalies.iter().filter(|anomaly| anomaly.kind.is_violation())
+    /// Returns the violations without the details of an unknown verdict.
+    pub fn proven_violations(&self) -> impl Iterator<Item = &Violation> {
+        self.violations.iter().filter(|violation| violation.kind.is_violation())
     }
 
     /// Adds a part of the checker's promise that was not checked.
@@ -287,7 +289,7 @@ impl Finding {
     /// quoted text could otherwise look like another line of the report.
     #[must_use]
     pub fn escaped(mut self) -> Finding {
-        let texts = self.anomalies.iter_mut().flat_map(|anomaly| &mut anomaly.text);
+        let texts = self.violations.iter_mut().flat_map(|violation| &mut violation.text);
         let doubts = self.doubts.iter_mut().map(|doubt| &mut doubt.text);
         for text in texts.chain(doubts).chain([&mut self.summary]) {
             *text = message(text);
@@ -297,7 +299,7 @@ impl Finding {
 
     /// Makes the first violation the summary, or else the doubts, if there are any.
     pub(crate) fn summarize(&mut self) {
-        let first = self.violations().next().map(Anomaly::headline);
+        let first = self.proven_violations().next().map(Violation::headline);
         if let Some(first) = first {
             let more = if self.total > 1 { format!(" (and {} more)", self.total - 1) } else { String::new() };
             self.summary = first + &more;
@@ -313,11 +315,11 @@ impl Finding {
     }
 }
 
-/// The number of anomalies after which a finding lists only new kinds. A broken cluster can repeat the same anomaly
+/// The number of violations after which a finding lists only new kinds. A broken cluster can repeat the same violation
 /// thousands of times.
-pub(crate) const ANOMALIES_MAX: usize = 10;
+pub(crate) const VIOLATIONS_MAX: usize = 10;
 
-/// Selects the violations that a finding lists: the first [`ANOMALIES_MAX`], and the first of every further kind, so that
+/// Selects the violations that a finding lists: the first [`VIOLATIONS_MAX`], and the first of every further kind, so that
 /// a frequent violation cannot hide a rare one.
 pub(crate) fn listed<T, K: PartialEq>(
     all: impl IntoIterator<Item = T>,
@@ -330,6 +332,6 @@ pub(crate) fn listed<T, K: PartialEq>(
         if is_new {
             kinds.push(kind);
         }
-        (is_new || nth < ANOMALIES_MAX).then_some(item)
+        (is_new || nth < VIOLATIONS_MAX).then_some(item)
     })
 }

@@ -19,7 +19,7 @@ pub enum Verdict {
     Valid,
     /// The checker could not decide whether the property holds. Its doubts give the reasons.
     Unknown,
-    /// The property is violated. The anomalies describe the violations.
+    /// The property is violated. The violations describe the violations.
     Invalid,
 }
 
@@ -90,7 +90,7 @@ impl UnknownReason {
 pub struct Doubt {
     /// The kind of doubt. Programs compare only this and `identity`.
     pub reason: UnknownReason,
-    /// What distinguishes this doubt from others with the same reason, like [`super::Anomaly::identity`].
+    /// What distinguishes this doubt from others with the same reason, like [`super::Violation::identity`].
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub identity: String,
     /// One line that is understandable on its own.
@@ -107,7 +107,7 @@ impl Doubt {
 impl Finding {
     /// Returns whether the property of the checker holds.
     pub fn verdict(&self) -> Verdict {
-        if self.violations().next().is_some() {
+        if self.proven_violations().next().is_some() {
             Verdict::Invalid
         } else if self.doubts.is_empty() && self.opportunities > 0 {
             Verdict::Valid

@@ -14,20 +14,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use evidence::history::{History, Op, Operation, Reply, RunStage};
 
 use super::decide::longest_order;
-use crate::finding::{Anomaly, AnomalyKind};
+use crate::finding::{Violation, ViolationKind};
 use crate::model::{Call, Held, Model, Register, RegisterView, SequentialSpec};
 
-/// The maximum number of operations that the text of an anomaly lists. With this limit, the text has at most 15 lines,
+/// The maximum number of operations that the text of a violation lists. With this limit, the text has at most 15 lines,
 /// including the reasons.
 const LISTED_MAX: usize = 8;
 
-/// Builds the anomaly for one key. `core` contains the operations that prove the violation.
+/// Builds the violation for one key. `core` contains the operations that prove the violation.
 pub(super) fn explain(
     history: &History,
     key: &str,
     operations: &[&Operation],
     core: &[Call<Register>],
-) -> Anomaly {
+) -> Violation {
     let explanation = Explanation { history, key, operations, core, initial: history.initial() };
     let CoreReasons { kind, headline, reasons } = explanation
         .unwritten_value()
@@ -38,13 +38,13 @@ pub(super) fn explain(
     text.extend(explanation.listing());
     text.extend(reasons);
     let proof: Vec<_> = core.iter().map(|call| operations[call.id]).collect();
-    Anomaly::new(kind, text, history.places(&proof))
+    Violation::new(kind, text, history.places(&proof))
 }
 
 /// The reasons why the operations of a core have no valid order.
 struct CoreReasons {
     /// The name of this kind of violation in the literature.
-    kind: AnomalyKind,
+    kind: ViolationKind,
     /// A summary in one line, which can be understood without the other lines.
     headline: String,
     /// The steps of the proof, one for each line of the text.
@@ -85,11 +85,11 @@ impl Explanation<'_> {
         }
         let (kind, why) = match writers.first() {
             None => (
-                AnomalyKind::ValueFromNowhere,
+                ViolationKind::ValueFromNowhere,
                 format!("but no operation ever tried to write {}", self.history.values().show(value)),
             ),
             Some(writer) if writers.iter().all(|writer| had_no_effect(writer)) => (
-                AnomalyKind::AbortedRead,
+                ViolationKind::AbortedRead,
                 format!(
                     "but {}, its only writer, had no effect ({})",
                     self.history.phrase(writer),
@@ -97,7 +97,7 @@ impl Explanation<'_> {
                 ),
             ),
             Some(writer) => (
-                AnomalyKind::ReadFromTheFuture,
+                ViolationKind::ReadFromTheFuture,
                 format!(
                     "but {} began only {} ({})",
                     self.history.phrase(writer),
@@ -107,7 +107,7 @@ impl Explanation<'_> {
             ),
         };
         // A failed write is no part of the core. But its error shows whether the client was right to call it a failure.
-        let failed = writers.iter().filter(|writer| kind == AnomalyKind::AbortedRead && writer.failed());
+        let failed = writers.iter().filter(|writer| kind == ViolationKind::AbortedRead && writer.failed());
         let reasons = failed.take(LISTED_MAX).map(|writer| self.history.row(writer)).collect();
         Some(CoreReasons { kind, headline: format!("{on}, {why}"), reasons })
     }
@@ -170,7 +170,7 @@ impl Explanation<'_> {
                 },
             );
             return Some(CoreReasons {
-                kind: AnomalyKind::LostUpdate,
+                kind: ViolationKind::LostUpdate,
                 headline: format!(
                     "{} and {} on {} both succeeded, but {source}",
                     self.history.phrase(first),
@@ -225,14 +225,14 @@ impl Explanation<'_> {
                 let newest = stages.iter().rfind(|stage| self.is_observed_after(stage.value, late));
                 self.read_kind(newest.or(stages.last()).and_then(|stage| stage.value), late)
             }
-            (RegisterView::Swap { .. }, _) => AnomalyKind::LostUpdate,
+            (RegisterView::Swap { .. }, _) => ViolationKind::LostUpdate,
             (
                 RegisterView::Write(_)
                 | RegisterView::Differs(_)
                 | RegisterView::Clear
                 | RegisterView::Opaque,
                 _,
-            ) => AnomalyKind::NotLinearizable,
+            ) => ViolationKind::NotLinearizable,
         };
         let headline = format!(
             "{} on {}{} began after {} had returned",
@@ -302,7 +302,7 @@ impl Explanation<'_> {
                     | RegisterView::Swap { .. }
                     | RegisterView::Differs(_)
                     | RegisterView::Clear
-                    | RegisterView::Opaque => AnomalyKind::NotLinearizable,
+                    | RegisterView::Opaque => ViolationKind::NotLinearizable,
                 };
                 let headline = format!(
                     "{} on {}{} began after {} had returned",
@@ -367,20 +367,23 @@ impl Explanation<'_> {
         let has_missed_write = self.core.len() == 2
             && self.core.iter().any(|call| matches!(view(call), RegisterView::Differs(_)))
             && self.core.iter().any(|call| view(call).writes().is_some());
-        let kind =
-            if has_missed_write { AnomalyKind::StaleReadOrLostWrite } else { AnomalyKind::NotLinearizable };
+        let kind = if has_missed_write {
+            ViolationKind::StaleReadOrLostWrite
+        } else {
+            ViolationKind::NotLinearizable
+        };
         CoreReasons { kind, headline, reasons }
     }
 
     /// Returns the kind for a read that returned an overwritten value. `newer` is the value that the read should have
     /// returned.
-    fn read_kind(&self, newer: Option<u64>, read: &Call<Register>) -> AnomalyKind {
+    fn read_kind(&self, newer: Option<u64>, read: &Call<Register>) -> ViolationKind {
         if self.is_observed_after(newer, read) {
-            AnomalyKind::StaleRead
+            ViolationKind::StaleRead
         } else if newer.is_some_and(|value| self.is_lost(value)) {
-            AnomalyKind::LostWrite
+            ViolationKind::LostWrite
         } else {
-            AnomalyKind::StaleReadOrLostWrite
+            ViolationKind::StaleReadOrLostWrite
         }
     }
 

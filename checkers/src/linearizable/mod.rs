@@ -46,8 +46,8 @@ use evidence::text::{count, seconds};
 use evidence::{Consistency, Evidence};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, FindingBuilder, Opportunities, UnknownReason,
-    Workloads,
+    Budget, Checker, Clusters, Finding, FindingBuilder, Opportunities, UnknownReason, Violation,
+    ViolationKind, Workloads,
 };
 use crate::model::{Election, List, Lock, Register};
 
@@ -127,9 +127,9 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     report.finish(CHECKER.name, opportunities, &valid)
 }
 
-/// The anomaly of a key, which has the kind [`AnomalyKind::Undecided`] if the search used up its budget. `None` if the
+/// The violation of a key, which has the kind [`ViolationKind::Undecided`] if the search used up its budget. `None` if the
 /// key is linearizable.
-type KeyResult = Option<Anomaly>;
+type KeyResult = Option<Violation>;
 
 fn judge_register(history: &History, operations: &[&Operation], budget: Budget) -> KeyResult {
     objects::judge_from(&Register { value: history.initial() }, explain::explain, history, operations, budget)
@@ -142,7 +142,7 @@ fn undecided(
     operations: &[&Operation],
     configurations: u64,
     ordered: &[usize],
-) -> Anomaly {
+) -> Violation {
     let mut is_ordered = vec![false; operations.len()];
     for &position in ordered {
         is_ordered[position] = true;
@@ -175,5 +175,5 @@ fn undecided(
         "a larger budget, fewer clients per key, shorter histories per key or fewer timeouts make it decidable"
             .to_owned(),
     );
-    Anomaly::new(AnomalyKind::Undecided, text, events)
+    Violation::new(ViolationKind::Undecided, text, events)
 }

@@ -6,7 +6,7 @@ use evidence::text::count;
 
 use super::decide::{judge, longest_order};
 use super::{KeyResult, undecided};
-use crate::finding::{Anomaly, AnomalyKind, Budget};
+use crate::finding::{Budget, Violation, ViolationKind};
 use crate::model::{Call, ObjectJudgement, ObjectModel};
 
 /// The maximum number of operations that the text of a counterexample lists. With this limit, the text has at most 15
@@ -23,7 +23,7 @@ pub(super) fn judge_key<M: ObjectModel>(
 }
 
 /// A function that describes the core of a key.
-type Explain<M> = fn(&History, &str, &[&Operation], &[Call<M>]) -> Anomaly;
+type Explain<M> = fn(&History, &str, &[&Operation], &[Call<M>]) -> Violation;
 
 /// Judges the operations of one key from an initial state.
 pub(super) fn judge_from<M: ObjectModel>(
@@ -58,7 +58,7 @@ fn explain<M: ObjectModel>(
     key: &str,
     operations: &[&Operation],
     core: &[Call<M>],
-) -> Anomaly {
+) -> Violation {
     let (longest, state) = longest_order(M::default(), core);
     let object = history.object().name();
     let mut text =
@@ -91,5 +91,5 @@ fn explain<M: ObjectModel>(
     }
     text.truncate(15);
     let proof: Vec<_> = core.iter().map(|call| operations[call.id]).collect();
-    Anomaly::new(AnomalyKind::NotLinearizable, text, history.places(&proof))
+    Violation::new(ViolationKind::NotLinearizable, text, history.places(&proof))
 }

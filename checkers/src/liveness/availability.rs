@@ -52,8 +52,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if let Some(limit_ms) = expected.unavailable_max_ms {
         service.judge_nodes(limit_ms.saturating_mul(1_000_000));
     }
-    let Service { mut anomalies, overloaded, ignored, extended, .. } = service;
-    anomalies.extend(super::unanswered::requests(evidence));
+    let Service { mut violations, overloaded, ignored, extended, .. } = service;
+    violations.extend(super::unanswered::requests(evidence));
 
     // Each exception could hide a bug, so the finding counts every outage that was ignored. That includes `extended`: outages
     // that were in time only because their period got a longer limit, for example for the boot of a restarted node.
@@ -94,7 +94,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             format!("{outage}, but the machine was overloaded; replay the run with less load"),
         )
     });
-    let mut finding = Finding::new(Opportunities::new(opportunities, &missing), anomalies, held)
+    let mut finding = Finding::new(Opportunities::new(opportunities, &missing), violations, held)
         .doubting(doubt)
         .with_checked("periods", periods)
         .with_checked("failovers", failovers);

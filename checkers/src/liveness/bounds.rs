@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use crate::client::lost_writes;
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, UnknownReason, ViolationForm,
+    Budget, Checker, Doubt, Finding, Opportunities, UnknownReason, Violation, ViolationForm, ViolationKind,
 };
 
 pub(crate) const CHECKER: Checker = Checker {
@@ -88,10 +88,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             missed.push(Doubt::new(UnknownReason::Overload, text));
         } else if bound.is_asserted && (bound.is_upper || was_scenario_completed) {
             // An incomplete scenario can explain that something happened too rarely, but not that it happened too often.
-            broken.push(Anomaly {
+            broken.push(Violation {
                 title: format!("{name} out of bounds"),
                 identity: name.clone(),
-                ..Anomaly::new(AnomalyKind::OutOfBounds, vec![text], Vec::new())
+                ..Violation::new(ViolationKind::OutOfBounds, vec![text], Vec::new())
             });
         } else {
             missed.push(Doubt::new(UnknownReason::NotExercised, text));

@@ -5,7 +5,7 @@
 //! proves nothing about the node, and the verdict is unknown.
 //!
 //! Some exits are correct: a node may stop after a failed sync, or after its removal from the cluster. The harness records every
-//! exit that it did not cause as an [`Event::Death`], including these. Only [`is_expected`] decides which of them are ignored.
+//! exit that it did not cause as an [`Event::UnexpectedExit`], including these. Only [`is_expected`] decides which of them are ignored.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -18,8 +18,8 @@ use evidence::text::{identity, seconds};
 use evidence::{Evidence, Exception};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, Stall, UnknownReason,
-    ViolationForm, listed,
+    Budget, Checker, Doubt, Finding, Opportunities, Stall, UnknownReason, Violation, ViolationForm,
+    ViolationKind, listed,
 };
 
 /// The longest time between a cause, such as a disk error or a panic, and the exit that is attributed to it. A node
@@ -55,10 +55,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             }
             Event::ChildCrash { time, node, text } => {
                 let line = format!("a process of {node} had crashed by {}: {text}", seconds(*time));
-                crashes.push(Anomaly {
+                crashes.push(Violation {
                     at: Some(*time),
                     identity: text.clone(),
-                    ..Anomaly::new(AnomalyKind::NodeCrashed, vec![line], vec![evidence.history.locate(index)])
+                    ..Violation::new(
+                        ViolationKind::NodeCrashed,
+                        vec![line],
+                        vec![evidence.history.locate(index)],
+                    )
                 });
             }
             // A spin is measured in CPU time, which a node does not use while it waits for a CPU. So overload is no exception.
@@ -76,18 +80,21 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                     doubts.push(Doubt::new(UnknownReason::PossibleSpin, line));
                     continue;
                 }
-                crashes.push(Anomaly {
+                crashes.push(Violation {
                     at: Some(began),
                     stall: Some(Stall { node: Some(node), from: began.min(time), until: time }),
-                    ..Anomaly::new(AnomalyKind::NodeSpins, vec![line], vec![evidence.history.locate(index)])
+                    ..Violation::new(
+                        ViolationKind::NodeSpins,
+                        vec![line],
+                        vec![evidence.history.locate(index)],
+                    )
                 });
             }
-            Event::Death { time, node, status, crash, cause, intent, log } => {
+            Event::UnexpectedExit { time, node, status, crash, cause, intent, log } => {
                 let retries = retries.entry(*node).or_default();
                 *retries += usize::from(*intent == Some(ExitIntent::Retry));
-                // The harness may notice a death only after a fault was healed. So use the time at which the node died.
-                let died =
-                    faults.iter().find(|death| death.event == index).map_or(*time, |death| death.began);
+                // The harness may notice an unexpected exit only after a fault was healed. So use the time at which the node died.
+                let died = faults.iter().find(|exit| exit.event == index).map_or(*time, |exit| exit.began);
                 let end = NodeExit { node: *node, died, crash: *crash, intent: *intent, retries: *retries };
                 if is_expected(evidence, &faults, &end) {
                     excused += 1;
@@ -103,23 +110,23 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 let log = log.iter().map(|line| format!("{node}: {}", readable(line)));
                 let text = [headline].into_iter().chain(log).collect();
                 let kind =
-                    if *crash { AnomalyKind::NodeCrashed } else { AnomalyKind::NodeExitedWithoutACrash };
-                let anomaly = Anomaly {
+                    if *crash { ViolationKind::NodeCrashed } else { ViolationKind::NodeExitedWithoutACrash };
+                let violation = Violation {
                     at: Some(*time),
                     identity: if cause.is_empty() { status.clone() } else { identity(cause) },
-                    ..Anomaly::new(kind, text, vec![evidence.history.locate(index)])
+                    ..Violation::new(kind, text, vec![evidence.history.locate(index)])
                 };
-                if *crash { crashes.push(anomaly) } else { exits.push(anomaly) }
+                if *crash { crashes.push(violation) } else { exits.push(violation) }
             }
             _ => {}
         }
     }
-    let deaths = crashes.len() + exits.len();
+    let total = crashes.len() + exits.len();
     // Nodes are supervised during the whole run, so any recorded event shows that a crash would have been noticed.
     let events =
         Opportunities::new(incidents.len() + evidence.history.operations().len(), "the history is empty");
     let mut finding =
-        Finding::new(events, crashes, "no node crashed").with_checked("deaths", deaths).doubting(doubts);
+        Finding::new(events, crashes, "no node crashed").with_checked("exits", total).doubting(doubts);
     // An exit without a crash is listed, but only makes the verdict unknown. Exits with the same cause give one reason.
     for exit in listed(exits, |exit| exit.identity.clone()) {
         if finding.doubts.iter().all(|doubt| doubt.identity != exit.identity) {
@@ -129,7 +136,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 text: exit.headline(),
             }]);
         }
-        finding.anomalies.push(exit);
+        finding.violations.push(exit);
     }
     finding.excusing(Exception::ExpectedExit, excused)
 }
@@ -170,23 +177,29 @@ fn is_expected(evidence: &Evidence, faults: &[Disturbance], end: &NodeExit) -> b
 }
 
 /// Describes a panic after which the process kept running.
-fn survived_panic(evidence: &Evidence, index: EventIndex, time: Time, node: NodeId, panic: &str) -> Anomaly {
+fn survived_panic(
+    evidence: &Evidence,
+    index: EventIndex,
+    time: Time,
+    node: NodeId,
+    panic: &str,
+) -> Violation {
     // A panic after a disk error is first recorded as an error, in case the node stops on purpose.
     let is_same = |event: &Event| matches!(event, Event::NodeError { node: of, text, .. } if *of == node && text == panic);
     let first = evidence.history.incidents().iter().find(|(_, event)| is_same(event));
     let (index, time) = first.map_or((index, time), |(index, event)| (*index, event.time()));
     let text = vec![format!("{node} panicked at {}: {panic}", seconds(time))];
-    Anomaly {
+    Violation {
         at: Some(time),
         identity: identity(panic),
-        ..Anomaly::new(AnomalyKind::NodePanicked, text, vec![evidence.history.locate(index)])
+        ..Violation::new(ViolationKind::NodePanicked, text, vec![evidence.history.locate(index)])
     }
 }
 
 /// Returns whether this panic was the cause of a crash. The crash is then reported instead, so that one bug is reported once.
 fn ended_in_crash(evidence: &Evidence, panicked: NodeId, at: Time, panic: &str) -> bool {
     evidence.history.incidents().iter().any(|(_, event)| match event {
-        Event::Death { time, node, crash: true, cause, .. } => {
+        Event::UnexpectedExit { time, node, crash: true, cause, .. } => {
             *node == panicked
                 && cause == panic
                 && time.abs_diff(at) <= evidence.history.machine_time(STOP_LIMIT)

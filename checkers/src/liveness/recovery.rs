@@ -21,8 +21,8 @@ use evidence::timeline::leadership_intervals;
 use evidence::{Evidence, Exception};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, Stall, UnknownReason,
-    ViolationForm, Workloads,
+    Budget, Checker, Doubt, Finding, Opportunities, Stall, UnknownReason, Violation, ViolationForm,
+    ViolationKind, Workloads,
 };
 
 pub(crate) const CHECKER: Checker = Checker {
@@ -59,8 +59,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     recovery.judge_writes();
     // If exits have left no majority, they explain the outage of the surviving nodes too.
     if !exits_spare_majority(evidence) {
-        for anomaly in &mut recovery.late {
-            anomaly.identity = AFTER_AN_EXIT.to_owned();
+        for violation in &mut recovery.late {
+            violation.identity = AFTER_AN_EXIT.to_owned();
         }
     }
     recovery.finding()
@@ -78,7 +78,7 @@ struct Recovery<'a> {
     only_writer: Option<NodeId>,
     /// When each node served again.
     served: BTreeMap<NodeId, Time>,
-    late: Vec<Anomaly>,
+    late: Vec<Violation>,
     /// What had not recovered when the history ended before the limit.
     undecided: Vec<String>,
 }
@@ -112,7 +112,7 @@ impl Recovery<'_> {
             Served::InTime => return,
             Served::Undecided => return self.undecided.push(node.to_string()),
             Served::Late(took) => {
-                (AnomalyKind::NodeDidNotRecoverInTime, format!("{node} served its first {what} {took}"))
+                (ViolationKind::NodeDidNotRecoverInTime, format!("{node} served its first {what} {took}"))
             }
             Served::Never => {
                 let line = format!(
@@ -121,17 +121,17 @@ impl Recovery<'_> {
                     seconds(limit),
                     seconds(healed_at)
                 );
-                (AnomalyKind::NodeDidNotRecover, line)
+                (ViolationKind::NodeDidNotRecover, line)
             }
         };
-        let mut anomaly = self.deadline.anomaly(kind, line, Some(node));
+        let mut violation = self.deadline.violation(kind, line, Some(node));
         if let Some(failed) = requests.iter().rfind(|request| request.reply().is_none()) {
-            anomaly.events.push(history.locate(failed.invoke_event));
+            violation.events.push(history.locate(failed.invoke_event));
         }
         if stayed_down(history, node, 0) {
-            anomaly.identity = AFTER_AN_EXIT.to_owned();
+            violation.identity = AFTER_AN_EXIT.to_owned();
         }
-        self.late.push(anomaly);
+        self.late.push(violation);
     }
 
     /// Some node must acknowledge a write in time, even if any request sufficed for each single node.
@@ -141,11 +141,11 @@ impl Recovery<'_> {
             Served::InTime => {}
             Served::Late(took) => {
                 let line = format!("the first write succeeded {took}");
-                self.late.push(deadline.anomaly(AnomalyKind::WritesDidNotRecoverInTime, line, None));
+                self.late.push(deadline.violation(ViolationKind::WritesDidNotRecoverInTime, line, None));
             }
             Served::Never => {
                 let line = format!("no write succeeded within {} after the heal", seconds(deadline.limit));
-                self.late.push(deadline.anomaly(AnomalyKind::WritesDidNotRecover, line, None));
+                self.late.push(deadline.violation(ViolationKind::WritesDidNotRecover, line, None));
             }
             Served::Undecided => self.undecided.push("writes".to_owned()),
         }
@@ -231,7 +231,7 @@ fn stayed_down(history: &History, node: NodeId, healed_at: Time) -> bool {
         .iter()
         .rfind(|operation| operation.node == Some(node) && operation.reply().is_some());
     let alive_at = served.map_or(0, |operation| operation.invoked_at).max(healed_at);
-    history.incidents().iter().any(|(_, event)| matches!(*event, Event::Death { time, node: dead, .. } if dead == node && time >= alive_at))
+    history.incidents().iter().any(|(_, event)| matches!(*event, Event::UnexpectedExit { time, node: dead, .. } if dead == node && time >= alive_at))
 }
 
 /// Detects a system whose followers do not forward writes, so that no write can be required of each node.
@@ -341,7 +341,11 @@ impl<'a> Deadline<'a> {
     }
 
     /// Reports a node that serves other requests, but has failed all reads until the end of the limit.
-    fn without_reads(&self, node: NodeId, requests: impl Iterator<Item = &'a Operation>) -> Option<Anomaly> {
+    fn without_reads(
+        &self,
+        node: NodeId,
+        requests: impl Iterator<Item = &'a Operation>,
+    ) -> Option<Violation> {
         let (reads, others): (Vec<_>, Vec<_>) = requests.partition(|request| request.op.is_read());
         // A response that the description cannot decode may be correct, so it counts as an answer. The checker `coverage` makes
         // such a run unknown.
@@ -354,10 +358,10 @@ impl<'a> Deadline<'a> {
         (counted_between(self.history, self.healed_at, last.completed_at?) >= self.limit).then(|| {
             let (reads, healed) = (count(reads.len(), "read"), seconds(self.healed_at));
             let line = format!("{node} served 0 of {reads} after the heal at {healed}");
-            let mut anomaly = self.anomaly(AnomalyKind::NodeDidNotRecover, line, Some(node));
-            anomaly.events.push(self.history.locate(last.invoke_event));
-            anomaly.stall = Some(self.stall(Some(node), |read| read.op.is_read()));
-            anomaly
+            let mut violation = self.violation(ViolationKind::NodeDidNotRecover, line, Some(node));
+            violation.events.push(self.history.locate(last.invoke_event));
+            violation.stall = Some(self.stall(Some(node), |read| read.op.is_read()));
+            violation
         })
     }
 
@@ -372,24 +376,26 @@ impl<'a> Deadline<'a> {
         Stall { node, from, until: self.healed_at.saturating_add(self.limit).min(self.history.last_time()) }
     }
 
-    /// Creates an anomaly, and lists the deaths of nodes that may explain the missing recovery.
-    fn anomaly(&self, kind: AnomalyKind, line: String, node: Option<NodeId>) -> Anomaly {
-        let mut anomaly = Anomaly::new(kind, vec![line], Vec::new());
-        anomaly.stall = Some(self.stall(node, is_write));
+    /// Creates a violation, and lists the unexpected exits of nodes that may explain the missing recovery.
+    fn violation(&self, kind: ViolationKind, line: String, node: Option<NodeId>) -> Violation {
+        let mut violation = Violation::new(kind, vec![line], Vec::new());
+        violation.stall = Some(self.stall(node, is_write));
         for &(index, ref event) in self.history.incidents() {
             match event {
                 Event::Stage { stage: RunStage::Recovery, .. } => {
-                    anomaly.events.push(self.history.locate(index));
+                    violation.events.push(self.history.locate(index));
                 }
-                Event::Death { time, node: dead, status, .. } if node.is_none_or(|node| node == *dead) => {
-                    anomaly
+                Event::UnexpectedExit { time, node: dead, status, .. }
+                    if node.is_none_or(|node| node == *dead) =>
+                {
+                    violation
                         .text
                         .push(format!("{dead} had exited on its own at {} with {status}", seconds(*time)));
-                    anomaly.events.push(self.history.locate(index));
+                    violation.events.push(self.history.locate(index));
                 }
                 _ => {}
             }
         }
-        anomaly
+        violation
     }
 }

@@ -20,7 +20,7 @@ use evidence::text::{joined, seconds};
 use evidence::timeline::Health;
 use evidence::{Evidence, Exception, MajorityService, TimeLimit};
 
-use crate::finding::{Anomaly, AnomalyKind, Stall};
+use crate::finding::{Stall, Violation, ViolationKind};
 use crate::liveness::exceptions::{Outage, OutageException};
 use crate::liveness::outage::{ClientTimes, ServiceGap};
 
@@ -38,7 +38,7 @@ pub(crate) struct Service<'a> {
     /// Requests that were not served promptly, in the order of their invocation.
     late: Vec<&'a Operation>,
     /// The outages that are violations.
-    pub(crate) anomalies: Vec<Anomaly>,
+    pub(crate) violations: Vec<Violation>,
     /// The description of an outage above the limit that an overloaded machine may have caused. It makes the verdict unknown.
     pub(crate) overloaded: Option<String>,
     /// The lengths of the outages above the limit, for each exception that applied.
@@ -64,7 +64,7 @@ impl<'a> Service<'a> {
             faults: disturbances(evidence),
             times,
             late,
-            anomalies: Vec::new(),
+            violations: Vec::new(),
             overloaded: None,
             ignored: BTreeMap::new(),
             extended: Vec::new(),
@@ -141,7 +141,7 @@ impl<'a> Service<'a> {
         let what = format!("{}, but no update succeeded", demand.describe());
         let mut causes = outage.cause();
         causes.push(format!("the limit consists of {limit}"));
-        self.add(AnomalyKind::NoServiceByAConnectedMajority, &what, causes, gap, limit.total());
+        self.add(ViolationKind::NoServiceByAConnectedMajority, &what, causes, gap, limit.total());
     }
 
     /// Returns whether an outage during a whole period would have been noticed, and would have been a violation.
@@ -172,7 +172,7 @@ impl<'a> Service<'a> {
     }
 
     /// Reports a gap that is longer than `limit`, with its causes and the faults in force, unless an overload may explain it.
-    fn add(&mut self, kind: AnomalyKind, what: &str, causes: Vec<String>, gap: &ServiceGap, limit: Time) {
+    fn add(&mut self, kind: ViolationKind, what: &str, causes: Vec<String>, gap: &ServiceGap, limit: Time) {
         let (history, length) = (&self.evidence.history, gap.length());
         let headline = format!("{what} for {}, the limit is {}", seconds(length), seconds(limit));
         // After the heal, the harness can wait longer for an overloaded cluster. A gap under a fault ends with the fault, so a
@@ -193,7 +193,8 @@ impl<'a> Service<'a> {
             text.push(format!("{} from {} to {until}", fault.label(), seconds(fault.began)));
         }
         let stall = Some(Stall { node: None, from: gap.from, until: gap.until });
-        self.anomalies.push(Anomaly { stall, ..Anomaly::new(kind, text, vec![history.locate(gap.event)]) });
+        self.violations
+            .push(Violation { stall, ..Violation::new(kind, text, vec![history.locate(gap.event)]) });
     }
 
     /// Estimates how late timers fired on this machine during the period: the longest time by which a client gave up later than
@@ -231,7 +232,7 @@ impl<'a> Service<'a> {
                 continue;
             };
             let what = format!("{node} served no {kind}");
-            self.add(AnomalyKind::UnavailableForTooLong, &what, Vec::new(), &gap, limit);
+            self.add(ViolationKind::UnavailableForTooLong, &what, Vec::new(), &gap, limit);
         }
     }
 }

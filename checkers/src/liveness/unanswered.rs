@@ -21,7 +21,7 @@ use evidence::text::{count, seconds};
 use evidence::timeline::{Health, Window, leadership_intervals};
 use evidence::{Evidence, MajorityService};
 
-use crate::finding::{Anomaly, AnomalyKind, Stall};
+use crate::finding::{Stall, Violation, ViolationKind};
 
 const MILLISECOND: Time = 1_000_000;
 /// The number of overtaken requests that a violation needs.
@@ -47,7 +47,7 @@ pub(super) fn obstacle(evidence: &Evidence) -> Option<&'static str> {
 }
 
 /// Returns the violation, if the run has one.
-pub(super) fn requests(evidence: &Evidence) -> Option<Anomaly> {
+pub(super) fn requests(evidence: &Evidence) -> Option<Violation> {
     let history = &evidence.history;
     let MajorityService::Required(times) = &evidence.expectations.majority_service else { return None };
     // A working cluster must answer within one election timeout, so the plan sets `answer_ms` to that.
@@ -119,8 +119,12 @@ pub(super) fn requests(evidence: &Evidence) -> Option<Anomaly> {
         ),
     ];
     let stall = Some(Stall { node: example.node, from: example.invoked_at, until: ended });
-    Some(Anomaly {
+    Some(Violation {
         stall,
-        ..Anomaly::new(AnomalyKind::RequestsNeverAnswered, text, vec![history.locate(example.invoke_event)])
+        ..Violation::new(
+            ViolationKind::RequestsNeverAnswered,
+            text,
+            vec![history.locate(example.invoke_event)],
+        )
     })
 }

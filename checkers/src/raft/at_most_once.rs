@@ -8,8 +8,8 @@ use evidence::history::trace::{Digest, LogIndex, Place, TraceEvent};
 use evidence::text::count;
 use evidence::{Evidence, Observable};
 
-use super::{Anomalies, entry_map};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
+use super::{Violations, entry_map};
+use crate::finding::{Budget, Checker, Finding, Opportunities, ViolationKind};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "at-most-once",
@@ -20,7 +20,7 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let mut anomalies = Anomalies::new(evidence);
+    let mut violations = Violations::new(evidence);
     let mut requests = 0;
     for same in executions(evidence).chunk_by(|((one, _), _), ((other, _), _)| one == other) {
         requests += 1;
@@ -30,11 +30,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 "applied request {request} at index {index}, although it was already applied at index {first_index}"
             );
             let proof = [(first, format!("applied it at index {first_index}"))];
-            anomalies.add(AnomalyKind::RequestAppliedTwice, place, &what, &proof);
+            violations.add(ViolationKind::RequestAppliedTwice, place, &what, &proof);
         }
     }
     let valid = format!("{}, each applied at one index", count(requests, "request"));
-    anomalies
+    violations
         .finding(Opportunities::new(requests, "no applied entry names a request"), valid)
         .with_checked("requests", requests)
 }

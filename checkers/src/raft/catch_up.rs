@@ -11,7 +11,7 @@ use evidence::text::seconds;
 use evidence::timeline::Health;
 use evidence::{Evidence, receipts};
 
-use super::Anomalies;
+use super::Violations;
 use crate::finding::Stall;
 
 /// The lowest limit, in election timeouts. After many failed requests, hashicorp/raft waits for ten until the next one.
@@ -33,8 +33,8 @@ pub(super) fn limit(evidence: &Evidence) -> Time {
     limit_ms.saturating_mul(1_000_000)
 }
 
-/// Adds an anomaly for each member and period in which it did not advance. Returns how many of these pairs were judged.
-pub(super) fn judge<'a>(evidence: &'a Evidence, anomalies: &mut Anomalies<'a>) -> usize {
+/// Adds a violation for each member and period in which it did not advance. Returns how many of these pairs were judged.
+pub(super) fn judge<'a>(evidence: &'a Evidence, violations: &mut Violations<'a>) -> usize {
     let history = &evidence.history;
     let Some(began) =
         history.stage_start(RunStage::Drive).filter(|_| super::conditions::has_all_faults(evidence))
@@ -88,7 +88,7 @@ pub(super) fn judge<'a>(evidence: &'a Evidence, anomalies: &mut Anomalies<'a>) -
                 ];
                 let reached =
                     own.iter().find(|report| report.index == last.index).map_or(from, |first| first.at);
-                anomalies.add_stall(
+                violations.add_stall(
                     Stall { node: Some(trace.node()), from: reached, until },
                     &[last.place, ahead.place],
                     text,

@@ -15,8 +15,8 @@ use evidence::{Evidence, Exception, Observable};
 use super::conditions::Conditions;
 use super::events::{ElectionEvent, NodeEvents, Tenure};
 use super::voters::{NOT_FIXED, fixed_voters};
-use super::{Anomalies, when, without_settings};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
+use super::{Violations, when, without_settings};
+use crate::finding::{Budget, Checker, Finding, Opportunities, ViolationKind};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "check-quorum",
@@ -38,7 +38,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return Finding::skipped(super::POLLED);
     }
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
-    let mut anomalies = Anomalies::new(evidence);
+    let mut violations = Violations::new(evidence);
     for tenure in &run.events().tenures {
         let Some((period, silent)) = late_step_down(run, tenure) else { continue };
         let leader = tenure.leader();
@@ -56,14 +56,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let ended = tenure.ended.map(|event| event.place);
         text.extend(ended.map(|ended| format!("{} no longer led", when(evidence, ended))));
         let places: Vec<_> = [elected].into_iter().chain(ended).collect();
-        anomalies.add_text(AnomalyKind::LeaderWithoutAQuorum, Some(period.until), &places, text);
+        violations.add_text(ViolationKind::LeaderWithoutAQuorum, Some(period.until), &places, text);
     }
-    let excused = run.leaders_that_stay(limit(run) + run.election).saturating_sub(anomalies.found);
-    anomalies.excuse(Exception::UnhealthyPeriod, excused);
+    let excused = run.leaders_that_stay(limit(run) + run.election).saturating_sub(violations.found);
+    violations.excuse(Exception::UnhealthyPeriod, excused);
     let leaders = run.events().tenures.len();
     let valid = format!("{}, none for too long without a majority", count(leaders, "leader"));
     let missing = format!("no leader without another fault was cut off for {}", seconds(limit(run)));
-    anomalies
+    violations
         .finding(Opportunities::new(run.isolates_leader(limit(run)).into(), &missing), valid)
         .with_checked("leaders", leaders)
         .skipped_if(fixed_voters(evidence).1 == 0, NOT_FIXED)

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::campaigns::{received_votes, shows_votes};
-use super::{Anomalies, NO_VOTES, is_wiped};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
+use super::{NO_VOTES, Violations, is_wiped};
+use crate::finding::{Budget, Checker, Finding, Opportunities, UnknownReason, ViolationKind};
 use evidence::history::NodeId;
 use evidence::history::trace::{LogIndex, Place, Term, Trace, TraceEvent};
 use evidence::restorations::clusters;
@@ -28,23 +28,23 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if evidence.events().any(|(_, event)| *event == TraceEvent::SharedTerms) {
         return Finding::skipped("this variant of Raft allows several votes in a term");
     }
-    let mut anomalies = Anomalies::new(evidence);
-    let mut votes = one_receiver(evidence, &mut anomalies);
-    let mut restarts = kept_votes(evidence, &mut anomalies);
+    let mut violations = Violations::new(evidence);
+    let mut votes = one_receiver(evidence, &mut violations);
+    let mut restarts = kept_votes(evidence, &mut violations);
     if evidence.is_traced() {
         for trace in &evidence.traces {
-            let node = Voter::default().judge(trace, &mut anomalies);
+            let node = Voter::default().judge(trace, &mut violations);
             votes += node.votes.len();
             restarts += node.boots.saturating_sub(1);
         }
-        if votes == 0 && anomalies.found == 0 {
+        if votes == 0 && violations.found == 0 {
             return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node voted");
         }
     } else if !shows_votes(evidence) {
         votes = 0;
     }
     let valid = format!("{} kept across {}", count(votes, "vote"), count(restarts, "restart"));
-    let finding = anomalies.finding(Opportunities::new(votes, NO_VOTES), valid);
+    let finding = violations.finding(Opportunities::new(votes, NO_VOTES), valid);
     let finding = finding.with_checked("votes", votes).with_checked("restarts", restarts);
     if restarts == 0 {
         finding.without("votes survive restarts", "no node showed its vote after a restart")
@@ -69,21 +69,21 @@ struct Voter<'a> {
 }
 
 impl<'a> Voter<'a> {
-    fn judge(mut self, trace: &'a Trace, anomalies: &mut Anomalies<'_>) -> Self {
+    fn judge(mut self, trace: &'a Trace, violations: &mut Violations<'_>) -> Self {
         for (place, event) in trace.events() {
             match *event {
                 // After a fault wiped its disk, a node cannot know its earlier term. The earlier votes of the node
-                // still count, so a vote for another candidate in the same term is an anomaly.
-                TraceEvent::Boot { .. } if is_wiped(anomalies.evidence, place) => {
+                // still count, so a vote for another candidate in the same term is a violation.
+                TraceEvent::Boot { .. } if is_wiped(violations.evidence, place) => {
                     self.boots += 1;
                     self.pending.clear();
                     self.persisted = None;
                     self.wiped_at_ns = place.at_ns();
                 }
-                TraceEvent::Boot { term, vote, .. } => self.boot(anomalies, place, term, vote),
+                TraceEvent::Boot { term, vote, .. } => self.boot(violations, place, term, vote),
                 TraceEvent::VoteStored { term } => self.stored = Some(term),
                 TraceEvent::Vote { term, candidate } => {
-                    self.vote(anomalies, place, term, candidate);
+                    self.vote(violations, place, term, candidate);
                 }
                 TraceEvent::Append { term, first_index, ref entries, .. } => {
                     self.cut(first_index);
@@ -97,7 +97,7 @@ impl<'a> Voter<'a> {
         self
     }
 
-    fn boot(&mut self, anomalies: &mut Anomalies<'_>, place: Place<'a>, term: Term, vote: Option<NodeId>) {
+    fn boot(&mut self, violations: &mut Violations<'_>, place: Place<'a>, term: Term, vote: Option<NodeId>) {
         self.boots += 1;
         self.pending.clear();
         if let Some((persisted, shown)) = self.persisted
@@ -105,7 +105,7 @@ impl<'a> Voter<'a> {
         {
             let what = format!("restarted in term {term} after it had been in term {persisted}");
             let proof = [(shown, format!("was in term {persisted}"))];
-            anomalies.add(AnomalyKind::TermLostAtARestart, place, &what, &proof);
+            violations.add(ViolationKind::TermLostAtARestart, place, &what, &proof);
         }
         match self.votes.get(&term) {
             Some(&(candidate, cast)) if vote != Some(candidate) && cast.at_ns() >= self.wiped_at_ns => {
@@ -113,7 +113,7 @@ impl<'a> Voter<'a> {
                 let what =
                     format!("restarted with {found} in term {term} after it had voted for {candidate}");
                 let proof = [(cast, format!("voted for {candidate} in term {term}"))];
-                anomalies.add(AnomalyKind::VoteLostAtARestart, place, &what, &proof);
+                violations.add(ViolationKind::VoteLostAtARestart, place, &what, &proof);
             }
             Some(_) => {}
             None => {
@@ -125,16 +125,16 @@ impl<'a> Voter<'a> {
         self.persist(term, place);
     }
 
-    fn vote(&mut self, anomalies: &mut Anomalies<'_>, place: Place<'a>, term: Term, candidate: NodeId) {
+    fn vote(&mut self, violations: &mut Violations<'_>, place: Place<'a>, term: Term, candidate: NodeId) {
         if self.stored.is_some_and(|stored| stored < term) && !self.votes.contains_key(&term) {
             let what = format!("voted for {candidate} in term {term} before this vote was on its disk");
-            anomalies.add(AnomalyKind::VoteSentBeforeItWasDurable, place, &what, &[]);
+            violations.add(ViolationKind::VoteSentBeforeItWasDurable, place, &what, &[]);
         }
         let (first_candidate, first) = *self.votes.entry(term).or_insert((candidate, place));
         if first_candidate != candidate {
             let what = format!("had voted for both {first_candidate} and {candidate} in term {term}");
             let proof = [(first, format!("voted for {first_candidate}"))];
-            anomalies.add(AnomalyKind::TwoVotesInOneTerm, place, &what, &proof);
+            violations.add(ViolationKind::TwoVotesInOneTerm, place, &what, &proof);
         }
         self.persist(term, place);
     }
@@ -160,7 +160,7 @@ impl<'a> Voter<'a> {
 }
 
 /// No two candidates receive the vote of one node in one term. Returns the number of different votes.
-fn one_receiver(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
+fn one_receiver(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
     let mut first = BTreeMap::new();
     for ((cluster, term, candidate), campaign) in received_votes(evidence) {
         // A candidate may log its own vote, and crash before the vote is durable.
@@ -171,7 +171,7 @@ fn one_receiver(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
             if other.node() != candidate {
                 let what = format!("received the vote of {voter} in term {term}, as {} did", other.node());
                 let proof = [(other, format!("received the vote of {voter}"))];
-                anomalies.add(AnomalyKind::TwoVotesInOneTerm, place, &what, &proof);
+                violations.add(ViolationKind::TwoVotesInOneTerm, place, &what, &proof);
             }
         }
     }
@@ -180,7 +180,7 @@ fn one_receiver(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
 
 /// Compares the vote that a node shows with the one that it has cast. A node logs a vote before it stores it, so the vote
 /// must survive a crash only if it has had an effect by then. Returns the number of comparisons after a restart.
-fn kept_votes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
+fn kept_votes(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
     let cluster = clusters(evidence);
     let all = received_votes(evidence);
     let mut compared = 0;
@@ -213,13 +213,13 @@ fn kept_votes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
                         vote.map_or_else(|| "no vote".to_owned(), |node| format!("a vote for {node}"));
                     let kind = match term == voted_in {
                         true if vote == Some(candidate) => continue,
-                        true if has_restarted => AnomalyKind::VoteLostAtARestart,
-                        true => AnomalyKind::VoteForgotten,
-                        false if term < voted_in && has_restarted => AnomalyKind::TermLostAtARestart,
+                        true if has_restarted => ViolationKind::VoteLostAtARestart,
+                        true => ViolationKind::VoteForgotten,
+                        false if term < voted_in && has_restarted => ViolationKind::TermLostAtARestart,
                         false => continue,
                     };
                     let proof = [(voted, format!("voted for {candidate} in term {voted_in}"))];
-                    anomalies.add(kind, place, &format!("showed {shown} in term {term}"), &proof);
+                    violations.add(kind, place, &format!("showed {shown} in term {term}"), &proof);
                     cast = None;
                 }
                 _ => {}

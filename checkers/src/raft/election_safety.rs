@@ -15,8 +15,8 @@ use evidence::restorations::clusters;
 use evidence::text::count;
 use evidence::{Evidence, Exception, Observable, Quirk};
 
-use super::{Anomalies, when};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
+use super::{Violations, when};
+use crate::finding::{Budget, Checker, Finding, Opportunities, UnknownReason, ViolationKind};
 
 /// The checker for Raft's election safety property: at most one leader per term, over all nodes and restarts.
 pub const CHECKER: Checker = Checker {
@@ -43,12 +43,12 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             return Finding::skipped("no status showed the same leader before and after one of its writes");
         }
     }
-    let mut anomalies = Anomalies::new(evidence);
-    anomalies.excuse(Exception::Quirk, resumptions);
+    let mut violations = Violations::new(evidence);
+    violations.excuse(Exception::Quirk, resumptions);
     for places in leaders.values_mut().filter(|places| places.len() > 1) {
         places.sort_by_key(Place::at_ns);
         let uses = places.chunk_by(|earlier, later| !begins_again(evidence, earlier, later));
-        anomalies.excuse(Exception::Quirk, uses.clone().count() - 1);
+        violations.excuse(Exception::Quirk, uses.clone().count() - 1);
         *places = uses.max_by_key(|places| places.len()).unwrap_or_default().to_vec();
     }
     if leaders.is_empty() && !has_terms {
@@ -59,10 +59,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node became leader");
     }
     for ((_, group, term), places) in leaders.iter().filter(|(_, places)| places.len() > 1) {
-        report(&mut anomalies, *group, *term, places);
+        report(&mut violations, *group, *term, places);
     }
     let valid = format!("{}, at most one per term", count(leaders.len(), "leader"));
-    let mut finding = anomalies
+    let mut finding = violations
         .finding(Opportunities::new(leaders.len(), "no node became leader"), valid)
         .with_checked("terms", leaders.len());
     if resumptions > 0 && !has_candidates {
@@ -161,10 +161,11 @@ fn begins_again(evidence: &Evidence, earlier: &Place<'_>, later: &Place<'_>) -> 
     has_reset && has_ended
 }
 
-fn report<'a>(anomalies: &mut Anomalies<'a>, group: RaftGroup<'_>, term: Term, places: &[Place<'a>]) {
-    let evidence = anomalies.evidence;
+fn report<'a>(violations: &mut Violations<'a>, group: RaftGroup<'_>, term: Term, places: &[Place<'a>]) {
+    let evidence = violations.evidence;
     let same_node = places.iter().all(|place| place.node() == places[0].node());
-    let kind = if same_node { AnomalyKind::ElectedTwiceInOneTerm } else { AnomalyKind::TwoLeadersInOneTerm };
+    let kind =
+        if same_node { ViolationKind::ElectedTwiceInOneTerm } else { ViolationKind::TwoLeadersInOneTerm };
 
     let mut nodes: Vec<String> = places.iter().map(|place| place.node().to_string()).collect();
     nodes.sort();
@@ -178,7 +179,7 @@ fn report<'a>(anomalies: &mut Anomalies<'a>, group: RaftGroup<'_>, term: Term, p
     let mut text = vec![headline];
     text.extend(places.iter().map(|&place| format!("{} became leader", when(evidence, place))));
     text.extend(pattern_hint(evidence, places));
-    anomalies.add_text(kind, None, places, text);
+    violations.add_text(kind, None, places, text);
 }
 
 /// The name of a Raft group; `None` for the main group of a trace.

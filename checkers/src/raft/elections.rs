@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 use super::campaigns::{Campaign, received_votes, shows_votes};
 use super::events::{ClusterEvents, ElectionEvent, LogEnd, NodeEvent, Reason};
 use super::voters::{NOT_FIXED, booted_at, electorates, fixed_voters};
-use super::{Anomalies, NO_ENTRIES, NO_VOTES};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
+use super::{NO_ENTRIES, NO_VOTES, Violations};
+use crate::finding::{Budget, Checker, Finding, Opportunities, ViolationKind};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "elections",
@@ -25,22 +25,22 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let mut anomalies = Anomalies::new(evidence);
-    let compared = compared_logs(evidence, &mut anomalies);
+    let mut violations = Violations::new(evidence);
+    let compared = compared_logs(evidence, &mut violations);
     if gaps::in_logs(evidence).is_none() {
-        invented_votes(evidence, &mut anomalies);
+        invented_votes(evidence, &mut violations);
     }
-    let (mut leaders, unjudged) = received_majorities(evidence, &mut anomalies);
+    let (mut leaders, unjudged) = received_majorities(evidence, &mut violations);
     let mut missing = "no leader was elected after the boot";
     if evidence.is_traced() {
-        leaders = traced_events(evidence, &mut anomalies);
+        leaders = traced_events(evidence, &mut violations);
     } else if fixed_voters(evidence).0.is_empty() || unjudged > 0 {
         missing = NOT_FIXED;
     } else if !shows_votes(evidence) {
         missing = NO_VOTES;
     }
     let valid = format!("{} elected by a majority", count(leaders, "leader"));
-    let mut finding = anomalies
+    let mut finding = violations
         .finding(Opportunities::new(leaders + compared, missing), valid)
         .with_checked("leaders", leaders);
     if leaders == 0 {
@@ -56,11 +56,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 }
 
 /// Follows every term, vote and transfer in complete traces. Returns the number of leaders.
-fn traced_events(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
+fn traced_events(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
     let events = &ClusterEvents::new(evidence);
     let mut campaigns: Vec<_> = events.all().filter(|event| may_campaign(event)).collect();
     campaigns.sort_by_key(|event| event.term);
-    let mut judge = ElectionCheck { events, campaigns, anomalies };
+    let mut judge = ElectionCheck { events, campaigns, violations };
     for node in &events.nodes {
         let mut log_at_term_start = None;
         for event in &node.events {
@@ -99,7 +99,7 @@ struct ElectionCheck<'a, 'e> {
     events: &'a ClusterEvents<'a>,
     /// The events that may have begun a campaign, ordered by term.
     campaigns: Vec<&'a NodeEvent<'a>>,
-    anomalies: &'a mut Anomalies<'e>,
+    violations: &'a mut Violations<'e>,
 }
 
 impl<'a> ElectionCheck<'a, '_> {
@@ -119,7 +119,7 @@ impl<'a> ElectionCheck<'a, '_> {
                 "restarted with a vote for {candidate} in term {}, in which {candidate} had not campaigned",
                 event.term
             );
-            self.anomalies.add(AnomalyKind::VoteWithoutACandidate, event.place, &what, &[]);
+            self.violations.add(ViolationKind::VoteWithoutACandidate, event.place, &what, &[]);
         }
     }
 
@@ -127,7 +127,7 @@ impl<'a> ElectionCheck<'a, '_> {
         // Some implementations start a new cluster in term 1.
         if event.term > 1 && self.campaigns(event.term, event).next().is_none() {
             let what = format!("entered term {}, in which no node had campaigned", event.term);
-            self.anomalies.add(AnomalyKind::TermWithoutACandidate, event.place, &what, &[]);
+            self.violations.add(ViolationKind::TermWithoutACandidate, event.place, &what, &[]);
         }
     }
 
@@ -141,7 +141,7 @@ impl<'a> ElectionCheck<'a, '_> {
                 "voted in term {term} for {candidate}, whose log ended at {theirs}, although its own log ended at {own}"
             );
             let campaign = (campaign.place, format!("campaigned in term {term}"));
-            self.anomalies.add(AnomalyKind::VoteForAnOutdatedLog, event.place, &what, &[campaign]);
+            self.violations.add(ViolationKind::VoteForAnOutdatedLog, event.place, &what, &[campaign]);
         }
     }
 
@@ -160,7 +160,7 @@ impl<'a> ElectionCheck<'a, '_> {
             count(votes.len(), "vote"),
             names(event.voters)
         );
-        self.anomalies.add(AnomalyKind::LeaderWithoutAMajority, event.place, &what, &votes);
+        self.violations.add(ViolationKind::LeaderWithoutAMajority, event.place, &what, &votes);
     }
 
     /// The target may have lost the entry without the leader's knowledge, so it is enough that it once held the entry.
@@ -170,7 +170,7 @@ impl<'a> ElectionCheck<'a, '_> {
         let earlier = &lines[..lines.partition_point(|line| line.at_ns <= event.place.at_ns())];
         if last.index > 0 && !earlier.iter().rev().any(|line| shows_entry(&line.event, last)) {
             let what = format!("sent TimeoutNow to {to}, which lacked the leader's last entry {last}");
-            self.anomalies.add(AnomalyKind::TransferToANodeThatIsBehind, event.place, &what, &[]);
+            self.violations.add(ViolationKind::TransferToANodeThatIsBehind, event.place, &what, &[]);
         }
     }
 }
@@ -188,7 +188,7 @@ fn shows_entry(event: &TraceEvent, entry: LogEnd) -> bool {
 
 /// Reports a vote that a node shows although no candidate has asked for it, or that a candidate counts although it was not cast.
 /// A crash can swallow the last lines of a log, so the vote of a node that ended at that time may be missing.
-fn invented_votes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) {
+fn invented_votes(evidence: &Evidence, violations: &mut Violations<'_>) {
     let votes = evidence.events().filter_map(|(place, event)| match *event {
         TraceEvent::Vote { term, candidate } => Some((place.node(), term, candidate)),
         _ => None,
@@ -212,13 +212,13 @@ fn invented_votes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) {
                     && !votes.contains(&(place.node(), term, candidate)) =>
             {
                 if evidence.expectations.declares(Quirk::RestoredVote) && is_restored(place, term) {
-                    anomalies.excuse(Exception::Quirk, 1);
+                    violations.excuse(Exception::Quirk, 1);
                     continue;
                 }
                 let what = format!(
                     "showed a vote for {candidate} in term {term}, in which {candidate} had not campaigned"
                 );
-                anomalies.add(AnomalyKind::VoteWithoutACandidate, place, &what, &[]);
+                violations.add(ViolationKind::VoteWithoutACandidate, place, &what, &[]);
             }
             // In other logs, a refusal by a node that has adopted the candidate's vote looks like a grant.
             TraceEvent::VoteReceived { term, ref voter, own: false } if shows_own_votes => {
@@ -232,12 +232,12 @@ fn invented_votes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) {
                     && votes.iter().any(|(node, _, candidate)| *node == voter && node != candidate)
                 {
                     if evidence.of_node(voter).any(has_ended) {
-                        anomalies.excuse(Exception::UnhealthyPeriod, 1);
+                        violations.excuse(Exception::UnhealthyPeriod, 1);
                         continue;
                     }
                     let what =
                         format!("counted a vote of {voter} in term {term}, which {voter} had not cast");
-                    anomalies.add(AnomalyKind::VoteThatWasNotCast, place, &what, &[]);
+                    violations.add(ViolationKind::VoteThatWasNotCast, place, &what, &[]);
                 }
             }
             _ => {}
@@ -246,7 +246,7 @@ fn invented_votes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) {
 }
 
 /// A node votes only for a log that is at least as up to date as its own. Returns the number of logged comparisons.
-fn compared_logs(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
+fn compared_logs(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
     let mut compared = 0;
     for (place, event) in evidence.events() {
         let &TraceEvent::LogsCompared { own, candidate } = event else { continue };
@@ -256,7 +256,7 @@ fn compared_logs(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
                 "voted for a candidate whose log ended at {}@{}, although its own log ended at {}@{}",
                 candidate.1, candidate.0, own.1, own.0
             );
-            anomalies.add(AnomalyKind::VoteForAnOutdatedLog, place, &what, &[]);
+            violations.add(ViolationKind::VoteForAnOutdatedLog, place, &what, &[]);
         }
     }
     compared
@@ -264,7 +264,7 @@ fn compared_logs(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
 
 /// A leader has received the votes of a majority, in at least one of the configurations that it may have used. Returns the
 /// number of leaders that were judged, and of those whose voters are not known.
-fn received_majorities(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> (usize, usize) {
+fn received_majorities(evidence: &Evidence, violations: &mut Violations<'_>) -> (usize, usize) {
     if fixed_voters(evidence).0.is_empty() || !shows_votes(evidence) {
         return (0, 0);
     }
@@ -299,7 +299,7 @@ fn received_majorities(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> (u
         });
         let what = format!("became leader of term {term} with {}", Vec::from_iter(results).join(", or "));
         let proof = votes.iter().map(|(voter, (_, place))| (*place, format!("received the vote of {voter}")));
-        anomalies.add(AnomalyKind::LeaderWithoutAMajority, won, &what, &Vec::from_iter(proof));
+        violations.add(ViolationKind::LeaderWithoutAMajority, won, &what, &Vec::from_iter(proof));
     }
     (leaders, unjudged)
 }

@@ -13,8 +13,8 @@ use evidence::text::count;
 use evidence::{Evidence, Exception, Observable, Quirk};
 
 use super::log_view::{AppendPosition, LogView};
-use super::{Anomalies, NO_TRUNCATION};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
+use super::{NO_TRUNCATION, Violations};
+use crate::finding::{Budget, Checker, Finding, Opportunities, UnknownReason, ViolationKind};
 
 /// The time by which the harness may read a line of one log later than a line of another log.
 const READ_SLACK: Duration = Duration::from_secs(2);
@@ -29,7 +29,7 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let mut anomalies = Anomalies::new(evidence);
+    let mut violations = Violations::new(evidence);
     let mut intervals = 0;
     let mut appended = 0;
     for trace in &evidence.traces {
@@ -46,12 +46,12 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                     if evidence.expectations.declares(Quirk::LateStepDown)
                         && has_successor(evidence, place, term)
                     {
-                        anomalies.excuse(Exception::Quirk, 1);
+                        violations.excuse(Exception::Quirk, 1);
                         continue;
                     }
                     let what = format!("{change} while it was leader of term {term}");
                     let proof = [(began, format!("became leader of term {term}"))];
-                    anomalies.add(AnomalyKind::ALeaderChangedItsLog, place, &what, &proof);
+                    violations.add(ViolationKind::ALeaderChangedItsLog, place, &what, &proof);
                 }
                 if let TraceEvent::Append { entries, .. } = event {
                     appended += entries.len();
@@ -64,7 +64,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node became leader");
     }
     let within = count(intervals, "leadership interval");
-    let finding = anomalies.finding(
+    let finding = violations.finding(
         Opportunities::new(intervals, "no node became leader"),
         format!("{within}, in which no entry was removed or overwritten"),
     );

@@ -7,8 +7,8 @@ use evidence::text::count;
 use evidence::{Evidence, Observable};
 
 use super::log_view::{EntryAtIndex, LogView};
-use super::{Anomalies, NO_ENTRIES, entry_map};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
+use super::{NO_ENTRIES, Violations, entry_map};
+use crate::finding::{Budget, Checker, Finding, Opportunities, UnknownReason, ViolationKind};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "leader-completeness",
@@ -21,11 +21,11 @@ pub(crate) const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let committed = committed(evidence);
-    let mut anomalies = Anomalies::new(evidence);
-    let compared = reported_indexes(evidence, &mut anomalies);
+    let mut violations = Violations::new(evidence);
+    let compared = reported_indexes(evidence, &mut violations);
     if !evidence.is_traced() {
         let valid = format!("{}, each with a log that reaches the last commit", count(compared, "leader"));
-        return anomalies
+        return violations
             .finding(Opportunities::new(compared, "no leader was elected after a status request"), valid)
             .with_checked("leaders", compared)
             .without("the entries of new leaders are the committed ones", NO_ENTRIES);
@@ -37,7 +37,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             log.follow(event);
             if let &TraceEvent::Role { role: Role::Leader, term } = event {
                 leaders += 1;
-                check_leader(&committed, &log, term, place, &mut anomalies);
+                check_leader(&committed, &log, term, place, &mut violations);
             }
         }
     }
@@ -48,7 +48,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no entry was committed");
     }
     let valid = format!("{}, each with all entries committed before its election", count(leaders, "leader"),);
-    anomalies
+    violations
         .finding(Opportunities::new(leaders - 1, "the leader did not change"), valid)
         .with_checked("leaders", leaders)
         .with_checked("committed", committed.len())
@@ -106,7 +106,7 @@ fn check_leader(
     log: &LogView,
     term: Term,
     place: Place<'_>,
-    anomalies: &mut Anomalies<'_>,
+    violations: &mut Violations<'_>,
 ) {
     for (index, entry) in committed.iter().filter(|(_, entry)| entry.term < term) {
         let problem = match log.entry_at(*index) {
@@ -116,7 +116,7 @@ fn check_leader(
             EntryAtIndex::Missing { last } => format!("its log ended at {last}"),
             EntryAtIndex::Term(_) | EntryAtIndex::Unknown => continue,
         };
-        let votes = wrong_votes(anomalies.evidence, log, place, term);
+        let votes = wrong_votes(violations.evidence, log, place, term);
         let entry_term = entry.entry_term;
         let mut what = format!(
             "became leader of term {term} without the committed entry {index} of term {entry_term}: {problem}"
@@ -128,7 +128,7 @@ fn check_leader(
         for (vote, own) in votes {
             proof.push((vote, format!("voted for {}, with a log that ended at {own}", place.node())));
         }
-        anomalies.add(AnomalyKind::LeaderWithoutACommittedEntry, place, &what, &proof);
+        violations.add(ViolationKind::LeaderWithoutACommittedEntry, place, &what, &proof);
         // Report only the first missing entry, because the later entries are missing for the same reason.
         return;
     }
@@ -160,7 +160,7 @@ fn wrong_votes<'a>(
 
 /// An entry that was committed before a campaign began is in the log of its winner. The harness reads all logs before it
 /// records a response, so the order of the response and the campaign is certain. Returns the number of leaders that were compared.
-fn reported_indexes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
+fn reported_indexes(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
     let cluster = clusters(evidence);
     let mut leaders = 0;
     // The campaign that the node is in or has won, and the first index that it has reported since then.
@@ -195,7 +195,7 @@ fn reported_indexes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize
                 (committed, format!("had committed index {commit}")),
                 (began, "began its campaign".to_owned()),
             ];
-            anomalies.add(AnomalyKind::LeaderWithoutACommittedEntry, shown, &what, &proof);
+            violations.add(ViolationKind::LeaderWithoutACommittedEntry, shown, &what, &proof);
         }
     }
     leaders

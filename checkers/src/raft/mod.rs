@@ -40,7 +40,7 @@ mod voters;
 use std::time::Duration;
 
 use crate::finding::{
-    ANOMALIES_MAX, Anomaly, AnomalyKind, Finding, Opportunities, Stall, UnknownReason, listed,
+    Finding, Opportunities, Stall, UnknownReason, VIOLATIONS_MAX, Violation, ViolationKind, listed,
 };
 use evidence::history::trace::Place;
 use evidence::history::{Event, NodeId, Outcome, Time};
@@ -106,74 +106,75 @@ fn is_wiped(evidence: &Evidence, boot: Place<'_>) -> bool {
     })
 }
 
-/// The anomalies of one checker, up to the maximum number that a finding lists.
-struct Anomalies<'a> {
+/// The violations of one checker, up to the maximum number that a finding lists.
+struct Violations<'a> {
     evidence: &'a Evidence,
-    /// The earliest anomalies in order of time, each with the time of the violation.
-    listed: Vec<(Time, Anomaly)>,
+    /// The earliest violations in order of time, each with the time of the violation.
+    listed: Vec<(Time, Violation)>,
     found: usize,
-    /// The exceptions that kept something from being an anomaly, each with the number of its uses.
+    /// The exceptions that kept something from being a violation, each with the number of its uses.
     excused: Vec<(Exception, usize)>,
 }
 
-impl<'a> Anomalies<'a> {
+impl<'a> Violations<'a> {
     fn new(evidence: &'a Evidence) -> Self {
-        Anomalies { evidence, listed: Vec::new(), found: 0, excused: Vec::new() }
+        Violations { evidence, listed: Vec::new(), found: 0, excused: Vec::new() }
     }
 
     fn excuse(&mut self, exception: Exception, times: usize) {
         self.excused.push((exception, times));
     }
 
-    /// Adds an anomaly with one line for the wrong action of a node, and one for each event that proves it wrong. Each
+    /// Adds a violation with one line for the wrong action of a node, and one for each event that proves it wrong. Each
     /// text continues a sentence that [`when`] begins.
     #[cold]
-    fn add(&mut self, kind: AnomalyKind, wrong: Place<'_>, what: &str, proof: &[(Place<'_>, String)]) {
+    fn add(&mut self, kind: ViolationKind, wrong: Place<'_>, what: &str, proof: &[(Place<'_>, String)]) {
         let lines = [(wrong, what)].into_iter().chain(proof.iter().map(|(place, what)| (*place, &**what)));
         let (places, text): (Vec<_>, _) =
             lines.map(|(place, what)| (place, format!("{} {what}", when(self.evidence, place)))).unzip();
         let at = self.evidence.time(wrong);
-        if let Some(anomaly) = self.add_text(kind, None, &places, text) {
-            anomaly.at = Some(at);
+        if let Some(violation) = self.add_text(kind, None, &places, text) {
+            violation.at = Some(at);
         }
     }
 
-    /// Adds the anomaly of a member that stays behind.
+    /// Adds the violation of a member that stays behind.
     fn add_stall(&mut self, stall: Stall, places: &[Place<'_>], text: Vec<String>) {
-        if let Some(anomaly) =
-            self.add_text(AnomalyKind::FollowerDoesNotCatchUp, Some(stall.until), places, text)
+        if let Some(violation) =
+            self.add_text(ViolationKind::FollowerDoesNotCatchUp, Some(stall.until), places, text)
         {
-            anomaly.stall = Some(stall);
+            violation.stall = Some(stall);
         }
     }
 
-    /// Adds an anomaly of two events that contradict each other, each with its own version.
+    /// Adds a violation of two events that contradict each other, each with its own version.
     #[cold]
-    fn add_difference(&mut self, kind: AnomalyKind, headline: String, sides: [(Place<'_>, String); 2]) {
+    fn add_difference(&mut self, kind: ViolationKind, headline: String, sides: [(Place<'_>, String); 2]) {
         let places = [sides[0].0, sides[1].0];
         let [one, other] = sides.map(|(place, side)| format!("{}: {side}", label(self.evidence, place)));
         self.add_text(kind, None, &places, vec![headline, one, other]);
     }
 
-    /// Adds an anomaly with any text, and returns it if it is listed. `at` is the time of the violation; by default, that of
+    /// Adds a violation with any text, and returns it if it is listed. `at` is the time of the violation; by default, that of
     /// the latest event.
     #[cold]
     fn add_text(
         &mut self,
-        kind: AnomalyKind,
+        kind: ViolationKind,
         at: Option<Time>,
         places: &[Place<'_>],
         mut text: Vec<String>,
-    ) -> Option<&mut Anomaly> {
+    ) -> Option<&mut Violation> {
         text.extend(places.iter().flat_map(Place::quote));
         let at = at.or(places.iter().map(|&place| self.evidence.time(place)).max()).unwrap_or(0);
         let position = self.listed.partition_point(|(listed, _)| *listed <= at);
         self.found += 1;
         self.listed
-            .insert(position, (at, Anomaly::new(kind, text, places.iter().map(Place::locate).collect())));
+            .insert(position, (at, Violation::new(kind, text, places.iter().map(Place::locate).collect())));
         let earlier = &self.listed[..position];
-        let is_listed = position < ANOMALIES_MAX || earlier.iter().all(|(_, anomaly)| anomaly.kind != kind);
-        self.listed = listed(self.listed.drain(..), |(_, anomaly)| anomaly.kind).collect();
+        let is_listed =
+            position < VIOLATIONS_MAX || earlier.iter().all(|(_, violation)| violation.kind != kind);
+        self.listed = listed(self.listed.drain(..), |(_, violation)| violation.kind).collect();
         is_listed.then(|| &mut self.listed[position].1)
     }
 
@@ -185,7 +186,7 @@ impl<'a> Anomalies<'a> {
                 format!("{} left no trace; the other nodes: {valid}", joined(&silent, " and ")),
             );
         }
-        let listed = self.listed.into_iter().map(|(_, anomaly)| anomaly).collect();
+        let listed = self.listed.into_iter().map(|(_, violation)| violation).collect();
         let mut finding = Finding::new(opportunities, listed, valid).of_total(self.found);
         for (exception, times) in self.excused {
             finding = finding.excusing(exception, times);

@@ -22,8 +22,8 @@ use evidence::restorations::restorations;
 use evidence::text::count;
 use evidence::{Evidence, Observable};
 
-use super::{Anomalies, is_wiped, time, when};
-use crate::finding::{AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, UnknownReason};
+use super::{Violations, is_wiped, time, when};
+use crate::finding::{Budget, Checker, Doubt, Finding, Opportunities, UnknownReason, ViolationKind};
 
 /// The time that a node gets to store a logged term, because it may forward a write without the help of its disk.
 const STORED_WITHIN: Duration = Duration::from_millis(200);
@@ -46,7 +46,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if !evidence.shows(Observable::StepDown) {
         return Finding::skipped(super::POLLED);
     }
-    let mut anomalies = Anomalies::new(evidence);
+    let mut violations = Violations::new(evidence);
     let mut restarts = 0;
     let mut steps = 0;
     let mut changes = 0;
@@ -54,7 +54,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut doubts = Vec::new();
     for trace in &evidence.traces {
         let mut node = NodeRecord::default();
-        node.judge(trace, &mut anomalies);
+        node.judge(trace, &mut violations);
         restarts += node.boots.saturating_sub(1);
         steps += node.steps;
         changes += node.changes;
@@ -64,7 +64,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let is_logged = !evidence.is_traced();
     let what = if is_logged { "terms" } else { "terms and commit indexes" };
     let valid = format!("{what} never decreased, with {}", count(restarts, "restart"));
-    let finding = anomalies.finding(
+    let finding = violations.finding(
         Opportunities::new(steps + restarts + changes + recovered, "no log shows a second term"),
         valid,
     );
@@ -111,31 +111,31 @@ struct NodeRecord<'a> {
 }
 
 impl<'a> NodeRecord<'a> {
-    fn judge(&mut self, trace: &'a Trace, anomalies: &mut Anomalies<'_>) {
+    fn judge(&mut self, trace: &'a Trace, violations: &mut Violations<'_>) {
         for (place, event) in trace.events() {
             match *event {
                 TraceEvent::Boot { term, snapshot_index, last_index, .. } => {
-                    self.boot(place, anomalies, term, snapshot_index, last_index);
+                    self.boot(place, violations, term, snapshot_index, last_index);
                 }
                 TraceEvent::Term { term } => {
                     self.steps += 1;
-                    self.enter(place, anomalies, term, true);
+                    self.enter(place, violations, term, true);
                 }
                 TraceEvent::OlderTerm { term } => {
                     let before = self.terms.last().copied().or(self.stored).or(self.held);
-                    self.doubt_if_lower(anomalies.evidence, place, term, before);
+                    self.doubt_if_lower(violations.evidence, place, term, before);
                 }
                 TraceEvent::Role { term, .. } | TraceEvent::Append { term, .. } => {
-                    self.enter(place, anomalies, term, false);
+                    self.enter(place, violations, term, false);
                 }
                 TraceEvent::Commit { term, index, .. } => {
-                    self.enter(place, anomalies, term, false);
+                    self.enter(place, violations, term, false);
                     self.steps += 1;
-                    self.commit(place, anomalies, index);
+                    self.commit(place, violations, index);
                 }
                 TraceEvent::Progress(Progress { commit: Some(index), .. }) => {
                     self.changes += usize::from(self.commit.is_some_and(|(last, _)| last != index));
-                    self.commit(place, anomalies, index);
+                    self.commit(place, violations, index);
                 }
                 TraceEvent::Truncate { from_index } => {
                     // A crash can undo a truncation that was not on disk yet. So after a restart, only the entries
@@ -168,34 +168,34 @@ impl<'a> NodeRecord<'a> {
     fn boot(
         &mut self,
         place: Place<'a>,
-        anomalies: &mut Anomalies<'_>,
+        violations: &mut Violations<'_>,
         term: Term,
         snapshot_index: LogIndex,
         last_index: LogIndex,
     ) {
         self.boots += 1;
-        self.stored = self.stored_term(anomalies.evidence, place).or(self.stored);
-        self.held = self.held_term(anomalies.evidence, place).or(self.held);
-        if is_wiped(anomalies.evidence, place) {
+        self.stored = self.stored_term(violations.evidence, place).or(self.stored);
+        self.held = self.held_term(violations.evidence, place).or(self.held);
+        if is_wiped(violations.evidence, place) {
             self.held = None;
             self.durable = None;
             self.snapshot = None;
             self.stored = None;
         }
         self.terms.clear();
-        self.enter(place, anomalies, term, false);
+        self.enter(place, violations, term, false);
         self.commit = None;
         // If the traces do not contain truncations, a shorter log can be correct.
         let parts = [
-            (AnomalyKind::DurableEntriesLost, "log", self.durable, last_index),
-            (AnomalyKind::DurableSnapshotLost, "snapshot", self.snapshot, snapshot_index),
+            (ViolationKind::DurableEntriesLost, "log", self.durable, last_index),
+            (ViolationKind::DurableSnapshotLost, "snapshot", self.snapshot, snapshot_index),
         ];
         for (kind, part, durable, found) in parts {
             if let Some((index, shown)) = durable.filter(|(index, _)| *index > found)
-                && anomalies.evidence.is_traced()
+                && violations.evidence.is_traced()
             {
                 let what = format!("restarted with a {part} up to {found} instead of {index}");
-                anomalies.add(kind, place, &what, &[(shown, format!("had a durable {part} up to {index}"))]);
+                violations.add(kind, place, &what, &[(shown, format!("had a durable {part} up to {index}"))]);
             }
         }
         // From now on, expect only the data that the restart found, so that each loss is reported only
@@ -206,8 +206,8 @@ impl<'a> NodeRecord<'a> {
 
     /// Compares a term with the previous one. In a trace that is derived from a log, 0 stands for an unknown term, unless
     /// the event `is_exact`.
-    fn enter(&mut self, place: Place<'a>, anomalies: &mut Anomalies<'_>, term: Term, is_exact: bool) {
-        if term == 0 && !is_exact && !anomalies.evidence.is_traced() {
+    fn enter(&mut self, place: Place<'a>, violations: &mut Violations<'_>, term: Term, is_exact: bool) {
+        if term == 0 && !is_exact && !violations.evidence.is_traced() {
             return;
         }
         let last = self.terms.last().copied();
@@ -216,18 +216,18 @@ impl<'a> NodeRecord<'a> {
         }
         let held = self.held.take();
         if self.stored.is_none_or(|(stored, _)| stored <= term) {
-            self.doubt_if_lower(anomalies.evidence, place, term, held);
+            self.doubt_if_lower(violations.evidence, place, term, held);
         }
         let Some((from, entered)) = last.or(self.stored.take()) else { return };
         self.changes += usize::from(term != from);
         self.recovered += usize::from(last.is_none());
         if term < from && last.is_some() {
             let what = format!("returned from term {from} to {term}");
-            anomalies.add(AnomalyKind::TermDecreased, place, &what, &[]);
+            violations.add(ViolationKind::TermDecreased, place, &what, &[]);
         } else if term < from {
             let what = format!("was in term {term} after a restart, but had been in term {from}");
             let proof = [(entered, format!("had entered term {from}, and acknowledged writes in it"))];
-            anomalies.add(AnomalyKind::TermLostAtARestart, place, &what, &proof);
+            violations.add(ViolationKind::TermLostAtARestart, place, &what, &proof);
         }
     }
 
@@ -301,12 +301,12 @@ impl<'a> NodeRecord<'a> {
         self.terms.iter().copied().rfind(|&(_, entered)| is_stored(evidence.time(entered)))
     }
 
-    fn commit(&mut self, place: Place<'a>, anomalies: &mut Anomalies<'_>, index: LogIndex) {
+    fn commit(&mut self, place: Place<'a>, violations: &mut Violations<'_>, index: LogIndex) {
         let before = self.commit.replace((index, place));
         let Some((committed, shown)) = before.filter(|(committed, _)| *committed > index) else { return };
         let what = format!("decreased its commit index from {committed} to {index}");
         let proof = [(shown, format!("had set it to {committed}"))];
-        anomalies.add(AnomalyKind::CommitIndexDecreased, place, &what, &proof);
+        violations.add(ViolationKind::CommitIndexDecreased, place, &what, &proof);
     }
 }
 

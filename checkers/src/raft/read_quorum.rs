@@ -11,8 +11,8 @@ use evidence::{Evidence, Observable};
 use super::check_quorum::lacking_voters;
 use super::conditions::Conditions;
 use super::events::{ElectionEvent, NodeEvents};
-use super::{Anomalies, without_settings};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
+use super::{Violations, without_settings};
+use crate::finding::{Budget, Checker, Finding, Opportunities, ViolationKind};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "read-quorum",
@@ -25,7 +25,7 @@ pub(crate) const CHECKER: Checker = Checker {
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let conditions = Conditions::new(evidence).filter(|_| evidence.shows(Observable::ExactTimers));
     let Some(run) = &conditions else { return without_settings(evidence) };
-    let mut anomalies = Anomalies::new(evidence);
+    let mut violations = Violations::new(evidence);
     let mut reads = 0;
     let mut has_leases = false;
     for node in &run.events().nodes {
@@ -52,17 +52,17 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                     names(&silent),
                     seconds(period.from)
                 );
-                anomalies.add(AnomalyKind::ReadWithoutAQuorum, place, &what, &[]);
+                violations.add(ViolationKind::ReadWithoutAQuorum, place, &what, &[]);
             }
         }
     }
     if has_leases {
         for node in &run.events().nodes {
-            restarts(run, node, &mut anomalies);
+            restarts(run, node, &mut violations);
         }
     }
     let valid = format!("{}, none without a quorum", count(reads, "read"));
-    anomalies
+    violations
         .finding(Opportunities::new(reads, "no node recorded a read"), valid)
         .with_checked("reads", reads)
         .skipped_if(
@@ -72,7 +72,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 }
 
 /// A node may have extended a lease just before it restarted, so it supports no other node for an election timeout.
-fn restarts(run: &Conditions<'_>, node: &NodeEvents<'_>, anomalies: &mut Anomalies<'_>) {
+fn restarts(run: &Conditions<'_>, node: &NodeEvents<'_>, violations: &mut Violations<'_>) {
     for boot in
         node.events.iter().filter(|event| matches!(event.kind, ElectionEvent::Boot { .. }) && event.term > 0)
     {
@@ -85,7 +85,7 @@ fn restarts(run: &Conditions<'_>, node: &NodeEvents<'_>, anomalies: &mut Anomali
         {
             let what = "granted a PreVote, although a lease that it had extended before its restart could still be valid";
             let proof = [(boot.place, "restarted".to_owned())];
-            anomalies.add(AnomalyKind::LeaseForgottenAtARestart, grant.place, what, &proof);
+            violations.add(ViolationKind::LeaseForgottenAtARestart, grant.place, what, &proof);
         }
     }
 }

@@ -11,8 +11,8 @@ use evidence::history::trace::{LogIndex, Place, Role, Term, TraceEvent, Transfer
 use evidence::text::count;
 use evidence::{Evidence, Observable};
 
-use super::Anomalies;
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
+use super::Violations;
+use crate::finding::{Budget, Checker, Finding, Opportunities, ViolationKind};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "reads",
@@ -23,7 +23,7 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let mut anomalies = Anomalies::new(evidence);
+    let mut violations = Violations::new(evidence);
     // A system that sends its reads through the log needs no no-op.
     if !evidence.events().any(|(_, event)| matches!(event, TraceEvent::Read { .. })) {
         return Finding::skipped("no node recorded a read");
@@ -32,19 +32,19 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     for trace in &evidence.traces {
         let mut node = ReadServer::default();
         for (place, event) in trace.events() {
-            node.check_no_op(&mut anomalies, place, event);
+            node.check_no_op(&mut violations, place, event);
             node.follow(place, event);
             if let TraceEvent::Read { term, index, lease_age_ms } = *event {
                 reads += 1;
-                node.check_read(&mut anomalies, place, index);
+                node.check_read(&mut violations, place, index);
                 if lease_age_ms.is_some() {
-                    node.check_lease(&mut anomalies, place, term);
+                    node.check_lease(&mut violations, place, term);
                 }
             }
         }
     }
     let valid = format!("{}, none served too early or under an ended lease", count(reads, "read"));
-    anomalies
+    violations
         .finding(Opportunities::new(reads, "no node recorded a read"), valid)
         .with_checked("reads", reads)
 }
@@ -117,7 +117,7 @@ impl<'a> ReadServer<'a> {
 
     /// Checks that the first action of a leader is to append an entry that no client requested. The time until the
     /// append proves nothing, because a busy machine can delay any step.
-    fn check_no_op(&mut self, anomalies: &mut Anomalies<'_>, place: Place<'a>, event: &TraceEvent) {
+    fn check_no_op(&mut self, violations: &mut Violations<'_>, place: Place<'a>, event: &TraceEvent) {
         let Some(NoOp { term, elected, index: appended }) = self.no_op else { return };
         let instead = match (appended, event) {
             (Some(first), &TraceEvent::Apply { index, entry_term, request: Some(_), .. })
@@ -137,29 +137,34 @@ impl<'a> ReadServer<'a> {
         };
         self.no_op = None;
         let what = format!("became leader of term {term}, but did not append a no-op");
-        anomalies.add(AnomalyKind::NewLeaderAppendedNoNoOp, elected, &what, &[(place, instead.to_owned())]);
+        violations.add(
+            ViolationKind::NewLeaderAppendedNoNoOp,
+            elected,
+            &what,
+            &[(place, instead.to_owned())],
+        );
     }
 
-    fn check_read(&self, anomalies: &mut Anomalies<'_>, place: Place<'a>, index: LogIndex) {
+    fn check_read(&self, violations: &mut Violations<'_>, place: Place<'a>, index: LogIndex) {
         if let Some(elected) = self.unready {
             let term = self.term;
             let what = format!(
                 "served a read at index {index}, but had not committed an entry of its term {term} yet"
             );
             let proof = [(elected, format!("became leader of term {term}"))];
-            anomalies.add(AnomalyKind::ReadBeforeAnEntryOfTheTermWasCommitted, place, &what, &proof);
+            violations.add(ViolationKind::ReadBeforeAnEntryOfTheTermWasCommitted, place, &what, &proof);
         } else if let Some((applied, boot)) = self.before_boot.filter(|(applied, _)| index < applied.index) {
             let before = format!("applied index {}", applied.index);
             let what = format!("served a read at index {index}, but had {before} before its restart");
             let proof = [(applied.place, before), (boot, "restarted".to_owned())];
-            anomalies.add(AnomalyKind::ReadOfAnOlderStateAfterARestart, place, &what, &proof);
+            violations.add(ViolationKind::ReadOfAnOlderStateAfterARestart, place, &what, &proof);
         }
     }
 
-    fn check_lease(&self, anomalies: &mut Anomalies<'_>, place: Place<'a>, term: Term) {
+    fn check_lease(&self, violations: &mut Violations<'_>, place: Place<'a>, term: Term) {
         let Some((_, sent)) = self.timeout_now.filter(|(sent_in, _)| *sent_in == term) else { return };
         let what = format!("served a read under its lease of term {term} after it had sent TimeoutNow");
         let proof = [(sent, "sent TimeoutNow, so another node can be elected at any time".to_owned())];
-        anomalies.add(AnomalyKind::LeaseReadAfterALeadershipTransfer, place, &what, &proof);
+        violations.add(ViolationKind::LeaseReadAfterALeadershipTransfer, place, &what, &proof);
     }
 }

@@ -1,8 +1,8 @@
 //! In real time, load can explain any single timeout. So a rule about timers reports only what happens again and again there.
 //! In stepped or simulated time, one violation in a healthy period is a proof.
 
-use crate::finding::AnomalyKind;
-use crate::raft::Anomalies;
+use crate::finding::ViolationKind;
+use crate::raft::Violations;
 use evidence::Exception;
 use evidence::history::trace::Place;
 use evidence::text::count;
@@ -32,8 +32,8 @@ impl<K> RepeatedViolations<'_, K> {
         if self.is_proven { 1 } else { REPETITIONS.max(2 * self.right + 1) }
     }
 
-    /// Adds one anomaly with the first violations, if they far outnumber the other events. Otherwise, counts them as `excuse`.
-    pub(super) fn report(self, kind: AnomalyKind, excuse: Exception, anomalies: &mut Anomalies<'_>) {
+    /// Adds one violation with the first violations, if they far outnumber the other events. Otherwise, counts them as `excuse`.
+    pub(super) fn report(self, kind: ViolationKind, excuse: Exception, violations: &mut Violations<'_>) {
         let threshold = self.threshold();
         let mut wrong = Vec::from_iter(self.wrong.into_values());
         wrong.sort_by_key(|(place, _)| place.at_ns());
@@ -41,9 +41,9 @@ impl<K> RepeatedViolations<'_, K> {
             let shown = wrong.len().min(REPETITIONS);
             let (last, what) = &wrong[shown - 1];
             let what = format!("{what}; this happened {}", count(wrong.len(), "time"));
-            anomalies.add(kind, *last, &what, &wrong[..shown - 1]);
+            violations.add(kind, *last, &what, &wrong[..shown - 1]);
         } else {
-            anomalies.excuse(excuse, wrong.len());
+            violations.excuse(excuse, wrong.len());
         }
     }
 }

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use super::conditions::Conditions;
 use super::events::{NodeEvents, Tenure};
-use super::{Anomalies, catch_up, when};
+use super::{Violations, catch_up, when};
 use crate::UnknownReason;
 use crate::finding::{Budget, Checker, Finding, Opportunities, Stall};
 
@@ -31,16 +31,16 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let mut anomalies = Anomalies::new(evidence);
-    let periods = catch_up::judge(evidence, &mut anomalies);
+    let mut violations = Violations::new(evidence);
+    let periods = catch_up::judge(evidence, &mut violations);
     // A learner that never catches up is not promoted, so its heal has no proof, and the last reports would not be judged.
-    if anomalies.found == 0 && evidence.shows(Observable::Status) {
-        return last_reports(evidence, anomalies);
+    if violations.found == 0 && evidence.shows(Observable::Status) {
+        return last_reports(evidence, violations);
     }
     let Some(run) = &Conditions::new(evidence).filter(super::conditions::Conditions::is_exact) else {
         let limit = seconds(catch_up::limit(evidence));
         let missing = format!("the cluster never committed for {limit} without a change of faults");
-        return anomalies
+        return violations
             .finding(Opportunities::new(periods, &missing), format!("no member stalled for {limit}"));
     };
     let events = run.events();
@@ -57,7 +57,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 ),
                 format!("{leader} led term {} and had committed index {index}", tenure.elected.term),
             ];
-            anomalies.add_stall(
+            violations.add_stall(
                 Stall { node: Some(follower.id), from: period.from, until: period.until },
                 &[tenure.elected.place],
                 text,
@@ -65,7 +65,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     let valid = format!("{}, no follower stalled", count(events.tenures.len(), "leader"));
-    anomalies
+    violations
         .finding(Opportunities::new(events.tenures.len(), "no node became leader"), valid)
         .with_checked("leaders", events.tenures.len())
 }
@@ -121,7 +121,7 @@ fn commit_index<'a>(run: &Conditions<'a>, node: &NodeEvents<'a>, until: Time) ->
 
 /// Every node must reach the index that some node had reached when the final reads began. Clients do not notice a node that
 /// stays behind if it forwards their requests, but the cluster then tolerates one failure less.
-fn last_reports(evidence: &Evidence, mut anomalies: Anomalies<'_>) -> Finding {
+fn last_reports(evidence: &Evidence, mut violations: Violations<'_>) -> Finding {
     let history = &evidence.history;
     let expected = &evidence.expectations;
     let Some(from) = history
@@ -174,13 +174,13 @@ fn last_reports(evidence: &Evidence, mut anomalies: Anomalies<'_>) -> Finding {
             ),
             format!("{} had reached index {target}", when(evidence, ahead)),
         ];
-        anomalies.add_stall(
+        violations.add_stall(
             Stall { node: Some(node), from: since, until: evidence.time(last) },
             &[last, ahead],
             text,
         );
     }
-    if anomalies.found == 0 && !undecided.is_empty() {
+    if violations.found == 0 && !undecided.is_empty() {
         let nodes = names(&undecided);
         return Finding::unknown(
             UnknownReason::MissingEvidence,
@@ -189,14 +189,14 @@ fn last_reports(evidence: &Evidence, mut anomalies: Anomalies<'_>) -> Finding {
     }
     // Any cluster can show that the patterns work. The last one may have been restored just before the clients ended.
     let mut indexes = evidence.progress().filter_map(|(_, progress)| progress.reached());
-    if anomalies.found == 0 && indexes.all(|index| index == target) {
+    if violations.found == 0 && indexes.all(|index| index == target) {
         return Finding::unknown(
             UnknownReason::MissingEvidence,
             format!("not checked: `actions.status` always reported index {target}; check its patterns"),
         );
     }
     let valid = format!("{} reached index {target}", count(expected.nodes.len(), "node"));
-    anomalies
+    violations
         .finding(Opportunities::new(expected.nodes.len().saturating_sub(1), "there is only one node"), valid)
         .with_checked("nodes", expected.nodes.len())
 }

@@ -12,7 +12,7 @@ use evidence::history::trace::{Members, Place, ReportedSettings, TraceEvent};
 use evidence::text::{count, names};
 use evidence::{Evidence, receipts};
 
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, ViolationForm};
+use crate::finding::{Budget, Checker, Finding, Violation, ViolationForm, ViolationKind};
 use crate::finding::{Opportunities, UnknownReason};
 
 type NodeReport<'a> = (Place<'a>, &'a ReportedSettings);
@@ -37,13 +37,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return Finding::unknown(UnknownReason::UnprovenHeal, format!("not checked, because {doubt}"));
     }
     let expected = Members { voters: evidence.expectations.nodes.clone(), learners: Vec::new() };
-    let mut anomalies = Vec::new();
+    let mut violations = Vec::new();
     let members = difference(&reports, |reported| shown(&reported.members));
-    anomalies
-        .extend(members.map(|each| (AnomalyKind::DifferentMembers, format!("the members differ: {each}"))));
-    if anomalies.is_empty() && first.members != expected {
+    violations
+        .extend(members.map(|each| (ViolationKind::DifferentMembers, format!("the members differ: {each}"))));
+    if violations.is_empty() && first.members != expected {
         let text = format!("the nodes report {} instead of {}", shown(&first.members), shown(&expected));
-        anomalies.push((AnomalyKind::WrongMembers, text));
+        violations.push((ViolationKind::WrongMembers, text));
     }
     let settings = reports.iter().flat_map(|(_, reported)| reported.settings.keys()).collect::<BTreeSet<_>>();
     for &name in &settings {
@@ -51,21 +51,21 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             reported.settings.get(name).map_or("no value", String::as_str).to_owned()
         };
         let text = difference(&reports, value).map(|each| format!("the setting `{name}` differs: {each}"));
-        anomalies.extend(text.map(|text| (AnomalyKind::DifferentSettings, text)));
+        violations.extend(text.map(|text| (ViolationKind::DifferentSettings, text)));
     }
     let mut silent = expected.voters;
     silent.retain(|node| reports.iter().all(|(place, _)| place.node() != *node));
-    if anomalies.is_empty() && !silent.is_empty() {
+    if violations.is_empty() && !silent.is_empty() {
         let summary = format!("not checked: no configuration reported by {}", names(&silent));
         return Finding::unknown(UnknownReason::MissingEvidence, summary);
     }
-    let anomalies = anomalies.into_iter().map(|(kind, text)| {
-        Anomaly::new(kind, vec![text], reports.iter().map(|(place, _)| place.locate()).collect())
+    let violations = violations.into_iter().map(|(kind, text)| {
+        Violation::new(kind, vec![text], reports.iter().map(|(place, _)| place.locate()).collect())
     });
     let valid = format!("all nodes agree on the members and on {}", count(settings.len(), "setting"));
     Finding::new(
         Opportunities::new(reports.len(), "no node reported its configuration"),
-        anomalies.collect(),
+        violations.collect(),
         valid,
     )
     .with_checked("settings", settings.len())

@@ -11,7 +11,7 @@ use evidence::history::NodeId;
 use evidence::history::trace::{Digest, LogIndex, Place, TraceEvent};
 use evidence::text::{count, joined, names};
 
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, ViolationForm};
+use crate::finding::{Budget, Checker, Doubt, Finding, Violation, ViolationForm, ViolationKind};
 use crate::finding::{Opportunities, UnknownReason};
 
 pub(crate) const CHECKER: Checker = Checker {
@@ -51,7 +51,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     match unsettled {
-        Some(index) if finding.violations().next().is_none() => Finding::unknown(
+        Some(index) if finding.proven_violations().next().is_none() => Finding::unknown(
             UnknownReason::Undecided,
             format!(
                 "the digests differed at position {index} of the log, and then kept changing or could not be read; \
@@ -73,7 +73,7 @@ fn compare(evidence: &Evidence) -> Finding {
     for (place, index, state) in reported_states(evidence) {
         by_index.entry(index).or_default().push((place, state));
     }
-    let mut anomalies = Vec::new();
+    let mut violations = Vec::new();
     let mut compared = 0;
     for (index, states) in &by_index {
         compared += states.len() - 1;
@@ -102,17 +102,17 @@ fn compare(evidence: &Evidence) -> Finding {
         let each = states.iter().map(|(place, state)| format!("{}: {state}", place.node()));
         // The affected node is one with the rarest state.
         let rarest = states.iter().min_by_key(|(_, state)| groups[state].len());
-        anomalies.push(Anomaly {
+        violations.push(Violation {
             at: rarest.map(|(place, _)| evidence.time(*place)),
-            ..Anomaly::new(
-                AnomalyKind::DifferentStatesAfterTheSameIndex,
+            ..Violation::new(
+                ViolationKind::DifferentStatesAfterTheSameIndex,
                 std::iter::once(headline).chain(each).collect(),
                 states.iter().map(|(place, _)| place.locate()).collect(),
             )
         });
     }
     let missing = missing(evidence);
-    if anomalies.is_empty() && (compared == 0 || !missing.is_empty()) {
+    if violations.is_empty() && (compared == 0 || !missing.is_empty()) {
         let summary = match &missing[..] {
             [] => "not checked: no two nodes reported their state at the same index".to_owned(),
             missing => format!("not checked: no state reported by {}", joined(missing, " and ")),
@@ -120,7 +120,7 @@ fn compare(evidence: &Evidence) -> Finding {
         return Finding::unknown(UnknownReason::MissingEvidence, summary);
     }
     let valid = format!("{} compared, all equal", count(compared, "state"));
-    Finding::new(Opportunities::new(compared, "no states were compared"), anomalies, valid)
+    Finding::new(Opportunities::new(compared, "no states were compared"), violations, valid)
         .with_checked("states compared", compared)
 }
 

@@ -9,8 +9,8 @@
 use std::cell::OnceCell;
 
 use super::leader_logs::{KnownMembers, LeaderLogs};
-use super::{Anomalies, entry_map};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
+use super::{Violations, entry_map};
+use crate::finding::{Budget, Checker, Finding, Opportunities, ViolationKind};
 use evidence::history::trace::{Digest, LogIndex, Members, Place, SnapshotOrigin, Term, TraceEvent};
 use evidence::text::count;
 use evidence::{Evidence, Observable};
@@ -28,7 +28,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut check = SnapshotCheck {
         evidence,
         applied: applied(evidence),
-        anomalies: Anomalies::new(evidence),
+        violations: Violations::new(evidence),
         encodings: entry_map(),
         leader_logs: OnceCell::new(),
         reached: None,
@@ -50,7 +50,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         count(restores, "restore")
     );
     check
-        .anomalies
+        .violations
         .finding(Opportunities::new(snapshots + restores, "no snapshot was taken"), valid)
         .with_checked("snapshots", snapshots)
         .with_checked("restores", restores)
@@ -82,7 +82,7 @@ fn applied(evidence: &Evidence) -> FxHashMap<LogIndex, FirstApplied<'_>> {
 struct SnapshotCheck<'a> {
     evidence: &'a Evidence,
     applied: FxHashMap<LogIndex, FirstApplied<'a>>,
-    anomalies: Anomalies<'a>,
+    violations: Violations<'a>,
     /// The first snapshot that contains the entries up to each index.
     encodings: FxHashMap<LogIndex, (Digest, Place<'a>)>,
     /// The last index that the node whose trace is being checked has applied since its last boot.
@@ -124,7 +124,7 @@ impl<'a> SnapshotCheck<'a> {
         };
         let what =
             format!("took a snapshot up to index {index}, but had applied entries only up to {reached}");
-        self.anomalies.add(AnomalyKind::SnapshotOfEntriesThatWereNotApplied, place, &what, &[]);
+        self.violations.add(ViolationKind::SnapshotOfEntriesThatWereNotApplied, place, &what, &[]);
     }
 
     fn last_term(&mut self, place: Place<'a>, index: LogIndex, term: Term) {
@@ -132,7 +132,7 @@ impl<'a> SnapshotCheck<'a> {
         let what =
             format!("stored a snapshot up to index {index} with term {term} instead of {}", applied.term);
         let proof = [(applied.place, format!("applied entry {index} of term {}", applied.term))];
-        self.anomalies.add(AnomalyKind::SnapshotWithAWrongLastTerm, place, &what, &proof);
+        self.violations.add(ViolationKind::SnapshotWithAWrongLastTerm, place, &what, &proof);
     }
 
     fn members(&mut self, place: Place<'a>, index: LogIndex, term: Term, members: &Members) {
@@ -141,7 +141,7 @@ impl<'a> SnapshotCheck<'a> {
         let Some(latest) = leader_logs.contradiction((index, term), &found) else { return };
         let what = format!("stored a snapshot up to index {index} with {found} instead of {latest}");
         let proof = [(latest.place, format!("used {}, which applies at index {index}", latest.source()))];
-        self.anomalies.add(AnomalyKind::SnapshotWithAWrongMembership, place, &what, &proof);
+        self.violations.add(ViolationKind::SnapshotWithAWrongMembership, place, &what, &proof);
     }
 
     fn encoding(&mut self, place: Place<'a>, index: LogIndex, data: Digest) {
@@ -152,7 +152,7 @@ impl<'a> SnapshotCheck<'a> {
         let text =
             format!("{} and {} have different snapshots up to index {index}", first.node(), place.node());
         let sides = [(first, format!("data {known}")), (place, format!("data {data}"))];
-        self.anomalies.add_difference(AnomalyKind::DifferentSnapshotsUpToTheSameIndex, text, sides);
+        self.violations.add_difference(ViolationKind::DifferentSnapshotsUpToTheSameIndex, text, sides);
     }
 
     fn restored(&mut self, place: Place<'a>, index: LogIndex, state: Digest) {
@@ -161,6 +161,6 @@ impl<'a> SnapshotCheck<'a> {
         };
         let what = format!("restored a snapshot up to index {index} with the wrong state {state}");
         let proof = [(applied.place, format!("had state {} after applying this index", applied.state))];
-        self.anomalies.add(AnomalyKind::SnapshotWithAWrongState, place, &what, &proof);
+        self.violations.add(ViolationKind::SnapshotWithAWrongState, place, &what, &proof);
     }
 }

@@ -13,9 +13,9 @@ use super::campaigns::Campaigns;
 use super::conditions::Conditions;
 use super::events::{ElectionEvent, NodeEvent, Reason, Tenure};
 use super::repeated::RepeatedViolations;
-use super::{Anomalies, NO_EXACT_TIMES, without_settings};
+use super::{NO_EXACT_TIMES, Violations, without_settings};
 use crate::Verdict;
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, ViolationForm};
+use crate::finding::{Budget, Checker, Finding, Opportunities, ViolationForm, ViolationKind};
 
 /// A fault explains an event for this number of election timeouts.
 const EXPLAINED_TIMEOUTS: u64 = 2;
@@ -49,9 +49,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if run.heartbeat > run.election / 2 {
         return Finding::skipped("with so few heartbeats, normal latency can cause an election");
     }
-    let mut anomalies = Anomalies::new(evidence);
+    let mut violations = Violations::new(evidence);
     for tenure in &run.events().tenures {
-        step_down(run, tenure, &mut anomalies);
+        step_down(run, tenure, &mut violations);
     }
     let mut campaigns = 0;
     let unrequested = Campaigns::of(run);
@@ -64,15 +64,15 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             // A log may lack a term.
             if event.term != previous + 1 && run.is_exact() {
                 let what = format!("raised its term from {previous} to {} for one campaign", event.term);
-                anomalies.add(AnomalyKind::TermJump, event.place, &what, &[]);
+                violations.add(ViolationKind::TermJump, event.place, &what, &[]);
             }
-            challenge(run, event, previous, &mut anomalies);
+            challenge(run, event, previous, &mut violations);
         } else if event.kind == ElectionEvent::PreVote {
-            challenge(run, event, event.term, &mut anomalies);
+            challenge(run, event, event.term, &mut violations);
         }
     }
     let valid = format!("{}, no leader disturbed without a cause", count(campaigns, "campaign"));
-    anomalies
+    violations
         .finding(Opportunities::new(campaigns + run.events().tenures.len(), "no node sought election"), valid)
         .with_checked("campaigns", campaigns)
 }
@@ -83,7 +83,7 @@ fn explaining(run: &Conditions<'_>, event: &NodeEvent<'_>) -> Window {
 }
 
 /// Judges a leader that gives up its role within its term.
-fn step_down(run: &Conditions<'_>, tenure: &Tenure<'_>, anomalies: &mut Anomalies<'_>) {
+fn step_down(run: &Conditions<'_>, tenure: &Tenure<'_>, violations: &mut Violations<'_>) {
     let Some(event) =
         tenure.ended.filter(|event| event.kind == ElectionEvent::Role && event.term == tenure.elected.term)
     else {
@@ -100,12 +100,12 @@ fn step_down(run: &Conditions<'_>, tenure: &Tenure<'_>, anomalies: &mut Anomalie
     {
         let what =
             format!("stepped down in term {}, although no fault separated it from a majority", event.term);
-        anomalies.add(AnomalyKind::StepDownWithoutACause, event.place, &what, &[election(tenure)]);
+        violations.add(ViolationKind::StepDownWithoutACause, event.place, &what, &[election(tenure)]);
     }
 }
 
 /// Judges a campaign or a PreVote round of a node that was in `term`.
-fn challenge(run: &Conditions<'_>, event: &NodeEvent<'_>, term: Term, anomalies: &mut Anomalies<'_>) {
+fn challenge(run: &Conditions<'_>, event: &NodeEvent<'_>, term: Term, violations: &mut Violations<'_>) {
     let events = run.events();
     let Some(tenure) = events.tenure(term) else { return };
     let leader = tenure.leader();
@@ -123,10 +123,10 @@ fn challenge(run: &Conditions<'_>, event: &NodeEvent<'_>, term: Term, anomalies:
     };
     let is_campaign = event.kind != ElectionEvent::PreVote;
     let (kind, connected) = if run.are_connected(leader, candidate, period) {
-        (AnomalyKind::ElectionTimeoutWithoutACause, "it")
+        (ViolationKind::ElectionTimeoutWithoutACause, "it")
     } else if is_campaign && run.settings.pre_vote && run.settings.check_quorum && event.has_majority(refuses)
     {
-        (AnomalyKind::CampaignAgainstAWorkingLeader, "a majority")
+        (ViolationKind::CampaignAgainstAWorkingLeader, "a majority")
     } else {
         return;
     };
@@ -135,7 +135,7 @@ fn challenge(run: &Conditions<'_>, event: &NodeEvent<'_>, term: Term, anomalies:
         let what = format!(
             "{action}, although no fault separated {connected} from {leader}, the leader of term {term}"
         );
-        anomalies.add(kind, event.place, &what, &[election(tenure)]);
+        violations.add(kind, event.place, &what, &[election(tenure)]);
     }
 }
 
@@ -154,7 +154,7 @@ fn repeated_challenges(run: &Conditions<'_>) -> Finding {
     }
     let events = run.events();
     let campaigns = Campaigns::of(run);
-    let mut anomalies = Anomalies::new(evidence);
+    let mut violations = Violations::new(evidence);
     let mut deposed = RepeatedViolations::default();
     let mut challenges = 0;
     for event in
@@ -165,7 +165,7 @@ fn repeated_challenges(run: &Conditions<'_>) -> Finding {
         {
             // With PreVote, the checker `pre-vote` counts this campaign.
             if !run.settings.pre_vote {
-                anomalies.excuse(exception, 1);
+                violations.excuse(exception, 1);
             }
             continue;
         }
@@ -202,8 +202,8 @@ fn repeated_challenges(run: &Conditions<'_>) -> Finding {
         }
     }
     let can_fail = challenges >= deposed.threshold();
-    deposed.report(AnomalyKind::CampaignAgainstAWorkingLeader, Exception::Load, &mut anomalies);
-    let finding = anomalies.finding(
+    deposed.report(ViolationKind::CampaignAgainstAWorkingLeader, Exception::Load, &mut violations);
+    let finding = violations.finding(
         Opportunities::new(
             if can_fail { challenges } else { 0 },
             "too few nodes sought election against a working leader",

@@ -3,8 +3,8 @@
 //! nodes have the same state after the same index, even after a restart or the installation of a snapshot. The checker
 //! `snapshot-matches-log` checks the content of snapshots.
 
-use super::{Anomalies, entry_map};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
+use super::{Violations, entry_map};
+use crate::finding::{Budget, Checker, Finding, Opportunities, UnknownReason, ViolationKind};
 use evidence::history::trace::{Digest, LogIndex, Place, Term, TraceEvent};
 use evidence::text::count;
 use evidence::{Evidence, Observable};
@@ -20,7 +20,7 @@ pub(crate) const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut check = AppliedEntries {
-        anomalies: Anomalies::new(evidence),
+        violations: Violations::new(evidence),
         entries: entry_map(),
         states: entry_map(),
         terms: entry_map(),
@@ -33,19 +33,19 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     let applied = check.entries.len();
-    if applied == 0 && check.anomalies.found == 0 {
+    if applied == 0 && check.violations.found == 0 {
         return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node applied an entry");
     }
     let nodes = evidence.traces.iter().filter(|trace| !trace.lines().is_empty()).count();
     let valid = format!("{} applied identically on {}", count(applied, "entry"), count(nodes, "node"));
     check
-        .anomalies
+        .violations
         .finding(Opportunities::new(applied, "no node applied an entry"), valid)
         .with_checked("applied", applied)
 }
 
 struct AppliedEntries<'a> {
-    anomalies: Anomalies<'a>,
+    violations: Violations<'a>,
     /// The first entry applied at each index.
     entries: FxHashMap<LogIndex, (Digest, Place<'a>)>,
     /// The first state recorded after each index.
@@ -69,11 +69,11 @@ impl<'a> AppliedEntries<'a> {
                 {
                     let what = format!("applied index {index} right after {applied}");
                     let proof = [(before, format!("had reached index {applied}"))];
-                    self.anomalies.add(AnomalyKind::AppliedOutOfOrder, place, &what, &proof);
+                    self.violations.add(ViolationKind::AppliedOutOfOrder, place, &what, &proof);
                 }
                 self.progress = self.progress.and(Some((index, place)));
                 // If two nodes applied different entries, the terms and the resulting states usually differ too. One
-                // anomaly is enough for all these differences.
+                // violation is enough for all these differences.
                 if self.same_entry(place, index, digest) {
                     self.term(place, index, entry_term);
                     self.state(place, index, state);
@@ -91,7 +91,7 @@ impl<'a> AppliedEntries<'a> {
             let text =
                 format!("{} and {} applied different entries at index {index}", first.node(), place.node());
             let sides = [(first, format!("entry {known}")), (place, format!("entry {digest}"))];
-            self.anomalies.add_difference(AnomalyKind::DifferentEntriesAppliedAtTheSameIndex, text, sides);
+            self.violations.add_difference(ViolationKind::DifferentEntriesAppliedAtTheSameIndex, text, sides);
         }
         known == digest
     }
@@ -102,7 +102,7 @@ impl<'a> AppliedEntries<'a> {
             let text =
                 format!("{} and {} have different states after index {index}", first.node(), place.node());
             let sides = [(first, format!("state {known}")), (place, format!("state {state}"))];
-            self.anomalies.add_difference(AnomalyKind::DifferentStatesAfterTheSameIndex, text, sides);
+            self.violations.add_difference(ViolationKind::DifferentStatesAfterTheSameIndex, text, sides);
         }
     }
 
@@ -113,8 +113,8 @@ impl<'a> AppliedEntries<'a> {
             let text =
                 format!("entries of term {known} and of term {term} were both committed at index {index}");
             let sides = [(first, format!("term {known}")), (place, format!("term {term}"))];
-            self.anomalies.add_difference(
-                AnomalyKind::EntriesOfDifferentTermsCommittedAtTheSameIndex,
+            self.violations.add_difference(
+                ViolationKind::EntriesOfDifferentTermsCommittedAtTheSameIndex,
                 text,
                 sides,
             );

@@ -27,8 +27,8 @@ fn judge(checker: &Checker, history: &History, consistency: Consistency) -> Find
     assert!((checker.applies)(&evidence));
     let finding = checker.check(&evidence, Budget::default());
     assert_eq!(finding, checker.check(&evidence, Budget::default()), "not deterministic");
-    for anomaly in &finding.anomalies {
-        assert!((1..=15).contains(&anomaly.text.len()), "{:#?}", anomaly.text);
+    for violation in &finding.violations {
+        assert!((1..=15).contains(&violation.text.len()), "{:#?}", violation.text);
     }
     finding
 }

@@ -76,7 +76,7 @@ fn every_event() -> Vec<Event> {
             ..FaultEffect::default()
         }),
     });
-    events.push(Event::Death {
+    events.push(Event::UnexpectedExit {
         cause: "no entry at log.rs:7".into(),
         intent: Some(history_checker::history::ExitIntent::Retry),
         time: 24,

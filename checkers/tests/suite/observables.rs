@@ -135,7 +135,7 @@ fn the_mode_of_a_disk_fault_is_reported_as_the_cause() {
         evidence.history = History::new(evidence.history.header().clone(), events).expect("well-formed");
         let findings = check(&[&raft::election_safety::CHECKER], &evidence, Budget::default());
         assert_eq!(findings[0].verdict(), Verdict::Invalid);
-        findings[0].anomalies[0].text.iter().find(|line| line.contains("mode=strict")).cloned()
+        findings[0].violations[0].text.iter().find(|line| line.contains("mode=strict")).cloned()
     };
     let text = cause(&[NODE]).expect("the fault removed names of files");
     assert!(

@@ -169,8 +169,8 @@ fn every_counterexample_fits_on_a_page() {
         let finding = LINEARIZABLE.check(&evidence, Budget::default());
         assert_eq!(finding, LINEARIZABLE.check(&evidence, Budget::default()), "not deterministic");
         if finding.verdict() == Verdict::Invalid {
-            let lines = finding.anomalies[0].text.len();
-            assert!((2..=15).contains(&lines), "{lines} lines: {:#?}", finding.anomalies[0]);
+            let lines = finding.violations[0].text.len();
+            assert!((2..=15).contains(&lines), "{lines} lines: {:#?}", finding.violations[0]);
         }
     });
 }
@@ -199,8 +199,8 @@ fn a_counterexample_that_stays_large_has_a_short_text() {
         Evidence { history, traces: Vec::new(), expectations: Expectations::default(), checker_output: None };
     let finding = LINEARIZABLE.check(&evidence, Budget::default());
     assert_eq!(finding.verdict(), Verdict::Invalid, "{finding:#?}");
-    let longest = finding.anomalies[0].text.iter().map(String::len).max();
-    assert!(longest < Some(500), "{:#?}", finding.anomalies[0].text);
+    let longest = finding.violations[0].text.iter().map(String::len).max();
+    assert!(longest < Some(500), "{:#?}", finding.violations[0].text);
 }
 
 /// The test uses an unchanged stateright specification, which gives no hints for the search.

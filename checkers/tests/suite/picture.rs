@@ -131,8 +131,8 @@ fn a_violation_without_client_operations_is_drawn_from_the_traces() {
 
 #[test]
 fn the_log_of_a_crash_is_readable_and_follows_the_events() {
-    let death = r#"{"time":1,"type":"death","node":"n1","status":"SIGABRT","crash":true,"log":["{\"level\":\"fatal\",\"msg\":\"no WAL\"}"]}"#;
-    let evidence = evidence(&format!("{death}\n"), &[]);
+    let exit = r#"{"time":1,"type":"death","node":"n1","status":"SIGABRT","crash":true,"log":["{\"level\":\"fatal\",\"msg\":\"no WAL\"}"]}"#;
+    let evidence = evidence(&format!("{exit}\n"), &[]);
     let text = history_checker::explain::explain(&[], &evidence, &judged(&evidence), 0);
     assert!(text.contains("Events around") && text.ends_with("n1: FATAL no WAL\n"), "{text}");
 }
@@ -174,7 +174,7 @@ fn a_long_history_does_not_make_a_large_picture() {
 }
 
 #[test]
-fn findings_contain_the_core_of_an_anomaly() {
+fn findings_contain_the_core_of_a_violation() {
     let evidence = evidence(STALE_READ, &[N1, N2]);
     let text = history_checker::explain::to_json(&judged(&evidence), &evidence);
     let file: serde_json::Value = serde_json::from_str(&text).expect("findings are JSON");

@@ -108,13 +108,13 @@ fn render(finding: &Finding) -> String {
     for part in &finding.not_checked {
         text.push_str(&format!("not checked: {} ({})\n", part.promise, part.missing));
     }
-    for anomaly in &finding.anomalies {
-        text.push_str(&format!("\n{}\n", anomaly.title));
-        for line in &anomaly.text {
+    for violation in &finding.violations {
+        text.push_str(&format!("\n{}\n", violation.title));
+        for line in &violation.text {
             text.push_str(&format!("  {line}\n"));
         }
-        if !anomaly.events.is_empty() {
-            let events: Vec<String> = anomaly.events.iter().map(ToString::to_string).collect();
+        if !violation.events.is_empty() {
+            let events: Vec<String> = violation.events.iter().map(ToString::to_string).collect();
             text.push_str(&format!("  see {}\n", events.join(", ")));
         }
     }

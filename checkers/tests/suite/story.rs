@@ -373,7 +373,7 @@ impl<'a> StoryLine<'a> {
                 let intent = serde_json::from_value(word.into()).ok();
                 let cause =
                     if crash { "panicked: the log is empty" } else { "no space left on device" }.to_owned();
-                Event::Death {
+                Event::UnexpectedExit {
                     time,
                     node,
                     status: self.rest(),

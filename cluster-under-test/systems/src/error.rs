@@ -1,7 +1,7 @@
 //! Errors that end a command of the harness. Each error has a message, an exit status and optional advice for the user.
 //!
-//! An error is not a verdict on the system under test. If a cluster behaves incorrectly, the checkers report an
-//! anomaly, never an [`Error`].
+//! An error is not a verdict on the system under test. If a cluster behaves incorrectly, the checkers report a
+//! violation, never an [`Error`].
 
 use std::path::{Path, PathBuf};
 use std::{fmt, io};

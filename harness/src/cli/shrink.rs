@@ -18,8 +18,8 @@ use crate::reproduce::named::{self, Named};
 use crate::reproduce::replay::{REPLAYS, nth_replay};
 use crate::reproduce::scenario;
 use crate::reproduce::shrink::ShrinkOptions;
-use crate::results::signature::Problem;
-use crate::results::signature::ProblemKind::Violation;
+use crate::results::signature::Signature;
+use crate::results::signature::SignatureKind::Violation;
 use crate::run::child::{Runner, cancel_on_signals, is_interrupted};
 use crate::spec::Span;
 
@@ -65,7 +65,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
         jobs: args.jobs,
         budget: args.budget.into(),
         on_failure: &|ran| {
-            let failures = RunFailure::all(&ran.run, &ran.found.findings, &Problem::is_of_system)?;
+            let failures = RunFailure::all(&ran.run, &ran.found.findings, &Signature::is_of_system)?;
             others.lock().extend(failures.into_iter().map(|other| (other, ran.run.path().to_owned())));
             Ok(())
         },
@@ -118,11 +118,11 @@ fn other_violations(shrunk: &RunFailure, found: &[(RunFailure, PathBuf)]) -> Str
     }
     let mut text = String::new();
     for (other, run) in found {
-        let symptom = &other.problem;
+        let symptom = &other.signature;
         if !known.insert(other.occurrence.lead().key.clone()) {
             continue;
         }
-        let (label, doubt) = match (symptom.kind, shrunk.problem.kind) {
+        let (label, doubt) = match (symptom.kind, shrunk.signature.kind) {
             (Violation(rule), Violation(harm)) if rule.breaks_rule_against(harm) => ("origin", "perhaps "),
             _ => ("also", ""),
         };
@@ -134,7 +134,7 @@ fn other_violations(shrunk: &RunFailure, found: &[(RunFailure, PathBuf)]) -> Str
 /// Returns the failure to shrink. That needs a failed run, so a scenario first runs until it fails. So does the plan of a history
 /// that shows no failure, which may have had one in its logs.
 fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunFailure> {
-    if let Some(first) = named.failures.iter().find(|failure| failure.problem.is_of_system()) {
+    if let Some(first) = named.failures.iter().find(|failure| failure.signature.is_of_system()) {
         return Ok(first.clone());
     }
     let plan = match (&named.stored, &named.record) {
@@ -152,9 +152,9 @@ fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunFailur
         _ => return Err(named::no_failure(path)),
     };
     plan.check_machine()?;
-    let is_meant = |problem: &Problem| {
-        problem.is_of_system()
-            && named.stored.as_ref().is_none_or(|stored| stored.keys().contains(&Key::of(problem, "")))
+    let is_meant = |signature: &Signature| {
+        signature.is_of_system()
+            && named.stored.as_ref().is_none_or(|stored| stored.keys().contains(&Key::of(signature, "")))
     };
     let deadline = Instant::now() + Duration::from(args.budget);
     let plans = (0..=REPLAYS).map(|nth| ((), nth_replay(&plan, nth)));

@@ -91,10 +91,10 @@ pub(super) fn run(args: &UpArgs) -> Result<ExitCode> {
 
         let mut last_leader = cluster.observer().leader();
         while stop.sleep(POLL_INTERVAL).await {
-            for death in cluster.deaths() {
-                let log = death.log.iter().map(|line| format!("           {}\n", plain::one_line(line)));
+            for exit in cluster.unexpected_exits() {
+                let log = exit.log.iter().map(|line| format!("           {}\n", plain::one_line(line)));
                 let log = log.collect::<String>();
-                super::print(&format!("  died     {}: {}\n{log}", death.node, death.status))?;
+                super::print(&format!("  died     {}: {}\n{log}", exit.node, exit.status))?;
             }
             let leader = cluster.observer().leader();
             if let Some((node, term)) = leader

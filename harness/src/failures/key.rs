@@ -3,12 +3,12 @@
 use std::fmt;
 
 use checkers::UnknownReason;
-use checkers::finding::AnomalyKind;
+use checkers::finding::ViolationKind;
 use checkers::text::identity;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::results::signature::{Problem, ProblemKind};
+use crate::results::signature::{Signature, SignatureKind};
 
 /// The kinds for a run that has ended with an error: before its cluster served, or later.
 const FAILED_BOOT: &str = "failed-boot";
@@ -27,15 +27,15 @@ pub(crate) struct Key {
 }
 
 impl Key {
-    /// `text` is the line that describes the problem.
-    pub(crate) fn of(problem: &Problem, text: &str) -> Self {
-        let (kind, message) = match problem.kind {
-            ProblemKind::Violation(kind) => (kind.to_string(), problem.identity.clone()),
+    /// `text` is the line that describes the signature.
+    pub(crate) fn of(signature: &Signature, text: &str) -> Self {
+        let (kind, message) = match signature.kind {
+            SignatureKind::Violation(kind) => (kind.to_string(), signature.identity.clone()),
             // One reason covers doubts that have nothing in common, such as a silent log and a failed final read.
-            ProblemKind::Unknown(reason) if problem.identity.is_empty() => {
+            SignatureKind::Unknown(reason) if signature.identity.is_empty() => {
                 (reason.to_string(), identity(text))
             }
-            ProblemKind::Unknown(reason) => (reason.to_string(), problem.identity.clone()),
+            SignatureKind::Unknown(reason) => (reason.to_string(), signature.identity.clone()),
         };
         Self { kind, message }
     }
@@ -53,8 +53,8 @@ impl Key {
     /// a stale read or from a lost write.
     pub(crate) fn forms(&self) -> Vec<Self> {
         let mut forms = vec![self.clone()];
-        if matches!(self.kind.parse(), Ok(AnomalyKind::LostWrite | AnomalyKind::StaleRead)) {
-            forms.push(Self { kind: AnomalyKind::StaleReadOrLostWrite.to_string(), ..self.clone() });
+        if matches!(self.kind.parse(), Ok(ViolationKind::LostWrite | ViolationKind::StaleRead)) {
+            forms.push(Self { kind: ViolationKind::StaleReadOrLostWrite.to_string(), ..self.clone() });
         }
         forms
     }
@@ -66,13 +66,13 @@ impl Key {
 
     /// Its kind in words, such as `lost write`.
     pub(crate) fn title(&self) -> String {
-        self.kind.parse().map_or_else(|_| self.kind.replace('-', " "), AnomalyKind::title)
+        self.kind.parse().map_or_else(|_| self.kind.replace('-', " "), ViolationKind::title)
     }
 
     /// All kinds that this build can report.
     pub(super) fn kinds() -> Vec<String> {
         let mut kinds = vec![FAILED_BOOT.to_owned(), FAILED_RUN.to_owned()];
-        kinds.extend(AnomalyKind::ALL.iter().map(ToString::to_string));
+        kinds.extend(ViolationKind::ALL.iter().map(ToString::to_string));
         kinds.extend(UnknownReason::ALL.iter().map(ToString::to_string));
         kinds
     }

@@ -26,7 +26,7 @@ pub(crate) mod tests;
 
 pub(crate) use group::{Failure, failures};
 pub(crate) use key::Key;
-pub(crate) use occurrence::{FaultNames, Occurrence, Shrunk, Source, Violation};
+pub(crate) use occurrence::{FaultNames, Occurrence, SavedViolation, Shrunk, Source};
 pub(crate) use rate::Rate;
 pub(crate) use regression::{Regression, Reproduction};
 pub(crate) use rule::{Acceptance, Mismatch};

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use checkers::Verdict;
-use checkers::finding::{AnomalyKind, Harm};
+use checkers::finding::{Harm, ViolationKind};
 use checkers::history::NodeId;
 use checkers::text::joined;
 use serde::{Deserialize, Serialize};
@@ -40,7 +40,7 @@ pub(crate) struct Occurrence {
     /// The faults of the scripts during which it happened; once it is shrunk, those of the smallest scenario.
     pub faults: FaultNames,
     pub shrunk: Option<Shrunk>,
-    pub violations: Vec<Violation>,
+    pub violations: Vec<SavedViolation>,
     pub reproduction: Reproduction,
     /// Lines from the logs of its nodes: one of each form, and one for each rule whose `log` matched.
     pub log: Vec<String>,
@@ -49,7 +49,7 @@ pub(crate) struct Occurrence {
 /// The first violation with one key in a run. A doubt that is no noise, such as a failed boot, is treated like one.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Violation {
+pub(crate) struct SavedViolation {
     pub key: Key,
     pub is_doubt: bool,
     /// Whether the message of the key says more about the cause than the faults do, as that of a panic.
@@ -91,14 +91,14 @@ pub(crate) struct Shrunk {
 
 impl Occurrence {
     /// The violation after which it is named. Occurrences without one are refused when they are read.
-    pub(crate) fn lead(&self) -> &Violation {
+    pub(crate) fn lead(&self) -> &SavedViolation {
         &self.violations[0]
     }
 
     /// Its kinds of violation in words, the most harmful first.
     pub(crate) fn harms(&self) -> Vec<String> {
         let mut keys = Vec::from_iter(self.violations.iter().map(|violation| &violation.key));
-        keys.sort_by_key(|key| key.kind.parse().map_or(Harm::Doubt, AnomalyKind::harm));
+        keys.sort_by_key(|key| key.kind.parse().map_or(Harm::Doubt, ViolationKind::harm));
         let mut seen = BTreeSet::new();
         keys.iter().map(|key| key.title()).filter(|title| seen.insert(title.clone())).collect()
     }

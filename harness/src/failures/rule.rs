@@ -15,7 +15,7 @@ use regex::Regex;
 use serde::{Deserialize, Serialize};
 
 use super::key::Key;
-use super::occurrence::{FaultNames, Occurrence, Violation};
+use super::occurrence::{FaultNames, Occurrence, SavedViolation};
 use super::regression::{Date, lines};
 
 /// A rule matches a violation that meets all its conditions. A misspelled field would drop one, so it is an error.
@@ -54,7 +54,7 @@ impl Acceptance {
     pub(crate) fn mismatches(
         &self,
         occurrence: &Occurrence,
-        violation: &Violation,
+        violation: &SavedViolation,
         tonight: &str,
     ) -> Vec<Mismatch> {
         let mut unmet = Vec::new();
@@ -116,7 +116,7 @@ impl Acceptance {
     }
 
     /// Returns a rule that matches one violation.
-    pub(super) fn draft(occurrence: &Occurrence, violation: &Violation, reason: &str) -> Self {
+    pub(super) fn draft(occurrence: &Occurrence, violation: &SavedViolation, reason: &str) -> Self {
         let key = &violation.key;
         let faults = if violation.is_named_by_message {
             // Many faults can bring about the state in which a node panics.

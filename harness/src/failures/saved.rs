@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::occurrence::{Occurrence, Violation};
+use super::occurrence::{Occurrence, SavedViolation};
 use super::regression::{Date, Regression};
 use super::rule::Acceptance;
 use crate::error::{Error, Result};
@@ -58,7 +58,7 @@ impl Saved {
     }
 
     /// Returns the state of one violation in the night `tonight`.
-    pub(crate) fn state(&self, occurrence: &Occurrence, violation: &Violation, tonight: &str) -> State {
+    pub(crate) fn state(&self, occurrence: &Occurrence, violation: &SavedViolation, tonight: &str) -> State {
         let closes = |(_, regression): (&String, &Regression)| {
             occurrence.night <= regression.closed.0 && !occurrence.despite.contains(&closure(regression))
         };
@@ -86,7 +86,7 @@ impl Saved {
     pub(crate) fn regressions_of(
         &self,
         occurrence: &Occurrence,
-        violation: &Violation,
+        violation: &SavedViolation,
     ) -> impl Iterator<Item = (&String, &Regression)> {
         self.regressions
             .iter()

@@ -13,12 +13,12 @@ pub(crate) fn occurrence(night: &str, keys: &[&str], faults: &[&str]) -> Occurre
     let violation = |text: &&str| {
         let key = Key::from(text.to_string());
         let is_named_by_message = !key.message.is_empty();
-        Violation {
+        SavedViolation {
             title: key.to_string(),
             key,
             is_named_by_message,
             faults: faults.clone(),
-            ..Violation::default()
+            ..SavedViolation::default()
         }
     };
     Occurrence {

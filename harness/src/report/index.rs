@@ -94,7 +94,7 @@ fn entry(run: &Path) -> Option<IndexedRun> {
     let failures =
         judged.as_ref().map(|judged| checkers::finding::failures(&judged.findings)).unwrap_or_default();
     let (cause, summary) = match failures.first() {
-        Some(failure) => (failure[0].anomaly.title.clone(), failure[0].anomaly.headline()),
+        Some(failure) => (failure[0].violation.title.clone(), failure[0].violation.headline()),
         None => first.map(|finding| (finding.checker.clone(), finding.summary.clone())).unwrap_or_default(),
     };
     Some(IndexedRun {

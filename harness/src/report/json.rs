@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 
 use crate::plan::Plan;
 use crate::results::judgement::Judgement;
-use crate::results::signature::problems;
+use crate::results::signature::signatures;
 
 /// The version of the format of the JSON object.
 const FORMAT: u32 = 1;
@@ -21,8 +21,8 @@ pub(crate) struct JudgedRun<'a> {
 /// The object that `--json` prints. The fields of the run are null for a history without a plan.
 pub(crate) fn object(judgement: &Judgement, run: Option<&JudgedRun<'_>>) -> Json {
     let finding = |finding: &Finding| {
-        let anomaly = finding.anomalies.first().filter(|_| finding.verdict() == Verdict::Invalid);
-        let (kind, title) = anomaly.map(|anomaly| (anomaly.kind, &anomaly.title)).unzip();
+        let violation = finding.violations.first().filter(|_| finding.verdict() == Verdict::Invalid);
+        let (kind, title) = violation.map(|violation| (violation.kind, &violation.title)).unzip();
         json!({ "checker": finding.checker, "verdict": finding.verdict(), "kind": kind, "title": title, "summary": finding.summary })
     };
 
@@ -51,7 +51,7 @@ pub(crate) fn object(judgement: &Judgement, run: Option<&JudgedRun<'_>>) -> Json
         "counters": judgement.counters,
         "not_checked": checkers::finding::not_checked(&judgement.findings),
         "exceptions": checkers::finding::exceptions(&judgement.findings),
-        "problems": problems(&judgement.findings).into_iter().map(|(problem, _)| problem).collect::<Vec<_>>(),
+        "problems": signatures(&judgement.findings).into_iter().map(|(signature, _)| signature).collect::<Vec<_>>(),
         "findings": judgement.findings.iter().map(finding).collect::<Vec<_>>(),
     })
 }

@@ -9,7 +9,7 @@ use checkers::{Diagnosis, Finding, NotChecked, Verdict};
 
 use crate::os::wrap;
 use crate::results::judgement::Judgement;
-use crate::results::signature::problems;
+use crate::results::signature::signatures;
 use crate::spec::left_out::LeftOut;
 
 /// Width of the label at the beginning of a line, in columns.
@@ -97,19 +97,19 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
     }
     match judgement.verdict {
         _ if !judgement.failures.is_empty() => {
-            for (problem, first) in
-                problems(&judgement.findings).iter().filter(|(problem, _)| !problem.is_of_system())
+            for (signature, first) in
+                signatures(&judgement.findings).iter().filter(|(signature, _)| !signature.is_of_system())
             {
-                line(text, "also", &format!("{}: {first}", problem.checker));
+                line(text, "also", &format!("{}: {first}", signature.checker));
             }
         }
         Verdict::Unknown if next.is_interrupted => {
             line(text, "UNKNOWN", "interrupted; no violation so far");
             // The early end explains all other doubts.
-            for (problem, first) in
-                problems(&judgement.findings).iter().filter(|(problem, _)| problem.always_counts())
+            for (signature, first) in
+                signatures(&judgement.findings).iter().filter(|(signature, _)| signature.always_counts())
             {
-                line(text, "also", &format!("{first} ({})", problem.checker));
+                line(text, "also", &format!("{first} ({})", signature.checker));
             }
         }
         Verdict::Invalid | Verdict::Unknown => {
@@ -207,13 +207,13 @@ fn held(text: &mut String, findings: &[Finding]) {
 fn failure(text: &mut String, symptoms: &[Diagnosis], next: &NextSteps) {
     let headline = checkers::headline(symptoms);
     let worst = headline[0];
-    let label = if worst.anomaly().kind.is_violation() { "INVALID" } else { "UNKNOWN" };
+    let label = if worst.violation().kind.is_violation() { "INVALID" } else { "UNKNOWN" };
     line(text, label, &Vec::from_iter(headline.iter().map(|symptom| symptom.heading())).join(", and "));
     for symptom in &headline {
         line(text, "", &symptom.observed);
     }
     // No further command is suggested for a history without a plan, so show its proof here. Its first line is the observation.
-    for sentence in worst.anomaly().text.iter().skip(1).filter(|_| next.run.is_none()) {
+    for sentence in worst.violation().text.iter().skip(1).filter(|_| next.run.is_none()) {
         line(text, "", sentence);
     }
     let origin = &symptoms[0];
@@ -225,7 +225,7 @@ fn failure(text: &mut String, symptoms: &[Diagnosis], next: &NextSteps) {
         line(text, "", sentence);
     }
     let mut others = Vec::from_iter(symptoms[1..].iter().filter(|symptom| !headline.contains(symptom)));
-    others.sort_by_key(|symptom| symptom.anomaly().kind.harm());
+    others.sort_by_key(|symptom| symptom.violation().kind.harm());
     let more = others.split_off(others.len().min(SYMPTOMS_SHOWN)).len();
     let mut names = Vec::from_iter(others.iter().map(|symptom| symptom.heading()));
     names.extend((more > 0).then(|| format!("{more} more, which `explain` lists")));

@@ -13,12 +13,12 @@ use systems::program::sha256_of;
 
 use super::scenario::Candidate;
 use crate::error::{Error, Result};
-use crate::failures::{FaultNames, Key, Occurrence, Violation};
+use crate::failures::{FaultNames, Key, Occurrence, SavedViolation};
 use crate::plan::Plan;
 use crate::results::findings::read_findings;
 use crate::results::record::Record;
 use crate::results::run_dir::{RunDir, date};
-use crate::results::signature::{Problem, ProblemKind, Symptom, failures, stories, system_of};
+use crate::results::signature::{Signature, SignatureKind, Symptom, failures, stories, system_of};
 
 /// How many times a replay in real time repeats the script that failed. One execution hits a narrow timing window only
 /// occasionally.
@@ -29,7 +29,7 @@ const REPETITIONS: usize = 8;
 pub(crate) struct RunFailure {
     pub occurrence: Occurrence,
     /// Its first violation, as the checker has reported it.
-    pub problem: Problem,
+    pub signature: Signature,
     /// The recorded plan, adjusted to make this failure more likely.
     pub plan: Plan,
     /// The index of the last injection that began before the failure was proven.
@@ -42,14 +42,14 @@ pub(crate) struct RunFailure {
 }
 
 impl RunFailure {
-    /// Returns the failures of a run, one for each group of related problems. It omits noise, and the problems for which
+    /// Returns the failures of a run, one for each group of related signatures. It omits noise, and the signatures for which
     /// `counts` does not hold.
     pub(crate) fn all(
         run: &RunDir,
         findings: &[Finding],
-        counts: &dyn Fn(&Problem) -> bool,
+        counts: &dyn Fn(&Signature) -> bool,
     ) -> Result<Vec<Self>> {
-        if !failures(findings).iter().flatten().any(|symptom| counts(&symptom.problem)) {
+        if !failures(findings).iter().flatten().any(|symptom| counts(&symptom.signature)) {
             return Ok(Vec::new());
         }
         Self::in_record(&Record::of_run(run)?, findings, counts)
@@ -57,7 +57,7 @@ impl RunFailure {
 
     /// Returns the failure of a run that consists of the violation or unexpected exit with a key like this.
     pub(crate) fn find(run: &RunDir, key: &Key) -> Result<Option<Self>> {
-        let counts = |problem: &Problem| problem.is_of_system() && key.is_like(&Key::of(problem, ""));
+        let counts = |signature: &Signature| signature.is_of_system() && key.is_like(&Key::of(signature, ""));
         Ok(Self::all(run, &read_findings(run.path())?.findings, &counts)?.into_iter().next())
     }
 
@@ -65,7 +65,7 @@ impl RunFailure {
     pub(crate) fn in_record(
         record: &Record,
         findings: &[Finding],
-        counts: &dyn Fn(&Problem) -> bool,
+        counts: &dyn Fn(&Signature) -> bool,
     ) -> Result<Vec<Self>> {
         let (recorded, evidence) = (record.plan_to_run()?, &record.evidence);
         let stories = stories(evidence, findings);
@@ -73,8 +73,8 @@ impl RunFailure {
         let is_incomplete = doubts.any(|doubt| doubt.reason == UnknownReason::Incomplete);
         let mut all = Vec::new();
         for mut symptoms in failures(findings) {
-            symptoms.retain(|symptom| counts(&symptom.problem));
-            let Some(Symptom { problem, period, .. }) = symptoms.first().cloned() else { continue };
+            symptoms.retain(|symptom| counts(&symptom.signature));
+            let Some(Symptom { signature, period, .. }) = symptoms.first().cloned() else { continue };
             let violations = violations(symptoms, evidence, &stories);
 
             // A symptom begins at `onset`, and the history proves it at `proof`, which may be much later, as for a lost write.
@@ -93,12 +93,12 @@ impl RunFailure {
             let plan = targeted(recorded, evidence, injection);
             let place = record.path.to_string_lossy();
             all.push(Self {
-                occurrence: occurrence(&plan, &place, violations, faults, problem.is_assertion()),
+                occurrence: occurrence(&plan, &place, violations, faults, signature.is_assertion()),
                 injection,
                 shown_ms: period.map(|_| proof.div_ceil(1_000_000)),
-                ends_early: is_incomplete && problem.checker == LINEARIZABLE.name,
+                ends_early: is_incomplete && signature.checker == LINEARIZABLE.name,
                 plan,
-                problem,
+                signature,
             });
         }
         Ok(all)
@@ -113,18 +113,18 @@ pub(crate) fn of_error(error: &Error, plan: &Plan) -> Vec<Occurrence> {
     if let Some(record) = &record {
         has_booted = record.evidence.history.stage_start(RunStage::Drive).is_some();
         let findings = read_findings(&record.path).map(|found| found.findings).unwrap_or_default();
-        let exits = RunFailure::in_record(record, &findings, &Problem::is_of_system);
+        let exits = RunFailure::in_record(record, &findings, &Signature::is_of_system);
         all.extend(exits.into_iter().flatten().map(|failure| failure.occurrence));
     }
     // If a node has exited, its message says why the boot has failed.
     if has_booted || all.is_empty() {
         let key = Key::of_error(error, has_booted);
-        let violation = Violation {
+        let violation = SavedViolation {
             title: format!("{} ({})", key.title(), key.message),
             key,
             is_doubt: true,
             is_named_by_message: true,
-            ..Violation::default()
+            ..SavedViolation::default()
         };
         let plan = record.as_ref().and_then(|record| record.plan.as_ref()).unwrap_or(plan);
         all.push(occurrence(
@@ -147,7 +147,7 @@ pub(crate) fn of_error(error: &Error, plan: &Plan) -> Vec<Occurrence> {
 fn occurrence(
     plan: &Plan,
     place: &str,
-    violations: Vec<Violation>,
+    violations: Vec<SavedViolation>,
     faults: FaultNames,
     is_assertion: bool,
 ) -> Occurrence {
@@ -167,26 +167,26 @@ fn occurrence(
 fn violations(
     symptoms: Vec<Symptom>,
     evidence: &Evidence,
-    stories: &BTreeMap<Problem, Vec<String>>,
-) -> Vec<Violation> {
-    let mut violations = Vec::<Violation>::new();
-    for Symptom { problem, text, nodes, period } in symptoms {
-        let key = Key::of(&problem, &text);
+    stories: &BTreeMap<Signature, Vec<String>>,
+) -> Vec<SavedViolation> {
+    let mut violations = Vec::<SavedViolation>::new();
+    for Symptom { signature, text, nodes, period } in symptoms {
+        let key = Key::of(&signature, &text);
         let faults = faults_before(evidence, period.map_or(Time::MAX, |(_, proof)| proof));
         // Two checkers can report one kind. A rule must match the earlier report too.
         if let Some(known) = violations.iter_mut().find(|known| known.key == key) {
             known.faults = &known.faults & &faults;
             continue;
         }
-        violations.push(Violation {
+        violations.push(SavedViolation {
             key,
-            is_doubt: problem.verdict() == Verdict::Unknown,
-            is_named_by_message: is_named_by_message(&problem, evidence),
+            is_doubt: signature.verdict() == Verdict::Unknown,
+            is_named_by_message: is_named_by_message(&signature, evidence),
             faults,
-            title: problem.phrase(),
+            title: signature.phrase(),
             like: None,
             summary: text,
-            story: stories.get(&problem).cloned().unwrap_or_default(),
+            story: stories.get(&signature).cloned().unwrap_or_default(),
             nodes,
         });
     }
@@ -195,12 +195,14 @@ fn violations(
 
 /// Whether it is a doubt, a crash with a message, or the outage after an exit, which is reported by itself. A node that dies
 /// silently has only its exit status in the key, and any segmentation fault has the same.
-fn is_named_by_message(problem: &Problem, evidence: &Evidence) -> bool {
-    let ProblemKind::Violation(kind) = problem.kind else { return true };
+fn is_named_by_message(signature: &Signature, evidence: &Evidence) -> bool {
+    let SignatureKind::Violation(kind) = signature.kind else { return true };
     let is_silent = evidence.history.incidents().iter().any(|(_, event)| {
-        matches!(event, Event::Death { status: end, .. } | Event::ChildCrash { text: end, .. } if *end == problem.identity)
+        matches!(event, Event::UnexpectedExit { status: end, .. } | Event::ChildCrash { text: end, .. } if *end == signature.identity)
     });
-    (problem.checker == "crashes" || kind.is_lack_of_progress()) && !problem.identity.is_empty() && !is_silent
+    (signature.checker == "crashes" || kind.is_lack_of_progress())
+        && !signature.identity.is_empty()
+        && !is_silent
 }
 
 /// Returns the faults whose receipts prove that they took effect by this time.
@@ -226,7 +228,7 @@ pub(crate) fn faults_before(evidence: &Evidence, until: Time) -> FaultNames {
                 names.extend((!effect.cut.is_empty()).then_some("partition"));
             }
             // A disk error ends a process by making it exit.
-            Event::Death { time, intent: Some(ExitIntent::DiskError), .. } if *time <= until => {
+            Event::UnexpectedExit { time, intent: Some(ExitIntent::DiskError), .. } if *time <= until => {
                 names.push("kill");
             }
             _ => {}

@@ -13,12 +13,12 @@ use history_import::CheckOptions;
 
 use super::failure::RunFailure;
 use crate::error::{Error, Result};
-use crate::failures::{Key, Occurrence, Regression, Violation, is_toml};
+use crate::failures::{Key, Occurrence, Regression, SavedViolation, is_toml};
 use crate::os::record::read_text;
 use crate::results::findings::{example_of, read_findings};
 use crate::results::record::{Record, locate};
 use crate::results::run_dir::RunDir;
-use crate::results::signature::Problem;
+use crate::results::signature::Signature;
 
 /// The file of an occurrence, in an example and beside a shrunk scenario.
 pub(crate) const FILE: &str = "failure.toml";
@@ -48,10 +48,11 @@ impl Named {
             None => record.judge(Budget::default()).findings,
         };
         let meant = example_of(path);
-        let counts = |problem: &Problem| meant.as_ref().is_none_or(|meant| meant == problem);
+        let counts = |signature: &Signature| meant.as_ref().is_none_or(|meant| meant == signature);
         let mut failures = RunFailure::in_record(&record, &findings, &counts)?;
         // Among violations, a failed `assert` of a scenario comes last, because it cannot be shrunk.
-        failures.sort_by_key(|failure| (failure.occurrence.lead().is_doubt, failure.problem.is_assertion()));
+        failures
+            .sort_by_key(|failure| (failure.occurrence.lead().is_doubt, failure.signature.is_assertion()));
         Ok(Self { record: Some(record), failures, stored })
     }
 
@@ -71,7 +72,7 @@ pub(crate) fn read(path: &Path) -> Result<Occurrence> {
         return Ok(occurrence);
     }
     let Regression { system, violations, closed, reproduction, .. } = Regression::read(path)?;
-    let violation = |key: Key| Violation { title: key.to_string(), key, ..Violation::default() };
+    let violation = |key: Key| SavedViolation { title: key.to_string(), key, ..SavedViolation::default() };
     let violations = Vec::from_iter(violations.into_iter().map(violation));
     if violations.is_empty() {
         return Err(no_failure(path).help("`harness test --scenario` runs its scenario"));

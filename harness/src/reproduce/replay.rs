@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use checkers::UnknownReason;
-use checkers::finding::AnomalyKind;
+use checkers::finding::ViolationKind;
 use checkers::history::{RunStage, Time};
 use nemesis::faults::Needs;
 use nemesis::script::Instruction;
@@ -19,7 +19,7 @@ use crate::error::Result;
 use crate::failures::{FaultNames, Key, Occurrence, Rate};
 use crate::plan::Plan;
 use crate::results::evidence::read_evidence;
-use crate::results::signature::problems;
+use crate::results::signature::signatures;
 use crate::run::child::RunResult;
 use crate::spec::Mode;
 
@@ -94,11 +94,11 @@ impl Sought {
     }
 
     fn outcome(&self, RunResult { found, run, .. }: &RunResult) -> Result<ReplayOutcome> {
-        let problems = problems(&found.findings);
-        if problems.iter().any(|(problem, text)| self.has(&Key::of(problem, text))) {
+        let signatures = signatures(&found.findings);
+        if signatures.iter().any(|(signature, text)| self.has(&Key::of(signature, text))) {
             return Ok(ReplayOutcome::Recurred);
         }
-        if let Some((doubt, text)) = problems.iter().find(|(problem, _)| !problem.is_of_system()) {
+        if let Some((doubt, text)) = signatures.iter().find(|(signature, _)| !signature.is_of_system()) {
             return Ok(ReplayOutcome::Inconclusive(format!("{}: {text}", doubt.checker)));
         }
         let (evidence, _) = read_evidence(run)?;
@@ -115,7 +115,7 @@ impl Sought {
             .any(|own| own.invoked_at >= final_reads && own.reply().is_some());
         let mut doubts = found.findings.iter().flat_map(|finding| &finding.doubts);
         let is_judged = was_read && doubts.all(|doubt| doubt.reason == UnknownReason::UnexpectedExit);
-        Ok(match problems.first() {
+        Ok(match signatures.first() {
             Some((other, _)) if !is_judged => {
                 ReplayOutcome::Inconclusive(format!("another failure has ended its test: {other}"))
             }
@@ -213,7 +213,7 @@ pub(crate) fn nth_replay(plan: &Plan, nth: u32) -> Plan {
 /// disks and CPUs look slow to the nodes. In stepped time, a node may hang on a timer that the stepper does not see, which can
 /// only explain a lack of progress.
 pub(crate) fn in_normal_time(key: &Key, plan: &Plan) -> Option<Plan> {
-    let is_outage = key.kind.parse().is_ok_and(AnomalyKind::is_lack_of_progress);
+    let is_outage = key.kind.parse().is_ok_and(ViolationKind::is_lack_of_progress);
     let is_doubtful = plan.speed() > 1 || (plan.stepped && is_outage && !plan.schedule.needs(Needs::Steps));
     is_doubtful.then(|| plan.clone().in_mode(Mode::RealTime).at_speed(1))
 }

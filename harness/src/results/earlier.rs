@@ -75,7 +75,10 @@ impl EarlierJudgement {
     /// Whether the file has a kind of violation that these findings lack, as after a change of the checkers.
     pub(crate) fn has_more_than(&self, findings: &[Finding]) -> bool {
         let kinds: Vec<_> =
-            findings.iter().flat_map(Finding::violations).map(|anomaly| anomaly.kind).collect();
-        self.findings.iter().flat_map(Finding::violations).any(|anomaly| !kinds.contains(&anomaly.kind))
+            findings.iter().flat_map(Finding::proven_violations).map(|violation| violation.kind).collect();
+        self.findings
+            .iter()
+            .flat_map(Finding::proven_violations)
+            .any(|violation| !kinds.contains(&violation.kind))
     }
 }

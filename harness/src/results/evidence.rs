@@ -82,7 +82,7 @@ pub(super) fn check_belongs(plan: &Plan, history: &History) -> Result<()> {
     let operation_nodes = history.operations().iter().filter_map(|operation| operation.node);
     let affected_nodes = history.incidents().iter().flat_map(|(_, event)| match event {
         Event::Fault { nodes, .. } => &nodes[..],
-        Event::Death { node, .. }
+        Event::UnexpectedExit { node, .. }
         | Event::NodeError { node, .. }
         | Event::ChildCrash { node, .. }
         | Event::Spin { node, .. } => std::slice::from_ref(node),

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use checkers::finding::AnomalyKind;
+use checkers::finding::ViolationKind;
 use checkers::{Finding, NotChecked, Verdict};
 use serde::Deserialize;
 
-use super::signature::{Problem, problems};
+use super::signature::{Signature, signatures};
 use crate::error::{Error, Result};
 use crate::os::record;
 
@@ -36,8 +36,8 @@ pub fn read_findings(place: &Path) -> Result<SavedFindings> {
 /// The file in which the example of a series names the failure that it stands for.
 pub(crate) const EXAMPLE_OF: &str = "signature.json";
 
-/// Returns the problem that a run stands for, if it is the example of a series.
-pub(crate) fn example_of(run: &Path) -> Option<Problem> {
+/// Returns the signature that a run stands for, if it is the example of a series.
+pub(crate) fn example_of(run: &Path) -> Option<Signature> {
     serde_json::from_str(&record::read_text(run, &run.join(EXAMPLE_OF)).ok()?).ok()
 }
 
@@ -52,19 +52,21 @@ impl SavedFindings {
     /// Whether something went wrong that neither an early end nor an unexercised scenario explains. Such a record is never
     /// pruned.
     pub(crate) fn has_failure(&self) -> bool {
-        problems(&self.findings).iter().any(|(problem, _)| problem.is_of_system() || problem.always_counts())
+        signatures(&self.findings)
+            .iter()
+            .any(|(signature, _)| signature.is_of_system() || signature.always_counts())
     }
 
     /// Whether a failure could have shown: nothing but an unexercised scenario has kept the run from being judged.
     pub(crate) fn is_judged(&self) -> bool {
-        problems(&self.findings)
+        signatures(&self.findings)
             .iter()
-            .all(|(problem, _)| problem.is_of_system() || problem.is_not_exercised())
+            .all(|(signature, _)| signature.is_of_system() || signature.is_not_exercised())
     }
 
-    /// Whether the run has a violation of one of these kinds; see [`super::signature::Problem::is_of_kind`].
+    /// Whether the run has a violation of one of these kinds; see [`super::signature::Signature::is_of_kind`].
     pub(crate) fn shows(&self, kinds: &[String]) -> bool {
-        problems(&self.findings).iter().any(|(problem, _)| problem.is_of_kind(kinds))
+        signatures(&self.findings).iter().any(|(signature, _)| signature.is_of_kind(kinds))
     }
 
     /// The first finding that has the verdict of the run. `None` for a valid run.
@@ -81,11 +83,11 @@ impl SavedFindings {
     }
 
     /// The part of the findings that must not change between builds: the checkers that found a violation, and the
-    /// kinds of their anomalies. The explanations may change, and new checkers may be added.
-    pub fn anomalies(&self) -> Vec<(&str, AnomalyKind)> {
+    /// kinds of their violations. The explanations may change, and new checkers may be added.
+    pub fn violations(&self) -> Vec<(&str, ViolationKind)> {
         let invalid = self.findings.iter().filter(|finding| finding.verdict() == Verdict::Invalid);
         let kinds = invalid.flat_map(|finding| {
-            finding.anomalies.iter().map(|anomaly| (finding.checker.as_str(), anomaly.kind))
+            finding.violations.iter().map(|violation| (finding.checker.as_str(), violation.kind))
         });
         let mut kinds = kinds.collect::<Vec<_>>();
         kinds.sort_unstable();

@@ -1,6 +1,6 @@
 //! What keeps a run from being valid, without the details that differ from run to run.
 //!
-//! A run has one [`Problem`] for each kind of violation, each different crash, and each reason for an unknown verdict. All of
+//! A run has one [`Signature`] for each kind of violation, each different crash, and each reason for an unknown verdict. All of
 //! them count, because a frequent failure would otherwise hide a rare one.
 //!
 //! A *crash* is a violation. An *unexpected exit* of a node, without a crash, only makes the verdict unknown. A
@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use checkers::finding::{Anomaly, AnomalyKind};
+use checkers::finding::{Violation, ViolationKind};
 use checkers::history::{NodeId, Time};
 use checkers::{Evidence, Finding, UnknownReason, Verdict};
 use serde::{Deserialize, Serialize};
@@ -19,32 +19,32 @@ use crate::plan::Plan;
 /// A kind of violation, or a reason for an unknown verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(untagged)]
-pub(crate) enum ProblemKind {
+pub(crate) enum SignatureKind {
     Unknown(UnknownReason),
-    Violation(AnomalyKind),
+    Violation(ViolationKind),
 }
 
-/// Something that keeps a run from being valid. Seeds, times, nodes, keys and values are not part of it.
+/// What identifies a violation, an unexpected exit or a doubt in any run. Seeds, times, nodes, keys and values are not part of it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Problem {
+pub(crate) struct Signature {
     pub checker: String,
-    pub kind: ProblemKind,
-    /// What distinguishes problems of the same kind: the message and place of a crash or unexpected exit, or the counter that a
+    pub kind: SignatureKind,
+    /// What distinguishes signatures of the same kind: the message and place of a crash or unexpected exit, or the counter that a
     /// scenario's `assert` limits. Empty for other kinds.
     pub identity: String,
 }
 
-/// Returns the problems of a run, each with a line about its first occurrence. Violations come first, in causal order.
-pub(crate) fn problems(findings: &[Finding]) -> Vec<(Problem, String)> {
-    let mut all = Vec::<(Problem, String)>::new();
-    let mut add = |problem: Problem, text| {
-        if all.iter().all(|(known, _)| *known != problem) {
-            all.push((problem, text));
+/// Returns the signatures of a run, each with a line about its first occurrence. Violations come first, in causal order.
+pub(crate) fn signatures(findings: &[Finding]) -> Vec<(Signature, String)> {
+    let mut all = Vec::<(Signature, String)>::new();
+    let mut add = |signature: Signature, text| {
+        if all.iter().all(|(known, _)| *known != signature) {
+            all.push((signature, text));
         }
     };
     for finding in findings {
-        for anomaly in finding.violations() {
-            add(Problem::of(finding, anomaly), anomaly.headline());
+        for violation in finding.proven_violations() {
+            add(Signature::of(finding, violation), violation.headline());
         }
     }
     for finding in findings {
@@ -55,9 +55,9 @@ pub(crate) fn problems(findings: &[Finding]) -> Vec<(Problem, String)> {
                 .filter(|other| other.reason == doubt.reason && other.identity == doubt.identity);
             let text = same.map(|other| &*other.text).collect::<Vec<_>>().join("; ");
             add(
-                Problem {
+                Signature {
                     checker: finding.checker.clone(),
-                    kind: ProblemKind::Unknown(doubt.reason),
+                    kind: SignatureKind::Unknown(doubt.reason),
                     identity: doubt.identity.clone(),
                 },
                 text,
@@ -66,17 +66,17 @@ pub(crate) fn problems(findings: &[Finding]) -> Vec<(Problem, String)> {
     }
     // Drop each reason for an unknown verdict that is only a consequence of a violation or unexpected exit in the same run.
     let ended_early =
-        all.iter().any(|(problem, _)| problem.kind == ProblemKind::Unknown(UnknownReason::Incomplete));
+        all.iter().any(|(signature, _)| signature.kind == SignatureKind::Unknown(UnknownReason::Incomplete));
     let failures =
-        Vec::from_iter(all.iter().map(|(problem, _)| problem.clone()).filter(Problem::is_of_system));
-    all.retain(|(problem, _)| !failures.iter().any(|failure| failure.explains(problem, ended_early)));
+        Vec::from_iter(all.iter().map(|(signature, _)| signature.clone()).filter(Signature::is_of_system));
+    all.retain(|(signature, _)| !failures.iter().any(|failure| failure.explains(signature, ended_early)));
     all
 }
 
-/// A problem that is no noise, as a part of a failure.
+/// The instances of one signature within a failure.
 #[derive(Clone, Debug)]
 pub(crate) struct Symptom {
-    pub problem: Problem,
+    pub signature: Signature,
     /// One line about its earliest instance.
     pub text: String,
     /// The affected nodes; all nodes for an outage.
@@ -85,12 +85,12 @@ pub(crate) struct Symptom {
     pub period: Option<(Time, Time)>,
 }
 
-/// Returns the problems of a run that are no noise, [grouped](checkers::finding::failures) into failures, the most harmful
+/// Returns the signatures of a run that are no noise, [grouped](checkers::finding::failures) into failures, the most harmful
 /// first. Each failure is named after the first symptom in its list.
 pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<Symptom>> {
     let owned = |symptom: checkers::finding::Symptom<'_>| Symptom {
-        problem: Problem::of(symptom.finding, symptom.anomaly),
-        text: symptom.anomaly.headline(),
+        signature: Signature::of(symptom.finding, symptom.violation),
+        text: symptom.violation.headline(),
         period: symptom.period(),
         nodes: symptom.nodes,
     };
@@ -100,9 +100,9 @@ pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<Symptom>> {
             .map(|failure| Vec::from_iter(failure.into_iter().map(owned))),
     );
     // Doubts have no time, so each stands alone.
-    for (problem, text) in problems(findings) {
-        if !problem.is_noise() && all.iter().flatten().all(|known| known.problem != problem) {
-            all.push(vec![Symptom { problem, text, nodes: Vec::new(), period: None }]);
+    for (signature, text) in signatures(findings) {
+        if !signature.is_noise() && all.iter().flatten().all(|known| known.signature != signature) {
+            all.push(vec![Symptom { signature, text, nodes: Vec::new(), period: None }]);
         }
     }
     all
@@ -110,25 +110,27 @@ pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<Symptom>> {
 
 /// Returns for each violation a paragraph on the faults and elections that led to it, and then at most five sentences on what had
 /// happened to the affected node, the most relevant first.
-pub(crate) fn stories(evidence: &Evidence, findings: &[Finding]) -> BTreeMap<Problem, Vec<String>> {
+pub(crate) fn stories(evidence: &Evidence, findings: &[Finding]) -> BTreeMap<Signature, Vec<String>> {
     let mut stories = BTreeMap::new();
     for symptom in checkers::diagnose(evidence, findings).iter().flatten() {
         let mut story = checkers::explain::narrative::short(evidence, Some(std::slice::from_ref(symptom)));
         story.truncate(1);
         story.extend(symptom.circumstances.iter().take(5).cloned());
-        stories.insert(Problem::of(&symptom.finding, symptom.anomaly()), story);
+        stories.insert(Signature::of(&symptom.finding, symptom.violation()), story);
     }
     stories
 }
 
-impl Problem {
-    /// Returns the problem of one violation or unexpected exit in a finding.
-    pub(crate) fn of(finding: &Finding, violation: &Anomaly) -> Self {
+impl Signature {
+    /// Returns the signature of one violation or unexpected exit in a finding.
+    pub(crate) fn of(finding: &Finding, violation: &Violation) -> Self {
         Self {
             checker: finding.checker.clone(),
             kind: match violation.kind {
-                AnomalyKind::NodeExitedWithoutACrash => ProblemKind::Unknown(UnknownReason::UnexpectedExit),
-                kind => ProblemKind::Violation(kind),
+                ViolationKind::NodeExitedWithoutACrash => {
+                    SignatureKind::Unknown(UnknownReason::UnexpectedExit)
+                }
+                kind => SignatureKind::Violation(kind),
             },
             identity: violation.identity.clone(),
         }
@@ -141,30 +143,33 @@ impl Problem {
 
     pub(crate) fn verdict(&self) -> Verdict {
         match self.kind {
-            ProblemKind::Unknown(_) => Verdict::Unknown,
-            ProblemKind::Violation(_) => Verdict::Invalid,
+            SignatureKind::Unknown(_) => Verdict::Unknown,
+            SignatureKind::Violation(_) => Verdict::Invalid,
         }
     }
 
     /// Whether the run has not reached the situation that it was meant to test.
     pub(crate) fn is_not_exercised(&self) -> bool {
-        self.kind == ProblemKind::Unknown(UnknownReason::NotExercised)
+        self.kind == SignatureKind::Unknown(UnknownReason::NotExercised)
     }
 
     /// Whether it is a doubt that says nothing against the system: the machine was too slow, a checker or the run ran out of
     /// time, or the run missed its aim.
     pub(crate) fn is_noise(&self) -> bool {
         use UnknownReason::{Incomplete, NotExercised, Overload, Undecided};
-        matches!(self.kind, ProblemKind::Unknown(Overload | Undecided | Incomplete | NotExercised))
+        matches!(self.kind, SignatureKind::Unknown(Overload | Undecided | Incomplete | NotExercised))
     }
 
     pub(crate) fn is_overload(&self) -> bool {
-        self.kind == ProblemKind::Unknown(UnknownReason::Overload)
+        self.kind == SignatureKind::Unknown(UnknownReason::Overload)
     }
 
     /// Whether it is a violation or an unexpected exit, as opposed to something that kept the run from being judged.
     pub(crate) fn is_of_system(&self) -> bool {
-        matches!(self.kind, ProblemKind::Violation(_) | ProblemKind::Unknown(UnknownReason::UnexpectedExit))
+        matches!(
+            self.kind,
+            SignatureKind::Violation(_) | SignatureKind::Unknown(UnknownReason::UnexpectedExit)
+        )
     }
 
     /// Whether it is a reason for an unknown verdict that counts against a case even if the run also has an allowed violation:
@@ -175,7 +180,7 @@ impl Problem {
         };
         matches!(
             self.kind,
-            ProblemKind::Unknown(
+            SignatureKind::Unknown(
                 UnexpectedExit | PossibleSpin | UnreadableResponse | ContraryEvidence | CheckerFailed
             )
         )
@@ -184,16 +189,16 @@ impl Problem {
     /// Whether this violation or unexpected exit is the likely reason why the same run is also unknown. A run that `ended_early` has
     /// been stopped at its violation.
     fn explains(&self, other: &Self, ended_early: bool) -> bool {
-        let ProblemKind::Unknown(reason) = other.kind else { return false };
+        let SignatureKind::Unknown(reason) = other.kind else { return false };
         let leaves_node_down = matches!(
             self.kind,
-            ProblemKind::Unknown(UnknownReason::UnexpectedExit)
-                | ProblemKind::Violation(
-                    AnomalyKind::NodeCrashed
-                        | AnomalyKind::NodeSpins
-                        | AnomalyKind::NodeDidNotRecover
-                        | AnomalyKind::WritesDidNotRecover
-                        | AnomalyKind::FollowerDoesNotCatchUp
+            SignatureKind::Unknown(UnknownReason::UnexpectedExit)
+                | SignatureKind::Violation(
+                    ViolationKind::NodeCrashed
+                        | ViolationKind::NodeSpins
+                        | ViolationKind::NodeDidNotRecover
+                        | ViolationKind::WritesDidNotRecover
+                        | ViolationKind::FollowerDoesNotCatchUp
                 )
         );
         match reason {
@@ -207,7 +212,7 @@ impl Problem {
             // A suspected loss of a term adds nothing to a run that has proven one.
             UnknownReason::ContraryEvidence => matches!(
                 self.kind,
-                ProblemKind::Violation(AnomalyKind::TermLostAtARestart | AnomalyKind::TermDecreased)
+                SignatureKind::Violation(ViolationKind::TermLostAtARestart | ViolationKind::TermDecreased)
             ),
             UnknownReason::Undecided => ended_early,
             // A node that is down answers no request, and cannot be healed.
@@ -221,7 +226,7 @@ impl Problem {
     /// Whether it is a violation of one of these kinds: `any`, `CHECKER`, `CHECKER: KIND`, or `CHECKER: KIND: TEXT` for an
     /// identity that contains the text.
     pub(crate) fn is_of_kind(&self, kinds: &[String]) -> bool {
-        let ProblemKind::Violation(own) = self.kind else { return false };
+        let SignatureKind::Violation(own) = self.kind else { return false };
         kinds.iter().any(|kind| {
             let mut parts = kind.splitn(3, ": ");
             kind == "any"
@@ -238,25 +243,25 @@ impl Problem {
 
     fn title(&self) -> String {
         match self.kind {
-            ProblemKind::Unknown(reason) => reason.to_string().replace('-', " "),
-            ProblemKind::Violation(kind) => kind.title(),
+            SignatureKind::Unknown(reason) => reason.to_string().replace('-', " "),
+            SignatureKind::Violation(kind) => kind.title(),
         }
     }
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for Signature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} · {}", self.checker, self.phrase())
     }
 }
 
-/// A problem of one system.
+/// A signature of one system.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Signature {
+pub(crate) struct SystemSignature {
     /// The system without its version, and its planted bug.
     pub system: String,
     #[serde(flatten)]
-    pub problem: Problem,
+    pub signature: Signature,
     /// The known bug of a released system whose symptoms the run has, by its name in the suite `finds`. It is part of the
     /// signature, so that the known bug is not grouped with another failure of the same kind, which it would hide.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -268,23 +273,23 @@ pub(crate) fn system_of(plan: &Plan) -> String {
     plan.settings.bug.as_ref().map_or(plan.system.clone(), |bug| format!("{} with {bug}", plan.system))
 }
 
-impl Signature {
-    pub(crate) fn of(plan: &Plan, problem: Problem) -> Self {
-        Self { system: system_of(plan), problem, like: None }
+impl SystemSignature {
+    pub(crate) fn of(plan: &Plan, signature: Signature) -> Self {
+        Self { system: system_of(plan), signature, like: None }
     }
 
     /// A name for the directory of an example.
     pub(crate) fn directory_name(&self) -> String {
         let digest = systems::program::sha256_of(self.to_string().as_bytes());
         let plain = |character: char| if character.is_ascii_alphanumeric() { character } else { '-' };
-        let name = format!("{}-{}", self.problem.checker, self.problem.title());
+        let name = format!("{}-{}", self.signature.checker, self.signature.title());
         format!("{}-{}", name.chars().map(plain).take(50).collect::<String>(), &digest[..10])
     }
 }
 
-impl fmt::Display for Signature {
+impl fmt::Display for SystemSignature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} · {}", self.system, self.problem)?;
+        write!(f, "{} · {}", self.system, self.signature)?;
         self.like.as_ref().map_or(Ok(()), |find| write!(f, " (like {find})"))
     }
 }

@@ -19,7 +19,7 @@ use crate::error::{Error, ErrorOrigin, Result};
 use crate::os::logs;
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;
-use crate::run::cluster::{Death, RunningCluster};
+use crate::run::cluster::{RunningCluster, UnexpectedExit};
 use crate::run::event::{self, Leader, Stage};
 use crate::workload::{self, Workload};
 
@@ -149,7 +149,7 @@ async fn wait_until_serving(
 ) -> Result<()> {
     let limit_s = cluster.system().of_each_group().map(|group| group.node.boot_limit_s).max().unwrap_or(0);
     let mut client = cluster.client(node, plan.client_options());
-    let (mut last_death, mut deaths) = (None::<Death>, BTreeMap::<NodeId, usize>::new());
+    let (mut last_exit, mut exits) = (None::<UnexpectedExit>, BTreeMap::<NodeId, usize>::new());
     event::enter(Stage::Booting { node, obstacle: None });
     for attempt in 1.. {
         let obstacle = match cluster.pending_step(node) {
@@ -167,14 +167,14 @@ async fn wait_until_serving(
         if began.elapsed() > USUAL_BOOT {
             event::enter(Stage::Booting { node, obstacle: Some(obstacle.clone()) });
         }
-        for death in cluster.deaths_while_booting() {
-            *deaths.entry(death.node).or_default() += 1;
-            last_death = Some(death);
+        for exit in cluster.exits_while_booting() {
+            *exits.entry(exit.node).or_default() += 1;
+            last_exit = Some(exit);
         }
-        if let Some(death) = &last_death
-            && is_fatal(plan, cluster, death, &deaths, node)
+        if let Some(exit) = &last_exit
+            && is_fatal(plan, cluster, exit, &exits, node)
         {
-            return Err(exit_error(cluster, death, deaths[&death.node]));
+            return Err(exit_error(cluster, exit, exits[&exit.node]));
         }
         if stop.requested() {
             return Err(Error::harness("stopped while booting"));
@@ -182,7 +182,7 @@ async fn wait_until_serving(
         if began.elapsed().as_secs() >= limit_s {
             let message = format!("{node} did not serve within {limit_s} s; {obstacle}");
             let others_serve = serves_elsewhere(plan, cluster, probe, node).await;
-            return Err(timeout_error(cluster, node, message, others_serve, last_death.as_ref()));
+            return Err(timeout_error(cluster, node, message, others_serve, last_exit.as_ref()));
         }
         sleep(RETRY_PERIOD).await;
     }
@@ -193,11 +193,11 @@ async fn wait_until_serving(
 fn is_fatal(
     plan: &Plan,
     cluster: &RunningCluster,
-    death: &Death,
+    exit: &UnexpectedExit,
     exits: &BTreeMap<NodeId, usize>,
     awaited: NodeId,
 ) -> bool {
-    if !cluster.system_of(death.node).node.restart && death.intent != Some(ExitIntent::Retry) {
+    if !cluster.system_of(exit.node).node.restart && exit.intent != Some(ExitIntent::Retry) {
         return true;
     }
     // A crash loop of another node is not fatal yet, because that node may be waiting for the awaited one. It is fatal once the
@@ -205,19 +205,19 @@ fn is_fatal(
     let is_looping = |node: NodeId| exits.get(&node).is_some_and(|&times| times >= CRASH_LOOP);
     let voters = plan.topology().voters();
     let looping_voters = voters.iter().filter(|&&voter| is_looping(voter)).count();
-    is_looping(death.node) && (is_looping(awaited) || 2 * looping_voters >= voters.len())
+    is_looping(exit.node) && (is_looping(awaited) || 2 * looping_voters >= voters.len())
 }
 
 /// The error for a node that has ended while booting.
-fn exit_error(cluster: &RunningCluster, death: &Death, exits: usize) -> Error {
-    let system = cluster.system_of(death.node);
+fn exit_error(cluster: &RunningCluster, exit: &UnexpectedExit, exits: usize) -> Error {
+    let system = cluster.system_of(exit.node);
     let times = if system.node.restart { format!(" {exits} times") } else { String::new() };
-    let message = format!("{} ended{times} while booting: {}", death.node, death.status);
-    let origin = if death.crash { ErrorOrigin::Machine } else { ErrorOrigin::ExitAtBoot };
+    let message = format!("{} ended{times} while booting: {}", exit.node, exit.status);
+    let origin = if exit.crash { ErrorOrigin::Machine } else { ErrorOrigin::ExitAtBoot };
     let has_one_user = system.node.image.is_some() && cluster.network().kind() == SandboxKind::User;
     let hint = if has_one_user && system.node.user.is_none() { ONE_USER } else { "" };
     Error { origin, ..Error::harness(message) }
-        .help(cluster.unsupported().to_text() + hint + &log_excerpts(cluster.specs(), death.node))
+        .help(cluster.unsupported().to_text() + hint + &log_excerpts(cluster.specs(), exit.node))
 }
 
 /// The error for a node that does not serve in time, with the possible causes.
@@ -226,7 +226,7 @@ fn timeout_error(
     node: NodeId,
     message: String,
     others_serve: bool,
-    last_death: Option<&Death>,
+    last_exit: Option<&UnexpectedExit>,
 ) -> Error {
     let origin =
         if cluster.has_failed_while_booting() { ErrorOrigin::Machine } else { ErrorOrigin::SlowBoot };
@@ -237,8 +237,8 @@ fn timeout_error(
     if others_serve {
         help += REFUSING_FOLLOWERS;
     }
-    if let Some(death) = last_death {
-        help += &format!("{} ended and was restarted: {}\n", death.node, death.status);
+    if let Some(exit) = last_exit {
+        help += &format!("{} ended and was restarted: {}\n", exit.node, exit.status);
     }
     help += &log_excerpts(cluster.specs(), node);
     Error { origin, ..Error::harness(message) }.help(help)

@@ -22,7 +22,7 @@ use crate::error::{ErrorOrigin, Result};
 use crate::os::pool::cores;
 use crate::plan::consent::Admitted;
 use crate::plan::{Calibration, Plan, Planner, Trial};
-use crate::results::signature::{ProblemKind, problems};
+use crate::results::signature::{SignatureKind, signatures};
 use crate::run::event::{self, RunEvent};
 use crate::spec::faults::machine;
 
@@ -153,12 +153,12 @@ impl Calibrator<'_> {
                 return (result, failures.is_empty());
             }
         };
-        let problems = problems(&ran.found.findings);
+        let signatures = signatures(&ran.found.findings);
         // Only an unknown verdict rules out a mode. A violation is a bug of the system, and is reported.
-        let doubts = problems.iter().filter(|(problem, _)| problem.verdict() == Verdict::Unknown);
+        let doubts = signatures.iter().filter(|(signature, _)| signature.verdict() == Verdict::Unknown);
         // A run that cannot be stepped has also ended early and checked nothing, but these are only consequences.
-        let cause = doubts.min_by_key(|(problem, _)| {
-            (problem.kind != ProblemKind::Unknown(UnknownReason::NotSteppable), problem.kind)
+        let cause = doubts.min_by_key(|(signature, _)| {
+            (signature.kind != SignatureKind::Unknown(UnknownReason::NotSteppable), signature.kind)
         });
         // The cluster is idle while it waits for its first election, which fast clocks do not shorten.
         let idle = Duration::from_millis(if plan.stepped { 0 } else { plan.settings.election_ms })
@@ -173,7 +173,7 @@ impl Calibrator<'_> {
         };
         // On a busy machine, a run can be slow or unknown through no fault of the system. Such a result is not stored.
         let was_starved = (ran.is_cut_short && PEAK_LOAD * result.processors < 1.0)
-            || problems.iter().any(|(problem, _)| problem.is_overload());
+            || signatures.iter().any(|(signature, _)| signature.is_overload());
         let has_failed = ran.found.has_failure();
         if has_failed {
             failures.push(Ok(ran));

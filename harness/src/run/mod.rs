@@ -39,7 +39,7 @@ use crate::plan::{Plan, RandomStream};
 use crate::results::evidence::{read_plan_and_history, with_traces};
 use crate::results::record::Record;
 use crate::results::run_dir::RunDir;
-use crate::results::signature::Problem;
+use crate::results::signature::Signature;
 use crate::results::steps::{self, ReplayMatch, StepRecord};
 use crate::run::boot::boot;
 use crate::run::cluster::{Intrusion, RunningCluster, SpinWatch};
@@ -55,7 +55,7 @@ pub(crate) struct RunOptions<'a> {
     /// the run.
     pub keep_going: bool,
     /// A violation that ends the run as soon as a [watch] sees it.
-    pub until: Option<&'a Problem>,
+    pub until: Option<&'a Signature>,
     /// For `replay --until`: the recorded steps after which time is frozen.
     pub until_step: Option<&'a [StepRecord]>,
 }
@@ -149,7 +149,7 @@ impl RunContext<'_> {
             self.recorder.judge_live();
         }
         let watch =
-            |sought: &Problem| watch::start(self.run.clone(), sought.clone(), Arc::clone(&self.recorder));
+            |sought: &Signature| watch::start(self.run.clone(), sought.clone(), Arc::clone(&self.recorder));
         let watch = self.options.until.map(watch).transpose()?;
         // A node can also crash while it answers the last requests.
         let supervisor = cluster.supervise(Arc::clone(&self.recorder))?;

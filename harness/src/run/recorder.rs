@@ -3,8 +3,8 @@
 //! Each event is one line, written with one `write` call. So if the harness dies, the history contains all events up to
 //! that moment. The recorder sets the time of an event while it holds the lock that orders the lines. An invocation is
 //! recorded before the client sends the request, and a completion after the client has received the response. So the
-//! recorded interval of an operation contains its real interval. A recorded interval that is too wide can hide an
-//! anomaly. A recorded interval that is too narrow could make the checkers report an anomaly that did not happen.
+//! recorded interval of an operation contains its real interval. A recorded interval that is too wide can hide a
+//! violation. A recorded interval that is too narrow could make the checkers report a violation that did not happen.
 
 use std::fs::File;
 use std::io::{self, Write};

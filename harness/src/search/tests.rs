@@ -85,7 +85,8 @@ fn a_search_begins_with_the_basics_and_soon_has_every_phase_and_every_common_fau
     let first = search.next();
     assert!(first.len() == 7 && first.iter().all(|visit| visit.is_basic), "{first:?}");
     let visited = search.run(60);
-    for (phase, _) in space::phases() {
+    // raft-kv has no further group of nodes.
+    for (phase, _) in space::phases().filter(|(phase, _)| *phase != "supporting") {
         assert!(visited.iter().any(|(name, _)| name.starts_with(phase)), "{phase}");
     }
     for fault in ["kill", "stop", "partition-deaf", "disk-hang", "disk-full", "pause-thread", "clock-rate"] {

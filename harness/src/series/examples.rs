@@ -11,7 +11,7 @@ use crate::os::record;
 use crate::reproduce::{named, saved, scenario};
 use crate::results::findings::{EXAMPLE_OF, read_findings};
 use crate::results::run_dir::RunDir;
-use crate::results::signature::problems;
+use crate::results::signature::signatures;
 
 /// The directory of an example, relative to that of its series.
 pub(super) fn path(name: &str) -> PathBuf {
@@ -55,13 +55,14 @@ pub(super) fn gather(shards: &[PathBuf], source: &Path, key: &Key, place: &Path)
 }
 
 /// Copies the files that are needed to judge a run, its logs, and its packet capture if the key is that of a violation or an
-/// unexpected exit. The file [`EXAMPLE_OF`] says which problem the run is an example of.
+/// unexpected exit. The file [`EXAMPLE_OF`] says which signature the run is an example of.
 pub(super) fn copy(run: &RunDir, key: &Key, place: &Path) -> Result<()> {
     let mut files = run.diagnostics(&run.read_plan()?);
-    let problems = problems(&read_findings(run.path())?.findings);
-    if let Some((problem, _)) = problems.iter().find(|(problem, text)| Key::of(problem, text) == *key) {
-        crate::os::write(&place.join(EXAMPLE_OF), &super::encode::json(problem))?;
-        files.extend(problem.is_of_system().then(|| run.pcap()));
+    let signatures = signatures(&read_findings(run.path())?.findings);
+    if let Some((signature, _)) = signatures.iter().find(|(signature, text)| Key::of(signature, text) == *key)
+    {
+        crate::os::write(&place.join(EXAMPLE_OF), &super::encode::json(signature))?;
+        files.extend(signature.is_of_system().then(|| run.pcap()));
     }
     run.share(files, place)?;
     // This copies the plan, history and traces without compression (`false`), runs the checkers on the copy, and writes its

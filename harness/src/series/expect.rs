@@ -5,7 +5,7 @@
 //! Most cases expect valid runs. A case for a planted or known bug expects a violation instead. Because different bugs have the
 //! same symptoms, it can add conditions, such as a preceding fault, without which the violation counts as another bug.
 
-use checkers::finding::AnomalyKind;
+use checkers::finding::ViolationKind;
 use checkers::history::{Event, FaultAction, Outcome, Time};
 use checkers::{CHECKERS, Evidence, Finding};
 use raft_kv::bugs::Bug;
@@ -14,12 +14,12 @@ use systems::names;
 
 use crate::error::{Error, Result};
 use crate::os::record;
-use crate::results::{run_dir::RunDir, signature::Problem};
+use crate::results::{run_dir::RunDir, signature::Signature};
 use crate::spec::refuse_unused;
 
 /// What the runs of a case must show. By default, all must be valid.
 ///
-/// A *kind* of violation is written as `any`, `CHECKER`, `CHECKER: KIND` or `CHECKER: KIND: TEXT`; see [`Problem::is_of_kind`].
+/// A *kind* of violation is written as `any`, `CHECKER`, `CHECKER: KIND` or `CHECKER: KIND: TEXT`; see [`Signature::is_of_kind`].
 /// A suite may also write `"valid"` for the default, and `"invalid"` for `violations = ["any"]`. `suite::entry` expands these
 /// two into tables before they are deserialized.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -84,7 +84,7 @@ impl Expect {
         for kind in kinds {
             let mut parts = kind.split(": ");
             let name = parts.next().unwrap_or_default();
-            parts.next().map(str::parse::<AnomalyKind>).transpose().map_err(Error::usage)?;
+            parts.next().map(str::parse::<ViolationKind>).transpose().map_err(Error::usage)?;
             names::find("checker", name, CHECKERS.iter().copied(), |checker| checker.name)?;
         }
         let has_conditions = !self.faults.is_empty()
@@ -105,10 +105,10 @@ impl Expect {
         !self.violations.is_empty() || self.higher
     }
 
-    /// Whether a problem does not count against the case. An expected kind of violation is allowed only in a run that
+    /// Whether a signature does not count against the case. An expected kind of violation is allowed only in a run that
     /// [`fits`](Self::fits) the conditions; otherwise, it is another bug.
-    pub(super) fn allows(&self, problem: &Problem, fits: bool) -> bool {
-        (fits && problem.is_of_kind(&self.violations)) || problem.is_of_kind(&self.allowed)
+    pub(super) fn allows(&self, signature: &Signature, fits: bool) -> bool {
+        (fits && signature.is_of_kind(&self.violations)) || signature.is_of_kind(&self.allowed)
     }
 
     /// Whether every violation is allowed, so that a run may stop at its first one.
@@ -119,13 +119,13 @@ impl Expect {
     /// Whether a run meets the conditions of the expected violation. `findings` has the result of each checker, and `evidence`
     /// is what the run has recorded.
     pub(super) fn fits(&self, findings: &[Finding], evidence: &Evidence, run: &RunDir) -> bool {
-        self.fits_before(&|problem| problem.is_of_kind(&self.violations), findings, evidence, run)
+        self.fits_before(&|signature| signature.is_of_kind(&self.violations), findings, evidence, run)
     }
 
     /// Whether a run meets the conditions, counting only the faults before the first violation for which `is_meant` holds.
     pub(super) fn fits_before(
         &self,
-        is_meant: &dyn Fn(&Problem) -> bool,
+        is_meant: &dyn Fn(&Signature) -> bool,
         findings: &[Finding],
         evidence: &Evidence,
         run: &RunDir,
@@ -133,9 +133,9 @@ impl Expect {
         // A fault after the violation has not caused it. For example, a run of a search may end with a crash of all nodes.
         let mut shown_at = Time::MAX;
         for finding in findings {
-            for anomaly in finding.violations() {
-                if is_meant(&Problem::of(finding, anomaly))
-                    && let Some(time) = checkers::completed_at(evidence, anomaly)
+            for violation in finding.proven_violations() {
+                if is_meant(&Signature::of(finding, violation))
+                    && let Some(time) = checkers::completed_at(evidence, violation)
                 {
                     shown_at = shown_at.min(time);
                 }

@@ -1,6 +1,6 @@
 //! Recognizes the known bugs of released systems (the entries of the suite `finds`) by their symptoms.
 //!
-//! A *find* is such a known bug; a *finding* is the result of one checker. A [`Problem`] is one kind of violation or of unknown
+//! A *find* is such a known bug; a *finding* is the result of one checker. A [`Signature`] is one kind of violation or of unknown
 //! verdict among the findings of a run. The [parent module](super) defines suites and their entries.
 //!
 //! A match is a resemblance and not a diagnosis: another bug can have the same symptoms.
@@ -10,14 +10,14 @@ use super::suite::{FINDS, SuiteEntry};
 use crate::plan::Plan;
 use crate::results::{
     run_dir::RunDir,
-    signature::{Problem, problems},
+    signature::{Signature, signatures},
 };
 use checkers::{Evidence, Finding};
 
-/// Returns the name of the first known bug that may explain this problem of a run.
+/// Returns the name of the first known bug that may explain this signature of a run.
 pub(super) fn known_find(
     plan: &Plan,
-    problem: &Problem,
+    signature: &Signature,
     findings: &[Finding],
     evidence: &Evidence,
     run: &RunDir,
@@ -33,18 +33,18 @@ pub(super) fn known_find(
     };
     let is_possible =
         |find: &&SuiteEntry| find.vary.iter().any(is_affected) && !find.controls.contains(&variation);
-    let all = problems(findings);
+    let all = signatures(findings);
     let explains = |expect: &Expect| {
-        // `allowed` lists the consequences of the bug. Its wildcard `any` is ignored, because it would match every problem.
+        // `allowed` lists the consequences of the bug. Its wildcard `any` is ignored, because it would match every signature.
         let related = expect.allowed.iter().filter(|kind| *kind != "any").chain(&expect.violations);
-        // The problem must be the violation of the bug or one of its listed consequences, and the run must show that violation.
+        // The signature must be the violation of the bug or one of its listed consequences, and the run must show that violation.
         // The further conditions of the bug, such as a preceding fault, are tried at two times, and either is enough: at the
-        // first expected violation (`fits`), and at this problem (`fits_before`). The second is needed because the first
+        // first expected violation (`fits`), and at this signature (`fits_before`). The second is needed because the first
         // violation may come from another bug.
-        problem.is_of_kind(&related.cloned().collect::<Vec<_>>())
+        signature.is_of_kind(&related.cloned().collect::<Vec<_>>())
             && all.iter().any(|(other, _)| other.is_of_kind(&expect.violations))
             && (expect.fits(findings, evidence, run)
-                || expect.fits_before(&|other| other == problem, findings, evidence, run))
+                || expect.fits_before(&|other| other == signature, findings, evidence, run))
     };
     let mut possible = FINDS.iter().filter(is_possible);
     possible.find(|find| find.expect.as_ref().is_some_and(explains)).map(|find| &*find.name)
@@ -63,9 +63,9 @@ mod tests {
             let mut plan = run.read_plan().expect(name);
             edit(&mut plan);
             let findings = crate::results::findings::read_findings(run.path()).expect(name).findings;
-            problems(&findings)
+            signatures(&findings)
                 .iter()
-                .find_map(|(problem, _)| known_find(&plan, problem, &findings, &evidence, &run))
+                .find_map(|(signature, _)| known_find(&plan, signature, &findings, &evidence, &run))
         };
         let find = |name| find_in(name, &|_| ());
         // To test the matching of parameters, relabel a saved run whose symptoms happen to fit a bug of Vault. That bug needs

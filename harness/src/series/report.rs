@@ -71,7 +71,7 @@ fn write_examples(summary: &SeriesSummary, shards: &[PathBuf], directory: &Path)
         written.push(examples::write(shards, failure, directory));
     }
     for group in summary.cases.iter().flat_map(|case| case.tally.doubts().chain(&case.tally.tolerated)) {
-        let path = examples::path(&group.signature.directory_name());
+        let path = examples::path(&group.id.directory_name());
         written.push(examples::gather(shards, &path, &group.key(), &directory.join(&path)));
     }
     for error in written.into_iter().filter_map(Result::err) {

@@ -109,16 +109,16 @@ pub(super) fn judge(entry: &SuiteEntry, tally: &Tally, inapplicable: Option<&Str
 pub(super) fn broken_promises(entry: &SuiteEntry, tally: &Tally) -> Vec<RuleResult> {
     let mut rows = Vec::<RuleResult>::new();
     for group in tally.failures.iter().filter(|group| group.is_violation()) {
-        let problem = &group.signature.problem;
-        let checker = CHECKERS.iter().find(|checker| checker.name == problem.checker);
-        let about = checker.map_or(&*problem.checker, |checker| checker.promise());
-        let is_named = entry.rules.iter().any(|rule| problem.is_of_kind(&rule.broken_by));
+        let signature = &group.id.signature;
+        let checker = CHECKERS.iter().find(|checker| checker.name == signature.checker);
+        let about = checker.map_or(&*signature.checker, |checker| checker.promise());
+        let is_named = entry.rules.iter().any(|rule| signature.is_of_kind(&rule.broken_by));
         if !is_named && rows.iter().all(|row| row.about != about) {
             rows.push(RuleResult {
                 about: about.to_owned(),
-                source: format!("the checker {}", problem.checker),
+                source: format!("the checker {}", signature.checker),
                 state: RuleState::Broken,
-                evidence: format!("{problem}, in {}", entry.name),
+                evidence: format!("{signature}, in {}", entry.name),
             });
         }
     }
@@ -139,8 +139,8 @@ impl ProtocolRule {
     fn judge(&self, tally: &Tally) -> RuleResult {
         // A violation breaks the rule even if the case expects or allows it (`tolerated`).
         let mut groups = tally.failures.iter().chain(&tally.tolerated);
-        if let Some(group) = groups.find(|group| group.signature.problem.is_of_kind(&self.broken_by)) {
-            return self.result(RuleState::Broken, group.signature.problem.to_string());
+        if let Some(group) = groups.find(|group| group.id.signature.is_of_kind(&self.broken_by)) {
+            return self.result(RuleState::Broken, group.id.signature.to_string());
         }
         // A kind has the form `CHECKER` or `CHECKER: KIND`. The checker of the first one must supply the evidence that the rule
         // holds; the other kinds can only break it.
@@ -177,10 +177,10 @@ impl ProtocolRule {
 #[cfg(test)]
 mod tests {
     use checkers::Verdict;
-    use checkers::finding::AnomalyKind;
+    use checkers::finding::ViolationKind;
 
     use super::*;
-    use crate::results::signature::{Problem, ProblemKind, Signature};
+    use crate::results::signature::{Signature, SignatureKind, SystemSignature};
     use crate::series::suite::Suite;
 
     fn entries() -> Vec<SuiteEntry> {
@@ -197,13 +197,13 @@ mod tests {
     #[test]
     fn every_violation_has_a_broken_row() {
         for checker in CHECKERS {
-            let problem = Problem {
+            let signature = Signature {
                 checker: checker.name.to_owned(),
-                kind: ProblemKind::Violation(AnomalyKind::TermWithoutACandidate),
+                kind: SignatureKind::Violation(ViolationKind::TermWithoutACandidate),
                 identity: String::new(),
             };
             let group = FailureGroup {
-                signature: Signature { system: "mykv".to_owned(), problem, like: None },
+                id: SystemSignature { system: "mykv".to_owned(), signature, like: None },
                 verdict: Verdict::Invalid,
                 cases: [].into(),
                 seeds: [].into(),

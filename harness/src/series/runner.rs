@@ -491,7 +491,7 @@ fn result(tally: &Tally) -> (&'static str, Option<String>) {
     let groups = if tally.failures.is_empty() { &tally.tolerated } else { &tally.failures };
     // Show the worst verdict, and among equal ones the kind that is declared first.
     let Some(worst) =
-        groups.iter().max_by_key(|group| (group.verdict, std::cmp::Reverse(group.signature.problem.kind)))
+        groups.iter().max_by_key(|group| (group.verdict, std::cmp::Reverse(group.id.signature.kind)))
     else {
         return ("valid", None);
     };
@@ -502,5 +502,5 @@ fn result(tally: &Tally) -> (&'static str, Option<String>) {
         (true, true) => "allowed",
     };
     let more = if groups.len() > 1 { format!(", and {} more", groups.len() - 1) } else { String::new() };
-    (label, Some(worst.signature.problem.phrase() + &more))
+    (label, Some(worst.id.signature.phrase() + &more))
 }

@@ -252,7 +252,7 @@ impl SeriesSummary {
             nightly_state = nightly.read_state(results, &header.suite, &header.label);
             // Among hundreds of runs, some are noise. A night limits only their share.
             for Tally { failures, tolerated, .. } in &mut tallies {
-                tolerated.extend(failures.extract_if(.., |group| group.signature.problem.is_noise()));
+                tolerated.extend(failures.extract_if(.., |group| group.id.signature.is_noise()));
             }
         }
         let mut summary = Self {

@@ -1,7 +1,7 @@
-//! The sum of the results of some runs of one case: verdicts, problems, and what was exercised.
+//! The sum of the results of some runs of one case: verdicts, signatures, and what was exercised.
 //!
-//! A *problem* is a violation, an unexpected exit of a node, or a reason for an unknown verdict. Its [`Signature`] is the key
-//! by which equal problems of different runs are grouped.
+//! A *signature* is a violation, an unexpected exit of a node, or a reason for an unknown verdict. Its [`SystemSignature`] is the key
+//! by which equal signatures of different runs are grouped.
 //!
 //! Each run yields one [`Tally`], and tallies can be added in any order. So the result of a series does not depend on how its
 //! runs were divided among threads, shards and attempts.
@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use checkers::finding::AnomalyKind;
+use checkers::finding::ViolationKind;
 use checkers::{CHECKERS, Verdict};
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ use super::covered::{CoverageCounts, Dimension};
 use super::suite::SuiteCase;
 use crate::failures::Key;
 use crate::results::findings::SavedFindings;
-use crate::results::signature::{Problem, Signature, problems};
+use crate::results::signature::{Signature, SystemSignature, signatures};
 use crate::search::Coverage;
 use crate::spec::left_out::LeftOut;
 
@@ -49,9 +49,9 @@ pub(super) struct Tally {
     pub checkers: BTreeMap<String, CheckerTally>,
     /// What was requested but left out of every one of the runs. `None` if there is no run.
     pub left_out: Option<LeftOut>,
-    /// The problems that count against the case, sorted by signature.
+    /// The signatures that count against the case, sorted by signature.
     pub failures: Vec<FailureGroup>,
-    /// The problems that the case expects or allows, sorted by signature.
+    /// The signatures that the case expects or allows, sorted by signature.
     pub tolerated: Vec<FailureGroup>,
     /// The counters of each run, by seed, if the entry is measured.
     pub samples: BTreeMap<u64, Sample>,
@@ -88,11 +88,12 @@ pub(super) struct Sample {
     pub story: Vec<String>,
 }
 
-/// The problems of several runs that have the same signature. Unlike a failure, a group has exactly one problem,
+/// The signatures of several runs that have the same signature. Unlike a failure, a group has exactly one signature,
 /// which may also be an allowed one or a reason for an unknown verdict.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct FailureGroup {
-    pub signature: Signature,
+    #[serde(rename = "signature")]
+    pub id: SystemSignature,
     pub verdict: Verdict,
     /// The number of runs in each case.
     pub cases: BTreeMap<String, u64>,
@@ -104,7 +105,7 @@ pub(super) struct FailureGroup {
 
 impl FailureGroup {
     pub(super) fn key(&self) -> Key {
-        Key::of(&self.signature.problem, &self.summary)
+        Key::of(&self.id.signature, &self.summary)
     }
 
     pub(super) fn is_violation(&self) -> bool {
@@ -113,51 +114,52 @@ impl FailureGroup {
 }
 
 impl Tally {
-    /// Returns the tally of one run, in which each problem either counts against the case or is allowed.
+    /// Returns the tally of one run, in which each signature either counts against the case or is allowed.
     ///
     /// `fits` says whether the run meets the conditions of the expected violation, and `sign` returns the signature of a
-    /// problem.
+    /// signature.
     pub(super) fn of_run(
         case: &SuiteCase,
         seed: u64,
         found: &SavedFindings,
         fits: bool,
-        sign: &dyn Fn(Problem) -> Signature,
+        sign: &dyn Fn(Signature) -> SystemSignature,
     ) -> Self {
         let verdict = checkers::verdict(&found.findings);
-        let problems = problems(&found.findings);
+        let signatures = signatures(&found.findings);
         let mut tally = Self {
             runs: 1,
             invalid: (verdict == Verdict::Invalid).into(),
             unknown: (verdict == Verdict::Unknown).into(),
             ..Self::default()
         };
-        for (problem, summary) in problems {
+        for (signature, summary) in signatures {
             // A planted bug may also make nodes exit, which `any` does not match because it is no violation.
             let is_planted =
-                case.spec.cluster.bug.is_some() && case.expect.allows_all() && problem.is_of_system();
+                case.spec.cluster.bug.is_some() && case.expect.allows_all() && signature.is_of_system();
             // Where any violation is allowed, it does not matter that another checker of an invalid run could not decide.
-            let is_moot = verdict == Verdict::Invalid && case.expect.allows_all() && !problem.always_counts();
-            let is_tolerated = case.expect.allows(&problem, fits)
+            let is_moot =
+                verdict == Verdict::Invalid && case.expect.allows_all() && !signature.always_counts();
+            let is_tolerated = case.expect.allows(&signature, fits)
                 || is_planted
                 || is_moot
-                || (problem.is_not_exercised() && case.may_be_unexercised);
-            if problem.verdict() == Verdict::Unknown && !is_planted && !is_moot {
+                || (signature.is_not_exercised() && case.may_be_unexercised);
+            if signature.verdict() == Verdict::Unknown && !is_planted && !is_moot {
                 tally.inconclusive = 1;
             }
             let group = FailureGroup {
-                verdict: problem.verdict(),
-                signature: sign(problem),
+                verdict: signature.verdict(),
+                id: sign(signature),
                 cases: [(case.name.clone(), 1)].into(),
                 seeds: [(case.name.clone(), seed)].into(),
                 summary,
             };
             if group.is_violation() {
-                let name = group.signature.like.clone().unwrap_or_else(|| group.signature.to_string());
+                let name = group.id.like.clone().unwrap_or_else(|| group.id.to_string());
                 tally.covered.add(Dimension::Violations, &name, 1);
             }
             // A case that lists known bugs allows whatever resembles one.
-            let is_known = case.expect.finds.is_some() && group.signature.like.is_some();
+            let is_known = case.expect.finds.is_some() && group.id.like.is_some();
             add_group(
                 if is_tolerated || is_known { &mut tally.tolerated } else { &mut tally.failures },
                 group,
@@ -170,7 +172,7 @@ impl Tally {
                 own.checked.clone_from(&finding.checked);
             } else if let Some(checker) = CHECKERS.iter().find(|checker| checker.name == finding.checker)
                 // An unexpected exit only makes the verdict unknown, but the checker that reports it has done its work.
-                && !finding.anomalies.iter().any(|anomaly| anomaly.kind == AnomalyKind::NodeExitedWithoutACrash)
+                && !finding.violations.iter().any(|violation| violation.kind == ViolationKind::NodeExitedWithoutACrash)
             {
                 // This run is not among `own.runs`, so the entry is 0. It only makes the promise appear in `lacking`.
                 own.lacking.insert(checker.promise().to_owned(), 0);
@@ -186,9 +188,9 @@ impl Tally {
         tally
     }
 
-    /// The noise that counts against the case. All other problems are reported as failures.
+    /// The noise that counts against the case. All other signatures are reported as failures.
     pub(super) fn doubts(&self) -> impl Iterator<Item = &FailureGroup> {
-        self.failures.iter().filter(|group| group.signature.problem.is_noise())
+        self.failures.iter().filter(|group| group.id.signature.is_noise())
     }
 
     /// Returns the promises that none of the runs has checked.
@@ -242,7 +244,7 @@ impl Tally {
 
 /// Merges a group into the one with the same signature, or inserts it in order.
 pub(super) fn add_group(groups: &mut Vec<FailureGroup>, group: FailureGroup) {
-    let known = match groups.binary_search_by(|known| known.signature.cmp(&group.signature)) {
+    let known = match groups.binary_search_by(|known| known.id.cmp(&group.id)) {
         Ok(position) => &mut groups[position],
         Err(position) => return groups.insert(position, group),
     };

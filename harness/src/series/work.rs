@@ -1,6 +1,6 @@
 //! Performs one run of a case, and turns its findings into lines of the journal.
 //!
-//! Each problem of the run is compared with the expectation of the case. The counts go into a [`Tally`], and whatever is
+//! Each signature of the run is compared with the expectation of the case. The counts go into a [`Tally`], and whatever is
 //! neither allowed nor noise becomes an [`Occurrence`].
 //!
 //! The invariant: a violation that a run has recorded is never lost, because a rare bug may not recur. Occurrences are
@@ -40,7 +40,7 @@ use crate::reproduce::shrink::includes;
 use crate::results::evidence::{read_evidence, read_plan_and_history};
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
-use crate::results::signature::{Problem, Signature, problems, system_of};
+use crate::results::signature::{Signature, SystemSignature, signatures, system_of};
 use crate::run::{child, own_checker, warn};
 use crate::search::{Coverage, Queue};
 use crate::series::SeriesOptions;
@@ -67,7 +67,7 @@ pub(super) struct Worker<'a> {
     pub journal: &'a SeriesJournal,
     pub options: &'a SeriesOptions,
     /// The signatures for which some thread has begun to save an example.
-    examples: Mutex<BTreeSet<Signature>>,
+    examples: Mutex<BTreeSet<SystemSignature>>,
     /// The directories of the interrupted runs that have been checked already.
     collected: Mutex<BTreeSet<PathBuf>>,
 }
@@ -135,7 +135,7 @@ impl<'a> Worker<'a> {
         self.observe_groups(case, &failures, &judged, Source::Other)
     }
 
-    /// Journals these problems of a run, except for noise.
+    /// Journals these signatures of a run, except for noise.
     fn observe_groups(
         &self,
         case: usize,
@@ -143,13 +143,13 @@ impl<'a> Worker<'a> {
         judged: &FinishedRun<'_>,
         source: Source,
     ) -> Result<()> {
-        let counts = |problem: &Problem| groups.iter().any(|group| group.signature.problem == *problem);
+        let counts = |signature: &Signature| groups.iter().any(|group| group.id.signature == *signature);
         let mut occurrences = Vec::new();
-        for RunFailure { mut occurrence, problem, .. } in
+        for RunFailure { mut occurrence, signature, .. } in
             RunFailure::all(judged.run, &judged.found.findings, &counts)?
         {
-            let group = groups.iter().find(|group| group.signature.problem == problem);
-            occurrence.violations[0].like = group.and_then(|group| group.signature.like.clone());
+            let group = groups.iter().find(|group| group.id.signature == signature);
+            occurrence.violations[0].like = group.and_then(|group| group.id.like.clone());
             occurrences.push(occurrence);
         }
         self.write(case, occurrences, Some(judged.run), source)
@@ -306,14 +306,14 @@ impl<'a> Worker<'a> {
         // Read the plan back from the run, which has added what it had to leave out.
         let plan = &run.read_plan()?;
         let directory = &self.journal.directory;
-        // Of the allowed problems of a run, only one gets an example: the expected violation, or else the first in causal
+        // Of the allowed signatures of a run, only one gets an example: the expected violation, or else the first in causal
         // order.
         let expected = &self.cases[record.case].case.expect.violations;
         // `false` sorts first, so `min_by_key` prefers an expected violation.
-        let typical = problems(&found.findings)
+        let typical = signatures(&found.findings)
             .into_iter()
-            .map(|(problem, _)| problem)
-            .min_by_key(|problem| !problem.is_of_kind(expected));
+            .map(|(signature, _)| signature)
+            .min_by_key(|signature| !signature.is_of_kind(expected));
         let evidence = &read_evidence(&run)?.0;
         let judged = FinishedRun { plan, evidence, found: &found, run: &run };
         let mut tally = self.tally(record.case, &judged);
@@ -336,11 +336,10 @@ impl<'a> Worker<'a> {
             || !tally.failures.is_empty()
             || self.options.keeps_runs
             || !self.entry(record.case).counters.is_empty();
-        let tolerated =
-            tally.tolerated.iter().filter(|group| typical.as_ref() == Some(&group.signature.problem));
+        let tolerated = tally.tolerated.iter().filter(|group| typical.as_ref() == Some(&group.id.signature));
         for group in tally.doubts().chain(tolerated) {
-            let place = directory.join(examples::path(&group.signature.directory_name()));
-            if self.examples.lock().insert(group.signature.clone()) && !examples::has_run(&place) {
+            let place = directory.join(examples::path(&group.id.directory_name()));
+            if self.examples.lock().insert(group.id.clone()) && !examples::has_run(&place) {
                 warn(examples::copy(&run, &group.key(), &place));
             }
         }
@@ -383,7 +382,7 @@ impl<'a> Worker<'a> {
             let judged = FinishedRun { plan: &plan, evidence: &evidence, found: &found, run: &run };
             let mut failures = self.tally(case, &judged).failures;
             failures.retain(|group| {
-                group.is_violation() || (!was_signalled && group.signature.problem.always_counts())
+                group.is_violation() || (!was_signalled && group.id.signature.always_counts())
             });
             self.observe_groups(case, &failures, &judged, Source::Other)?;
         }
@@ -427,9 +426,9 @@ impl<'a> Worker<'a> {
         let values = counters(judged);
         let FinishedRun { plan, evidence, found, run } = *judged;
 
-        let sign = |problem: Problem| Signature {
-            like: known_find(plan, &problem, &found.findings, evidence, run).map(str::to_owned),
-            ..Signature::of(plan, problem)
+        let sign = |signature: Signature| SystemSignature {
+            like: known_find(plan, &signature, &found.findings, evidence, run).map(str::to_owned),
+            ..SystemSignature::of(plan, signature)
         };
         let summary = Summary::of(evidence);
         let is_hit = found.shows(&expect.violations) && expect.fits(&found.findings, evidence, run);
@@ -473,9 +472,9 @@ fn folders(path: PathBuf) -> impl Iterator<Item = PathBuf> {
     entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path())
 }
 
-/// Whether a problem counts in a run that was stopped early, which by itself causes most doubts.
+/// Whether a signature counts in a run that was stopped early, which by itself causes most doubts.
 fn survives_early_end(group: &FailureGroup) -> bool {
-    group.is_violation() || group.signature.problem.always_counts()
+    group.is_violation() || group.id.signature.always_counts()
 }
 
 /// Returns the faults that the run of a search with this seed does without. In a drawn half of the runs, these are one fault of

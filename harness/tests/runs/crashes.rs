@@ -33,7 +33,7 @@ fn nothing_waits_for_a_node_that_has_exited() {
 }
 
 #[apply(case)]
-fn only_an_exit_that_asks_for_a_retry_is_no_death() {
+fn only_an_exit_that_asks_for_a_retry_is_no_exit() {
     let test = format!("{RESTART} --mode stepped");
     with_store(2, "sys.exit('cannot join yet')").run(0, &test);
     assert_contains(&with_store(2, "sys.exit('damaged log')").run(2, &test), &["n1 died at"]);

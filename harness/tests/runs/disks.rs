@@ -65,7 +65,7 @@ fn overlapping_faults_on_one_disk_are_healed_without_a_doubt() {
         pause n3; disk-eio:operation=write:nth=1:percent=100 n3; wait 1; heal";
     checkout.write_steps(5, steps);
     checkout.run(0, QUICK);
-    assert!(checkout.events("death").iter().all(|death| death["node"] != "n1"));
+    assert!(checkout.events("death").iter().all(|exit| exit["node"] != "n1"));
 }
 
 #[apply(case)]

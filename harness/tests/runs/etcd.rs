@@ -8,7 +8,7 @@ use crate::support::{Checkout, assert_contains, repository, run_command, with_bu
 
 #[apply(case)]
 #[ignore = "downloads a system"]
-fn etcd_survives_the_death_of_its_leader() {
+fn etcd_survives_the_loss_of_its_leader() {
     let checkout = Checkout::new();
     let report = checkout
         .json(0, "test --system etcd --nodes 3 --faults kill:leader --time-limit 8 --seed 1 --rate 100");

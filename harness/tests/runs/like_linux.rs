@@ -62,7 +62,7 @@ fn only_a_description_can_have_an_unsynced_id_saved() {
     checkout.run(1, &test);
     assert_eq!(checkout.events("death")[0]["cause"], "the file id is damaged");
     let [failure] = &checkout.symptoms("results/latest")[..] else {
-        panic!("the outage follows from the deaths")
+        panic!("the outage follows from the exits")
     };
     assert!(failure[0]["story"][0].to_string().contains("mentions: data/id"), "{failure:?}");
     // The first process has logged its roles into the same file.

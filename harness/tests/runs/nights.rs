@@ -48,7 +48,7 @@ fn a_panic_of_go_is_the_same_with_other_numbers_and_new_with_another_message() {
 }
 
 #[apply(case)]
-fn a_death_for_another_reason_is_new() {
+fn an_exit_for_another_reason_is_new() {
     let checkout = with_night();
     assert_contains(
         &checkout.night(1, "port", "--runs 1", 2),

@@ -74,7 +74,7 @@ fn a_missing_fsync_is_one_failure_of_which_each_symptom_can_be_shown() {
 /// In the second run, each node has a process in Go beside its server, which would not survive a request for its stacks.
 #[apply(case)]
 #[ignore = "needs Go"]
-fn an_outage_that_a_heal_ends_has_stacks_and_no_death() {
+fn an_outage_that_a_heal_ends_has_stacks_and_no_exit() {
     require(Needs::Steps);
     let checkout = Checkout::with_python();
     let test = "test --seed 1 --system no-failover.toml --mode stepped --nodes 3 --rate 20 --scenario ./kill-then-cut.toml";

@@ -33,7 +33,7 @@ fn saved_failures_have_the_same_findings_as_when_they_were_saved() {
             judge_run(&RunDir::open(&copied).expect("it has a history")).expect("it can be judged");
         let current = SavedFindings::from(judgement.findings);
         assert_eq!(current.verdict, original.verdict, "{}", place.display());
-        assert_eq!(current.anomalies(), original.anomalies(), "{}", place.display());
+        assert_eq!(current.violations(), original.violations(), "{}", place.display());
     }
 }
 

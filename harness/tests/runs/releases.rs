@@ -7,7 +7,7 @@ use crate::support::{Checkout, assert_contains, printed};
 
 /// Runs a system without faults, and returns the output unless the run is valid.
 fn failure(checkout: &Checkout, system: &str) -> Option<String> {
-    // A single client cannot observe the anomalies that some systems allow even without faults.
+    // A single client cannot observe the violations that some systems allow even without faults.
     let test = "test --nodes 3 --faults none --seed 1 --time-limit 8 --rate 30 --concurrency 1";
     let output = checkout.command(test).args(["--system", system]).output().expect("the harness starts");
     (!output.status.success()).then(|| format!("{system}: {}\n", printed(&output)))

@@ -121,7 +121,7 @@ fn a_search_checks_the_assertions_of_a_description() {
 
 #[apply(case)]
 #[ignore = "needs enough CPU within a limit in real time"]
-fn a_search_tolerates_no_death() {
+fn a_search_tolerates_no_exit() {
     let checkout = Checkout::with_python();
     checkout.edit("dies-in-search.toml", "sleep 8", "sleep 3");
     checkout.write("short.toml", "[short]\nsteps = \"partition follower\\nwait 3\"");

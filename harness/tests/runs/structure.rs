@@ -91,7 +91,7 @@ fn no_code_reads_a_message() {
     let reads = Regex::new(&format!(r"{owner}\s*(\.({searches})\(\s*|[=!]= ){text}.*")).expect("a pattern");
     for mistake in [
         r#"if finding.summary.starts_with("lost")"#,
-        "anomaly.title == STALE_READ",
+        "violation.title == STALE_READ",
         "fault.text.contains(NOT_DUE)",
     ] {
         assert!(reads.is_match(mistake), "{mistake}");

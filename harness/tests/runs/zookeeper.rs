@@ -12,7 +12,7 @@ const TEST: &str = "test --system zookeeper --nodes 3 --seed 1 --recovery-limit 
 
 #[apply(case)]
 #[ignore = "downloads a system"]
-fn zookeeper_survives_the_death_of_its_leader() {
+fn zookeeper_survives_the_loss_of_its_leader() {
     let checkout = Checkout::new();
     // The time limit allows only one kill: version 3.8.0 loses acknowledged writes if a second kill occurs while a follower
     // is being synchronized.

@@ -56,7 +56,7 @@ pub trait Processes {
     /// Sends SIGKILL to all processes of the node, and waits until they have ended. Returns how the main process ended,
     /// as reported by `waitid`: for instance `signal 9 (SIGKILL)`.
     fn kill(&mut self, node: NodeId) -> Result<String, ClusterError>;
-    /// Sends SIGTERM to all processes of the node. Their end is then no death, unless they crash.
+    /// Sends SIGTERM to all processes of the node. Their end is then no unexpected exit, unless they crash.
     fn terminate(&mut self, node: NodeId) -> Result<(), ClusterError> {
         Err(ClusterError::Refused { action: "terminate", node, reason: "it can only be killed".to_owned() })
     }

@@ -135,7 +135,7 @@ pub(crate) struct TestCluster {
     pub(crate) refuses: Option<NodeId>,
     /// The number of promotion requests that are refused because the added node has not caught up.
     pub(crate) catches_up_after: u32,
-    /// The number of calls of `ended` that do not yet report the death of a node at its failpoint.
+    /// The number of calls of `ended` that do not yet report the unexpected exit of a node at its failpoint.
     pub(crate) reaches_point_after: u32,
     /// The nodes that died at a failpoint, with their exit status.
     at_point: BTreeMap<NodeId, String>,

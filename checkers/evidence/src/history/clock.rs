@@ -54,7 +54,7 @@ impl HistoryClock {
             }
             Event::Invoke { time, .. }
             | Event::Complete { time, .. }
-            | Event::Death { time, .. }
+            | Event::UnexpectedExit { time, .. }
             | Event::NodeError { time, .. }
             | Event::ChildCrash { time, .. }
             | Event::NotSteppable { time, .. }

@@ -590,8 +590,8 @@ pub enum Event {
         effect: Box<FaultEffect>,
     },
     /// A node exited on its own.
-    Death {
-        /// The time when the harness noticed the death.
+    UnexpectedExit {
+        /// The time when the harness noticed the unexpected exit.
         time: Time,
         /// The node.
         node: NodeId,
@@ -602,7 +602,7 @@ pub enum Event {
         crash: bool,
         /// The message and the place with which the node ended; empty if its log shows none.
         cause: String,
-        /// Why the node may have ended on purpose. The checker `crashes` decides whether that excuses the death.
+        /// Why the node may have ended on purpose. The checker `crashes` decides whether that excuses the unexpected exit.
         intent: Option<ExitIntent>,
         /// The last lines of the node's log output.
         log: Vec<String>,

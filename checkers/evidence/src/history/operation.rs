@@ -46,7 +46,7 @@ pub(super) struct Events {
     operations: Vec<Operation>,
     /// The positions of the completed operations in `operations`, in the order of their completions.
     completions: Vec<u32>,
-    /// The events that do not belong to an operation: faults, deaths and stages.
+    /// The events that do not belong to an operation: faults, unexpected exits and stages.
     incidents: Vec<(EventIndex, Event)>,
     last_time: Time,
 }
@@ -58,7 +58,7 @@ pub enum Recorded<'h> {
     Invoke(&'h Operation),
     /// The operation was completed with this result.
     Complete(&'h Operation, &'h Completion),
-    /// An event that does not belong to an operation: a fault, a death or a stage.
+    /// An event that does not belong to an operation: a fault, an unexpected exit or a stage.
     Incident(&'h Event),
 }
 
@@ -243,7 +243,7 @@ impl History {
         &self.events.operations
     }
 
-    /// Returns the events that do not belong to an operation (faults, deaths and stages), in the order of recording.
+    /// Returns the events that do not belong to an operation (faults, unexpected exits and stages), in the order of recording.
     pub fn incidents(&self) -> &[(EventIndex, Event)] {
         &self.events.incidents
     }
@@ -320,7 +320,7 @@ impl Event {
             Event::Invoke { time, .. }
             | Event::Complete { time, .. }
             | Event::Fault { time, .. }
-            | Event::Death { time, .. }
+            | Event::UnexpectedExit { time, .. }
             | Event::NodeError { time, .. }
             | Event::ChildCrash { time, .. }
             | Event::Spin { time, .. }

@@ -75,7 +75,7 @@ pub fn write_line(event: &Event) -> String {
                 r#""began":{began},"type":"fault"{injection},"fault":{fault},"phase":{action},"nodes":{nodes},"effect":{effect},"receipt":{receipt}"#
             )
         }
-        Event::Death { node, status, crash, cause, intent, log, .. } => {
+        Event::UnexpectedExit { node, status, crash, cause, intent, log, .. } => {
             let cause = to_json(cause);
             let intent = to_json(intent);
             let (status, log) = (to_json(status), to_json(log));
@@ -230,7 +230,7 @@ fn read_event(line: &Line<'_>) -> Result<Event, Malformed> {
         "fail" => complete(Completion::Fail { reason: read_reason(line)? }),
         "info" => complete(Completion::Info { reason: read_reason(line)? }),
         "fault" => read_fault(line, time),
-        "death" => Ok(Event::Death {
+        "death" => Ok(Event::UnexpectedExit {
             time,
             node: line.field("node")?,
             status: line.field("status")?,

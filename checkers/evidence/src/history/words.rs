@@ -1,4 +1,4 @@
-//! Describes the operations of a history for the texts of anomalies.
+//! Describes the operations of a history for the texts of violations.
 
 use super::{EventIndex, EventRef, FailureReason, History, Op, Operation, Reply, Time};
 use crate::text::log_lines::printable;

@@ -10,7 +10,7 @@ use crate::history::{Event, EventIndex, FaultAction, FaultEffect, NodeId, Outcom
 use crate::run::Evidence;
 use crate::text::joined;
 
-/// A fault or the death of a node, with its start and its end.
+/// A fault or the unexpected exit of a node, with its start and its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Disturbance {
     /// The name of the fault; `death` for a node that exited on its own.
@@ -58,15 +58,15 @@ impl Disturbance {
         format!("{} of {}", self.fault, joined(&self.nodes, "+"))
     }
 
-    /// Returns true for the death of a node, and false for a fault.
-    pub fn is_death(&self) -> bool {
-        self.fault == DEATH
+    /// Returns true for the unexpected exit of a node, and false for a fault.
+    pub fn is_unexpected_exit(&self) -> bool {
+        self.fault == EXIT
     }
 }
 
-const DEATH: &str = "death";
+const EXIT: &str = "death";
 
-/// Returns all faults that were or may have been in force, and all deaths of nodes, ordered by their start.
+/// Returns all faults that were or may have been in force, and all unexpected exits of nodes, ordered by their start.
 pub fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
     let mut all: Vec<Disturbance> = Vec::new();
     for &(index, ref event) in evidence.history.incidents() {
@@ -119,10 +119,10 @@ pub fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
                     }
                 }
             }
-            Event::Death { time, node, .. } => {
-                let (began, ended) = death(evidence, *node, *time);
+            Event::UnexpectedExit { time, node, .. } => {
+                let (began, ended) = exit(evidence, *node, *time);
                 all.push(Disturbance {
-                    fault: DEATH.to_owned(),
+                    fault: EXIT.to_owned(),
                     nodes: vec![*node],
                     began,
                     ended,
@@ -177,8 +177,8 @@ fn open(all: &mut [Disturbance]) -> impl Iterator<Item = &mut Disturbance> {
 }
 
 /// Returns the period from the exit of a node on its own to its restart, according to its trace. If the trace does not
-/// show the exit, the period starts at `noticed`, when the harness noticed the death.
-fn death(evidence: &Evidence, node: NodeId, noticed: Time) -> (Time, Option<Time>) {
+/// show the exit, the period starts at `noticed`, when the harness noticed the unexpected exit.
+fn exit(evidence: &Evidence, node: NodeId, noticed: Time) -> (Time, Option<Time>) {
     let exits = evidence.of_node(node).filter(|(_, event)| matches!(event, TraceEvent::Exit));
     let ended = exits.map(|(at, _)| at).take_while(|at| *at <= noticed).last().unwrap_or(noticed);
     let boot =

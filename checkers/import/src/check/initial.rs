@@ -53,7 +53,7 @@ pub(super) fn reconsidered(
         Verdict::Valid => "valid".to_owned(),
         Verdict::Unknown => format!("undecided ({})", with_other.summary),
         Verdict::Invalid => {
-            if let Some(first) = violation.anomalies.first_mut() {
+            if let Some(first) = violation.violations.first_mut() {
                 first.text.push(format!(
                     "with --initial {other}, the history is also invalid: {}",
                     with_other.summary

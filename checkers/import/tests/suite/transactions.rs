@@ -47,7 +47,7 @@ fn is_between(lines: &[&[(u32, &str)]], refuted: &str, satisfied: &str) {
 }
 
 #[test]
-fn each_anomaly_refutes_its_level() {
+fn each_violation_refutes_its_level() {
     // A write skew.
     is_between(
         &[&[(0, "[:r a nil] [:append b 1]"), (1, "[:r b nil] [:append a 1]")]],
@@ -117,9 +117,9 @@ fn single_operations_are_transactions_with_one_step() {
 #[test]
 fn a_lost_update_is_found_although_no_read_shows_the_order() {
     let recording = recording(&[&[(0, "[:r a []] [:append a 1]"), (1, "[:r a []] [:append a 2]")]]);
-    let anomaly = &judge(&recording, "snapshot-isolation").anomalies[0];
-    assert_eq!(anomaly.title, "G-single (lost update)");
-    assert!(anomaly.text.concat().contains("every other order"), "{anomaly:#?}");
+    let violation = &judge(&recording, "snapshot-isolation").violations[0];
+    assert_eq!(violation.title, "G-single (lost update)");
+    assert!(violation.text.concat().contains("every other order"), "{violation:#?}");
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn a_stale_read_in_a_long_history_is_found() {
         recording(&[&[(0, &format!("[:r {} [{seen}]] [:append {at} 1]", at - 1))]])
     };
     let finding = judge(&(1..100_100).map(transaction).collect::<String>(), "strict-serializable");
-    let anomaly = &finding.anomalies[0];
-    assert!(anomaly.events.iter().all(|event| (9_997..=10_000).contains(&event.line)), "{finding:#?}");
-    assert!(anomaly.text.concat().contains("around this anomaly"), "{finding:#?}");
+    let violation = &finding.violations[0];
+    assert!(violation.events.iter().all(|event| (9_997..=10_000).contains(&event.line)), "{finding:#?}");
+    assert!(violation.text.concat().contains("around this violation"), "{finding:#?}");
 }

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use evidence::history::{Operation, ProcessId, Values};
 
 use super::super::graph::{CycleEdge, Graph};
-use crate::finding::AnomalyKind;
+use crate::finding::ViolationKind;
 use crate::model::{Held, Model, Register, RegisterView};
 
 /// The judgement of one register.
@@ -231,11 +231,11 @@ fn value_of(view: RegisterView) -> Option<Held> {
 }
 
 impl BlockReason {
-    pub(super) fn kind(&self) -> AnomalyKind {
+    pub(super) fn kind(&self) -> ViolationKind {
         match self {
-            BlockReason::FromNowhere { .. } => AnomalyKind::ValueFromNowhere,
-            BlockReason::TwoSuccessors { .. } => AnomalyKind::LostUpdate,
-            BlockReason::BackInBlock { .. } | BlockReason::Cycle { .. } => AnomalyKind::NotSequential,
+            BlockReason::FromNowhere { .. } => ViolationKind::ValueFromNowhere,
+            BlockReason::TwoSuccessors { .. } => ViolationKind::LostUpdate,
+            BlockReason::BackInBlock { .. } | BlockReason::Cycle { .. } => ViolationKind::NotSequential,
         }
     }
 

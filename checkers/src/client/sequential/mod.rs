@@ -15,7 +15,7 @@ use evidence::text::count;
 use evidence::{Consistency, Evidence};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason, Workloads,
+    Budget, Checker, Finding, Opportunities, UnknownReason, Violation, ViolationKind, Workloads,
 };
 use crate::linearizable::{self, Call};
 use crate::model::{Counter, Election, List, Lock, ObjectModel, Queue, Register, Set};
@@ -67,9 +67,9 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     }
     let all = count(operations.len(), "operation");
     let finding = match judge(history, &operations, budget) {
-        Ok(anomalies) => Finding::new(
+        Ok(violations) => Finding::new(
             Opportunities::new(operations.len(), "no operation succeeded"),
-            anomalies,
+            violations,
             format!("found a valid order for all {all}"),
         ),
         Err(configurations) => Finding::unknown(
@@ -84,13 +84,13 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
 }
 
 /// The violations, or the number of configurations after which the search gave up.
-type Violations = Result<Vec<Anomaly>, u64>;
+type SearchResult = Result<Vec<Violation>, u64>;
 
 /// Judges a history of registers, one key at a time if possible. A valid order of all operations contains a valid order
 /// for each key. So a key without a valid order proves a violation.
-fn judge_registers(history: &History, operations: &[&Operation], budget: Budget) -> Violations {
+fn judge_registers(history: &History, operations: &[&Operation], budget: Budget) -> SearchResult {
     let keys = by_key(operations.iter().copied());
-    let mut anomalies = Vec::new();
+    let mut violations = Vec::new();
     let mut is_ordered = false;
     for (key, operations) in &keys {
         match blocks::judge(operations) {
@@ -101,12 +101,12 @@ fn judge_registers(history: &History, operations: &[&Operation], budget: Budget)
                 );
                 is_ordered = true;
             }
-            Blocks::Impossible(argument) => anomalies.push(argument.to_anomaly(history, key, operations)),
+            Blocks::Impossible(argument) => violations.push(argument.to_violation(history, key, operations)),
             Blocks::NotUnique => is_ordered = false,
         }
     }
-    if !anomalies.is_empty() || (is_ordered && keys.len() == 1) {
-        return Ok(anomalies);
+    if !violations.is_empty() || (is_ordered && keys.len() == 1) {
+        return Ok(violations);
     }
     judge::<Register>(history, operations, budget)
 }
@@ -137,7 +137,7 @@ fn is_linearizable<M: ObjectModel>(operations: &[&Operation], budget: Budget) ->
 
 /// Judges the operations on all keys. First checks whether each key is linearizable. If a key is not linearizable,
 /// searches for an order of the operations on all keys.
-fn judge<M: ObjectModel>(history: &History, operations: &[&Operation], budget: Budget) -> Violations {
+fn judge<M: ObjectModel>(history: &History, operations: &[&Operation], budget: Budget) -> SearchResult {
     if is_linearizable::<M>(operations, budget) {
         return Ok(Vec::new());
     }
@@ -159,10 +159,10 @@ fn judge<M: ObjectModel>(history: &History, operations: &[&Operation], budget: B
     }
 }
 
-/// The maximum number of operations that the text of an anomaly lists.
+/// The maximum number of operations that the text of a violation lists.
 const LISTED_MAX: usize = 12;
 
-fn no_order(history: &History, core: &[&Operation]) -> Anomaly {
+fn no_order(history: &History, core: &[&Operation]) -> Violation {
     let mut text = vec![format!(
         "no valid order that respects the order of each process exists for these {}",
         count(core.len(), "operation")
@@ -176,11 +176,11 @@ fn no_order(history: &History, core: &[&Operation]) -> Anomaly {
         text.push(format!("  … and {} more", core.len() - LISTED_MAX));
     }
     let events = core.iter().map(|operation| history.locate(operation.invoke_event)).collect();
-    Anomaly::new(AnomalyKind::NotSequential, text, events)
+    Violation::new(ViolationKind::NotSequential, text, events)
 }
 
 impl blocks::BlockReason {
-    fn to_anomaly(&self, history: &History, key: &str, operations: &[&Operation]) -> Anomaly {
+    fn to_violation(&self, history: &History, key: &str, operations: &[&Operation]) -> Violation {
         let mut text = vec![format!("{} on {key}", self.headline(|id| history.phrase(operations[id])))];
         let mut shown = self.operations();
         shown.sort_by_key(|&id| (operations[id].process, operations[id].invoke_event));
@@ -194,7 +194,7 @@ impl blocks::BlockReason {
         } else {
             text.extend(reasons);
         }
-        Anomaly::new(
+        Violation::new(
             self.kind(),
             text,
             history.places(&Vec::from_iter(shown.iter().map(|&id| operations[id]))),

@@ -24,7 +24,7 @@ use evidence::text::{count, seconds};
 use evidence::{Consistency, Evidence};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason, Workloads,
+    Budget, Checker, Finding, Opportunities, UnknownReason, Violation, ViolationKind, Workloads,
 };
 use crate::linearizable::{Call, ObjectJudgement, judge};
 use crate::model::{Held, Model, Register, RegisterView};
@@ -60,13 +60,13 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     }
     let keys = by_key(history.operations().iter().filter(|operation| !operation.failed()));
 
-    let mut anomalies = Vec::new();
+    let mut violations = Vec::new();
     let mut undecided: Vec<String> = Vec::new();
     let mut ages: Vec<Time> = Vec::new();
     let mut nodes = ByNode::default();
     for (key, operations) in &keys {
         match judge_updates(history, key, operations, budget) {
-            Ok(anomaly) => anomalies.extend(anomaly),
+            Ok(violation) => violations.extend(violation),
             Err(reason) => undecided.push(reason),
         }
         let Some(values) = Overwrites::of(operations) else {
@@ -84,10 +84,10 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
                     ages.push(age);
                     nodes.add(read, age);
                     if bound.is_some_and(|bound| age > bound) {
-                        anomalies.push(too_old(history, key, read, age, overwriter));
+                        violations.push(too_old(history, key, read, age, overwriter));
                     }
                 }
-                ReadAge::Impossible(why) => anomalies.push(impossible(history, key, read, &why)),
+                ReadAge::Impossible(why) => violations.push(impossible(history, key, read, &why)),
             }
         }
     }
@@ -95,8 +95,8 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     let stale = ages.iter().filter(|&&age| age > 0).count();
     let oldest = ages.last().copied().unwrap_or(0);
     let reads = Opportunities::new(ages.len(), "no read succeeded");
-    let finding = if !anomalies.is_empty() {
-        Finding::new(reads, anomalies, "")
+    let finding = if !violations.is_empty() {
+        Finding::new(reads, violations, "")
     } else if let Some(why) = undecided.first() {
         Finding::unknown(UnknownReason::Undecided, why.clone())
     } else if ages.is_empty() {
@@ -138,7 +138,7 @@ fn judge_updates(
     key: &str,
     operations: &[&Operation],
     budget: Budget,
-) -> Result<Option<Anomaly>, String> {
+) -> Result<Option<Violation>, String> {
     let is_update = |operation: &Operation| !Register::is_pure(&operation.op, operation.reply());
     let call = |(id, operation): (usize, &&Operation)| Call::<Register> {
         id,
@@ -158,12 +158,12 @@ fn judge_updates(
                 vec![format!("no valid order exists for these {} on {key}", count(core.len(), "update"))];
             text.extend(core.iter().take(LISTED_MAX).map(|call| history.row(operations[call.id])));
             let events = core.iter().map(|call| history.locate(operations[call.id].invoke_event)).collect();
-            Ok(Some(Anomaly::new(AnomalyKind::UpdatesNotLinearizable, text, events)))
+            Ok(Some(Violation::new(ViolationKind::UpdatesNotLinearizable, text, events)))
         }
     }
 }
 
-/// The maximum number of operations that the text of an anomaly lists.
+/// The maximum number of operations that the text of a violation lists.
 const LISTED_MAX: usize = 12;
 
 /// The writer of each value of a key, and the time when the value was certainly overwritten.
@@ -264,7 +264,7 @@ fn view(operation: &Operation) -> RegisterView {
     Register::register_view(&operation.op, operation.reply())
 }
 
-fn too_old(history: &History, key: &str, read: &Operation, age: Time, overwriter: &Operation) -> Anomaly {
+fn too_old(history: &History, key: &str, read: &Operation, age: Time, overwriter: &Operation) -> Violation {
     let RegisterView::Read(held) = view(read) else { unreachable!("only reads have an age") };
     let text = vec![
         format!("{} on {key} is {} old", history.phrase(read), seconds(age)),
@@ -278,10 +278,10 @@ fn too_old(history: &History, key: &str, read: &Operation, age: Time, overwriter
             seconds(read.invoked_at)
         ),
     ];
-    Anomaly::new(AnomalyKind::ReadTooOld, text, history.places(&[overwriter, read]))
+    Violation::new(ViolationKind::ReadTooOld, text, history.places(&[overwriter, read]))
 }
 
-fn impossible(history: &History, key: &str, read: &Operation, why: &str) -> Anomaly {
+fn impossible(history: &History, key: &str, read: &Operation, why: &str) -> Violation {
     let text = vec![format!("{} on {key}: {why}", history.phrase(read)), history.row(read)];
-    Anomaly::new(AnomalyKind::ImpossibleRead, text, history.places(&[read]))
+    Violation::new(ViolationKind::ImpossibleRead, text, history.places(&[read]))
 }

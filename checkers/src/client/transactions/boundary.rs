@@ -77,7 +77,7 @@ fn is_satisfied(transactions: &Transactions, level: Level, budget: Budget, work:
         return None;
     }
     let observed = Observations::of(transactions, level.isolation);
-    if !observed.anomalies.is_empty() {
+    if !observed.violations.is_empty() {
         return Some(false);
     }
     match decide(transactions, &observed, LevelRules::of(level), budget, work) {

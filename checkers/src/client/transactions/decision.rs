@@ -57,7 +57,7 @@ pub(super) fn decide(
             if !is_forced {
                 break;
             }
-            // The system can have used any of these orders, so only the mildest anomaly is certain.
+            // The system can have used any of these orders, so only the mildest violation is certain.
             let opposite = unread_pairs(observed, &cycle.edges).filter_map(|pair| corrections.get(&pair));
             let mildest = opposite.chain([cycle]).max_by_key(|cycle| severity(&cycle.edges));
             return Decision::Forbidden(mildest.unwrap_or(cycle).clone());

@@ -1,4 +1,4 @@
-//! Explains anomalies of transactions in the style of Elle. The text shows which transactions must come before which
+//! Explains violations of transactions in the style of Elle. The text shows which transactions must come before which
 //! other transactions, and why this is a contradiction.
 
 use evidence::history::{EventRef, History, Op, Operation, Reply, Time};
@@ -7,12 +7,12 @@ use evidence::text::{count, seconds};
 use super::decision::unread_pairs;
 use super::dependencies::Dependency;
 use super::names;
-use super::observed::{Observations, ReadAnomaly, ReadAnomalyKind, VersionId};
+use super::observed::{Observations, ReadViolation, ReadViolationKind, VersionId};
 use super::transaction::{TransactionId, Transactions, Value};
 use crate::client::graph::CycleEdge;
-use crate::finding::{Anomaly, AnomalyKind};
+use crate::finding::{Violation, ViolationKind};
 
-/// The data from which the texts of anomalies are built.
+/// The data from which the texts of violations are built.
 pub(super) struct Explainer<'a> {
     pub(super) history: &'a History,
     pub(super) transactions: &'a Transactions,
@@ -26,66 +26,67 @@ const EDGES_MAX: usize = 6;
 const SHOWN_MAX: usize = 120;
 
 impl Explainer<'_> {
-    pub(super) fn anomaly(&self, anomaly: &ReadAnomaly) -> Anomaly {
-        let key = &self.transactions.keys[anomaly.key];
-        let seen = format!("{key} = {}", self.list(&anomaly.seen));
-        let value = anomaly.value.map(|value| self.value(value)).unwrap_or_default();
-        let expected = self.list(&anomaly.expected);
-        let (kind, headline) = match anomaly.kind {
-            ReadAnomalyKind::FromNowhere => (
-                AnomalyKind::ValueFromNowhere,
+    pub(super) fn violation(&self, violation: &ReadViolation) -> Violation {
+        let key = &self.transactions.keys[violation.key];
+        let seen = format!("{key} = {}", self.list(&violation.seen));
+        let value = violation.value.map(|value| self.value(value)).unwrap_or_default();
+        let expected = self.list(&violation.expected);
+        let (kind, headline) = match violation.kind {
+            ReadViolationKind::FromNowhere => (
+                ViolationKind::ValueFromNowhere,
                 format!("T1 read {value} in {key}, which no transaction appended"),
             ),
-            ReadAnomalyKind::Duplicate => (
-                AnomalyKind::DuplicateElement,
+            ReadViolationKind::Duplicate => (
+                ViolationKind::DuplicateElement,
                 format!("T1 read {seen}; {value} was appended once but occurs twice"),
             ),
-            ReadAnomalyKind::Internal => {
-                let how = match anomaly.value {
+            ReadViolationKind::Internal => {
+                let how = match violation.value {
                     Some(_) => {
                         format!("which does not end with {expected}, which T1 itself had appended")
                     }
                     None => format!("but after T1's own reads and appends it must be {expected}"),
                 };
-                (AnomalyKind::InternalInconsistency, format!("T1 read {seen}, {how}"))
+                (ViolationKind::InternalInconsistency, format!("T1 read {seen}, {how}"))
             }
-            ReadAnomalyKind::FutureRead => (
-                AnomalyKind::FutureRead,
+            ReadViolationKind::FutureRead => (
+                ViolationKind::FutureRead,
                 format!("T1 read {seen}, and appended {value} to it only after that read"),
             ),
-            ReadAnomalyKind::AbortedRead => (
-                AnomalyKind::AbortedRead,
+            ReadViolationKind::AbortedRead => (
+                ViolationKind::AbortedRead,
                 format!("T1 read {value} in {key}, which T2 had appended, and T2 failed"),
             ),
-            ReadAnomalyKind::IntermediateRead => (
-                AnomalyKind::IntermediateRead,
+            ReadViolationKind::IntermediateRead => (
+                ViolationKind::IntermediateRead,
                 format!(
                     "T1 read {seen}, which ends with {value}; T2 appended that and then more, in one step"
                 ),
             ),
-            ReadAnomalyKind::IncompatibleOrder => (
-                AnomalyKind::IncompatibleOrder,
+            ReadViolationKind::IncompatibleOrder => (
+                ViolationKind::IncompatibleOrder,
                 format!("T1 read {seen}, T2 read {key} = {expected}: neither came before the other"),
             ),
-            ReadAnomalyKind::Reordered => (
-                AnomalyKind::ReorderedAppends,
+            ReadViolationKind::Reordered => (
+                ViolationKind::ReorderedAppends,
                 format!("T1 read {seen}; T2 appended {expected} to it, in this order and in one step"),
             ),
         };
-        let transactions: Vec<TransactionId> = std::iter::once(anomaly.reader).chain(anomaly.other).collect();
+        let transactions: Vec<TransactionId> =
+            std::iter::once(violation.reader).chain(violation.other).collect();
         let mut text = vec![headline];
         text.extend(transactions.iter().enumerate().map(|(number, &index)| self.line(number, index)));
-        let mut found = Anomaly::new(kind, text, self.events(&transactions));
-        match anomaly.kind {
-            ReadAnomalyKind::AbortedRead => found.title += " (G1a)",
-            ReadAnomalyKind::IntermediateRead => found.title += " (G1b)",
+        let mut found = Violation::new(kind, text, self.events(&transactions));
+        match violation.kind {
+            ReadViolationKind::AbortedRead => found.title += " (G1a)",
+            ReadViolationKind::IntermediateRead => found.title += " (G1b)",
             _ => {}
         }
         found
     }
 
     /// Explains a cycle.
-    pub(super) fn cycle(&self, edges: &[CycleEdge<Dependency>]) -> Anomaly {
+    pub(super) fn cycle(&self, edges: &[CycleEdge<Dependency>]) -> Violation {
         let edges = ending_with_the_most_surprising(edges);
         let last = edges.len() - 1;
         let shown: Vec<usize> = (0..edges.len())

@@ -120,7 +120,7 @@ fn is_allowed(transactions: &Transactions, observed: &Observations, rules: Level
         &mut super::work(Budget::default(), transactions),
     );
     assert!(!matches!(decided, Decision::Undecided), "undecided: {}", shown(transactions));
-    observed.anomalies.is_empty() && matches!(decided, Decision::Allowed)
+    observed.violations.is_empty() && matches!(decided, Decision::Allowed)
 }
 
 fn shown(transactions: &Transactions) -> String {
@@ -147,7 +147,7 @@ fn every_level_agrees_with_the_oracle() {
             let is_serial =
                 matches!(serial::find(&transactions, &observed, Budget::default()), Serial::Found);
             assert!(
-                expected || !is_serial || !observed.anomalies.is_empty(),
+                expected || !is_serial || !observed.violations.is_empty(),
                 "{level}, seed {seed}: {}",
                 shown(&transactions)
             );

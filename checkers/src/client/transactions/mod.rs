@@ -10,7 +10,7 @@
 //! 3. `serial` tries to find an order that satisfies all levels, which most correct systems have.
 //! 4. `dependencies` builds the graph in which a cycle violates the level, by the `rules` of the level.
 //! 5. `decision` looks for such a cycle, and orders the appends that no read returned.
-//! 6. `explain` describes the anomalies.
+//! 6. `explain` describes the violations.
 
 mod boundary;
 mod cycles;
@@ -69,10 +69,10 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
         );
     }
     let level = level(evidence);
-    let finding = match report::violations(&evidence.history, &transactions, level, budget) {
-        Ok((anomalies, total)) => {
+    let finding = match report::find_violations(&evidence.history, &transactions, level, budget) {
+        Ok((violations, total)) => {
             let valid = format!("{} satisfy {level}", count(committed, "transaction"));
-            Finding::new(Opportunities::new(committed, "no transaction succeeded"), anomalies, valid)
+            Finding::new(Opportunities::new(committed, "no transaction succeeded"), violations, valid)
                 .of_total(total)
         }
         Err(reason) => Finding::unknown(UnknownReason::Undecided, reason),

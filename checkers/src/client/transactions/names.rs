@@ -1,4 +1,4 @@
-//! The names of anomalies in the literature.
+//! The names of violations in the literature.
 //!
 //! | name | cycle |
 //! |---|---|
@@ -16,16 +16,16 @@ use evidence::history::EventRef;
 use super::dependencies::Dependency;
 use super::observed::{Observations, VersionId};
 use crate::client::graph::CycleEdge;
-use crate::finding::{Anomaly, AnomalyKind};
+use crate::finding::{Violation, ViolationKind};
 
-/// Creates the anomaly of a cycle. Its title is for example `G-single-realtime` or `G2-item (write skew)`.
+/// Creates the violation of a cycle. Its title is for example `G-single-realtime` or `G2-item (write skew)`.
 pub(super) fn of_cycle(
     observed: &Observations,
     edges: &[CycleEdge<Dependency>],
     text: Vec<String>,
     events: Vec<EventRef>,
-) -> Anomaly {
-    use AnomalyKind::{G0, G1c, G2Item, GNonadjacent, GSingle};
+) -> Violation {
+    use ViolationKind::{G0, G1c, G2Item, GNonadjacent, GSingle};
     let kind = [G0, G1c, GSingle, GNonadjacent, G2Item][severity(edges)];
     let has = |reason| edges.iter().any(|edge| edge.reason == reason);
     let order = if has(Dependency::RealTime) {
@@ -36,10 +36,10 @@ pub(super) fn of_cycle(
         ""
     };
     let known = pattern(observed, edges).map_or_else(String::new, |pattern| format!(" ({pattern})"));
-    Anomaly { title: format!("{}{order}{known}", kind.title()), ..Anomaly::new(kind, text, events) }
+    Violation { title: format!("{}{order}{known}", kind.title()), ..Violation::new(kind, text, events) }
 }
 
-/// Returns the position in the table above. The first anomaly is the most severe one.
+/// Returns the position in the table above. The first violation is the most severe one.
 pub(super) fn severity(edges: &[CycleEdge<Dependency>]) -> usize {
     let is_anti = |edge: &&CycleEdge<Dependency>| matches!(edge.reason, Dependency::ReadWrite { .. });
     let next = edges.iter().cycle().skip(1);

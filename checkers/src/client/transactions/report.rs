@@ -1,4 +1,4 @@
-//! Judges transactions by one level and collects the anomalies, the most severe first.
+//! Judges transactions by one level and collects the violations, the most severe first.
 
 use evidence::history::History;
 use evidence::level::{Isolation, Level, Order};
@@ -11,7 +11,7 @@ use super::rules::LevelRules;
 use super::serial::{self, Serial};
 use super::transaction::Transactions;
 use super::work;
-use crate::finding::{Anomaly, Budget, listed};
+use crate::finding::{Budget, Violation, listed};
 
 /// The isolation levels whose cycles have different names, from the most severe cycles to the mildest.
 const REPORTED: &[Isolation] = &[
@@ -25,20 +25,20 @@ const REPORTED: &[Isolation] = &[
 /// The number of transactions from which a violation is first searched in a part of the history.
 const WHOLE_MAX: usize = 100_000;
 
-/// Returns the first anomalies by which the transactions violate a level, and the number of all anomalies.
+/// Returns the first violations by which the transactions violate a level, and the number of all violations.
 ///
 /// # Errors
 ///
 /// Fails with the reason if the transactions cannot be judged.
-pub(super) fn violations(
+pub(super) fn find_violations(
     history: &History,
     transactions: &Transactions,
     level: Level,
     budget: Budget,
-) -> Result<(Vec<Anomaly>, usize), String> {
+) -> Result<(Vec<Violation>, usize), String> {
     let observed = Observations::of(transactions, level.isolation);
     let explainer = Explainer { history, transactions, observed: &observed };
-    let decision = match observed.anomalies.is_empty().then(|| serial::find(transactions, &observed, budget))
+    let decision = match observed.violations.is_empty().then(|| serial::find(transactions, &observed, budget))
     {
         None => None,
         Some(Serial::Found) => Some(Decision::Allowed),
@@ -46,13 +46,13 @@ pub(super) fn violations(
             if transactions.list.len() > WHOLE_MAX
                 && level.isolation != Isolation::ReadUncommitted
                 && let Some(part) = serial::excerpt(transactions, &observed, position)
-                && let Ok((mut anomalies, total @ 1..)) = violations(history, &part, level, budget)
+                && let Ok((mut violations, total @ 1..)) = find_violations(history, &part, level, budget)
             {
                 let searched = part.list.len();
-                anomalies[0].text.push(format!(
-                    "only the {searched} transactions around this anomaly were searched for others"
+                violations[0].text.push(format!(
+                    "only the {searched} transactions around this violation were searched for others"
                 ));
-                return Ok((anomalies, total));
+                return Ok((violations, total));
             }
             Some(decide(
                 transactions,
@@ -77,15 +77,15 @@ pub(super) fn violations(
             return Err("the check reached its limit, or found no order for the appends that no read returned; use Elle (elle-cli)".to_owned());
         }
     };
-    let is_cheap = observed.anomalies.is_empty() || transactions.list.len() <= WHOLE_MAX;
+    let is_cheap = observed.violations.is_empty() || transactions.list.len() <= WHOLE_MAX;
     let cycles = if is_cheap { certain_cycles(transactions, &observed, level, budget) } else { Vec::new() };
-    let direct =
-        listed(&observed.anomalies, |anomaly| anomaly.kind).map(|anomaly| explainer.anomaly(anomaly));
+    let direct = listed(&observed.violations, |violation| violation.kind)
+        .map(|violation| explainer.violation(violation));
     let all = direct.chain(cycles.iter().map(|cycle| explainer.cycle(&cycle.edges)));
-    let anomalies: Vec<Anomaly> = listed(all, |anomaly| anomaly.kind).collect();
+    let violations: Vec<Violation> = listed(all, |violation| violation.kind).collect();
     Ok(match cycle {
-        Some(cycle) if anomalies.is_empty() => (vec![explainer.cycle(&cycle.edges)], 1),
-        _ => (anomalies, observed.anomalies.len() + cycles.len()),
+        Some(cycle) if violations.is_empty() => (vec![explainer.cycle(&cycle.edges)], 1),
+        _ => (violations, observed.violations.len() + cycles.len()),
     })
 }
 

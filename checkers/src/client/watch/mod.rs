@@ -20,14 +20,15 @@ use evidence::history::{History, Op, OpKind, Operation, Reply, Revision, Time, W
 use evidence::text::{count, seconds};
 
 use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, Opportunities, UnknownReason, Workloads, listed,
+    Budget, Checker, Clusters, Finding, Opportunities, UnknownReason, Violation, ViolationKind, Workloads,
+    listed,
 };
 
 mod updates;
 
-const LOST: AnomalyKind = AnomalyKind::LostEvent;
-const DUPLICATED: AnomalyKind = AnomalyKind::DuplicatedEvent;
-const REORDERED: AnomalyKind = AnomalyKind::EventsOutOfOrder;
+const LOST: ViolationKind = ViolationKind::LostEvent;
+const DUPLICATED: ViolationKind = ViolationKind::DuplicatedEvent;
+const REORDERED: ViolationKind = ViolationKind::EventsOutOfOrder;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "watch",
@@ -48,9 +49,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no watch delivered an event");
     }
     let of_batch = |batch: &Batch<'_>| watched.disorder(batch).or_else(|| watched.difference(batch));
-    let mut violations = watched.batches.iter().filter_map(of_batch).collect::<Vec<_>>();
-    let unchecked = updates::check(history, &watched, &mut violations);
-    violations.sort_by_key(|violation| violation.proof(history).map(ended).max());
+    let mut found = watched.batches.iter().filter_map(of_batch).collect::<Vec<_>>();
+    let unchecked = updates::check(history, &watched, &mut found);
+    found.sort_by_key(|violation| violation.proof(history).map(ended).max());
 
     let events = watched.batches.iter().map(|batch| batch.events.len()).sum();
     let mut valid = format!(
@@ -62,10 +63,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if unchecked > 0 {
         valid += &format!("; no watch covered {}", count(unchecked, "acknowledged write"));
     }
-    let anomalies =
-        listed(&violations, |violation| violation.kind).map(|violation| violation.anomaly(history));
-    Finding::new(Opportunities::new(events, "no watch delivered an event"), anomalies.collect(), valid)
-        .of_total(violations.len())
+    let violations = listed(&found, |violation| violation.kind).map(|violation| violation.violation(history));
+    Finding::new(Opportunities::new(events, "no watch delivered an event"), violations.collect(), valid)
+        .of_total(found.len())
         .with_checked("events", events)
         .with_checked("updates", watched.log.len())
         .with_checked("compactions", watched.compactions.len())
@@ -114,7 +114,7 @@ impl<'h> Watched<'h> {
     }
 
     /// Checks that the revisions of a reply increase, beginning with the requested revision.
-    fn disorder(&self, batch: &Batch<'_>) -> Option<Violation> {
+    fn disorder(&self, batch: &Batch<'_>) -> Option<WatchViolation> {
         let (client, from) = (client(batch.watch), batch.from);
         if let Some(old) = batch.events.iter().find(|event| event.revision < from) {
             let text = format!(
@@ -122,8 +122,8 @@ impl<'h> Watched<'h> {
                 old.revision
             );
             let (_, first) = self.log[&old.revision];
-            return Some(Violation::new(
-                AnomalyKind::EventBeforeTheRequestedRevision,
+            return Some(WatchViolation::new(
+                ViolationKind::EventBeforeTheRequestedRevision,
                 text,
                 [first, batch.watch],
             ));
@@ -135,11 +135,11 @@ impl<'h> Watched<'h> {
             false => (REORDERED, format!("after revision {before}")),
         };
         let text = format!("{client} received revision {}, {event}, {how}", event.revision);
-        Some(Violation::new(kind, text, [batch.watch]))
+        Some(WatchViolation::new(kind, text, [batch.watch]))
     }
 
     /// Compares a reply, whose revisions must increase, with the events that other watches received.
-    fn difference(&self, batch: &Batch<'_>) -> Option<Violation> {
+    fn difference(&self, batch: &Batch<'_>) -> Option<WatchViolation> {
         let known = self.log.range(batch.from..=batch.until).map(|(_, known)| *known);
         let ((expected, witness), event) =
             known.zip(batch.events).find(|((known, _), event)| known != event)?;
@@ -147,8 +147,8 @@ impl<'h> Watched<'h> {
         if revision == event.revision {
             let text =
                 format!("at revision {revision}, {client} received {event}, but {other} received {expected}");
-            return Some(Violation::new(
-                AnomalyKind::DifferentEventsAtOneRevision,
+            return Some(WatchViolation::new(
+                ViolationKind::DifferentEventsAtOneRevision,
                 text,
                 [witness, batch.watch],
             ));
@@ -160,20 +160,24 @@ impl<'h> Watched<'h> {
             event.revision,
             compaction.map_or("", |_| ", which is the revision of a compaction"),
         );
-        Some(Violation::new(LOST, text, [witness, batch.watch].into_iter().chain(compaction)))
+        Some(WatchViolation::new(LOST, text, [witness, batch.watch].into_iter().chain(compaction)))
     }
 }
 
-/// A violation, before it is formatted as an anomaly.
-struct Violation {
-    kind: AnomalyKind,
+/// A violation, before it is put into words.
+struct WatchViolation {
+    kind: ViolationKind,
     headline: String,
     /// The indexes of the operations that prove the violation, in ascending order.
     operations: Vec<usize>,
 }
 
-impl Violation {
-    fn new<'h>(kind: AnomalyKind, headline: String, proof: impl IntoIterator<Item = &'h Operation>) -> Self {
+impl WatchViolation {
+    fn new<'h>(
+        kind: ViolationKind,
+        headline: String,
+        proof: impl IntoIterator<Item = &'h Operation>,
+    ) -> Self {
         let mut operations = proof.into_iter().map(|operation| operation.index).collect::<Vec<_>>();
         operations.sort_unstable();
         operations.dedup();
@@ -184,7 +188,7 @@ impl Violation {
         self.operations.iter().map(|&index| &history.operations()[index])
     }
 
-    fn anomaly(&self, history: &History) -> Anomaly {
+    fn violation(&self, history: &History) -> Violation {
         let rows = self.proof(history).map(|operation| {
             let key = operation.op.on_key();
             let what = history.result(operation);
@@ -193,7 +197,7 @@ impl Violation {
         });
         let events =
             self.proof(history).map(|operation| operation.complete_event.unwrap_or(operation.invoke_event));
-        Anomaly::new(
+        Violation::new(
             self.kind,
             std::iter::once(self.headline.clone()).chain(rows).collect(),
             events.map(|event| history.locate(event)).collect(),

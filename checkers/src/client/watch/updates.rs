@@ -13,15 +13,15 @@ use std::collections::BTreeMap;
 
 use evidence::history::{History, Op, Operation, Revision, Time, Value};
 
-use super::{DUPLICATED, LOST, REORDERED, Violation, Watched, client, ended};
-use crate::finding::AnomalyKind;
+use super::{DUPLICATED, LOST, REORDERED, WatchViolation, Watched, client, ended};
+use crate::finding::ViolationKind;
 
 /// A write with the revision of its event.
 type Located<'h> = (Revision, &'h Operation);
 
 /// Adds the violations to `violations`. Returns the number of acknowledged writes that have no event and may be at a
 /// revision that no watch covered.
-pub(super) fn check(history: &History, watched: &Watched<'_>, violations: &mut Vec<Violation>) -> usize {
+pub(super) fn check(history: &History, watched: &Watched<'_>, violations: &mut Vec<WatchViolation>) -> usize {
     let located = locate(history, watched, violations);
     let order = RevisionOrder::of(located.values().copied().collect());
     let covered = covered(watched);
@@ -61,7 +61,7 @@ pub(super) fn check(history: &History, watched: &Watched<'_>, violations: &mut V
             );
             let proof =
                 [update, after, watched.log[&high].1].into_iter().chain(before.map(|(_, write)| write));
-            violations.push(Violation::new(LOST, text, proof));
+            violations.push(WatchViolation::new(LOST, text, proof));
         }
     }
     unchecked
@@ -81,7 +81,7 @@ fn change(operation: &Operation) -> Option<(&str, Option<Value>)> {
 fn locate<'h>(
     history: &'h History,
     watched: &Watched<'h>,
-    violations: &mut Vec<Violation>,
+    violations: &mut Vec<WatchViolation>,
 ) -> BTreeMap<(&'h str, Value), Located<'h>> {
     // The deletes of a key cannot be told apart. Each event takes the earliest one, which is the last in its list.
     let mut unused: BTreeMap<_, Vec<&Operation>> = BTreeMap::new();
@@ -98,13 +98,13 @@ fn locate<'h>(
             located.extend(written.map(|written| (written, (revision, update))));
         } else if let Some(&(first, write)) = written.and_then(|written| located.get(&written)) {
             let text = format!("{event} was sent once, but has events at revisions {first} and {revision}");
-            violations.push(Violation::new(DUPLICATED, text, [write, watched.log[&first].1, watch]));
+            violations.push(WatchViolation::new(DUPLICATED, text, [write, watched.log[&first].1, watch]));
         } else {
             let text = format!(
                 "{} received {event} at revision {revision}, but no update of a client explains it",
                 client(watch)
             );
-            violations.push(Violation::new(AnomalyKind::EventWithoutAnUpdate, text, [watch]));
+            violations.push(WatchViolation::new(ViolationKind::EventWithoutAnUpdate, text, [watch]));
         }
     }
     located
@@ -115,13 +115,13 @@ fn reordered(
     watched: &Watched<'_>,
     (first, earlier): Located<'_>,
     (second, later): Located<'_>,
-) -> Option<Violation> {
+) -> Option<WatchViolation> {
     (first > second).then(|| {
         let ((one, watch), (other, other_watch)) = (watched.log[&first], watched.log[&second]);
         let text = format!(
             "{one} was acknowledged before {other} began, but their revisions are {first} and {second}"
         );
-        Violation::new(REORDERED, text, [earlier, later, watch, other_watch])
+        WatchViolation::new(REORDERED, text, [earlier, later, watch, other_watch])
     })
 }
 

@@ -89,7 +89,7 @@ struct Period {
 /// proof. Otherwise they describe the first periods that differ from each other.
 pub fn short(evidence: &Evidence, failure: Option<&[Diagnosis]>) -> Vec<String> {
     let extents =
-        failure.map(headline).into_iter().flatten().filter_map(|shown| shown.anomaly().extent.as_ref());
+        failure.map(headline).into_iter().flatten().filter_map(|shown| shown.violation().extent.as_ref());
     let extents = Vec::from_iter(extents);
     let Some(proven) = extents.iter().map(|extent| extent.proven_ns).max() else {
         return overview(periods(evidence, end_of_clients(evidence)));
@@ -173,7 +173,7 @@ fn periods(evidence: &Evidence, end: Time) -> Vec<Period> {
     let mut periods = Vec::new();
     let mut current = begin(evidence.history.stage_start(RunStage::Drive).unwrap_or(0).min(end));
     for fault in until_healed(evidence) {
-        if fault.is_death() || fault.began > end {
+        if fault.is_unexpected_exit() || fault.began > end {
             continue;
         }
         if !current.faults.iter().any(|earlier| earlier.touches(fault.began, fault.began)) {

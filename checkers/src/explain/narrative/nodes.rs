@@ -340,7 +340,7 @@ impl<'a> Nodes<'a> {
     fn exits(&self, period: &Period) -> Vec<Fact> {
         let mut exits = BTreeMap::<NodeId, Vec<(Time, bool)>>::new();
         for (_, event) in self.evidence.history.incidents() {
-            if let Event::Death { time, node, crash, .. } = *event
+            if let Event::UnexpectedExit { time, node, crash, .. } = *event
                 && (period.from..=period.until).contains(&time)
             {
                 exits.entry(node).or_default().push((time, crash));

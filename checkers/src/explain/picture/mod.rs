@@ -1,6 +1,6 @@
 //! Draws a counterexample as an SVG timeline.
 //!
-//! At the top, a picture shows the anomaly, the leaders with their terms, and the faults in force. In the middle, each
+//! At the top, a picture shows the violation, the leaders with their terms, and the faults in force. In the middle, each
 //! process has a row with its operations, and each node has a row with its trace events. The times and the explanation
 //! are at the bottom. Faults are also shaded across all rows.
 //!
@@ -26,7 +26,7 @@ use self::scale::Scale;
 use self::scene::{arrows, concurrent};
 use self::svg::{Svg, width_of};
 use crate::explain::counterexample::Counterexample;
-use crate::finding::{Anomaly, Finding};
+use crate::finding::{Finding, Violation};
 
 /// The maximum size of a picture, in bytes.
 pub const BYTES_MAX: usize = 200_000;
@@ -53,15 +53,15 @@ const LINE_MAX: usize = 180;
 /// The maximum number of lines of the explanation.
 const LINES_MAX: usize = 15;
 
-/// Draws the first anomaly of a finding. Returns `None` if the anomaly refers neither to operations nor to trace
+/// Draws the first violation of a finding. Returns `None` if the violation refers neither to operations nor to trace
 /// events.
 pub fn draw(evidence: &Evidence, finding: &Finding) -> Option<String> {
-    let anomaly = finding.anomalies.first()?;
-    let mut core = Counterexample::of(evidence, anomaly);
+    let violation = finding.violations.first()?;
+    let mut core = Counterexample::of(evidence, violation);
     // In a long counterexample, the last operations and events matter most.
     core.operations.drain(..core.operations.len().saturating_sub(CORE_MAX));
     core.trace.drain(..core.trace.len().saturating_sub(EVENTS_MAX));
-    (!core.times().is_empty()).then(|| Picture::new(evidence, core).draw(finding, anomaly))
+    (!core.times().is_empty()).then(|| Picture::new(evidence, core).draw(finding, violation))
 }
 
 struct Picture<'a> {
@@ -90,27 +90,27 @@ impl<'a> Picture<'a> {
         Picture { evidence, core, scale, svg: Svg::default(), y: 30.0 }
     }
 
-    fn draw(mut self, finding: &Finding, anomaly: &Anomaly) -> String {
-        self.title(finding, anomaly);
+    fn draw(mut self, finding: &Finding, violation: &Violation) -> String {
+        self.title(finding, violation);
         self.leaders();
         let first_row = self.faults();
         let spots = self.processes();
         self.arrows(&spots);
         self.nodes();
         self.axis(first_row);
-        self.explanation(anomaly);
+        self.explanation(violation);
         self.legend();
         self.svg.finish(WIDTH, self.y + 12.0)
     }
 
-    fn title(&mut self, finding: &Finding, anomaly: &Anomaly) {
-        let title = format!("{}: {}", finding.checker, anomaly.title);
+    fn title(&mut self, finding: &Finding, violation: &Violation) {
+        let title = format!("{}: {}", finding.checker, violation.title);
         self.svg.text("title", (16.0, self.y), "start", &title);
         let header = self.evidence.history.header();
         let run = format!("{} · {} · seed {}", header.system, header.workload, header.seed);
         self.svg.text("faint", (RIGHT, self.y), "end", &run);
         self.y += 22.0;
-        if let Some(headline) = anomaly.text.first() {
+        if let Some(headline) = violation.text.first() {
             self.svg.text("", (16.0, self.y), "start", &clipped(headline));
         }
         self.y += 18.0;
@@ -283,8 +283,8 @@ impl<'a> Picture<'a> {
         self.y = bottom + 40.0;
     }
 
-    fn explanation(&mut self, anomaly: &Anomaly) {
-        for line in anomaly.text.iter().skip(1).take(LINES_MAX) {
+    fn explanation(&mut self, violation: &Violation) {
+        for line in violation.text.iter().skip(1).take(LINES_MAX) {
             self.svg.text("", (16.0, self.y), "start", &clipped(line));
             self.y += 17.0;
         }

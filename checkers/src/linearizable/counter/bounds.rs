@@ -21,8 +21,8 @@ use evidence::history::{Operation, Time};
 use evidence::text::count;
 
 use super::{Addition, CounterCalls, CounterRead};
-use crate::finding::{AnomalyKind, FindingBuilder};
-/// The number of additions that an anomaly lists.
+use crate::finding::{FindingBuilder, ViolationKind};
+/// The number of additions that a violation lists.
 const LISTED_MAX: usize = 5;
 
 /// Reports the first read that is out of bounds. A lost addition shifts all later reads, so these prove nothing new.
@@ -91,12 +91,12 @@ fn check_from_start(counter: &CounterCalls<'_>, report: &mut FindingBuilder<'_>)
         }
         let is_low = read.value < low;
         let bound = if is_low { format!("at least {low}") } else { format!("at most {high}") };
-        let kind = if is_low { AnomalyKind::ValueTooLow } else { AnomalyKind::ValueTooHigh };
+        let kind = if is_low { ViolationKind::ValueTooLow } else { ViolationKind::ValueTooHigh };
         let returned = counter.additions.iter().rev().map(|addition| addition.operation);
         let returned =
             returned.filter(|addition| addition.returned().is_some_and(|returned| returned < start));
         let proof: Vec<_> = std::iter::once(read.operation).chain(returned.take(LISTED_MAX)).collect();
-        report.anomaly(kind, &proof, &|| {
+        report.violation(kind, &proof, &|| {
             vec![
                 format!(
                     "{} returned {}, but the additions until then give {bound}",
@@ -144,7 +144,7 @@ impl Pairs<'_> {
                     });
                 let between: Vec<_> = between.collect();
                 let kind =
-                    if between.is_empty() { AnomalyKind::StaleRead } else { AnomalyKind::LostAddition };
+                    if between.is_empty() { ViolationKind::StaleRead } else { ViolationKind::LostAddition };
                 let how = format!("{} began and returned in between", count(between.len(), "addition"));
                 return self.report(kind, (first, read), least, (&between, &how), report);
             }
@@ -180,7 +180,7 @@ impl Pairs<'_> {
                 let possible: Vec<_> = possible.collect();
                 let how = format!("{} can have taken effect in between", count(possible.len(), "addition"));
                 return self.report(
-                    AnomalyKind::ValueFromNowhere,
+                    ViolationKind::ValueFromNowhere,
                     (first, read),
                     -most,
                     (&possible, &how),
@@ -192,7 +192,7 @@ impl Pairs<'_> {
 
     fn report(
         &self,
-        kind: AnomalyKind,
+        kind: ViolationKind,
         (first, read): (&CounterRead<'_>, &CounterRead<'_>),
         bound: i128,
         (additions, how): (&[&Operation], &str),
@@ -201,7 +201,7 @@ impl Pairs<'_> {
         let listed = additions.iter().copied().take(LISTED_MAX);
         let proof: Vec<_> = [first.operation, read.operation].into_iter().chain(listed).collect();
         let is_low = read.value < bound * self.sign;
-        report.anomaly(kind, &proof, &|| {
+        report.violation(kind, &proof, &|| {
             vec![
                 format!(
                     "{} returned {}, but the counter was at {} {}",

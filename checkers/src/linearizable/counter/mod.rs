@@ -14,7 +14,7 @@ mod search;
 
 use evidence::history::{History, Op, Operation, Reply, Value};
 
-use crate::finding::{AnomalyKind, Budget, FindingBuilder};
+use crate::finding::{Budget, FindingBuilder, ViolationKind};
 
 /// Checks the operations of one counter.
 pub(super) fn check(operations: &[&Operation], budget: Budget, report: &mut FindingBuilder<'_>) {
@@ -75,7 +75,7 @@ impl<'a> CounterCalls<'a> {
             return search::check(self, budget, report);
         }
         for read in self.reads.iter().filter(|read| (read.value - self.initial) % amount != 0) {
-            report.anomaly(AnomalyKind::ImpossibleValue, &[read.operation], &|| {
+            report.violation(ViolationKind::ImpossibleValue, &[read.operation], &|| {
                 vec![format!(
                     "{} returned {}, but the counter started at {} and changes only by {amount}",
                     read.operation.label(),

@@ -4,7 +4,7 @@ use evidence::history::Operation;
 use evidence::text::count;
 
 use super::{Addition, CounterCalls};
-use crate::finding::{AnomalyKind, Budget, FindingBuilder};
+use crate::finding::{Budget, FindingBuilder, ViolationKind};
 use crate::linearizable::judge;
 use crate::model::{Call, Model, ObjectJudgement, SequentialSpec};
 /// A counter without limits.
@@ -83,7 +83,7 @@ pub(super) fn check(counter: &CounterCalls<'_>, budget: Budget, report: &mut Fin
             let operations: Vec<_> =
                 additions.chain(counter.reads.iter().map(|read| read.operation)).collect();
             let proof: Vec<_> = core.iter().map(|call| operations[call.id]).collect();
-            report.anomaly(AnomalyKind::NotLinearizable, &proof, &|| {
+            report.violation(ViolationKind::NotLinearizable, &proof, &|| {
                 let read = core.iter().rfind(|call| matches!(call.ret, Some(SumReply::Value(_))));
                 let read = read.map_or_else(|| "a read".to_owned(), |read| operations[read.id].label());
                 vec![format!(

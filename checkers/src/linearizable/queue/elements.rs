@@ -3,7 +3,7 @@
 //! A failed dequeue took no element. Most tests record an empty queue as a failure, so a failure proves nothing about the
 //! elements in the queue. A dequeue with an unknown outcome may have taken one element.
 
-use crate::finding::{AnomalyKind, FindingBuilder};
+use crate::finding::{FindingBuilder, ViolationKind};
 use evidence::history::{Op, Operation, Reply, Value};
 use evidence::text::count;
 use rustc_hash::FxHashMap;
@@ -98,12 +98,12 @@ impl<'a> QueueCalls<'a> {
                 let (kind, other, why) = match (element.enqueues.get(position), element.failed) {
                     (Some(enqueue), _) if Some(enqueue.invoked_at) <= dequeue.completed_at => continue,
                     (Some(&enqueue), _) => {
-                        (AnomalyKind::DequeueFromTheFuture, Some(enqueue), "before its enqueue began")
+                        (ViolationKind::DequeueFromTheFuture, Some(enqueue), "before its enqueue began")
                     }
                     (None, _) if position > 0 => {
                         let proof: Vec<_> =
                             element.enqueues.iter().chain(&element.dequeues).copied().collect();
-                        report.anomaly(AnomalyKind::DuplicateElement, &proof, &|| {
+                        report.violation(ViolationKind::DuplicateElement, &proof, &|| {
                             let (out, put) = (element.dequeues.len(), element.enqueues.len());
                             vec![format!(
                                 "{} was dequeued {out} times, but enqueued at most {}",
@@ -114,14 +114,14 @@ impl<'a> QueueCalls<'a> {
                         break;
                     }
                     (None, Some(failed)) => {
-                        (AnomalyKind::FailedEnqueue, Some(failed), "although its enqueue had failed")
+                        (ViolationKind::FailedEnqueue, Some(failed), "although its enqueue had failed")
                     }
                     (None, None) => {
-                        (AnomalyKind::ElementFromNowhere, None, "which no operation had enqueued")
+                        (ViolationKind::ElementFromNowhere, None, "which no operation had enqueued")
                     }
                 };
                 let proof: Vec<_> = other.into_iter().chain([dequeue]).collect();
-                report.anomaly(kind, &proof, &|| {
+                report.violation(kind, &proof, &|| {
                     vec![format!("{} returned {}, {why}", dequeue.label(), value())]
                 });
                 break;

@@ -22,7 +22,7 @@ mod elements;
 
 use evidence::history::{Op, Operation, Reply, Time};
 
-use crate::finding::{AnomalyKind, Budget, FindingBuilder};
+use crate::finding::{Budget, FindingBuilder, ViolationKind};
 use crate::model;
 pub(crate) use elements::{Duplicates, QueueCalls, QueueElement};
 use std::collections::HashMap;
@@ -133,10 +133,10 @@ fn overtaken(
     let proof: Vec<_> = proof.into_iter().chain(dequeue).collect();
     let (value, overtaker) = (values.show(element.value), values.show(other.value));
     let (kind, end) = match dequeue {
-        Some(_) => (AnomalyKind::WrongOrder, format!("{value} came out only later")),
-        None => (AnomalyKind::LostElement, format!("{value} never came out")),
+        Some(_) => (ViolationKind::WrongOrder, format!("{value} came out only later")),
+        None => (ViolationKind::LostElement, format!("{value} never came out")),
     };
-    report.anomaly(kind, &proof, &|| {
+    report.violation(kind, &proof, &|| {
         vec![format!(
             "{value} was enqueued before {overtaker}, but {} returned {overtaker}, and {end}",
             other.dequeues[0].label()
@@ -170,7 +170,7 @@ fn check_empty(queue: &QueueCalls<'_>, dequeues: &[&Operation], report: &mut Fin
         };
         let proof: Vec<_> =
             [element.enqueues[0], dequeue].into_iter().chain(element.dequeues.first().copied()).collect();
-        report.anomaly(AnomalyKind::QueueNotEmpty, &proof, &|| {
+        report.violation(ViolationKind::QueueNotEmpty, &proof, &|| {
             let since = values.show(element.value);
             vec![format!(
                 "{} found the queue empty, but the queue had elements since the enqueue of {since}",

@@ -1,6 +1,6 @@
 //! The elements and reads of a set that only grows, as far as linearizable and eventually consistent sets share them.
 
-use crate::finding::{AnomalyKind, FindingBuilder};
+use crate::finding::{FindingBuilder, ViolationKind};
 use evidence::history::{History, Op, Operation, Reply, Time, Value};
 use rustc_hash::FxHashMap;
 
@@ -111,7 +111,7 @@ impl<'a> Elements<'a> {
         for read in &self.reads {
             if let Some(repeated) = read.repeated {
                 let value = report.history.values().show(self.elements[repeated].value);
-                report.anomaly(AnomalyKind::DuplicateElement, &[read.operation], &|| {
+                report.violation(ViolationKind::DuplicateElement, &[read.operation], &|| {
                     vec![format!("{} returned {value} more than once", read.operation.label())]
                 });
             }
@@ -125,14 +125,16 @@ impl<'a> Elements<'a> {
             }
             let value = report.history.values().show(element.value);
             let (kind, other, why) = match (element.attempt, element.failed) {
-                (Some(late), _) => (AnomalyKind::ReadFromTheFuture, Some(late), "before its addition began"),
-                (None, Some(failed)) => {
-                    (AnomalyKind::FailedAddition, Some(failed), "although its addition had failed")
+                (Some(late), _) => {
+                    (ViolationKind::ReadFromTheFuture, Some(late), "before its addition began")
                 }
-                (None, None) => (AnomalyKind::ElementFromNowhere, None, "which no operation had added"),
+                (None, Some(failed)) => {
+                    (ViolationKind::FailedAddition, Some(failed), "although its addition had failed")
+                }
+                (None, None) => (ViolationKind::ElementFromNowhere, None, "which no operation had added"),
             };
             let proof: Vec<_> = std::iter::once(read).chain(other).collect();
-            report.anomaly(kind, &proof, &|| vec![format!("{} returned {value}, {why}", read.label())]);
+            report.violation(kind, &proof, &|| vec![format!("{} returned {value}, {why}", read.label())]);
         }
     }
 

@@ -23,7 +23,7 @@ mod elements;
 
 use evidence::history::Operation;
 
-use crate::finding::{AnomalyKind, Budget, FindingBuilder};
+use crate::finding::{Budget, FindingBuilder, ViolationKind};
 pub(crate) use elements::{Elements, SetRead};
 /// Checks the operations of one set.
 pub(super) fn check(operations: &[&Operation], _: Budget, report: &mut FindingBuilder<'_>) {
@@ -55,8 +55,8 @@ fn check_missing(set: &Elements<'_>, report: &mut FindingBuilder<'_>) {
             let element = &set.elements[first];
             let proof: Vec<_> =
                 element.proof().into_iter().chain([read.operation]).chain(last_seen(first)).collect();
-            let kind = if is_lost { AnomalyKind::LostElement } else { AnomalyKind::StaleRead };
-            report.anomaly(kind, &proof, &|| {
+            let kind = if is_lost { ViolationKind::LostElement } else { ViolationKind::StaleRead };
+            report.violation(kind, &proof, &|| {
                 let (read, first) = (read.operation.label(), values.show(element.value));
                 let missing = values.and_more(element.value, missed.len());
 vec![if is_lost {
@@ -80,7 +80,7 @@ fn check_inclusion(set: &Elements<'_>, report: &mut FindingBuilder<'_>) {
         let Some(&only_smaller) = only_smaller else { continue };
         let only_larger = larger.elements.iter().find(|position| lacks(smaller, position));
         let only_larger = *only_larger.expect("a set of the same size with another element lacks an element");
-        report.anomaly(AnomalyKind::ContradictingReads, &[smaller.operation, larger.operation], &|| {
+        report.violation(ViolationKind::ContradictingReads, &[smaller.operation, larger.operation], &|| {
             let (one, other) =
                 (values.show(set.elements[only_smaller].value), values.show(set.elements[only_larger].value));
             vec![format!(
@@ -110,7 +110,7 @@ fn check_order_of_additions(set: &Elements<'_>, report: &mut FindingBuilder<'_>)
         }
         let (missed, last) = (&set.elements[missed], &set.elements[last]);
         let proof: Vec<_> = missed.proof().into_iter().chain(last.attempt).chain([read.operation]).collect();
-        report.anomaly(AnomalyKind::AdditionsOutOfOrder, &proof, &|| {
+        report.violation(ViolationKind::AdditionsOutOfOrder, &proof, &|| {
             let (missed, last) = (values.show(missed.value), values.show(last.value));
 vec![format!(
                 "{} returned {last} without {missed}, but {missed} was in the set before the addition of {last} began",

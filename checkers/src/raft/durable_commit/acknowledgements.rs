@@ -6,10 +6,10 @@
 use evidence::Evidence;
 use evidence::history::trace::TraceEvent;
 
-use crate::finding::AnomalyKind;
-use crate::raft::Anomalies;
+use crate::finding::ViolationKind;
+use crate::raft::Violations;
 
-pub(super) fn judge(evidence: &Evidence, anomalies: &mut Anomalies<'_>) {
+pub(super) fn judge(evidence: &Evidence, violations: &mut Violations<'_>) {
     for (counted, event) in evidence.events() {
         let TraceEvent::Matched { term, follower } = *event else { continue };
         let traces = evidence.traces.iter().filter(|trace| trace.node() == follower);
@@ -24,6 +24,6 @@ pub(super) fn judge(evidence: &Evidence, anomalies: &mut Anomalies<'_>) {
             "counted an acknowledgement of {follower} in term {term}, but {follower} had not reached this term"
         );
         let proof = [(place, format!("was in term {reached}"))];
-        anomalies.add(AnomalyKind::AcknowledgementOfAnEarlierTermCounted, counted, &what, &proof);
+        violations.add(ViolationKind::AcknowledgementOfAnEarlierTermCounted, counted, &what, &proof);
     }
 }

@@ -10,8 +10,8 @@ use evidence::Evidence;
 use evidence::history::NodeId;
 use evidence::history::trace::{LogIndex, Place, Role, Term, TraceEvent};
 
-use crate::finding::AnomalyKind;
-use crate::raft::Anomalies;
+use crate::finding::ViolationKind;
+use crate::raft::Violations;
 use crate::raft::leader_logs::{EntryId, LeaderLogs};
 
 /// A change of the commit index of a node.
@@ -93,19 +93,19 @@ impl<'a> Commits<'a> {
         earliest
     }
 
-    pub(super) fn judge_leaders(&self, anomalies: &mut Anomalies<'_>) {
+    pub(super) fn judge_leaders(&self, violations: &mut Violations<'_>) {
         for &Commit { entry: (index, entry_term), place, term, .. } in self.of_leaders.values().flatten() {
             if entry_term < term {
                 let what = format!(
                     "advanced its commit index to entry {index} of term {entry_term} as leader of term {term}"
                 );
-                anomalies.add(AnomalyKind::LeaderCommittedAnEntryOfAnEarlierTerm, place, &what, &[]);
+                violations.add(ViolationKind::LeaderCommittedAnEntryOfAnEarlierTerm, place, &what, &[]);
             }
         }
     }
 
     /// Checks the commits of followers. All nodes must have left a trace.
-    pub(super) fn judge_followers(&self, evidence: &Evidence, anomalies: &mut Anomalies<'_>) {
+    pub(super) fn judge_followers(&self, evidence: &Evidence, violations: &mut Violations<'_>) {
         let leader_logs = LazyCell::new(|| LeaderLogs::of(evidence));
         for &Commit { entry: (index, entry_term), place, term, at_ns, .. } in &self.of_followers {
             let Some(of_leader) = self.of_leaders.get(&term) else { continue };
@@ -128,8 +128,8 @@ impl<'a> Commits<'a> {
             let what = format!(
                 "committed entry {index} of term {entry_term} as a follower in term {term}, but no leader had committed it"
             );
-            anomalies.add(
-                AnomalyKind::FollowerCommittedAnEntryThatNoLeaderHadCommitted,
+            violations.add(
+                ViolationKind::FollowerCommittedAnEntryThatNoLeaderHadCommitted,
                 place,
                 &what,
                 proof.as_slice(),

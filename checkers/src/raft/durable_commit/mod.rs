@@ -24,8 +24,8 @@ use std::collections::BTreeSet;
 
 use self::commits::{Commit, Commits};
 use super::log_view::LogView;
-use super::{Anomalies, entry_map, label, silent_nodes, when};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
+use super::{Violations, entry_map, label, silent_nodes, when};
+use crate::finding::{Budget, Checker, Finding, Opportunities, UnknownReason, ViolationKind};
 use evidence::history::NodeId;
 use evidence::history::trace::{LogIndex, Place, Term, Trace, TraceEvent};
 use evidence::text::count;
@@ -55,11 +55,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     let all_nodes = all_nodes(evidence);
     let all_silent = silent_nodes(evidence);
-    let mut anomalies = Anomalies::new(evidence);
-    all_commits.judge_leaders(&mut anomalies);
-    acknowledgements::judge(evidence, &mut anomalies);
+    let mut violations = Violations::new(evidence);
+    all_commits.judge_leaders(&mut violations);
+    acknowledgements::judge(evidence, &mut violations);
     if all_silent.is_empty() {
-        all_commits.judge_followers(evidence, &mut anomalies);
+        all_commits.judge_followers(evidence, &mut violations);
     }
     for &&Commit { entry: (index, term), place, voters, .. } in &commits {
         // Only copies on the voters of the latest configuration count (Raft thesis, §4.1).
@@ -79,11 +79,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         text.extend(disks.map(|disk| disk.describe(evidence, index, term)));
         let at = evidence.time(place);
         let places = Vec::from_iter([place].into_iter().chain(stored));
-        anomalies.add_text(AnomalyKind::CommittedBeforeAMajorityHadItOnDisk, Some(at), &places, text);
+        violations.add_text(ViolationKind::CommittedBeforeAMajorityHadItOnDisk, Some(at), &places, text);
     }
     let valid =
         format!("{}, each reported durable by a majority before the commit", count(commits.len(), "commit"));
-    anomalies
+    violations
         .finding(Opportunities::new(commits.len(), "no entry was committed"), valid)
         .with_checked("commits", commits.len())
 }

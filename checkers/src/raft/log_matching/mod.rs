@@ -14,8 +14,8 @@ use std::cell::OnceCell;
 
 use self::removals::Removals;
 use super::log_view::{AppendPosition, LogView};
-use super::{Anomalies, entry_map};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
+use super::{Violations, entry_map};
+use crate::finding::{Budget, Checker, Finding, Opportunities, UnknownReason, ViolationKind};
 use crate::raft::{NO_ENTRIES, NO_TRUNCATION};
 use evidence::history::trace::{Digest, LogIndex, Place, Term, Trace, TraceEvent};
 use evidence::text::count;
@@ -42,12 +42,12 @@ pub const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let mut check = KnownEntries { entries: entry_map(), anomalies: Anomalies::new(evidence) };
-    let truncations = commits_stay(evidence, &mut check.anomalies);
+    let mut check = KnownEntries { entries: entry_map(), violations: Violations::new(evidence) };
+    let truncations = commits_stay(evidence, &mut check.violations);
     if !evidence.is_traced() {
         let valid = format!("{}, none of a committed entry", count(truncations, "truncation"));
         return check
-            .anomalies
+            .violations
             .finding(Opportunities::new(truncations, NO_TRUNCATION), valid)
             .with_checked("truncations", truncations)
             .without("equal terms mean equal entries", NO_ENTRIES);
@@ -58,25 +58,25 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let mut log = LogView::default();
         for (place, event) in trace.events() {
             check.event(&log, place, event);
-            removals.event(&log, place, event, &mut check.anomalies);
+            removals.event(&log, place, event, &mut check.violations);
             log.follow(event);
         }
         check.recoveries(trace);
     }
     let entries = check.entries.len();
-    if entries == 0 && check.anomalies.found == 0 {
+    if entries == 0 && check.violations.found == 0 {
         return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node recorded an entry");
     }
     let valid = format!("{}, each identified by its index and term", count(entries, "entry"));
     check
-        .anomalies
+        .violations
         .finding(Opportunities::new(entries, "no node recorded an entry"), valid)
         .with_checked("entries", entries)
 }
 
 struct KnownEntries<'a> {
     entries: FxHashMap<(LogIndex, Term), Known<'a>>,
-    anomalies: Anomalies<'a>,
+    violations: Violations<'a>,
 }
 
 impl<'a> KnownEntries<'a> {
@@ -91,7 +91,7 @@ impl<'a> KnownEntries<'a> {
                         let what = format!(
                             "appended entry {index} of term {term} after an entry of term {previous}"
                         );
-                        self.anomalies.add(AnomalyKind::TermsDecreaseInALog, place, &what, &[]);
+                        self.violations.add(ViolationKind::TermsDecreaseInALog, place, &what, &[]);
                     }
                     previous = term;
                 }
@@ -120,7 +120,7 @@ impl<'a> KnownEntries<'a> {
                 );
                 let proof =
                     [(commit, format!("committed entry {index} of term {term}, which is in the snapshot"))];
-                self.anomalies.add(AnomalyKind::ReplacedEntriesKeptAfterASnapshot, place, &what, &proof);
+                self.violations.add(ViolationKind::ReplacedEntriesKeptAfterASnapshot, place, &what, &proof);
             }
         }
     }
@@ -138,7 +138,7 @@ impl<'a> KnownEntries<'a> {
             AppendPosition::Apart { last } => format!("does not follow the last entry of its log, {last}"),
         };
         let what = format!("appended entry {first_index}, which {problem}");
-        self.anomalies.add(AnomalyKind::EntryAppendedAtTheWrongPlace, place, &what, &[]);
+        self.violations.add(ViolationKind::EntryAppendedAtTheWrongPlace, place, &what, &[]);
     }
 
     fn entry(
@@ -157,7 +157,11 @@ impl<'a> KnownEntries<'a> {
             let other = place.node();
             let text = format!("entry {index} of term {term} differs between {one} and {other}");
             let sides = [(first, known.digest.to_string()), (place, digest.to_string())];
-            self.anomalies.add_difference(AnomalyKind::DifferentEntriesWithTheSameIndexAndTerm, text, sides);
+            self.violations.add_difference(
+                ViolationKind::DifferentEntriesWithTheSameIndexAndTerm,
+                text,
+                sides,
+            );
         }
         match (known.predecessor, previous) {
             (Some((first_term, first)), Some(term_here)) if first_term != term_here => {
@@ -168,7 +172,7 @@ impl<'a> KnownEntries<'a> {
                 );
                 let side = |place, term| (place, format!("follows an entry of term {term}"));
                 let sides = [side(first, first_term), side(place, term_here)];
-                self.anomalies.add_difference(AnomalyKind::LogsDifferBeforeACommonEntry, text, sides);
+                self.violations.add_difference(ViolationKind::LogsDifferBeforeACommonEntry, text, sides);
             }
             (None, Some(term_here)) => known.predecessor = Some((term_here, place)),
             (Some(_), Some(_)) | (_, None) => {}
@@ -177,7 +181,7 @@ impl<'a> KnownEntries<'a> {
 }
 
 /// A node never removes an entry that it has reported as committed. Returns the number of truncations after such a report.
-fn commits_stay(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
+fn commits_stay(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
     let mut committed = None;
     let mut truncations = 0;
     for (place, event) in evidence.events() {
@@ -190,8 +194,8 @@ fn commits_stay(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
                 truncations += 1;
                 if from_index <= index {
                     let what = format!("removed the committed entry {from_index} from its log");
-                    anomalies.add(
-                        AnomalyKind::CommittedEntryRemoved,
+                    violations.add(
+                        ViolationKind::CommittedEntryRemoved,
                         place,
                         &what,
                         &[(shown, format!("had committed index {index}"))],

@@ -7,8 +7,8 @@ use std::cell::OnceCell;
 
 use evidence::history::trace::{LogIndex, Place, Term, TraceEvent};
 
-use crate::finding::AnomalyKind;
-use crate::raft::Anomalies;
+use crate::finding::ViolationKind;
+use crate::raft::Violations;
 use crate::raft::leader_logs::LeaderLogs;
 use crate::raft::log_view::LogView;
 
@@ -31,27 +31,27 @@ impl<'a, 'l> Removals<'a, 'l> {
         log: &LogView,
         place: Place<'a>,
         event: &TraceEvent,
-        anomalies: &mut Anomalies<'a>,
+        violations: &mut Violations<'a>,
     ) {
         match *event {
             TraceEvent::Boot { term, .. } => (self.term, self.commit) = (term, None),
             TraceEvent::Term { term } | TraceEvent::Role { term, .. } => self.term = term,
             TraceEvent::Commit { index, .. } => self.commit = Some((index, place)),
-            TraceEvent::Truncate { from_index } => self.truncated(log, place, from_index, anomalies),
+            TraceEvent::Truncate { from_index } => self.truncated(log, place, from_index, violations),
             _ => {}
         }
     }
 
-    fn truncated(&self, log: &LogView, place: Place<'a>, from: LogIndex, anomalies: &mut Anomalies<'a>) {
+    fn truncated(&self, log: &LogView, place: Place<'a>, from: LogIndex, violations: &mut Violations<'a>) {
         let term = self.term;
         let Some(index) = first_lost(place, from) else { return };
         if let Some((commit, shown)) = self.commit.filter(|(commit, _)| index <= *commit) {
             let what = format!("removed the committed entry {index} from its log");
             let proof = [(shown, format!("had set its commit index to {commit}"))];
-            anomalies.add(AnomalyKind::CommittedEntryRemoved, place, &what, &proof);
+            violations.add(ViolationKind::CommittedEntryRemoved, place, &what, &proof);
             return;
         }
-        let leader_logs = self.leader_logs.get_or_init(|| LeaderLogs::of(anomalies.evidence));
+        let leader_logs = self.leader_logs.get_or_init(|| LeaderLogs::of(violations.evidence));
         if let (Some(held), Some((elected, end))) = (log.term(index), leader_logs.leader(term))
             && leader_logs.term(end, index) == Some(held)
         {
@@ -60,7 +60,7 @@ impl<'a, 'l> Removals<'a, 'l> {
                 "removed entry {index} of term {held}, although its leader {leader} has the same entry"
             );
             let proof = [(elected, format!("became leader of term {term}"))];
-            anomalies.add(AnomalyKind::EntryRemovedWithoutAConflict, place, &what, &proof);
+            violations.add(ViolationKind::EntryRemovedWithoutAConflict, place, &what, &proof);
         }
     }
 }

@@ -5,11 +5,11 @@
 
 use evidence::history::trace::{LogIndex, Place, Trace, TraceEvent};
 
-use crate::finding::AnomalyKind;
-use crate::raft::Anomalies;
+use crate::finding::ViolationKind;
+use crate::raft::Violations;
 use crate::raft::leader_logs::{EntryId, KnownMembers, LeaderLogs};
 
-pub(super) fn judge(leader_logs: &LeaderLogs<'_>, trace: &Trace, anomalies: &mut Anomalies<'_>) {
+pub(super) fn judge(leader_logs: &LeaderLogs<'_>, trace: &Trace, violations: &mut Violations<'_>) {
     let mut in_use: Option<KnownMembers<'_>> = None;
     // The last entry of the log or of the snapshot, if it is known.
     let mut end: Option<EntryId> = None;
@@ -25,7 +25,7 @@ pub(super) fn judge(leader_logs: &LeaderLogs<'_>, trace: &Trace, anomalies: &mut
             let source = latest.source();
             let right = format!("used {source}, which applies at the end of this log, {}@{}", end.0, end.1);
             let proof = [(latest.place, right), (used.place, format!("began to use {used}"))];
-            anomalies.add(AnomalyKind::LatestConfigurationNotInUse, changed, &what, &proof);
+            violations.add(ViolationKind::LatestConfigurationNotInUse, changed, &what, &proof);
             // Report each wrong configuration only once.
             in_use = None;
         }
@@ -42,7 +42,7 @@ pub(super) fn judge(leader_logs: &LeaderLogs<'_>, trace: &Trace, anomalies: &mut
             TraceEvent::Truncate { from_index } => {
                 let last = from_index.saturating_sub(1);
                 end = end.and_then(|end| Some((last, leader_logs.term(end, last)?)));
-                // The use of a truncated configuration is a separate anomaly.
+                // The use of a truncated configuration is a separate violation.
                 in_use = in_use.filter(|used| used.index < from_index);
                 change = Some(("truncated its log", place));
             }

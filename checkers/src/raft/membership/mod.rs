@@ -17,9 +17,9 @@ use evidence::history::trace::{LogIndex, Place, Role, Term, Trace, TraceEvent};
 use evidence::text::{count, names};
 use evidence::{Evidence, Observable};
 
-use super::Anomalies;
+use super::Violations;
 use super::leader_logs::{KnownMembers, LeaderLogs};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
+use crate::finding::{Budget, Checker, Finding, Opportunities, ViolationKind};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "membership",
@@ -30,19 +30,19 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let mut anomalies = Anomalies::new(evidence);
+    let mut violations = Violations::new(evidence);
     let mut changes = 0;
     for trace in &evidence.traces {
-        changes += MemberView::default().judge(trace, &mut anomalies);
+        changes += MemberView::default().judge(trace, &mut violations);
     }
     if changes > 0 {
         let leader_logs = LeaderLogs::of(evidence);
         for trace in &evidence.traces {
-            latest::judge(&leader_logs, trace, &mut anomalies);
+            latest::judge(&leader_logs, trace, &mut violations);
         }
     }
     let valid = format!("{} of the membership, one voter at a time", count(changes, "change"));
-    anomalies
+    violations
         .finding(Opportunities::new(changes, "the membership did not change"), valid)
         .with_checked("changes", changes)
 }
@@ -62,7 +62,7 @@ struct MemberView<'a> {
 
 impl<'a> MemberView<'a> {
     /// Checks the trace of the node. Returns the number of membership changes that the node made as leader.
-    fn judge(mut self, trace: &'a Trace, anomalies: &mut Anomalies<'_>) -> usize {
+    fn judge(mut self, trace: &'a Trace, violations: &mut Violations<'_>) -> usize {
         let mut changes = 0;
         for (place, event) in trace.events() {
             if let (Some(cut), Some(kept)) = (self.cut.take(), self.in_force)
@@ -71,7 +71,7 @@ impl<'a> MemberView<'a> {
             {
                 let what = format!("truncated entry {}, but still uses the configuration in it", kept.index);
                 let proof = [(kept.place, format!("began to use the voters {}", names(kept.voters)))];
-                anomalies.add(AnomalyKind::RemovedConfigurationStillInUse, cut, &what, &proof);
+                violations.add(ViolationKind::RemovedConfigurationStillInUse, cut, &what, &proof);
             }
             match event {
                 TraceEvent::Boot { snapshot_index, .. } => {
@@ -91,7 +91,7 @@ impl<'a> MemberView<'a> {
                     let fresh = KnownMembers { index: *index, voters, learners, place };
                     if let (Some(before), Some(term)) = (self.in_force, self.leads) {
                         changes += 1;
-                        self.change(anomalies, term, before, fresh);
+                        self.change(violations, term, before, fresh);
                     }
                     self.in_force = Some(fresh);
                 }
@@ -104,7 +104,7 @@ impl<'a> MemberView<'a> {
     /// Checks a membership change that a leader starts.
     fn change(
         &self,
-        anomalies: &mut Anomalies<'_>,
+        violations: &mut Violations<'_>,
         term: Term,
         before: KnownMembers<'_>,
         fresh: KnownMembers<'_>,
@@ -112,22 +112,22 @@ impl<'a> MemberView<'a> {
         let mut report = |kind, flaw: String| {
             let what = format!("changed the voters to {}{flaw}", names(fresh.voters));
             let proof = [(before.place, format!("began to use the voters {}", names(before.voters)))];
-            anomalies.add(kind, fresh.place, &what, &proof);
+            violations.add(kind, fresh.place, &what, &proof);
         };
         let only_in =
             |one: &[NodeId], other: &[NodeId]| one.iter().filter(|node| !other.contains(node)).count();
         if only_in(before.voters, fresh.voters) + only_in(fresh.voters, before.voters) > 1 {
             let flaw = format!("; the previous voters were {}", names(before.voters));
-            report(AnomalyKind::MoreThanOneVoterChangedAtOnce, flaw);
+            report(ViolationKind::MoreThanOneVoterChangedAtOnce, flaw);
         }
         if before.index > self.commit_index {
             let flaw =
                 format!(", although its previous change, entry {}, was not committed yet", before.index);
-            report(AnomalyKind::MembershipChangedBeforeThePreviousChangeWasCommitted, flaw);
+            report(ViolationKind::MembershipChangedBeforeThePreviousChangeWasCommitted, flaw);
         }
         if self.commit_term != term {
             let flaw = format!(", but had not committed an entry of its term {term} yet");
-            report(AnomalyKind::MembershipChangedBeforeAnEntryOfTheTermWasCommitted, flaw);
+            report(ViolationKind::MembershipChangedBeforeAnEntryOfTheTermWasCommitted, flaw);
         }
     }
 }

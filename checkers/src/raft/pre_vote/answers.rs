@@ -7,37 +7,37 @@ use evidence::text::seconds;
 use evidence::timeline::{FaultPeriod, Window};
 
 use super::{has_all_answers, is_leaderless};
-use crate::finding::AnomalyKind;
-use crate::raft::Anomalies;
+use crate::finding::ViolationKind;
+use crate::raft::Violations;
 use crate::raft::conditions::{Conditions, MILLISECOND};
 use crate::raft::events::{ElectionEvent, NodeEvent, Tenure};
 use crate::raft::repeated::RepeatedViolations;
 
-const WRONG_GRANT: AnomalyKind = AnomalyKind::PreVoteGrantedDespiteALeader;
-const WRONG_REFUSAL: AnomalyKind = AnomalyKind::PreVoteRefusedWithoutALeader;
+const WRONG_GRANT: ViolationKind = ViolationKind::PreVoteGrantedDespiteALeader;
+const WRONG_REFUSAL: ViolationKind = ViolationKind::PreVoteRefusedWithoutALeader;
 
-pub(super) fn judge(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
-    grants(run, anomalies);
-    refusals(run, anomalies);
-    answers_to_former_leaders(run, anomalies);
+pub(super) fn judge(run: &Conditions<'_>, violations: &mut Violations<'_>) {
+    grants(run, violations);
+    refusals(run, violations);
+    answers_to_former_leaders(run, violations);
 }
 
 /// A node with a live leader grants nothing. Load makes timers late but never early, so no slack is needed.
-fn grants(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
+fn grants(run: &Conditions<'_>, violations: &mut Violations<'_>) {
     for event in run.events().all() {
         let ElectionEvent::Answer { candidate, answer: PreVoteAnswer::Granted, .. } = event.kind else {
             continue;
         };
         if event.role == Role::Leader && (has_all_answers(run) || run.settings.check_quorum) {
             let what = format!("granted a PreVote to {candidate} while it led term {}", event.term);
-            anomalies.add(WRONG_GRANT, event.place, &what, &[]);
+            violations.add(WRONG_GRANT, event.place, &what, &[]);
         } else if let Some((contact, age)) = recent_message(run, event) {
             let what = format!(
                 "granted a PreVote to {candidate} only {} ms after a message from its leader",
                 age / MILLISECOND
             );
             let contact = (contact, format!("followed the leader of term {}", event.term));
-            anomalies.add(WRONG_GRANT, event.place, &what, &[contact]);
+            violations.add(WRONG_GRANT, event.place, &what, &[contact]);
         } else if let Some((tenure, heard)) = recent_leader(run, event) {
             let what = format!(
                 "granted a PreVote to {candidate}, although the heartbeats of {} had reached it until at least {}",
@@ -45,7 +45,7 @@ fn grants(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
                 seconds(heard)
             );
             let elected = (tenure.elected.place, format!("became leader of term {}", event.term));
-            anomalies.add(WRONG_GRANT, event.place, &what, &[elected]);
+            violations.add(WRONG_GRANT, event.place, &what, &[elected]);
         }
     }
 }
@@ -89,7 +89,7 @@ fn recent_leader<'r, 'a>(run: &'r Conditions<'a>, event: &NodeEvent<'_>) -> Opti
 }
 
 /// A node refuses because of a leader only if it can have one.
-fn refusals(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
+fn refusals(run: &Conditions<'_>, violations: &mut Violations<'_>) {
     let mut logged = RepeatedViolations { is_proven: run.is_punctual(), ..RepeatedViolations::default() };
     for event in run.events().all() {
         let ElectionEvent::Answer { candidate, answer: PreVoteAnswer::LeaderAlive, .. } = event.kind else {
@@ -98,13 +98,13 @@ fn refusals(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
         let Some(reason) = why_leaderless(run, event) else { continue };
         let what = format!("refused a PreVote to {candidate} because of a live leader, although {reason}");
         if has_all_answers(run) || event.role == Role::Follower {
-            anomalies.add(WRONG_REFUSAL, event.place, &what, &[]);
+            violations.add(WRONG_REFUSAL, event.place, &what, &[]);
         } else if event.role == Role::PreCandidate {
             // The refusals of a node within one election timeout count once.
             logged.wrong.insert((event.place.node(), event.at / run.election), (event.place, what));
         }
     }
-    logged.report(WRONG_REFUSAL, Exception::Load, anomalies);
+    logged.report(WRONG_REFUSAL, Exception::Load, violations);
 }
 
 /// Says why the node cannot have had a leader at this event; `None` if it can.
@@ -125,7 +125,7 @@ fn why_leaderless(run: &Conditions<'_>, event: &NodeEvent<'_>) -> Option<String>
 }
 
 /// A follower stops trusting its leader an election timeout after that node has given up. A timer may take two ticks of a tenth more.
-fn answers_to_former_leaders(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
+fn answers_to_former_leaders(run: &Conditions<'_>, violations: &mut Violations<'_>) {
     let mut refusals = RepeatedViolations::default();
     for event in run.events().all() {
         let ElectionEvent::Answer { candidate, answer, .. } = event.kind else { continue };
@@ -160,5 +160,5 @@ fn answers_to_former_leaders(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>
             refusals.right += 1;
         }
     }
-    refusals.report(WRONG_REFUSAL, Exception::Load, anomalies);
+    refusals.report(WRONG_REFUSAL, Exception::Load, violations);
 }

@@ -12,8 +12,8 @@ use evidence::text::{names, seconds};
 use evidence::timeline::Window;
 use evidence::{Exception, Observable, Quirk};
 
-use crate::finding::AnomalyKind;
-use crate::raft::Anomalies;
+use crate::finding::ViolationKind;
+use crate::raft::Violations;
 use crate::raft::campaigns::Campaigns;
 use crate::raft::check_quorum::lacking_voters;
 use crate::raft::conditions::{Conditions, SECOND};
@@ -28,7 +28,7 @@ const HANDLED_WITHIN: Time = 3 * SECOND;
 const HANDLING_MIN: Duration = Duration::from_millis(1500);
 
 /// Judges all campaigns, and returns their number.
-pub(super) fn judge_by_sent_grants(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) -> usize {
+pub(super) fn judge_by_sent_grants(run: &Conditions<'_>, violations: &mut Violations<'_>) -> usize {
     let mut campaigns = 0;
     for node in &run.events().nodes {
         for (event, earlier) in node.with_earlier() {
@@ -39,9 +39,9 @@ pub(super) fn judge_by_sent_grants(run: &Conditions<'_>, anomalies: &mut Anomali
             }
             match earlier.iter().rfind(|round| round.kind == ElectionEvent::PreVote) {
                 Some(round) if event.role == Role::PreCandidate => {
-                    sent_grants(run, event, previous, round, anomalies);
+                    sent_grants(run, event, previous, round, violations);
                 }
-                _ => without_round(run, event, anomalies),
+                _ => without_round(run, event, violations),
             }
         }
     }
@@ -49,7 +49,7 @@ pub(super) fn judge_by_sent_grants(run: &Conditions<'_>, anomalies: &mut Anomali
 }
 
 /// Judges the campaigns that certainly follow an election timeout, and returns their number.
-pub(super) fn judge_by_received_grants(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) -> usize {
+pub(super) fn judge_by_received_grants(run: &Conditions<'_>, violations: &mut Violations<'_>) -> usize {
     let unrequested = Campaigns::of(run);
     let mut campaigns = 0;
     for node in &run.events().nodes {
@@ -59,14 +59,14 @@ pub(super) fn judge_by_received_grants(run: &Conditions<'_>, anomalies: &mut Ano
                 continue;
             }
             if let Some(exception) = unrequested.exception(event) {
-                anomalies.excuse(exception, 1);
+                violations.excuse(exception, 1);
                 continue;
             }
             campaigns += 1;
             if event.role == Role::PreCandidate {
-                received_grants(run, node, event, anomalies);
+                received_grants(run, node, event, violations);
             } else {
-                without_round(run, event, anomalies);
+                without_round(run, event, violations);
             }
         }
     }
@@ -79,7 +79,7 @@ fn arrival(run: &Conditions<'_>, campaign: &NodeEvent<'_>) -> Window {
 }
 
 /// Only a single voter may campaign without a round, or the target of a transfer that the logs do not show.
-fn without_round(run: &Conditions<'_>, campaign: &NodeEvent<'_>, anomalies: &mut Anomalies<'_>) {
+fn without_round(run: &Conditions<'_>, campaign: &NodeEvent<'_>, violations: &mut Violations<'_>) {
     if campaign.voters.len() == 1 {
         return;
     }
@@ -90,9 +90,9 @@ fn without_round(run: &Conditions<'_>, campaign: &NodeEvent<'_>, anomalies: &mut
         campaign.voters.iter().all(|&voter| voter == node || run.is_silenced(voter, node, arrival));
     if run.evidence.shows(Observable::Transfer) || (is_alone && run.is_steady(node, arrival)) {
         let what = format!("campaigned in term {} without a PreVote round or a transfer", campaign.term);
-        anomalies.add(AnomalyKind::CampaignWithoutPreVote, campaign.place, &what, &[]);
+        violations.add(ViolationKind::CampaignWithoutPreVote, campaign.place, &what, &[]);
     } else {
-        anomalies.excuse(Exception::Quirk, 1);
+        violations.excuse(Exception::Quirk, 1);
     }
 }
 
@@ -102,7 +102,7 @@ fn sent_grants(
     campaign: &NodeEvent<'_>,
     previous: Term,
     round: &NodeEvent<'_>,
-    anomalies: &mut Anomalies<'_>,
+    violations: &mut Violations<'_>,
 ) {
     let candidate = campaign.place.node();
     let granted = ElectionEvent::Answer { term: previous + 1, candidate, answer: PreVoteAnswer::Granted };
@@ -125,14 +125,14 @@ fn sent_grants(
         return;
     }
     if campaign.has_majority(|voter| recent.contains(&voter) || delayed.contains(&voter)) {
-        return anomalies.excuse(Exception::UnhealthyPeriod, 1);
+        return violations.excuse(Exception::UnhealthyPeriod, 1);
     }
 
     let (kind, flaw) = if campaign.has_majority(|voter| ever.contains(&voter)) {
-        (AnomalyKind::CampaignWithStalePreVotes, "with PreVotes of earlier rounds".to_owned())
+        (ViolationKind::CampaignWithStalePreVotes, "with PreVotes of earlier rounds".to_owned())
     } else {
         let flaw = format!("without PreVotes from a majority of {}", names(campaign.voters));
-        (AnomalyKind::CampaignWithoutAPreVoteMajority, flaw)
+        (ViolationKind::CampaignWithoutAPreVoteMajority, flaw)
     };
     let mut proof = Vec::new();
     for &voter in campaign.voters {
@@ -141,7 +141,7 @@ fn sent_grants(
         }
     }
     proof.push((round.place, "began its last round".to_owned()));
-    anomalies.add(kind, campaign.place, &format!("campaigned in term {} {flaw}", campaign.term), &proof);
+    violations.add(kind, campaign.place, &format!("campaigned in term {} {flaw}", campaign.term), &proof);
 }
 
 /// The grants that a candidate has logged in its last round are a majority, and a majority could reach it.
@@ -149,7 +149,7 @@ fn received_grants(
     run: &Conditions<'_>,
     node: &NodeEvents<'_>,
     campaign: &NodeEvent<'_>,
-    anomalies: &mut Anomalies<'_>,
+    violations: &mut Violations<'_>,
 ) {
     let mut granted = BTreeSet::new();
     for event in campaign.place.preceding() {
@@ -165,19 +165,19 @@ fn received_grants(
     let arrival = arrival(run, campaign);
     if !granted.is_empty() && !campaign.has_majority(|voter| voter == node.id || granted.contains(&voter)) {
         if may_lack_lines(run, campaign) {
-            return anomalies.excuse(Exception::Quirk, 1);
+            return violations.excuse(Exception::Quirk, 1);
         }
         let granted = names(&Vec::from_iter(granted));
         let what = format!(
             "campaigned in term {term}, although only {granted} had granted a PreVote in its last round"
         );
-        anomalies.add(AnomalyKind::CampaignWithStalePreVotes, campaign.place, &what, &[]);
+        violations.add(ViolationKind::CampaignWithStalePreVotes, campaign.place, &what, &[]);
     } else if let Some(silent) = lacking_voters(run, node, arrival) {
         let silent = names(&silent);
         let since = seconds(arrival.from);
         let what =
             format!("campaigned in term {term}, although it could not receive from {silent} since {since}");
-        anomalies.add(AnomalyKind::CampaignWithoutAPreVoteMajority, campaign.place, &what, &[]);
+        violations.add(ViolationKind::CampaignWithoutAPreVoteMajority, campaign.place, &what, &[]);
     }
 }
 
@@ -188,7 +188,7 @@ fn may_lack_lines(run: &Conditions<'_>, campaign: &NodeEvent<'_>) -> bool {
 }
 
 /// Only a campaign begins a term. A log may lack the line of a campaign.
-pub(super) fn judge_terms(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
+pub(super) fn judge_terms(run: &Conditions<'_>, violations: &mut Violations<'_>) {
     let events = run.events();
     let mut entered = RepeatedViolations::default();
     let mut begun: BTreeSet<_> =
@@ -200,7 +200,7 @@ pub(super) fn judge_terms(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
             let has_resigned =
                 event.role == Role::Follower && next.contains(&(event.place.node(), event.term));
             if has_resigned && matches!(event.kind, ElectionEvent::Term { .. }) && begun.insert(event.term) {
-                anomalies.excuse(Exception::Quirk, 1);
+                violations.excuse(Exception::Quirk, 1);
             }
         }
     }
@@ -220,5 +220,5 @@ pub(super) fn judge_terms(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
             (booted_at(run.evidence)..first_exit.unwrap_or(Time::MAX)).contains(&run.evidence.time(*place))
         });
     let excuse = if run.is_punctual() { Exception::UnhealthyPeriod } else { Exception::Load };
-    entered.report(AnomalyKind::TermWithoutACandidate, excuse, anomalies);
+    entered.report(ViolationKind::TermWithoutACandidate, excuse, violations);
 }

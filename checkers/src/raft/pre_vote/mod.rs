@@ -24,7 +24,7 @@ use evidence::{Evidence, Observable};
 use super::conditions::Conditions;
 use super::events::{ElectionEvent, NodeEvent};
 use super::voters::{booted_at, while_fixed};
-use super::{Anomalies, without_settings};
+use super::{Violations, without_settings};
 use crate::finding::{Budget, Checker, Finding, Opportunities};
 
 pub(crate) const CHECKER: Checker = Checker {
@@ -40,21 +40,21 @@ pub(crate) const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
-    let mut anomalies = Anomalies::new(evidence);
+    let mut violations = Violations::new(evidence);
     let campaigns = if has_all_answers(run) {
-        candidates::judge_by_sent_grants(run, &mut anomalies)
+        candidates::judge_by_sent_grants(run, &mut violations)
     } else {
-        candidates::judge_by_received_grants(run, &mut anomalies)
+        candidates::judge_by_received_grants(run, &mut violations)
     };
     // These rules are those of libraries that log their grants, and whose followers log their terms.
     let shows_answers = evidence.shows(Observable::PreVoteGranted);
     if shows_answers {
-        answers::judge(run, &mut anomalies);
-        rounds::judge(run, &mut anomalies);
+        answers::judge(run, &mut violations);
+        rounds::judge(run, &mut violations);
     }
     // For a trace, the checker `elections` has a stricter form of this rule.
     if !evidence.is_traced() {
-        candidates::judge_terms(run, &mut anomalies);
+        candidates::judge_terms(run, &mut violations);
     }
 
     let pre_votes = count_pre_votes(run);
@@ -67,7 +67,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         campaigns + pre_votes,
         "no node sought election after the boot, except for transfers",
     );
-    let mut finding = anomalies.finding(opportunities, valid).with_checked("campaigns", campaigns);
+    let mut finding = violations.finding(opportunities, valid).with_checked("campaigns", campaigns);
     for (name, times) in occasions::count(run) {
         finding = finding.with_checked(name, times);
     }

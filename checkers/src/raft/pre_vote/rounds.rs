@@ -4,18 +4,18 @@ use evidence::history::trace::Role;
 use evidence::timeline::Window;
 
 use super::{has_all_answers, is_grant, is_leaderless};
-use crate::finding::AnomalyKind;
+use crate::finding::ViolationKind;
 use crate::raft::conditions::Conditions;
 use crate::raft::events::{ElectionEvent, NodeEvent, NodeEvents};
-use crate::raft::{Anomalies, time};
+use crate::raft::{Violations, time};
 
-pub(super) fn judge(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
+pub(super) fn judge(run: &Conditions<'_>, violations: &mut Violations<'_>) {
     for node in &run.events().nodes {
         for (event, earlier) in node.with_earlier() {
             if is_grant(event) {
-                missing_round(run, event, earlier, anomalies);
+                missing_round(run, event, earlier, violations);
             } else if event.kind == ElectionEvent::PreVote {
-                outdated_round(run, node, event, earlier, anomalies);
+                outdated_round(run, node, event, earlier, violations);
             }
         }
     }
@@ -26,7 +26,7 @@ fn missing_round(
     run: &Conditions<'_>,
     event: &NodeEvent<'_>,
     earlier: &[NodeEvent<'_>],
-    anomalies: &mut Anomalies<'_>,
+    violations: &mut Violations<'_>,
 ) {
     let node = event.place.node();
     // A node with an empty log may be waiting to join.
@@ -58,7 +58,7 @@ fn missing_round(
             time(run.evidence, first.place)
         );
         let first = (first.place, "granted a PreVote, so it had no leader".to_owned());
-        anomalies.add(AnomalyKind::PreVoteResetsTheElectionTimer, event.place, &what, &[first]);
+        violations.add(ViolationKind::PreVoteResetsTheElectionTimer, event.place, &what, &[first]);
     }
 }
 
@@ -71,7 +71,7 @@ fn outdated_round(
     node: &NodeEvents<'_>,
     event: &NodeEvent<'_>,
     earlier: &[NodeEvent<'_>],
-    anomalies: &mut Anomalies<'_>,
+    violations: &mut Violations<'_>,
 ) {
     let same = earlier.iter().rev().take_while(|other| other.role == event.role && other.term == event.term);
     let rounds = Vec::from_iter(same.filter(|other| other.kind == ElectionEvent::PreVote));
@@ -106,7 +106,7 @@ fn outdated_round(
                 (ahead.place, format!("was in term {}", ahead.term)),
                 (first.place, "began an earlier round".to_owned()),
             ];
-            return anomalies.add(AnomalyKind::PreCandidateMissesANewerTerm, event.place, &what, &proof);
+            return violations.add(ViolationKind::PreCandidateMissesANewerTerm, event.place, &what, &proof);
         }
     }
 }

@@ -178,7 +178,7 @@ impl SimMachine {
         shared.network.set_running(self.index(), false, shared.agenda.now);
     }
 
-    /// Runs code of the node. Records its death if the code fails or panics, as the harness does for a real process.
+    /// Runs code of the node. Records its unexpected exit if the code fails or panics, as the harness does for a real process.
     fn supervise(
         &mut self,
         shared: &mut SimContext,
@@ -204,7 +204,7 @@ impl SimMachine {
         let intent = (!crash).then_some(ExitIntent::DiskError);
         let cause = log.lines().next().unwrap_or_default().to_owned();
         let (node, log) = (self.devices.tracer.node, log.lines().map(str::to_owned).collect());
-        shared.record(|time| Event::Death {
+        shared.record(|time| Event::UnexpectedExit {
             time,
             node,
             status: status.to_owned(),

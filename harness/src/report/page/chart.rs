@@ -186,7 +186,7 @@ impl Chart {
         shown: &Diagnosis,
         Moments { election, onset, last, .. }: Moments,
     ) {
-        let is_violation = shown.anomaly().kind.is_violation();
+        let is_violation = shown.violation().kind.is_violation();
         let tint = if is_violation { "violation" } else { "unknown" };
         self.marks.extend(election.map(|(at, title)| Mark { span: Span::at(at, [], &title), tint: "lead" }));
         for (at, node, title) in
@@ -195,7 +195,7 @@ impl Chart {
             self.onset = self.onset.min(ms(at));
             self.marks.push(Mark { span: Span::at(at, node, &title), tint });
         }
-        let core = Counterexample::of(evidence, shown.anomaly());
+        let core = Counterexample::of(evidence, shown.violation());
         self.proof = core.operations.iter().map(|operation| operation.lines[0]).collect();
         self.culprit = core.guilty_operation().filter(|_| is_violation).map(|operation| operation.lines[0]);
     }
@@ -255,7 +255,7 @@ impl Chart {
 
 /// Widens the period of a failure to the start of the last fault before it, and of those that still hit its nodes.
 fn focus((from, until): (Time, Time), nodes: &[NodeId], all: &[Disturbance], last: Time) -> (Time, Time) {
-    let before = all.iter().filter(|fault| fault.began < until && !fault.is_death());
+    let before = all.iter().filter(|fault| fault.began < until && !fault.is_unexpected_exit());
     let own = before
         .clone()
         .filter(|fault| fault.touches(from, until) && fault.nodes.iter().any(|node| nodes.contains(node)));
@@ -294,13 +294,13 @@ fn node_names(evidence: &Evidence) -> Vec<String> {
 }
 
 fn finding(symptom: &Diagnosis) -> Span {
-    let anomaly = symptom.anomaly();
-    let story = symptom.circumstances.iter().filter(|line| !anomaly.text.contains(line));
-    let lines = anomaly.text.iter().chain(story).chain(&symptom.faults);
-    let onset = anomaly.extent.as_ref().map_or(0, |extent| extent.onset_ns);
+    let violation = symptom.violation();
+    let story = symptom.circumstances.iter().filter(|line| !violation.text.contains(line));
+    let lines = violation.text.iter().chain(story).chain(&symptom.faults);
+    let onset = violation.extent.as_ref().map_or(0, |extent| extent.onset_ns);
     Span {
         text: Vec::from_iter(lines.map(|line| short(line))).join("\n"),
-        until: anomaly.proven().map(ms),
+        until: violation.proven().map(ms),
         ..Span::at(onset, symptom.nodes.clone(), &symptom.title)
     }
 }
@@ -362,7 +362,7 @@ fn commits(evidence: &Evidence, trace: &Trace) -> Vec<(f64, u64)> {
     steps.into_iter().map(|(at, index)| (ms(at), index)).collect()
 }
 
-/// Returns the trace events near the anomaly. At all other times, returns only events about elections, restarts and log
+/// Returns the trace events near the violation. At all other times, returns only events about elections, restarts and log
 /// truncations.
 fn trace_events(evidence: &Evidence, trace: &Trace, (from, until): (Time, Time)) -> Vec<Span> {
     let mut events = Vec::new();
@@ -374,7 +374,7 @@ fn trace_events(evidence: &Evidence, trace: &Trace, (from, until): (Time, Time))
                 TraceEvent::Truncate { .. } | TraceEvent::Role { .. } | TraceEvent::Vote { .. }
             );
         if is_near || is_important {
-            // If there are too many events, only the events nearest to the anomaly are kept.
+            // If there are too many events, only the events nearest to the violation are kept.
             let distance = if at < from { from - at } else { at.saturating_sub(until) };
             events.push((distance, !is_important, at, event));
         }
@@ -395,7 +395,7 @@ fn faults(evidence: &Evidence, active: &[Disturbance], last: Time, focus: (Time,
             Event::Fault { time, began, fault, action: FaultAction::Inject, nodes, receipt, .. } => {
                 (fault.clone(), nodes.clone(), *began, *time, Some(receipt))
             }
-            Event::Death { time, node, .. } => ("exit".to_owned(), vec![*node], *time, *time, None),
+            Event::UnexpectedExit { time, node, .. } => ("exit".to_owned(), vec![*node], *time, *time, None),
             _ => continue,
         };
         let disturbance = active.iter().find(|disturbance| disturbance.event == index);

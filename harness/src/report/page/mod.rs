@@ -165,7 +165,7 @@ impl<'a> RunPage<'a> {
     fn findings(&self, chart: &Chart) -> Markup {
         let not_checked = checkers::finding::not_checked(self.findings);
         let has_no_symptom =
-            |finding: &&Finding| finding.anomalies.iter().all(|anomaly| !anomaly.kind.is_symptom());
+            |finding: &&Finding| finding.violations.iter().all(|violation| !violation.kind.is_symptom());
         let (passed, undecided): (Vec<_>, Vec<_>) = self
             .findings
             .iter()

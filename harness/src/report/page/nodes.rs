@@ -55,9 +55,10 @@ struct NodeSection {
 impl<'a> NodeSections<'a> {
     pub(super) fn new(page: &'a RunPage<'a>, run: &'a RunDir, chart: &Chart) -> Self {
         let RunPage { record, evidence, findings, .. } = page;
-        let shown = page.diagnosis.map(Diagnosis::anomaly).into_iter();
-        let stall =
-            shown.chain(findings.iter().flat_map(Finding::violations)).find_map(|anomaly| anomaly.stall);
+        let shown = page.diagnosis.map(Diagnosis::violation).into_iter();
+        let stall = shown
+            .chain(findings.iter().flat_map(Finding::proven_violations))
+            .find_map(|violation| violation.stall);
         let is_valid = checkers::verdict(findings) == Verdict::Valid;
         let involved = page.diagnosis.map_or(&[][..], |shown| &shown.nodes);
         let mut nodes = Vec::new();

@@ -30,7 +30,7 @@ use trial::{Goal, Hit, Question, Round, Trial};
 use super::failure::RunFailure;
 use super::replay::REPLAYS;
 use crate::error::{Error, Result};
-use crate::failures::{FaultNames, Occurrence, Rate, Reproduction, Shrunk, Violation};
+use crate::failures::{FaultNames, Occurrence, Rate, Reproduction, SavedViolation, Shrunk};
 use crate::os::pool::cores;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
@@ -86,8 +86,8 @@ impl ShrinkResult {
         if let Ok(Some(smallest)) = RunDir::open(&self.run).and_then(|run| RunFailure::find(&run, key))
             && let Some(own) = occurrence.violations.iter_mut().find(|own| own.key == *key)
         {
-            let Violation { summary, story, nodes, .. } = smallest.occurrence.lead().clone();
-            *own = Violation { summary, story, nodes, ..own.clone() };
+            let SavedViolation { summary, story, nodes, .. } = smallest.occurrence.lead().clone();
+            *own = SavedViolation { summary, story, nodes, ..own.clone() };
         }
     }
 }

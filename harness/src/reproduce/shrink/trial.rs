@@ -17,7 +17,7 @@ use crate::os::pool;
 use crate::report::{Task, print_progress};
 use crate::reproduce::failure::RunFailure;
 use crate::reproduce::replay::varied;
-use crate::results::signature::problems;
+use crate::results::signature::signatures;
 use crate::run::child::{RunResult, Runner, is_interrupted};
 
 /// A candidate, with the results of its runs.
@@ -167,7 +167,7 @@ impl Round<'_> {
 
     fn runner(&self) -> Runner {
         let failure = self.task.failure;
-        let sought = &failure.problem;
+        let sought = &failure.signature;
         // An `assert` is about the whole run, and may seem violated before its end.
         let is_watched = !failure.ends_early && !sought.is_assertion();
         Runner {
@@ -212,9 +212,9 @@ impl Round<'_> {
         }
         // If the edit tests a cause, a run counts as a pass only if it could have shown the failure. Another violation of the
         // same promise may be the same damage, under other concurrent operations.
-        let is_similar = problems(&ran.found.findings)
+        let is_similar = signatures(&ran.found.findings)
             .iter()
-            .any(|(other, _)| other.is_of_system() && other.checker == sought.problem.checker);
+            .any(|(other, _)| other.is_of_system() && other.checker == sought.signature.checker);
         let is_clear = ran.found.is_judged() && !is_similar;
         if !ran.is_cut_short && (is_clear || trial.edit.removes.is_none()) {
             trial.rate.count(false);

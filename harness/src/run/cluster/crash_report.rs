@@ -20,7 +20,7 @@ pub(super) enum Severity {
     Panic,
     /// A violation that may end the process, and is never deliberate.
     MemoryError,
-    /// A violation after which the process continues, so it does not explain a later death.
+    /// A violation after which the process continues, so it does not explain a later unexpected exit.
     Survived,
     /// A shell reports that a signal ended its child. It adds nothing to a report that the child wrote.
     Signal,
@@ -409,7 +409,7 @@ mod tests {
         for example in include_str!("crash_reports.txt").split("=> ").skip(1) {
             let mut lines = example.lines();
             let expected = lines.next().expect("a description");
-            let mut report = lines.find_map(|line| CrashReport::beginning_with(line)).expect(expected);
+            let mut report = lines.find_map(CrashReport::beginning_with).expect(expected);
             while !report.describe().1 {
                 report.add(lines.next().expect(expected));
             }

@@ -6,7 +6,7 @@
 //! is meant to overlap them.
 //!
 //! In some systems, a removed node ends by itself. A node counts as removed from the request for its removal until its
-//! start as a new member, and the harness reports no death if it ends during this time.
+//! start as a new member, and the harness reports no unexpected exit if it ends during this time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -40,9 +40,9 @@ use nemesis::cluster::machine::{Machine, PrivateDirectory};
 mod audit;
 mod clients;
 mod crash_report;
-mod deaths;
 mod environment;
 mod errors;
+mod exits;
 mod failpoints;
 mod goroutines;
 mod machine;
@@ -54,7 +54,7 @@ mod stacks;
 mod states;
 mod steps;
 
-pub(crate) use deaths::Death;
+pub(crate) use exits::UnexpectedExit;
 pub(super) use spins::SpinWatch;
 pub(super) use stacks::Intrusion;
 
@@ -99,10 +99,10 @@ struct ClusterParts {
 /// What has happened to the nodes so far.
 #[derive(Default)]
 struct NodeStates {
-    /// Unexpected exits that were detected but not yet returned by [`RunningCluster::deaths`].
-    unreported: Vec<Death>,
+    /// Unexpected exits that were detected but not yet returned by [`RunningCluster::unexpected_exits`].
+    unreported: Vec<UnexpectedExit>,
     /// Unexpected exits during the boot, which the history does not contain yet.
-    boot_deaths: Vec<Death>,
+    boot_exits: Vec<UnexpectedExit>,
     /// The nodes that will be restarted as by a service manager, each with the time of its restart.
     restarts: BTreeMap<NodeId, Instant>,
     /// The nodes that have ended by themselves, and that no service manager restarts.

@@ -15,7 +15,7 @@ use nix::unistd::Pid;
 use parking_lot::Mutex;
 use systems::{MAIN_PROCESS, NodeSpec};
 
-use super::deaths::describe_status;
+use super::exits::describe_status;
 use super::{RunningCluster, RunningNode};
 use nemesis::cluster::machine::{Machine, run_as};
 use nemesis::net::TcpStacks;
@@ -55,7 +55,7 @@ impl Processes for RunningCluster {
         let mut machines = self.shared.machines.lock();
         let mut machine = machines.remove(&node).ok_or(ClusterError::Down(node))?;
         let os = |source| ClusterError::Os { action: "kill", node, source };
-        // If the node has ended by itself since the last check, report its death.
+        // If the node has ended by itself since the last check, report its unexpected exit.
         if self.has_ended(node, &mut machine).map_err(os)? {
             return Err(ClusterError::Down(node));
         }

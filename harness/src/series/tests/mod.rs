@@ -1,6 +1,6 @@
 //! A generated test of the path from the findings of runs to the exit status and the reports of their series.
 //!
-//! It draws a series that is green (exit status 0), adds one problem to one of its runs, and requires that the series is no
+//! It draws a series that is green (exit status 0), adds one signature to one of its runs, and requires that the series is no
 //! longer green and that every format names the addition. Only the runs themselves are made up.
 
 mod nights;
@@ -8,7 +8,7 @@ mod nights;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use checkers::finding::{Anomaly, AnomalyKind, Doubt, Opportunities};
+use checkers::finding::{Doubt, Opportunities, Violation, ViolationKind};
 use checkers::history::Header;
 use checkers::{Evidence, Finding, History, UnknownReason, Verdict};
 use rand::seq::IndexedRandom;
@@ -26,7 +26,7 @@ use crate::failures::{self, Saved};
 use crate::plan::Planner;
 use crate::plan::consent::Admitted;
 use crate::results::findings::SavedFindings;
-use crate::results::signature::{Problem, ProblemKind, Signature};
+use crate::results::signature::{Signature, SignatureKind, SystemSignature};
 use crate::spec::RunSpec;
 
 const RUNS: u64 = 6;
@@ -47,17 +47,17 @@ enum Interruption {
 struct GreenSeries {
     entry: SuiteEntry,
     /// A failure of the second run, which is allowed, expected, or accepted after the first night.
-    usual: Option<Problem>,
+    usual: Option<Signature>,
     shards: u64,
     interruption: Interruption,
 }
 
-fn draw(added: &Problem, rng: &mut Pcg64Mcg) -> GreenSeries {
+fn draw(added: &Signature, rng: &mut Pcg64Mcg) -> GreenSeries {
     // The usual failure is as similar to the addition as it can be, or anything else.
-    let mut usual = Problem { identity: "usual".to_owned(), ..added.clone() };
+    let mut usual = Signature { identity: "usual".to_owned(), ..added.clone() };
     if !usual.is_of_system() || rng.random() {
         let kinds = Vec::from_iter(violations().filter(|kind| *kind != added.kind));
-        usual = Problem {
+        usual = Signature {
             checker: CHECKERS.choose(rng).expect("a checker").to_string(),
             kind: *kinds.choose(rng).expect("a kind"),
             identity: added.identity.clone(),
@@ -89,29 +89,29 @@ fn draw(added: &Problem, rng: &mut Pcg64Mcg) -> GreenSeries {
     GreenSeries { entry, usual: has_usual.then_some(usual), shards: rng.random_range(1..=2), interruption }
 }
 
-fn violations() -> impl Iterator<Item = ProblemKind> {
-    AnomalyKind::ALL.iter().copied().filter(|kind| kind.is_violation()).map(ProblemKind::Violation)
+fn violations() -> impl Iterator<Item = SignatureKind> {
+    ViolationKind::ALL.iter().copied().filter(|kind| kind.is_violation()).map(SignatureKind::Violation)
 }
 
-/// Returns the findings of a run with these problems, as a series reads them from `findings.json`.
-fn findings(problems: &[(&Problem, &str)]) -> SavedFindings {
+/// Returns the findings of a run with these signatures, as a series reads them from `findings.json`.
+fn findings(signatures: &[(&Signature, &str)]) -> SavedFindings {
     let findings = CHECKERS.map(|checker| {
-        let mut anomalies = Vec::new();
+        let mut violations = Vec::new();
         let mut doubts = Vec::new();
-        for (problem, text) in problems.iter().filter(|(problem, _)| problem.checker == checker) {
-            let identity = problem.identity.clone();
-            match problem.kind {
-                ProblemKind::Violation(kind) => {
-                    let mut anomaly = Anomaly::new(kind, vec![text.to_string()], Vec::new());
-                    anomaly.identity = identity;
-                    anomalies.push(anomaly);
+        for (signature, text) in signatures.iter().filter(|(signature, _)| signature.checker == checker) {
+            let identity = signature.identity.clone();
+            match signature.kind {
+                SignatureKind::Violation(kind) => {
+                    let mut violation = Violation::new(kind, vec![text.to_string()], Vec::new());
+                    violation.identity = identity;
+                    violations.push(violation);
                 }
-                ProblemKind::Unknown(reason) => {
+                SignatureKind::Unknown(reason) => {
                     doubts.push(Doubt { reason, identity, text: text.to_string() });
                 }
             }
         }
-        Finding::new(Opportunities::new(1, ""), anomalies, "held").doubting(doubts).by(checker)
+        Finding::new(Opportunities::new(1, ""), violations, "held").doubting(doubts).by(checker)
     });
     let header = Header { origin_ns: 0, system: "mykv".into(), workload: "register".into(), seed: 0 };
     let evidence = Evidence::from(History::new(header, Vec::new()).expect("an empty history"));
@@ -121,31 +121,31 @@ fn findings(problems: &[(&Problem, &str)]) -> SavedFindings {
 impl GreenSeries {
     /// Returns the journal lines of one seed in all cases. Seed 0 does not exercise its scenario, and the last case gets the
     /// addition.
-    fn work(&self, date: &str, seed: u64, addition: Option<(u64, &Problem)>) -> Vec<JournalLine> {
-        let missed = Problem {
+    fn work(&self, date: &str, seed: u64, addition: Option<(u64, &Signature)>) -> Vec<JournalLine> {
+        let missed = Signature {
             checker: "coverage".to_owned(),
-            kind: ProblemKind::Unknown(UnknownReason::NotExercised),
+            kind: SignatureKind::Unknown(UnknownReason::NotExercised),
             identity: String::new(),
         };
         let cases = cases(std::slice::from_ref(&self.entry)).expect("a valid entry");
         let mut lines = Vec::new();
         for (position, case) in cases.iter().enumerate() {
             let usual = if seed == 0 { Some(&missed) } else { self.usual.as_ref().filter(|_| seed == 1) };
-            // A finding lists only ten anomalies of a kind.
-            let mut problems = Vec::from_iter(usual.map(|usual| (usual, "as usual"))).repeat(11);
+            // A finding lists only ten violations of a kind.
+            let mut signatures = Vec::from_iter(usual.map(|usual| (usual, "as usual"))).repeat(11);
             if let Some((at, added)) = addition
                 && at == seed
                 && position + 1 == cases.len()
             {
-                problems.push((added, ADDITION));
+                signatures.push((added, ADDITION));
             }
-            let found = findings(&problems);
-            let mut tally = Tally::of_run(case, seed, &found, true, &|problem| Signature {
+            let found = findings(&signatures);
+            let mut tally = Tally::of_run(case, seed, &found, true, &|signature| SystemSignature {
                 system: "mykv".to_owned(),
-                problem,
+                signature,
                 like: None,
             });
-            for group in tally.failures.iter().filter(|group| !group.signature.problem.is_noise()) {
+            for group in tally.failures.iter().filter(|group| !group.id.signature.is_noise()) {
                 let mut occurrence =
                     failures::tests::occurrence(date, &[&group.key().to_string()], &["kill"]);
                 occurrence.id += &case.name;
@@ -178,7 +178,7 @@ impl GreenSeries {
         &self,
         results: &Path,
         date: &str,
-        addition: Option<(u64, &Problem)>,
+        addition: Option<(u64, &Signature)>,
     ) -> (SeriesOutput, PathBuf) {
         let mut directories = Vec::new();
         for number in 1..=self.shards {
@@ -237,7 +237,7 @@ fn require(status: u8, (finished, directory): &(SeriesOutput, PathBuf), context:
 }
 
 #[test]
-fn no_series_stays_green_after_one_more_violation_or_death() {
+fn no_series_stays_green_after_one_more_violation_or_exit() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let results = scratch.path().join("results");
     let rng = &mut Pcg64Mcg::seed_from_u64(1);
@@ -245,8 +245,8 @@ fn no_series_stays_green_after_one_more_violation_or_death() {
     let reasons = reasons.chain([UnknownReason::UnexpectedExit; 10]);
     // A series treats all kinds of violations alike, so the gate takes a sample.
     let stride = if std::env::var_os("THOROUGH").is_some() { 1 } else { 8 };
-    for kind in violations().step_by(stride).chain(reasons.map(ProblemKind::Unknown)) {
-        let added = Problem {
+    for kind in violations().step_by(stride).chain(reasons.map(SignatureKind::Unknown)) {
+        let added = Signature {
             checker: CHECKERS.choose(rng).expect("a checker").to_string(),
             kind,
             identity: "added".to_owned(),
@@ -282,16 +282,16 @@ fn no_series_stays_green_after_one_more_violation_or_death() {
 #[test]
 fn only_a_case_with_finds_tolerates_what_resembles_one() {
     let kind = violations().next().expect("a kind");
-    let [known, other] = ["linearizable", "crashes"].map(|checker| Problem {
+    let [known, other] = ["linearizable", "crashes"].map(|checker| Signature {
         checker: checker.to_owned(),
         kind,
         identity: String::new(),
     });
     let found = findings(&[(&known, "known"), (&other, "other")]);
-    let sign = |problem| Signature {
+    let sign = |signature| SystemSignature {
         system: "mykv".to_owned(),
-        like: (problem == known).then(|| "etcd-lost-write".to_owned()),
-        problem,
+        like: (signature == known).then(|| "etcd-lost-write".to_owned()),
+        signature,
     };
     for (finds, tolerated) in [(None, 0), (Some(vec!["etcd-lost-write".to_owned()]), 1)] {
         let entry = SuiteEntry {
@@ -301,7 +301,7 @@ fn only_a_case_with_finds_tolerates_what_resembles_one() {
         };
         let tally = Tally::of_run(&cases(&[entry]).expect("a valid entry")[0], 1, &found, false, &sign);
         assert_eq!((tally.tolerated.len(), tally.failures.len()), (tolerated, 2 - tolerated));
-        assert!(tally.failures.iter().any(|group| group.signature.problem == other));
+        assert!(tally.failures.iter().any(|group| group.id.signature == other));
         assert_eq!(tally.covered.times(super::covered::Dimension::Violations, "etcd-lost-write"), 1);
     }
 }
@@ -310,10 +310,10 @@ fn only_a_case_with_finds_tolerates_what_resembles_one() {
 fn a_night_says_that_the_record_of_an_open_failure_is_lost() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let kind = violations().next().expect("a kind");
-    let problem = Problem { checker: "linearizable".to_owned(), kind, identity: String::new() };
+    let signature = Signature { checker: "linearizable".to_owned(), kind, identity: String::new() };
     let entry = SuiteEntry { name: "a".to_owned(), ..SuiteEntry::default() };
     let series = GreenSeries { entry, usual: None, shards: 1, interruption: Interruption::None };
-    series.night(scratch.path(), "2027-01-01", Some((1, &problem)));
+    series.night(scratch.path(), "2027-01-01", Some((1, &signature)));
     fs::remove_dir_all(scratch.path().join("suite/history/failures")).expect("the directory is ours");
     let (SeriesOutput { text, .. }, _) = series.night(scratch.path(), "2027-01-02", None);
     assert!(text.contains("part of the history is lost: a failure that was open on 2027-01-01"), "{text}");
@@ -324,9 +324,9 @@ fn noise_is_counted_and_fails_a_night_only_above_its_share() {
     use UnknownReason::{Incomplete, NotExercised, Overload, Undecided};
     for reason in [Incomplete, NotExercised, Overload, Undecided] {
         let scratch = tempfile::tempdir().expect("a temporary directory");
-        let noise = Problem {
+        let noise = Signature {
             checker: "coverage".to_owned(),
-            kind: ProblemKind::Unknown(reason),
+            kind: SignatureKind::Unknown(reason),
             identity: String::new(),
         };
         let entry = SuiteEntry { name: "a".to_owned(), ..SuiteEntry::default() };

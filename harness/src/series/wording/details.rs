@@ -135,10 +135,10 @@ impl SeriesSummary {
         items
     }
 
-    /// Describes a problem that is no failure: an allowed one, or noise.
+    /// Describes a signature that is no failure: an allowed one, or noise.
     fn group_item(&self, directory: &Path, group: &FailureGroup) -> Item {
-        let mut item = Item::new(group.signature.to_string(), vec![group.summary.clone()]);
-        item.example = examples::linked(directory, &group.signature.directory_name());
+        let mut item = Item::new(group.id.to_string(), vec![group.summary.clone()]);
+        item.example = examples::linked(directory, &group.id.directory_name());
         if let Some((name, seed)) = group.seeds.first() {
             let runs = count(group.cases.values().sum::<u64>() as usize, "run");
             item.lines.push(format!("in {runs} of {name}, such as seed {seed}"));
@@ -197,7 +197,7 @@ impl SeriesSummary {
                 cells.push(median(&values.collect::<Vec<_>>()).map_or("–".to_owned(), interval));
             }
             let violations = failures.iter().chain(tolerated).filter(|group| group.is_violation());
-            let checkers = BTreeSet::from_iter(violations.map(|group| &*group.signature.problem.checker));
+            let checkers = BTreeSet::from_iter(violations.map(|group| &*group.id.signature.checker));
             cells.push(Vec::from_iter(checkers).join(", "));
             (case.has_verdict().then(|| case.outcome.verdict()), cells)
         };

@@ -254,7 +254,7 @@ impl CaseResult {
     fn reasons(&self) -> Vec<String> {
         let tally = &self.tally;
         let mut lines = Vec::from_iter(
-            tally.doubts().map(|group| format!("{}: {}", group.signature.problem.phrase(), group.summary)),
+            tally.doubts().map(|group| format!("{}: {}", group.id.signature.phrase(), group.summary)),
         );
         for line in tally.search.broken_actions() {
             lines.push(format!("{line}; either the system or this action in its description is broken"));

@@ -99,7 +99,7 @@ impl SeriesSummary {
         let allowed =
             self.cases.iter().filter(|case| !is_expecting(case)).flat_map(|case| &case.tally.tolerated);
         let allowed = BTreeSet::from_iter(
-            allowed.filter(|group| group.is_violation()).map(|group| group.signature.problem.phrase()),
+            allowed.filter(|group| group.is_violation()).map(|group| group.id.signature.phrase()),
         );
         lines.extend(allowed.first().map(|first| {
             format!("{} of violation that the suite allows, such as {first}", count(allowed.len(), "kind"))

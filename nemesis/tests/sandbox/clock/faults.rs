@@ -34,7 +34,7 @@ tests!(
     pause_and_clock_faults_can_overlap,
     the_final_heal_restores_every_clock,
     without_clocks_the_fault_is_refused,
-    the_death_of_the_harness_ends_its_traced_processes,
+    the_loss_of_the_harness_ends_its_traced_processes,
 );
 
 /// What goes wrong in a [`TestCluster`], although it reports success.
@@ -369,7 +369,7 @@ pub(crate) fn killed_harness() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn the_death_of_the_harness_ends_its_traced_processes() {
+fn the_loss_of_the_harness_ends_its_traced_processes() {
     let mut harness = again(KILLED_HARNESS).stdout(Stdio::piped()).spawn().expect("it starts");
     let lines = BufReader::new(harness.stdout.take().expect("a pipe")).lines();
     let lines = lines.map(|line| line.expect("text")).take_while(|line| line != "up");

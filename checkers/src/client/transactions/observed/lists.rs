@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use rustc_hash::FxHashSet;
 
 use super::{
-    Observations, ReadAnomaly, ReadAnomalyKind, ReadRules, TxnWrite, Version, VersionId, VersionRead, Writes,
+    Observations, ReadRules, ReadViolation, ReadViolationKind, TxnWrite, Version, VersionId, VersionRead,
+    Writes,
 };
 use crate::client::transactions::transaction::{Key, TransactionId, Transactions, TxnMicroOp, Value};
 
@@ -91,8 +92,8 @@ impl<'a> Lists<'a> {
                         elements.into()
                     };
                     let mut internal = |value, expected| {
-                        self.observed.anomalies.push(ReadAnomaly {
-                            kind: ReadAnomalyKind::Internal,
+                        self.observed.violations.push(ReadViolation {
+                            kind: ReadViolationKind::Internal,
                             reader,
                             other: None,
                             key: *key,
@@ -139,9 +140,9 @@ impl<'a> Lists<'a> {
         // Of several results with the maximum length, take the first one, so that the text is deterministic.
         let longest = reads.iter().rev().max_by_key(|read| read.seen.len());
         let longest = longest.expect("a list is here because it was read");
-        let before = self.observed.anomalies.len();
+        let before = self.observed.violations.len();
         self.judge_elements(key, longest);
-        let is_clean = self.observed.anomalies.len() == before;
+        let is_clean = self.observed.violations.len() == before;
         let writers: Option<Vec<TxnWrite>> =
             longest.seen.iter().map(|&element| self.writer(key, element)).collect();
         let mut agree = longest.seen.iter().collect::<FxHashSet<_>>().len() == longest.seen.len();
@@ -157,7 +158,7 @@ impl<'a> Lists<'a> {
                 agree = false;
                 let differing = read.seen.iter().zip(longest.seen.iter()).find(|(a, b)| a != b);
                 self.report(
-                    ReadAnomalyKind::IncompatibleOrder,
+                    ReadViolationKind::IncompatibleOrder,
                     key,
                     read,
                     differing.map(|(a, _)| *a),
@@ -193,7 +194,7 @@ impl<'a> Lists<'a> {
 
     /// Checks all elements in the result of a read.
     fn judge_elements(&mut self, key: Key, read: &ListRead<'_>) {
-        use ReadAnomalyKind as Kind;
+        use ReadViolationKind as Kind;
         let mut once = FxHashSet::default();
         for (position, &value) in read.seen.iter().enumerate() {
             let writer = self.writer(key, value);
@@ -225,7 +226,7 @@ impl<'a> Lists<'a> {
                 && *appended_to == key
                 && others.contains(value)
             {
-                self.report(ReadAnomalyKind::FutureRead, key, read, Some(*value), None, Vec::new());
+                self.report(ReadViolationKind::FutureRead, key, read, Some(*value), None, Vec::new());
             }
         }
         if let Some(last) = read.external.checked_sub(1) {
@@ -236,7 +237,7 @@ impl<'a> Lists<'a> {
     /// Reports a read that returned an intermediate state of the transaction that appended the last element.
     fn judge_last(&mut self, key: Key, read: &ListRead<'_>, last: TxnWrite) {
         if !self.rules.dirty && !last.is_last && !last.aborted && last.transaction != read.reader {
-            let (kind, other) = (ReadAnomalyKind::IntermediateRead, Some(last.transaction));
+            let (kind, other) = (ReadViolationKind::IntermediateRead, Some(last.transaction));
             self.report(kind, key, read, Some(last.value), other, Vec::new());
         }
     }
@@ -254,7 +255,7 @@ impl<'a> Lists<'a> {
             let own = appends(self.transactions, writer, key);
             if !own.starts_with(&shown) {
                 in_order = false;
-                self.report(ReadAnomalyKind::Reordered, key, longest, None, Some(writer), own);
+                self.report(ReadViolationKind::Reordered, key, longest, None, Some(writer), own);
             }
         }
         in_order
@@ -262,10 +263,10 @@ impl<'a> Lists<'a> {
 
     /// Adds the appends that took effect but whose elements no read returned.
     fn add_unseen(&mut self, judged: &FxHashSet<Key>, repeated: &FxHashSet<Key>) {
-        let Observations { versions, keys, took_effect, anomalies, .. } = &mut *self.observed;
+        let Observations { versions, keys, took_effect, violations, .. } = &mut *self.observed;
         let seen: FxHashSet<(Key, Value)> =
             versions.iter().map(|version| (version.key, version.value)).collect();
-        let mut contradictory: FxHashSet<Key> = anomalies.iter().map(|anomaly| anomaly.key).collect();
+        let mut contradictory: FxHashSet<Key> = violations.iter().map(|violation| violation.key).collect();
         contradictory.retain(|key| !judged.contains(key));
         for (writer, transaction) in self.transactions.list.iter().enumerate() {
             if !took_effect[writer] {
@@ -285,7 +286,7 @@ impl<'a> Lists<'a> {
 
     fn report(
         &mut self,
-        kind: ReadAnomalyKind,
+        kind: ReadViolationKind,
         key: Key,
         read: &ListRead<'_>,
         value: Option<Value>,
@@ -294,7 +295,7 @@ impl<'a> Lists<'a> {
     ) {
         let seen = read.seen.to_vec();
         let reader = read.reader;
-        self.observed.anomalies.push(ReadAnomaly { kind, reader, other, key, seen, value, expected });
+        self.observed.violations.push(ReadViolation { kind, reader, other, key, seen, value, expected });
     }
 }
 

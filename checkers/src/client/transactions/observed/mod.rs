@@ -24,8 +24,8 @@ pub(super) struct Observations {
     /// For each transaction, whether it committed or a read returned one of its elements. Other transactions with an unknown
     /// outcome are left out: without them, there are fewer dependencies.
     pub(super) took_effect: Vec<bool>,
-    /// Anomalies that the results of reads prove without a cycle of transactions.
-    pub(super) anomalies: Vec<ReadAnomaly>,
+    /// Violations that the results of reads prove without a cycle of transactions.
+    pub(super) violations: Vec<ReadViolation>,
     /// Elements that were appended to the same list more than once. The order of a list with repeated elements is
     /// unknown, so the list is left out.
     pub(super) repeated: Vec<(Key, Value)>,
@@ -61,11 +61,11 @@ pub(super) struct VersionRead {
 
 /// A result of a read that no order of the transactions can explain.
 #[derive(Clone, Debug)]
-pub(super) struct ReadAnomaly {
-    pub(super) kind: ReadAnomalyKind,
+pub(super) struct ReadViolation {
+    pub(super) kind: ReadViolationKind,
     /// The transaction that contains the read.
     pub(super) reader: TransactionId,
-    /// The other transaction that the anomaly concerns, if there is one.
+    /// The other transaction that the violation concerns, if there is one.
     pub(super) other: Option<TransactionId>,
     pub(super) key: Key,
     pub(super) seen: Vec<Value>,
@@ -75,9 +75,9 @@ pub(super) struct ReadAnomaly {
     pub(super) expected: Vec<Value>,
 }
 
-/// The kinds of read anomalies, the most obvious first.
+/// The kinds of read violations, the most obvious first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum ReadAnomalyKind {
+pub(super) enum ReadViolationKind {
     /// A read returned a value that no transaction wrote.
     FromNowhere,
     /// A read returned an element twice.
@@ -108,7 +108,7 @@ impl Observations {
         let rules = ReadRules::of(isolation);
         lists::observe(&mut observed, transactions, &writes, rules);
         observed.reads.sort_by_key(|read| (read.reader, read.micro_op));
-        observed.anomalies.sort_by_key(|anomaly| (anomaly.kind, anomaly.reader));
+        observed.violations.sort_by_key(|violation| (violation.kind, violation.reader));
         observed
     }
 

@@ -11,7 +11,7 @@ use raft_kv::trace::TraceEvent;
 
 use super::network::Node;
 
-/// The outputs seen so far, and the anomalies found in them.
+/// The outputs seen so far, and the violations found in them.
 #[derive(Debug, Default)]
 pub(crate) struct SafetyMonitor {
     leaders: BTreeMap<Term, NodeId>,
@@ -23,8 +23,8 @@ pub(crate) struct SafetyMonitor {
     answered: BTreeSet<String>,
     /// For each read, the writes that were acknowledged before the read started.
     reads: BTreeMap<RequestId, BTreeSet<String>>,
-    anomalies: Vec<String>,
-    /// The kinds of all anomalies so far.
+    violations: Vec<String>,
+    /// The kinds of all violations so far.
     pub(crate) kinds: BTreeSet<&'static str>,
 }
 
@@ -44,13 +44,13 @@ impl SafetyMonitor {
         self.answered.insert(command.to_owned());
     }
 
-    pub(crate) fn take_anomalies(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.anomalies)
+    pub(crate) fn take_violations(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.violations)
     }
 
-    fn anomaly(&mut self, kind: &'static str, what: &str) {
+    fn violation(&mut self, kind: &'static str, what: &str) {
         self.kinds.insert(kind);
-        self.anomalies.push(format!("{kind}: {what}"));
+        self.violations.push(format!("{kind}: {what}"));
     }
 
     /// Checks an output after the node has carried it out.
@@ -59,7 +59,7 @@ impl SafetyMonitor {
             Output::Trace(TraceEvent::Role { role: Role::Leader, term }) => {
                 let other = *self.leaders.entry(*term).or_insert(id);
                 if other != id {
-                    self.anomaly("election-safety", &format!("n{other} and n{id} lead term {term}"));
+                    self.violation("election-safety", &format!("n{other} and n{id} lead term {term}"));
                 }
                 self.leader_has_all(id, node.raft.as_ref().expect("it has just stepped"));
             }
@@ -68,13 +68,13 @@ impl SafetyMonitor {
                 let other = *self.votes.entry((id, *term)).or_insert(candidate);
                 if other != candidate {
                     let what = format!("n{id} votes for n{other} and n{candidate} in term {term}");
-                    self.anomaly("durable-votes", &what);
+                    self.violation("durable-votes", &what);
                 }
             }
             Output::Trace(TraceEvent::Term { term }) => {
                 let before = self.terms.insert(id, *term).unwrap_or(0);
                 if before > *term {
-                    self.anomaly("terms", &format!("n{id} goes back from term {before} to {term}"));
+                    self.violation("terms", &format!("n{id} goes back from term {before} to {term}"));
                 }
             }
             Output::Apply(entries) => {
@@ -84,7 +84,7 @@ impl SafetyMonitor {
                     if other != entry {
                         let (other, here) = (name(other), name(entry));
                         let what = format!("n{id} applies {here} where another applied {other}");
-                        self.anomaly("state-machine-safety", &what);
+                        self.violation("state-machine-safety", &what);
                     }
                 }
             }
@@ -97,7 +97,7 @@ impl SafetyMonitor {
                 let known = self.reads.get(request).expect("a read is served after it began");
                 let missing: Vec<_> = known.difference(&seen).cloned().collect();
                 if !missing.is_empty() {
-                    self.anomaly("linearizable", &format!("a read at n{id} misses {}", missing.join(" ")));
+                    self.violation("linearizable", &format!("a read at n{id} misses {}", missing.join(" ")));
                 }
             }
             Output::Trace(_)
@@ -119,7 +119,7 @@ impl SafetyMonitor {
             self.applied.range(first..).map(|(index, entry)| (*index, entry.clone())).collect::<Vec<_>>()
         {
             if log.iter().find(|own| own.index == index) != Some(&entry) {
-                self.anomaly("leader-completeness", &format!("n{id} leads without {}", name(&entry)));
+                self.violation("leader-completeness", &format!("n{id} leads without {}", name(&entry)));
                 return;
             }
         }
@@ -129,7 +129,7 @@ impl SafetyMonitor {
     fn state_moves(&mut self, id: NodeId, to: Index) {
         let before = self.states.insert(id, to).unwrap_or(0);
         if to <= before {
-            self.anomaly(
+            self.violation(
                 "state-machine-safety",
                 &format!("the state of n{id} goes back from {before} to {to}"),
             );
@@ -142,7 +142,7 @@ impl SafetyMonitor {
             Payload::Command { command, .. } => Some(String::from_utf8_lossy(command).into_owned()),
         });
         if !commands.take(state.len()).eq(state.iter().cloned()) {
-            self.anomaly("state-machine-safety", &format!("n{id} restores a state that no node had"));
+            self.violation("state-machine-safety", &format!("n{id} restores a state that no node had"));
         }
     }
 
@@ -158,7 +158,7 @@ impl SafetyMonitor {
                 let Some(last) = common.iter().rposition(|(one, two)| one.term == two.term) else { continue };
                 if let Some((one, two)) = common[..=last].iter().find(|(one, two)| one != two) {
                     let what = format!("n{left} has {} and n{right} has {}", name(one), name(two));
-                    self.anomaly("log-matching", &format!("{what} before an entry that both have"));
+                    self.violation("log-matching", &format!("{what} before an entry that both have"));
                 }
             }
         }

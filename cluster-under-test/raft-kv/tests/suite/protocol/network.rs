@@ -26,7 +26,7 @@ pub(crate) enum Event {
     /// A message was lost.
     Lost(Envelope),
     /// A violation of Raft's guarantees.
-    Anomaly(String),
+    Violation(String),
 }
 
 /// One node.
@@ -273,7 +273,7 @@ impl Network {
                     self.events.push(Event::Answer { node: id, term, command });
                 }
             }
-            self.events.extend(self.monitor.take_anomalies().into_iter().map(Event::Anomaly));
+            self.events.extend(self.monitor.take_violations().into_iter().map(Event::Violation));
         }
     }
 }

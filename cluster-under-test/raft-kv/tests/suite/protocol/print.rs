@@ -52,7 +52,7 @@ impl Printer {
                     self.lost.insert(line.clone()).then_some(line)
                 }
             },
-            Event::Anomaly(what) => Some(format!("ANOMALY {what}")),
+            Event::Violation(what) => Some(format!("VIOLATION {what}")),
         }
     }
 

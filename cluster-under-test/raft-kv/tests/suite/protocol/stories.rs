@@ -275,7 +275,7 @@ fn run_command(
         "state" => return Ok(network.nodes.values().map(state_line).collect()),
         "compare" => {
             network.monitor.compare_logs(network.nodes.values());
-            network.events.extend(network.monitor.take_anomalies().into_iter().map(Event::Anomaly));
+            network.events.extend(network.monitor.take_violations().into_iter().map(Event::Violation));
         }
         unknown => return Err(format!("there is no command {unknown}").into()),
     }

@@ -1,4 +1,4 @@
-//! Detects unexpected exits of nodes (a [`Death`]), records them, and decides whether each was a crash.
+//! Detects unexpected exits of nodes (a [`UnexpectedExit`]), records them, and decides whether each was a crash.
 //!
 //! Not every exit is a bug: a node may stop deliberately after a disk error, after its removal from the cluster, or because its
 //! clock is skewed. So this module combines the exit status with the end of the log and with the faults on the node.
@@ -54,7 +54,7 @@ const FROM_RELAY: &str = ", perhaps because of the relay (repeat the run with na
 
 /// The end of a node that was not killed by the harness.
 #[derive(Clone, Debug)]
-pub(crate) struct Death {
+pub(crate) struct UnexpectedExit {
     /// The node that ended.
     pub node: NodeId,
     /// The exit status as text, such as `signal 9 (SIGKILL)`.
@@ -77,7 +77,7 @@ pub(crate) struct Death {
 impl RunningCluster {
     /// Returns the nodes that ended by themselves since the last call. If a system normally runs under a service
     /// manager, this function also restarts ended nodes after a short delay.
-    pub(crate) fn deaths(&self) -> Vec<Death> {
+    pub(crate) fn unexpected_exits(&self) -> Vec<UnexpectedExit> {
         self.reap();
         let due = self.states().restarts.extract_if(.., |_, at| *at <= Instant::now()).collect::<Vec<_>>();
         due.into_iter().for_each(|(node, _)| self.restart(node));
@@ -92,24 +92,25 @@ impl RunningCluster {
         }
     }
 
-    /// Like [`deaths`](Self::deaths), before the history is recorded. The deaths are kept, so that the supervisor records them.
-    pub(crate) fn deaths_while_booting(&self) -> Vec<Death> {
-        let deaths = self.deaths();
-        let kept = deaths.iter().map(|death| Death { intent: Some(ExitIntent::Booting), ..death.clone() });
-        self.states().boot_deaths.extend(kept);
-        deaths
+    /// Like [`unexpected_exits`](Self::unexpected_exits), before the history is recorded. The unexpected exits are kept, so that the supervisor records them.
+    pub(crate) fn exits_while_booting(&self) -> Vec<UnexpectedExit> {
+        let exits = self.unexpected_exits();
+        let kept =
+            exits.iter().map(|exit| UnexpectedExit { intent: Some(ExitIntent::Booting), ..exit.clone() });
+        self.states().boot_exits.extend(kept);
+        exits
     }
 
     /// Records the exits and errors of the nodes after a failed boot. Nothing has shown that the description is correct, so a
     /// node that only refuses to start does not count as a crash.
     pub(crate) fn record_failed_boot(&self, recorder: Arc<Recorder>) -> Result<()> {
-        self.deaths_while_booting();
+        self.exits_while_booting();
         // Stop all nodes now. A later exit would be recorded like that of a node which had booted.
         self.states().restarts.clear();
         self.stop_all();
-        for death in &mut self.states().boot_deaths {
-            death.crash &= !death.may_be_refusal;
-            death.intent = None;
+        for exit in &mut self.states().boot_exits {
+            exit.crash &= !exit.may_be_refusal;
+            exit.intent = None;
         }
         // A supervisor checks the nodes when it is dropped.
         self.supervise(recorder).map(drop)
@@ -118,7 +119,7 @@ impl RunningCluster {
     /// Returns whether any node has ended or logged a panic during the boot.
     pub(crate) fn has_failed_while_booting(&self) -> bool {
         let has_panicked = |node| self.errors(node, true).has_unreported_panic();
-        self.node_ids().into_iter().any(has_panicked) || !self.states().boot_deaths.is_empty()
+        self.node_ids().into_iter().any(has_panicked) || !self.states().boot_exits.is_empty()
     }
 
     /// The nodes that have ended by themselves and stay down, so that no wait for them can succeed.
@@ -145,7 +146,7 @@ impl RunningCluster {
     }
 
     /// Handles a node that ended although the harness did not kill it. An exit at an armed failpoint belongs to its fault.
-    /// So does an orderly end after SIGTERM. Any other end is recorded as a death.
+    /// So does an orderly end after SIGTERM. Any other end is recorded as an unexpected exit.
     pub(super) fn ended_by_itself(&self, node: NodeId, end: NodeEnd) {
         let _span = tracing::info_span!("node", %node).entered();
         let NodeEnd { status, in_background, was_stopped } = end;
@@ -207,7 +208,7 @@ impl RunningCluster {
         if let Some(reason) = &lack {
             status_seen += &format!(", {reason}, which is no bug of the system");
         }
-        let death = Death {
+        let exit = UnexpectedExit {
             node,
             status: status_seen,
             crash: crash && !may_be_ours && lack.is_none(),
@@ -217,7 +218,7 @@ impl RunningCluster {
             cause,
             log,
         };
-        self.states().unreported.push(death);
+        self.states().unreported.push(exit);
     }
 
     /// A signal can interrupt a call that waits for the relay, such as `bind`, which never happens on a real machine.
@@ -261,12 +262,20 @@ impl RunningCluster {
             for node in cluster.node_ids() {
                 cluster.record_errors(node, &recorder, is_last);
             }
-            let earlier = std::mem::take(&mut cluster.states().boot_deaths);
-            for Death { node, status, crash, cause, intent, after_disk_error, log, .. } in
-                earlier.into_iter().chain(cluster.deaths())
+            let earlier = std::mem::take(&mut cluster.states().boot_exits);
+            for UnexpectedExit { node, status, crash, cause, intent, after_disk_error, log, .. } in
+                earlier.into_iter().chain(cluster.unexpected_exits())
             {
                 tracing::warn!(%node, status, "node died by itself");
-                recorder.record(|time| Event::Death { time, node, status, crash, cause, intent, log });
+                recorder.record(|time| Event::UnexpectedExit {
+                    time,
+                    node,
+                    status,
+                    crash,
+                    cause,
+                    intent,
+                    log,
+                });
                 if after_disk_error {
                     stopped.push(node);
                 }
@@ -299,7 +308,7 @@ impl RunningCluster {
             if panic && self.may_be_from_relay(&text) {
                 // A part of the node has ended, so the run is neither valid nor a proof of a crash.
                 let status = format!("a panic of one of its threads or processes{FROM_RELAY}");
-                recorder.record(|time| Event::Death {
+                recorder.record(|time| Event::UnexpectedExit {
                     time,
                     node,
                     status,
