@@ -23,6 +23,7 @@ pub mod consent;
 mod context;
 mod endings;
 mod expectations;
+mod format_2;
 mod machine;
 mod maintenance;
 mod options;
@@ -67,7 +68,7 @@ use crate::spec::{Mode, RunSpec};
 use crate::workload::{self, TimeoutPolicy, Workload};
 
 /// The version of the format of plans.
-pub(crate) const FORMAT: u32 = 2;
+pub(crate) const FORMAT: u32 = 3;
 
 /// An estimate of the real time that injecting and healing one fault takes.
 const INJECTION_TIME: Duration = Duration::from_millis(100);
@@ -201,6 +202,11 @@ impl Plan {
     pub(crate) fn parse(text: &str, path: &Path) -> Result<Self> {
         let not_a_plan = |error| Error::usage(format!("{}: not a plan: {error}", path.display()));
         let fields: serde_json::Value = serde_json::from_str(text).map_err(not_a_plan)?;
+        if fields["format"] == 2
+            && let Some(converted) = format_2::convert(fields.clone())
+        {
+            return Self::parse(&converted.to_string(), path);
+        }
         if let Some(format) = fields.get("format").filter(|format| **format != FORMAT) {
             return Err(Error::usage(format!(
                 "{}: unknown format {format}; this version of harness reads format {FORMAT}",

@@ -94,7 +94,7 @@ fn a_history_without_a_usable_plan_is_judged_but_not_run() {
     let checkout = Checkout::new();
     checkout.simulate(0, "--rate 10 --faults none --time-limit 2");
     let later =
-        checkout.edited("results/latest/history.jsonl", r#""plan":{"format":2"#, r#""plan":{"format":99"#);
+        checkout.edited("results/latest/history.jsonl", r#""plan":{"format":3"#, r#""plan":{"format":99"#);
     checkout.write("history.jsonl", &later);
     assert_contains(&checkout.run(0, "check history.jsonl"), &["unknown format 99", "judged without a plan"]);
     assert_contains(&checkout.run(254, "replay history.jsonl"), &["has no plan", "plan.json"]);

@@ -270,7 +270,14 @@ fn read_fault(line: &Line<'_>, time: Time) -> Result<Event, Malformed> {
     if began > time {
         return Err(line.malformed("began", format!("{began} is after the event's own time, {time}")));
     }
-    let (injection, effect) = (line.optional("injection")?, line.field("effect")?);
+    let injection = line.optional("injection")?;
+    let mut effect: Box<super::FaultEffect> = line.field("effect")?;
+    // Earlier records imply these two effects by the name of the fault.
+    match String::as_str(&fault) {
+        "hold" if effect.driven.is_empty() => effect.driven.clone_from(&effect.skewed),
+        "bit-flip" if effect.corrupted.is_empty() => effect.corrupted.clone_from(&effect.faulty_disk),
+        _ => {}
+    }
     Ok(Event::Fault { time, began, injection, fault, action, nodes, receipt, effect })
 }
 

@@ -66,22 +66,7 @@ pub struct DescriptionFile {
     /// this file. The path of a bundled description is relative to `bundled/`.
     pub path: PathBuf,
     /// The contents of the file.
-    #[serde(deserialize_with = "without_nulls")]
     pub description: Description,
-}
-
-/// Reads the copy of a description in a plan. TOML has no null, so a field that is null there was not in the file. It must not make
-/// the record unreadable for a build that does not know this field.
-fn without_nulls<'de, D: serde::Deserializer<'de>>(input: D) -> std::result::Result<Description, D::Error> {
-    fn remove_nulls(value: &mut serde_json::Value) {
-        if let Some(fields) = value.as_object_mut() {
-            fields.retain(|_, field| !field.is_null());
-            fields.values_mut().for_each(remove_nulls);
-        }
-    }
-    let mut recorded = serde_json::Value::deserialize(input)?;
-    remove_nulls(&mut recorded);
-    Description::deserialize(recorded).map_err(serde::de::Error::custom)
 }
 
 /// The description of a system.
