@@ -157,7 +157,7 @@ const CALLS: &[Call] = &[
 /// contain.
 #[rustfmt::skip]
 const PLANS: &[(&str, &str, &str)] = &[
-    ("/format", "3", "format"),
+    ("/format", "99", "format"),
     ("/system", r#""../up""#, "no system"),
     ("/system", r#""raft-kv\u001b[2J""#, "\\u001b[2J"),
     ("/workload", r#""../../up""#, "no workload"),
