@@ -29,7 +29,9 @@ pub(super) fn run(args: &CleanArgs) -> Result<ExitCode> {
     }
     let runs = count(deleted.len(), "run");
     let what = if args.dry_run { "would be deleted" } else { "deleted" };
-    text.push_str(&format!("  {runs} {what}; saved failures and runs without a verdict are kept\n"));
+    text.push_str(&format!(
+        "  {runs} {what}; copies from `report --save` and runs without a verdict are kept\n"
+    ));
     super::print(&text)?;
     Ok(ExitCode::SUCCESS)
 }

@@ -125,7 +125,7 @@ impl Driver {
         end_of_clients.request();
         clients.join_all().await;
         drop(outages);
-        if let Some(error) = self.generators[MAIN].lock().failure() {
+        if let Some(error) = self.generators[MAIN].lock().error() {
             return Err(error.clone());
         }
         if stop.requested() {
@@ -389,7 +389,7 @@ impl Driver {
         loop {
             let mut generator = self.generators[workload].lock();
             let op = generator.next(slot, rng);
-            if generator.failure().is_some() {
+            if generator.error().is_some() {
                 self.stop.request();
             }
             if self.cluster.system().supports(op.kind()) {

@@ -181,7 +181,7 @@ impl Generator for Custom {
         self.latest_read.clone().expect("the first operation is a read")
     }
 
-    fn failure(&self) -> Option<&Error> {
+    fn error(&self) -> Option<&Error> {
         self.failure.as_ref()
     }
 

@@ -90,9 +90,9 @@ pub struct Workload {
     pub operation_kinds: &'static [OpKind],
     /// The default load of the workload. `None` if the general defaults are suitable.
     pub(crate) load: Option<Load>,
-    /// How updates of the workload use leases. `None` if the workload does not use leases.
+    /// How updates of the workload use a client's lock that expires with a lease. `None` if the workload does not use leases.
     pub(crate) lease: Option<Lease>,
-    /// The condition under which updates of the workload take effect.
+    /// The condition under which updates of the workload take effect, such as that the key is unchanged since it was read.
     pub(crate) guard: Guard,
     /// The default of `--consistency`.
     pub(crate) consistency: Consistency,
@@ -113,31 +113,31 @@ impl Workload {
         self.lease.is_some() || self.object == Object::Lease
     }
 
-    /// Whether its clients keep no state at a node, and no timer of their own.
+    /// Whether its clients keep no state at a node, and no timer of their own, and use the general load.
     pub(crate) fn is_plain(&self) -> bool {
         let has_state = |kind: &OpKind| matches!(kind, OpKind::Acquire | OpKind::Campaign | OpKind::Watch);
         self.lease.is_none() && self.load.is_none() && !self.operation_kinds.iter().any(has_state)
     }
 }
 
-/// What a client does when its node does not answer, in a run with a short timeout.
+/// What a client does when its node does not answer, in a run with a second, shorter `--operation-timeout`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeoutPolicy {
     /// It waits for the usual timeout, and so sees what an old leader answers in the end.
     Waits,
     /// It sends a new request after the short timeout, so that an old leader is asked for what its successor has written.
     AsksAgain,
-    /// It also moves to the next node, so that a successor gets requests.
+    /// After any unsuccessful operation, it also moves to the next node, so that a successor gets requests.
     Leaves,
 }
 
 impl TimeoutPolicy {
-    /// Whether each node has a client with each policy. With fewer, all its writers wait for the long timeout.
+    /// Whether each node has a client with each policy. With fewer, all writers of some node wait for the long timeout.
     pub(crate) fn are_all_used(concurrency: u32, nodes: u16) -> bool {
         concurrency >= 3 * u32::from(nodes)
     }
 
-    /// The patience of the client with this number. The first three clients of each node differ.
+    /// The policy of the client with this number. The first three clients of each node differ.
     pub fn of(number: u32, nodes: usize) -> Self {
         [Self::Waits, Self::AsksAgain, Self::Leaves, Self::AsksAgain, Self::AsksAgain]
             [number as usize / nodes % 5]
@@ -158,7 +158,7 @@ pub(crate) struct Load {
     pub time_limit_s: u64,
 }
 
-/// A slot for one client process at one node. If the outcome of an operation is unknown, a new process replaces the
+/// A slot for one client process (as in Jepsen, not of the OS) at a time. If the outcome of an operation is unknown, a new process replaces the
 /// process that sent the operation, and uses the same slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientSlot {
@@ -196,7 +196,7 @@ pub(crate) enum Part {
     Reader,
 }
 
-/// The operations with which a client checks whether its node serves requests. All these operations belong to the
+/// A *probe*: the operations with which a client checks whether its node serves requests. All these operations belong to the
 /// workload, because the client might not support other operations. The run must not use the key.
 pub(crate) fn probe(workload: &Workload, key: &str) -> Vec<Op> {
     let key = || key.to_owned();
@@ -243,12 +243,13 @@ pub(crate) fn operation_kinds(workload: &Workload, system: &System) -> Result<Ve
     }))
 }
 
-/// The workloads that the clients of a system support.
+/// The workloads that the clients of a system support without additional features.
 pub(crate) fn known_to(system: &System) -> impl Iterator<Item = &'static Workload> {
     WORKLOADS.iter().copied().filter(|workload| {
         // Exclude workloads with leases or with other guards, because they need additional features of the system.
-        let is_plain = workload.lease.is_none() && workload.guard == Guard::Revision;
-        is_plain && workload.operation_kinds.iter().all(|&kind| kind == OpKind::Cas || system.supports(kind))
+        let needs_no_features = workload.lease.is_none() && workload.guard == Guard::Revision;
+        needs_no_features
+            && workload.operation_kinds.iter().all(|&kind| kind == OpKind::Cas || system.supports(kind))
     })
 }
 
@@ -293,7 +294,7 @@ pub trait Generator: Send {
         Ok(())
     }
     /// Why that program has stopped working. The run must then end, because only reads are left.
-    fn failure(&self) -> Option<&Error> {
+    fn error(&self) -> Option<&Error> {
         None
     }
     /// The next operation of the process in this slot. Random choices come from `rng`.
@@ -301,7 +302,7 @@ pub trait Generator: Send {
     /// Receives the result of an operation. Later operations may depend on this result.
     fn completed(&mut self, _slot: ClientSlot, _op: &Op, _completion: &Completion) {}
     /// An additional pause before the next operation, during which the process sends nothing, not even heartbeats for
-    /// its session.
+    /// its session at the node, which may then expire.
     fn silence(&self, _slot: ClientSlot) -> Duration {
         Duration::ZERO
     }
@@ -316,7 +317,7 @@ pub trait Generator: Send {
         Vec::new()
     }
     /// A further final read, if the results so far lack data that the system may return late. The caller repeats this
-    /// call at most until the recovery limit.
+    /// call at most until `--recovery-limit`.
     fn pending_read(&self) -> Option<Op> {
         None
     }

@@ -24,13 +24,14 @@ pub(crate) fn serve(listener: CallListener, root: PathBuf) {
 
 fn perform(root: &Path, call: &SystemCall) -> io::Result<CallAnswer> {
     let is_syncfs = call.number == libc::SYS_syncfs;
-    // Without its own `/proc`, the sandbox cannot tell the file. Otherwise, the descriptor is invalid.
+    // Without its own `/proc`, the sandbox cannot tell the file. With it, an error means that the descriptor is invalid.
     let is_own_proc = || {
         std::fs::read_link("/proc/self").is_ok_and(|pid| pid == Path::new(&std::process::id().to_string()))
     };
     if is_syncfs && call.file().map_or(is_own_proc(), |file| !file.starts_with(root)) {
         return Ok(CallAnswer::Continue);
     }
+    // A child process syncs, because the harness must not access its own mount.
     match probe::sync_all(root) {
         Err(error) if is_syncfs => Err(error),
         _ => Ok(CallAnswer::Return(0)),

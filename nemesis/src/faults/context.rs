@@ -17,7 +17,7 @@ pub(super) struct FaultContext<'a> {
     pub(super) proof: ReceiptBuilder,
 }
 
-/// The evidence collected so far. A fault counts as installed only if all required evidence was found.
+/// The evidence collected so far. An injection or heal counts as effective only if all required evidence was found.
 #[derive(Debug, Default)]
 pub(super) struct ReceiptBuilder {
     evidence: Vec<Observation>,
@@ -33,7 +33,7 @@ impl ReceiptBuilder {
     }
 
     /// Adds a required observation. `shows` is true if the observation shows that the fault or its heal took effect. If
-    /// `shows` is false, the outcome is indeterminate.
+    /// `shows` is false, the outcome is indeterminate: attempted, but not shown to have worked.
     pub(super) fn require(&mut self, shows: bool, observation: Observation) {
         if shows { &mut self.evidence } else { &mut self.contrary }.push(observation);
     }
@@ -65,7 +65,7 @@ impl<'a> FaultContext<'a> {
         self.active.acts_from.get_or_insert(self.cluster.now());
     }
 
-    /// Waits for this time. Returns false if the fault must end without another wait.
+    /// Waits for this time. Returns false if the fault must end without another wait, because its duration or the run is over.
     pub(super) fn wait(&mut self, time: Duration) -> bool {
         self.cluster.wait(time, self.active)
     }
@@ -90,7 +90,7 @@ impl<'a> FaultContext<'a> {
         }
     }
 
-    /// Waits for an answer; `None` if the fault must end before it arrives.
+    /// Waits for the cluster's answer to a request; `None` if the fault must end before it arrives.
     pub(super) fn answer<T: Send + 'static>(
         &mut self,
         answer: &mut Answer<T>,

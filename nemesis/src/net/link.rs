@@ -96,7 +96,7 @@ impl LinkRuleState {
 
     /// Decides how to send a packet that was dropped earlier and is redelivered now. The packet is not corrupted or
     /// reordered, so that its connection recovers reliably.
-    pub(super) fn travel_late(&mut self, rule: &Rule, now: Duration, bytes: usize) -> Transmission {
+    pub(super) fn travel_intact(&mut self, rule: &Rule, now: Duration, bytes: usize) -> Transmission {
         let rule = Rule { corrupt: 0.0, alter: 0.0, reorder: 0.0, ..*rule };
         self.travel(&rule, now, bytes)
     }

@@ -282,7 +282,7 @@ impl Switch {
             let counted = &mut *table.counted(number);
             for mut packet in self.links[number].kept.take(now) {
                 counted.redelivered += 1;
-                let transmission = self.links[number].link.travel_late(rule, now, packet.len());
+                let transmission = self.links[number].link.travel_intact(rule, now, packet.len());
                 self.send(counted, number, &mut packet, transmission, now);
             }
         }

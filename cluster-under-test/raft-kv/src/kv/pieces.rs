@@ -19,7 +19,7 @@ const PIECE_KEYS_MAX: usize = 512;
 
 type Piece = BTreeMap<Vec<u8>, KeyValue>;
 
-/// The keys with their values and revisions, in order.
+/// The keys with their values, revisions and versions (as in etcd), in order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SharedPieces {
     /// The pieces, by the start of their key range. The range of a piece ends where the range of the next piece starts.

@@ -1,5 +1,5 @@
 //! The seccomp filter of a process whose waits are traced. The filter stops a thread only when the thread begins a wait
-//! with a timeout.
+//! with a timeout, sets a timer, or makes a call that a stepped run needs.
 //!
 //! ```text
 //! call of a 32-bit program         → allow
@@ -17,7 +17,7 @@ use nix::errno::Errno;
 
 use super::{arch, waits};
 
-/// The condition under which a system call is a wait with a timeout.
+/// When the filter traces or skips a system call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Timed {
     Always,
@@ -25,7 +25,7 @@ pub(crate) enum Timed {
     IfPointer(u32),
     /// The system call has a timeout if the argument with this index, an `int`, is greater than zero.
     IfPositive(u32),
-    /// The system call sets a timeout if the argument with this index has this value.
+    /// The system call is traced if the argument with this index has this value.
     IfEqual(u32, i32),
     /// The system call is not traced, and returns 0 without any effect.
     Skipped,

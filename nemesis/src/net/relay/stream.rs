@@ -20,7 +20,7 @@ use super::RelayState;
 use crate::net::Rule;
 use crate::net::link::Transmission;
 
-/// The maximum size of a *chunk*, the result of one read. The counters count a chunk as a packet.
+/// The maximum size of a *chunk*, the result of one read. The link's packet counters count a chunk as a packet.
 const CHUNK_BYTES: usize = 16 * 1024;
 /// With this many bytes queued, the relay stops reading, which blocks the sender. It is Linux's default maximum for a send buffer.
 const WAITING_BYTES_MAX: usize = 4 << 20;
@@ -46,7 +46,7 @@ impl RelayState {
             loop {
                 let chunk = read(source, &mut buffer).await;
                 let bytes = chunk.as_ref().map_or(0, Vec::len);
-                // Only a probe has no link back.
+                // Only a probe, the harness's own test connection, has no link back.
                 self.table.counted(link).with_data += u64::from(bytes > 0 && link != back);
                 let used = space.acquire_many(bytes as u32).await;
                 // A FIN (an empty chunk) or a RST (an error) is queued like data, so a peer cannot detect a crash behind a partition.
@@ -85,7 +85,7 @@ impl RelayState {
     /// Counts a chunk, and returns when it is due, as the time since the relay was started.
     fn admit(&self, link: usize, bytes: usize) -> Duration {
         let (rule, now) = (self.table.rule(link), self.started.elapsed());
-        let due = match self.links[link].lock().travel_late(&rule, now, bytes) {
+        let due = match self.links[link].lock().travel_intact(&rule, now, bytes) {
             Transmission::Due { at, .. } => at,
             Transmission::Overflowed => now,
         };
