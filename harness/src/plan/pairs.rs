@@ -26,15 +26,13 @@ fn planner() -> Planner {
 }
 
 /// The plans of one shard, with the seeds that a series gives it.
-fn plans(planner: &Planner, shard: usize, shards: usize, runs: u64) -> Vec<Plan> {
+fn plans(planner: &Planner, shard: usize, shards: usize, runs: u64) -> impl Iterator<Item = Plan> {
     let mut queue = planner.queue(&Coverage::default(), shard, shards, 1).expect("a queue");
-    let mut plans = Vec::new();
-    for seed in (1..=runs).skip(shard).step_by(shards) {
+    (1..=runs).skip(shard).step_by(shards).map(move |seed| {
         let plan = planner.plan_batch(&planner.next_batch(&queue), seed).expect("a plan");
         queue.start(&plan.search);
-        plans.push(plan);
-    }
-    plans
+        plan
+    })
 }
 
 /// Reads the dimensions of the script of a phase from its plan; `None` for other scripts.
@@ -66,7 +64,8 @@ fn possible_pairs() -> BTreeSet<[Value; 2]> {
     for phase in space["phases"].as_array().expect("a list") {
         let list = |field| Some(phase.get(field)?.to_string().replace(['[', ']', '"', ','], ""));
         let has_line = |text| phase["steps"].as_str().expect("a text").contains(text);
-        if has_line("change-version") {
+        // This etcd has one version and one kind of node.
+        if has_line("change-version") || phase.get("needs_groups").is_some() {
             continue;
         }
         let mut workloads = "register fresh-register set txn append counter unguarded-append unguarded-counter guarded-txn watch lock".to_owned();
@@ -101,6 +100,9 @@ fn a_night_has_all_possible_pairs_however_it_is_sharded() {
         let mut missing = possible_pairs();
         let possible = missing.len();
         for plan in (0..shards).flat_map(|shard| plans(&planner, shard, shards, NIGHT_RUNS)) {
+            if missing.is_empty() {
+                break;
+            }
             for values in plan.schedule.0.iter().filter_map(|script| values(&plan, script)) {
                 for pair in pairs(&values) {
                     missing.remove(&pair);
@@ -116,7 +118,7 @@ fn a_night_has_all_possible_pairs_however_it_is_sharded() {
 fn each_shard_has_both_endings_and_both_modes() {
     let planner = planner();
     for shards in [2, 7] {
-        let plans = plans(&planner, 1, shards, 20 * shards as u64);
+        let plans = Vec::from_iter(plans(&planner, 1, shards, 20 * shards as u64));
         let endings = BTreeSet::from_iter(
             plans[..2].iter().map(|plan| &plan.schedule.0.last().expect("a script").name),
         );

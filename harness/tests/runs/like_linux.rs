@@ -64,7 +64,7 @@ fn only_a_description_can_have_an_unsynced_id_saved() {
     let [failure] = &checkout.symptoms("results/latest")[..] else {
         panic!("the outage follows from the exits")
     };
-    assert!(failure[0]["story"][0].to_string().contains("mentions: data/id"), "{failure:?}");
+    assert!(failure[0]["circumstances"][0].to_string().contains("mentions: data/id"), "{failure:?}");
     // The first process has logged its roles into the same file.
     assert!(!checkout.events("death")[0]["log"].to_string().contains("became"));
 
