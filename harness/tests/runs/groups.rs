@@ -36,6 +36,22 @@ fn clients_use_only_servers_and_a_gateway_that_never_fails_over_is_an_outage() {
 }
 
 #[apply(case)]
+fn partitions_treat_gateways_as_clients() {
+    require(Needs::Steps);
+    let checkout = Checkout::with_python();
+    checkout.edit("gateways.toml", "[groups.gateway]", "[groups.main]\nserves = false\n[groups.gateway]");
+    let faults = ["partition n1", "partition-clients n1", "partition-halves all", "partition n1<->clients"];
+    checkout.write("cuts.toml", &format!("[cuts]\nsteps = '''{}'''", faults.join("\nheal\n")));
+    let text = checkout.run(2, &format!("{TEST} --scenario ./cuts.toml --verbose"));
+    assert!(text.contains("no client uses these nodes"), "{text}");
+
+    let mut injections = checkout.events("fault");
+    injections.retain(|event| event["phase"] == "inject");
+    let cut = |nth: usize| injections[nth]["effect"]["cut"].to_string().replace(['"', '[', ']', 'n'], "");
+    assert_eq!([0, 1, 2].map(cut), ["1,2,1,3,2,1,3,1", "1,4,1,5,4,1,5,1", "1,2,1,3,2,1,2,3,3,1,3,2"]);
+}
+
+#[apply(case)]
 fn a_witness_is_a_member_without_clients() {
     require(Needs::Steps);
     let checkout = Checkout::with_python();

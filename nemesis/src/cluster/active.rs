@@ -53,6 +53,8 @@ pub struct ActiveFault {
     pub cut: BTreeMap<Link, LinkCounters>,
     /// Whether these links are cut on the only port that the nodes use among themselves.
     pub(crate) is_only_port: bool,
+    /// Whether the links to the clients are cut only on a port that these do not use.
+    pub(crate) spares_clients: bool,
     /// The cut links that refuse connections.
     pub(crate) refused: BTreeSet<Link>,
     /// The links whose messages wait for the script.
@@ -227,6 +229,7 @@ impl ActiveFault {
                         effect.impaired_links.insert((from, to));
                     }
                 }
+                _ if is_cut && self.spares_clients => (),
                 (Endpoint::Node(node), Endpoint::Harness) | (Endpoint::Harness, Endpoint::Node(node)) => {
                     let nodes = if is_cut { &mut effect.unreachable } else { &mut effect.impaired_clients };
                     nodes.insert(node);

@@ -57,7 +57,8 @@ pub(super) fn around(nodes: &[NodeId], targets: &[NodeId], _: &mut Rng) -> BTree
 }
 
 fn refuse(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut Rng) -> FaultResult {
-    let cuts = injection.cuts(around, &cx.cluster.nodes(), rng);
+    let nodes = partitions::without_gateways(&cx.cluster.topology(), injection.targets);
+    let cuts = injection.cuts(around, &nodes, rng);
     let links = cx.cluster.links().ok_or(Needs::Links)?;
     cuts.iter().for_each(|&link| links.set(link, Rule { refuse: true, ..links.rule(link) }));
     cx.active.refused.clone_from(&cuts);

@@ -280,11 +280,14 @@ impl Fault {
         rng: &mut Rng,
         active: &mut ActiveFault,
     ) -> FaultResult<Receipt> {
-        let (nodes, params) = (cluster.nodes(), injection.params);
+        let params = injection.params;
         let mut cx = FaultContext::new(cluster, active);
         match self.mechanism {
-            Mechanism::Cut(service, cuts) => {
-                partitions::inject(&mut cx, injection, service, &injection.cuts(cuts, &nodes, rng))
+            Mechanism::Cut(service, shape) => {
+                let topology = cx.cluster.topology();
+                let cuts = injection
+                    .links_or(|| partitions::cuts_in(&topology, self, shape, injection.targets, rng));
+                partitions::inject(&mut cx, injection, service, &cuts)
             }
             Mechanism::Impair(rule) => packets::inject(&mut cx, injection, rule(params)),
             Mechanism::Skew(changes) => clock::skew(&mut cx, injection, &changes(params)),
@@ -292,10 +295,11 @@ impl Fault {
             Mechanism::CutPower(cut) => disk::power::inject(&mut cx, injection.targets, &cut(params), rng),
             Mechanism::Custom(inject, _) => inject(&mut cx, injection, rng),
         }?;
+        partitions::require_clients(&mut cx);
         if let Some(port) = params.port()
             && !cx.active.is_empty()
         {
-            port::require_used(&mut cx, port)?;
+            port::require_used(&mut cx, port, injection.targets)?;
         }
         if self.needs == Needs::Disks {
             // A node that was stopped before an operation of its own uses its disk, even if that was its first one.

@@ -3,12 +3,14 @@
 //! The fault proves its effect as usual, with probes from that port. But a probe passes on any port, so the receipt must also
 //! show that the system uses this one.
 
+use evidence::history::NodeId;
 use evidence::history::Source::SwitchCounters;
 
 use super::context::FaultContext;
 use super::error::FaultResult;
-use super::partitions::all_links;
+use super::partitions::{all_links, without_gateways};
 use super::{Needs, Param, Params, Range};
+use crate::net::{Endpoint, Link};
 
 pub(super) const PORT: Param = Param::new("port", Range::Optional(65_535))
     .about("only the packets from or to this TCP or UDP port; 0: all");
@@ -21,13 +23,14 @@ impl Params {
 }
 
 /// Verifies that the links of an injection have carried data on its port, and records whether the nodes have any other.
-pub(super) fn require_used(cx: &mut FaultContext<'_>, port: u16) -> FaultResult {
-    let nodes = cx.cluster.nodes();
+pub(super) fn require_used(cx: &mut FaultContext<'_>, port: u16, targets: &[NodeId]) -> FaultResult {
+    let nodes = without_gateways(&cx.cluster.topology(), targets);
     let links = cx.cluster.links().ok_or(Needs::Links)?;
     let mut affected = cx.active.cut.keys().chain(cx.active.impairment.keys()).chain(&cx.active.reset);
     // A connection needs both directions, even if only one of them has data.
-    let is_used =
-        affected.any(|&link| links.counters(link).with_data + links.counters(link.reversed()).with_data > 0);
+    let has_no_data =
+        |link: Link| links.counters(link).with_data + links.counters(link.reversed()).with_data == 0;
+    let is_used = !affected.all(|&link| has_no_data(link));
     let seen = if is_used {
         format!("these links have carried data on port {port}")
     } else {
@@ -36,6 +39,11 @@ pub(super) fn require_used(cx: &mut FaultContext<'_>, port: u16) -> FaultResult 
         )
     };
     cx.proof.require(is_used, SwitchCounters.saw(seen));
+
+    // A node stays reachable if its clients use another port.
+    let mut to_clients =
+        cx.active.cut.keys().filter(|link| [link.from, link.to].contains(&Endpoint::Harness));
+    cx.active.spares_clients = to_clients.all(|&link| has_no_data(link));
 
     // All links count, because a node that changes its role may begin to use a port that only others have used so far.
     let mut others = links.ports().into_iter().filter(|&other| other != port).map(Some).chain([None]);

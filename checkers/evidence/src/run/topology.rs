@@ -76,6 +76,11 @@ impl Topology {
         self.select(|group| group.serves)
     }
 
+    /// The servers that only pass requests on: they neither lead nor vote.
+    pub fn gateways(&self) -> Vec<NodeId> {
+        self.select(|group| group.serves && !group.is_member && !group.votes)
+    }
+
     /// The nodes with which this one forms a cluster, including itself: the members, or else its group.
     pub fn peers(&self, node: NodeId) -> Vec<NodeId> {
         match self.group_of(node) {

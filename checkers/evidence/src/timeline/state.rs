@@ -177,11 +177,14 @@ impl ClusterState {
             TimelineEvent::Request(node, op) => {
                 self.awaits_request &= self.links.unreachable.contains(&node);
                 let Some(failover) = &mut self.failover else { return false };
-                if failover.old != node || !failover.written.contains(op.key().unwrap_or_default()) {
+                // If clients never talk to the old leader, any node may pass their request on to it.
+                let is_hidden = self.links.topology.group_of(failover.old).is_some_and(|group| !group.serves);
+                let may_arrive = failover.old == node || is_hidden;
+                if !may_arrive || !failover.written.contains(op.key().unwrap_or_default()) {
                     return false;
                 }
                 failover.is_asked = true;
-                failover.is_read_as_leader |= self.nodes[&node].leads() && op.is_read();
+                failover.is_read_as_leader |= !is_hidden && self.nodes[&node].leads() && op.is_read();
                 true
             }
             TimelineEvent::Answer { write: None, .. } => false,

@@ -54,8 +54,11 @@ impl<'a> Nodes<'a> {
         self.leaders.iter().filter(|leader| leader.touches(at, at)).max_by_key(|leader| leader.term)
     }
 
-    /// Returns the role of a node at this time, unless it is down or a candidate, or there is no leader.
+    /// Returns the role of a node at this time, unless it is down, a candidate or no member, or there is no leader.
     pub(super) fn role_at(&self, node: NodeId, at: Time) -> Option<&'static str> {
+        if self.evidence.expectations.topology().group_of(node).is_some_and(|group| !group.is_member) {
+            return None;
+        }
         if self.leader_at(at)?.node == node {
             return Some("leader");
         }

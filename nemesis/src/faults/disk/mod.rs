@@ -89,7 +89,7 @@ pub(super) fn require_used(cx: &mut FaultContext<'_>, nodes: &[NodeId]) -> Fault
             if stateless == nodes.len() {
                 cx.proof.require(
                     false,
-                    evidence::history::Source::Nemesis.saw("no target has written anything to {data}"),
+                    evidence::history::Source::DiskJournal.saw("no target has written anything to {data}"),
                 );
             }
             continue;

@@ -53,7 +53,8 @@ fn model(nodes: &[NodeId], injection: &InjectionParams<'_>, rng: &mut Rng) -> Fa
 }
 
 fn cut_in_turn(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut Rng) -> FaultResult {
-    let CutPhases { first, then } = plan(&cx.cluster.nodes(), injection.targets, rng);
+    let nodes = super::without_gateways(&cx.cluster.topology(), injection.targets);
+    let CutPhases { first, then } = plan(&nodes, injection.targets, rng);
     // The links that must be opened after the second set of links was cut. Links that another fault has cut must not be
     // opened.
     let links = cx.cluster.links().ok_or(Needs::Links)?;

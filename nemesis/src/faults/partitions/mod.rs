@@ -9,15 +9,17 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use evidence::Topology;
 use evidence::history::NodeId;
 use evidence::history::Source::{LinkProbe, Nemesis, Shape, SwitchCounters};
 
 use super::context::{FaultContext, ReceiptBuilder};
 use super::error::FaultResult;
-use super::{InjectionParams, Needs};
+use super::{Fault, InjectionParams, Needs};
 use crate::Rng;
 use crate::cluster::{ActiveFault, Links};
 use crate::net::{Endpoint, Link, Rule};
+use crate::target::Target;
 
 pub(super) mod constrained_election;
 pub(super) mod shapes;
@@ -58,6 +60,59 @@ pub(super) enum ExpectedService {
     Uncertain,
     /// No leader can be elected, because no node is connected to a majority.
     Unavailable,
+}
+
+/// The nodes among which a partition cuts links. A gateway that is no target counts as a client: if it were cut off from an old
+/// leader, no request could reveal a stale read there.
+pub(super) fn without_gateways(topology: &Topology, targets: &[NodeId]) -> Vec<NodeId> {
+    let gateways = topology.gateways();
+    topology.all().into_iter().filter(|node| targets.contains(node) || !gateways.contains(node)).collect()
+}
+
+/// Returns the links that the shape of a fault cuts in this cluster.
+pub(super) fn cuts_in(
+    topology: &Topology,
+    fault: &Fault,
+    shape: Cuts,
+    targets: &[NodeId],
+    rng: &mut Rng,
+) -> BTreeSet<Link> {
+    // A shape for the whole cluster, such as halves, is defined by majorities.
+    if fault.targets == [Target::All] {
+        let voters = topology.voters();
+        return if voters.len() < fault.nodes_min.into() {
+            BTreeSet::new()
+        } else {
+            shape(&voters, targets, rng)
+        };
+    }
+    let mut cuts = shape(&without_gateways(topology, targets), targets, rng);
+    let gateways = topology.gateways();
+    for &node in targets {
+        if cuts.contains(&Link::new(node, Endpoint::Harness)) && !gateways.contains(&node) {
+            let others = gateways.iter().filter(|gateway| !targets.contains(gateway));
+            cuts.extend(others.flat_map(|&gateway| both_ways(node, gateway)));
+        }
+    }
+    cuts
+}
+
+/// A probe passes on any link. But a fault has no effect if it only hits links between the clients and nodes that they never use.
+pub(super) fn require_clients(cx: &mut FaultContext<'_>) {
+    let topology = cx.cluster.topology();
+    let servers = topology.servers();
+    let mut others = topology.all();
+    others.retain(|node| !servers.contains(node));
+    let unused = BTreeSet::from_iter(client_links(&others));
+    let affected = BTreeSet::from_iter(
+        cx.active.cut.keys().chain(cx.active.impairment.keys()).map(|link| link.on(None)),
+    );
+    if !affected.is_empty() && affected.is_subset(&unused) {
+        cx.proof.require(
+            false,
+            SwitchCounters.saw("no client uses these nodes, because their group has `serves = false`"),
+        );
+    }
 }
 
 /// Cuts the links of a shape, or the links that the target names.
