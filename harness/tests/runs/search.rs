@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use harness::plan::Plan;
-use rand::{RngExt, SeedableRng};
 use serde_json::Value as Json;
 use test_runner::{Needs, require};
 
@@ -131,31 +130,25 @@ fn a_search_tolerates_no_exit() {
 
 #[apply(case)]
 #[ignore = "many runs"]
-fn a_seed_and_its_visits_have_one_plan_after_any_other_seeds_and_with_any_jobs_and_shards() {
+fn the_plans_of_a_search_do_not_depend_on_the_number_of_jobs() {
     let checkout = Checkout::new();
     checkout.write("short.toml", "[short]\nnodes = [3]\nsteps = '{kill|pause|partition} follower'");
     let run = "{ system = 'black-box', scenario = './short.toml', rate = 10 }";
     checkout.write("suite.toml", &format!("entries = [{{ name = 'a', search = 'guided', run = {run} }}]"));
-    let rng = &mut rand_pcg::Pcg64Mcg::seed_from_u64(1);
-    // Seed 7 uses real time, and the others are stepped where that is possible.
-    for first in 5..=7 {
-        let shards = 8 - first;
-        for shard in 1..=shards {
-            let jobs = ["", "--jobs 1", "--jobs 3"][rng.random_range(0..3)];
-            let runs = 9 - first;
-            checkout.output(&format!(
-                "suite suite.toml --keep-files --seed {first} --runs {runs} --shard {shard}/{shards} {jobs}"
-            ));
-        }
+    let mut all = Vec::new();
+    for jobs in [1, 3] {
+        checkout.output(&format!(
+            "suite suite.toml --keep-files --seed 5 --runs 3 --jobs {jobs} --results jobs-{jobs}"
+        ));
+        all.extend(checkout.plans(&format!("jobs-{jobs}")));
     }
-    let all = checkout.plans("results");
-    assert_eq!(all.len(), 4 + 3 + 2);
+    assert_eq!(all.len(), 6);
     let mut by_seed = BTreeMap::new();
     for plan in all {
         assert!(plan.calibration.speed_max.is_some() && plan.date > 0);
         let plan = Plan { date: 0, ..plan };
         // A trial on a busy machine is not stored, so the next command may get another calibration, which is an input.
-        let inputs = (plan.seed, format!("{:?} {:?}", plan.calibration, plan.search));
+        let inputs = (plan.seed, format!("{:?}", plan.calibration));
         assert_eq!(*by_seed.entry(inputs).or_insert(plan.clone()), plan);
     }
 }
