@@ -26,4 +26,6 @@ for night in args.nights:
 
 first, second = tried
 print(f"the second night has tried {len(second - first)} new ones, and repeated {sorted(first & second)}")
-assert len(second - first) > len(second) / 2
+# Every night begins with the same basic combinations. Most of the others must be new.
+BASICS = 7
+assert len(second - first) > max(len(second) - BASICS, 0) / 2
