@@ -12,11 +12,12 @@ use evidence::summary::{FaultCounts, OperationCounts, Summary};
 use evidence::text::log_lines::printable;
 use evidence::text::{count, joined, names, seconds};
 use evidence::timeline::{Health, SETTLING, Timeline, Window, leadership_intervals};
-use evidence::{Evidence, Exception, NO_LOGS, Observable, gaps, receipts};
+use evidence::{Evidence, Exception, NO_LOGS, Observable, gaps, overload, receipts};
 
 use crate::finding::{
     Budget, Checker, Doubt, Finding, Opportunities, UnknownReason, Violation, ViolationKind,
 };
+use crate::liveness::shortage;
 
 /// The number of undeclared replies of a healthy cluster from which a run is unknown.
 const UNDECLARED_MIN: usize = 3;
@@ -48,10 +49,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 fn doubts(evidence: &Evidence, summary: &Summary) -> Vec<Doubt> {
     let expected = &evidence.expectations;
     let history = &evidence.history;
-    let mut doubts = Vec::new();
+    let mut doubts = Vec::from_iter(undeclared_replies(evidence));
     let mut doubt = |reason, text| doubts.push(Doubt::new(reason, text));
 
-    for text in invalid_responses(history).into_iter().chain(undeclared_replies(evidence)) {
+    if let Some(text) = invalid_responses(history) {
         doubt(UnknownReason::UnreadableResponse, text);
     }
     for (_, event) in history.incidents() {
@@ -236,12 +237,14 @@ fn invalid_responses(history: &History) -> Option<String> {
 
 /// Reports repeated replies that nothing declares and nothing explains. Their operations are indeterminate, so an error such
 /// as `DATA_LOSS` would pass all other checkers.
-fn undeclared_replies(evidence: &Evidence) -> Option<String> {
+fn undeclared_replies(evidence: &Evidence) -> Option<Doubt> {
     let history = &evidence.history;
     let health = LazyCell::new(|| Health::of(evidence));
     let leaders = LazyCell::new(|| leadership_intervals(evidence));
     let mut last_success = BTreeMap::new();
+    let short_since = shortage::first(history).map_or(Time::MAX, |(time, _)| time);
     let mut unexplained = Vec::new();
+    let mut under_overload = Vec::new();
     for operation in history.operations() {
         let endpoint = (operation.node, is_update(operation));
         if operation.reply().is_some() {
@@ -252,23 +255,36 @@ fn undeclared_replies(evidence: &Evidence) -> Option<String> {
         // one leader, since this node last served such a request.
         let from = last_success.get(&endpoint).copied().or(history.stage_start(RunStage::Drive)).unwrap_or(0);
         let until = operation.completed_at?;
-        let around = from.saturating_sub(SETTLING)..=until.saturating_add(SETTLING);
+        let around = overload::before(history, from, SETTLING)..=overload::after(history, until, SETTLING);
         let has_election = leaders.iter().skip(1).any(|leader| around.contains(&leader.from))
             || leaders
                 .iter()
                 .any(|leader| around.contains(&leader.until) && leader.until < history.last_time());
-        if !has_election && health.acting_on_connections(Window { from, until }).next().is_none() {
-            unexplained.push((operation.complete_event?, reason));
+        let has_fault = health.acting_on_connections(Window { from, until }).next().is_some();
+        if has_election || has_fault || short_since <= *around.end() {
+            continue;
         }
+        let is_overloaded = overload::occurred(history, operation.invoked_at, until);
+        let replies = if is_overloaded { &mut under_overload } else { &mut unexplained };
+        replies.push((operation.complete_event?, reason));
     }
+    // A node's own timeouts expire under an overload, and many systems report that with a generic error.
+    let (kind, cluster) = if unexplained.len() >= UNDECLARED_MIN {
+        (UnknownReason::UnreadableResponse, "a healthy cluster")
+    } else {
+        unexplained.extend(under_overload);
+        unexplained.sort_by_key(|&(event, _)| event);
+        (UnknownReason::Overload, "the machine was overloaded, and the cluster")
+    };
     let &(first, reason) = unexplained.first().filter(|_| unexplained.len() >= UNDECLARED_MIN)?;
-    Some(format!(
-        "a healthy cluster gave {} undeclared replies; the first is at {}: {}; if this error is normal, add \
+    let text = format!(
+        "{cluster} gave {} undeclared replies; the first is at {}: {}; if this error is normal, add \
          `expected_errors = 'PATTERN'` at the top of the description",
         unexplained.len(),
         history.locate(first),
         printable(&reason.text, 300)
-    ))
+    );
+    Some(Doubt::new(kind, text))
 }
 
 /// The results of the final reads of one key.

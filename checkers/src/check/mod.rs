@@ -166,6 +166,7 @@ pub fn survive<T>(checker: &str, check: &dyn Fn() -> T) -> Result<T, Box<Finding
 
 /// Sorts findings, adds their likely causes, and makes their texts safe to show.
 pub fn completed(evidence: &Evidence, mut findings: Vec<Finding>) -> Vec<Finding> {
+    liveness::shortage::discount_delays(evidence, &mut findings);
     discount_outages(evidence, &mut findings);
     discount_without_logs(evidence, &mut findings);
     for [one, other] in EITHER_FIRST {

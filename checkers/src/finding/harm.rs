@@ -61,6 +61,21 @@ impl ViolationKind {
         self == Self::NodeSpins || matches!(self.damage_kind(), DamageKind::Lag | DamageKind::Outage)
     }
 
+    /// Whether nodes that are down or late are enough to cause it in a correct system.
+    pub(crate) fn is_delay(self) -> bool {
+        matches!(self.damage_kind(), DamageKind::Lag | DamageKind::Outage)
+            || matches!(
+                self,
+                Self::OutOfBounds
+                    | Self::LeaderWithoutAQuorum
+                    | Self::PreVoteResetsTheElectionTimer
+                    | Self::PreCandidateMissesANewerTerm
+                    | Self::StepDownWithoutACause
+                    | Self::ElectionTimeoutWithoutACause
+                    | Self::CampaignAgainstAWorkingLeader
+            )
+    }
+
     /// Whether it breaks a rule that exists to prevent the other kind, as a read without a quorum does for a stale read.
     pub fn breaks_rule_against(self, other: Self) -> bool {
         self.harm() == Harm::BrokenRule

@@ -19,7 +19,7 @@ pub enum Verdict {
     Valid,
     /// The checker could not decide whether the property holds. Its doubts give the reasons.
     Unknown,
-    /// The property is violated. The violations describe the violations.
+    /// The property is violated.
     Invalid,
 }
 
@@ -70,6 +70,8 @@ pub enum UnknownReason {
     UnprovenHeal,
     /// A time limit was missed on a machine that was too slow to blame the system.
     Overload,
+    /// The machine ran out of disk space, memory, threads or open files.
+    Shortage,
     /// A log, a trace or a response that the system should have given is missing.
     MissingEvidence,
     /// The system cannot be stepped, even while it is healthy: it never sleeps, or it has a timer in real time.

@@ -1,7 +1,7 @@
 //! Crashes: no node may exit by itself, lose one of its processes to a crash, or spin in a busy loop.
 //!
 //! If a node panics, the run is invalid, even if its process keeps running. A node often panics because another violation
-//! has corrupted its state. If a node exits without a crash, for example because the machine has no memory left, the run
+//! has corrupted its state. If a node exits without a crash, or because the machine has run out of a [resource](shortage), the run
 //! proves nothing about the node, and the verdict is unknown.
 //!
 //! Some exits are correct: a node may stop after a failed sync, or after its removal from the cluster. The harness records every
@@ -15,8 +15,9 @@ use evidence::disturbance::{Disturbance, disturbances};
 use evidence::history::{Event, EventIndex, ExitIntent, NodeId, Time};
 use evidence::text::log_lines::readable;
 use evidence::text::{identity, seconds};
-use evidence::{Evidence, Exception};
+use evidence::{Evidence, Exception, overload};
 
+use super::shortage;
 use crate::finding::{
     Budget, Checker, Doubt, Finding, Opportunities, Stall, UnknownReason, Violation, ViolationForm,
     ViolationKind, listed,
@@ -40,7 +41,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let incidents = evidence.history.incidents();
     let faults = LazyCell::new(|| disturbances(evidence));
     let mut crashes = Vec::new();
-    let mut doubts = Vec::new();
+    let mut doubts = Vec::from_iter(shortage::first(&evidence.history).map(|(_, doubt)| doubt));
     let mut exits = Vec::new();
     let mut excused = 0;
     let mut retries = BTreeMap::<NodeId, usize>::new();
@@ -48,9 +49,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         match event {
             // Each injection or heal can be a new reason why a node cannot join, so the count starts again.
             Event::Fault { .. } => retries.clear(),
-            Event::NodeError { time, node, panic: true, text }
-                if !ended_in_crash(evidence, *node, *time, text) =>
-            {
+            Event::NodeError { time, node, panic: true, .. }
+            | Event::ChildCrash { time, node, .. }
+            | Event::UnexpectedExit { time, node, .. }
+                if shortage::explains_exit(&evidence.history, *node, *time) => {}
+            Event::NodeError { time, node, panic: true, text } if !ended_in_crash(evidence, *node, text) => {
                 crashes.push(survived_panic(evidence, index, *time, *node, text));
             }
             Event::ChildCrash { time, node, text } => {
@@ -156,9 +159,8 @@ struct NodeExit {
 /// The intent was recorded during the run, for example from the last log line. For a disk error, it does not
 /// suffice: a matching fault must have been in force, so that a node that stops without a cause is still reported.
 fn is_expected(evidence: &Evidence, faults: &[Disturbance], end: &NodeExit) -> bool {
-    let recent = faults.iter().filter(|fault| {
-        fault.touches(end.died.saturating_sub(evidence.history.machine_time(STOP_LIMIT)), end.died)
-    });
+    let since = overload::before(&evidence.history, end.died, evidence.history.machine_time(STOP_LIMIT));
+    let recent = faults.iter().filter(|fault| fault.touches(since, end.died));
     let mut effects = recent.map(|fault| &fault.effect);
     match end.intent {
         _ if end.crash => false,
@@ -197,12 +199,10 @@ fn survived_panic(
 }
 
 /// Returns whether this panic was the cause of a crash. The crash is then reported instead, so that one bug is reported once.
-fn ended_in_crash(evidence: &Evidence, panicked: NodeId, at: Time, panic: &str) -> bool {
+fn ended_in_crash(evidence: &Evidence, panicked: NodeId, panic: &str) -> bool {
     evidence.history.incidents().iter().any(|(_, event)| match event {
         Event::UnexpectedExit { time, node, crash: true, cause, .. } => {
-            *node == panicked
-                && cause == panic
-                && time.abs_diff(at) <= evidence.history.machine_time(STOP_LIMIT)
+            *node == panicked && cause == panic && !shortage::explains_exit(&evidence.history, *node, *time)
         }
         _ => false,
     })

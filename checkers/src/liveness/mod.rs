@@ -25,6 +25,7 @@ mod exceptions;
 mod outage;
 pub(crate) mod recovery;
 mod service;
+pub(crate) mod shortage;
 mod unanswered;
 
 pub use crashes::STOP_LIMIT;

@@ -15,7 +15,8 @@
 
 use std::time::Duration;
 
-use evidence::history::{Event, OpKind, Operation, Time};
+use evidence::history::{OpKind, Operation, Time};
+use evidence::overload;
 use evidence::text::log_lines::printable;
 use evidence::text::{count, seconds};
 use evidence::timeline::{Health, Window, leadership_intervals};
@@ -84,9 +85,7 @@ pub(super) fn requests(evidence: &Evidence) -> Option<Violation> {
                 || (around.contains(&leader.until) && leader.until < history.last_time())
         });
         // An overloaded machine can delay any single request.
-        let is_overloaded = history.incidents().iter().any(
-            |(_, event)| matches!(*event, Event::Overload { began, time, .. } if began <= until && from <= time),
-        );
+        let is_overloaded = overload::occurred(history, from, until);
         let overtakes = |later: &Operation| {
             (later.node, later.op.kind()) == (operation.node, operation.op.kind())
                 && later.reply().is_some()

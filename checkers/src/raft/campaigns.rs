@@ -7,6 +7,7 @@ use crate::raft::events::{ElectionEvent, NodeEvent, Reason};
 use evidence::disturbance::disturbances;
 use evidence::history::trace::{Place, Role, Term, TraceEvent};
 use evidence::history::{NodeId, Time};
+use evidence::overload;
 use evidence::restorations::clusters;
 use evidence::{Evidence, Exception, Quirk};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +33,7 @@ impl Campaigns {
             // This line of a leader does not name the successor.
             if to == event.place.node() && event.role == Role::Leader {
                 let delay = run.evidence.history.machine_time(super::LOGGED_WITHIN);
-                requests.push((event.term, event.at.saturating_sub(delay)));
+                requests.push((event.term, overload::before(&run.evidence.history, event.at, delay)));
             }
         }
         // A transfer is the only fault without a lasting effect.

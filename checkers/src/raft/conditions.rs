@@ -155,7 +155,7 @@ impl<'a> Conditions<'a> {
     /// Returns whether the node ran during the whole period, with timers and a disk that were on time.
     pub(super) fn is_steady(&self, node: NodeId, period: Window) -> bool {
         let Some(events) = self.events().node(node) else { return false };
-        let from = period.from.saturating_sub(SETTLING);
+        let from = overload::before(&self.evidence.history, period.from, SETTLING);
         let restarts =
             |event: &NodeEvent<'_>| matches!(event.kind, ElectionEvent::Boot { .. } | ElectionEvent::Exit);
         events.before(from).is_some_and(|event| event.kind != ElectionEvent::Exit)

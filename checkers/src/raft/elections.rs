@@ -5,6 +5,7 @@
 
 use evidence::history::NodeId;
 use evidence::history::trace::{Place, Role, Term, TraceEvent};
+use evidence::overload;
 use evidence::restorations::clusters;
 use evidence::text::{count, names};
 use evidence::{Evidence, Exception, Observable, Quirk, gaps};
@@ -224,8 +225,9 @@ fn invented_votes(evidence: &Evidence, violations: &mut Violations<'_>) {
             TraceEvent::VoteReceived { term, ref voter, own: false } if shows_own_votes => {
                 let Ok(voter) = voter.parse::<NodeId>() else { continue };
                 let has_ended = |(at, event): (u64, &TraceEvent)| {
+                    let received = evidence.time(place);
                     *event == TraceEvent::Exit
-                        && at.abs_diff(evidence.time(place))
+                        && overload::counted_between(&evidence.history, at.min(received), at.max(received))
                             < evidence.history.machine_time(super::LOGGED_WITHIN)
                 };
                 if !votes.contains(&(voter, term, place.node()))

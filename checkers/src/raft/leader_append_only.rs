@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use evidence::history::trace::{Place, Role, Term, TraceEvent};
+use evidence::overload;
 use evidence::text::count;
 use evidence::{Evidence, Exception, Observable, Quirk};
 
@@ -96,7 +97,11 @@ fn change(log: &LogView, event: &TraceEvent) -> Option<String> {
 
 /// Some libraries log the step-down of a leader after the truncation that it causes. But only a newer leader can cause one.
 fn has_successor(evidence: &Evidence, truncation: Place<'_>, term: Term) -> bool {
-    let latest = evidence.time(truncation).saturating_add(evidence.history.machine_time(READ_SLACK));
+    let latest = overload::after(
+        &evidence.history,
+        evidence.time(truncation),
+        evidence.history.machine_time(READ_SLACK),
+    );
     evidence.events().any(|(other, event)| {
         other.node() != truncation.node()
             && evidence.time(other) <= latest

@@ -17,7 +17,7 @@ use std::time::Duration;
 use evidence::disturbance::{Disturbance, disturbances};
 use evidence::history::trace::{LogIndex, Place, Progress, Term, Trace, TraceEvent};
 use evidence::history::{FaultEffect, History, Time, is_write};
-use evidence::overload::counted_between;
+use evidence::overload::{self, counted_between};
 use evidence::restorations::restorations;
 use evidence::text::count;
 use evidence::{Evidence, Observable};
@@ -289,8 +289,8 @@ impl<'a> NodeRecord<'a> {
         let is_stored = |entered: Time| {
             let writes =
                 history.operations().iter().filter(|write| write.node == Some(node) && is_write(write));
-            let later =
-                writes.filter(|write| write.invoked_at > entered + history.machine_time(STORED_WITHIN));
+            let stored = overload::after(history, entered, history.machine_time(STORED_WITHIN));
+            let later = writes.filter(|write| write.invoked_at > stored);
             let Some(written) = later.filter_map(|write| write.completed_at).min() else { return false };
             let mut on_its_disk = faults.iter().filter(|fault| fault.effect.faulty_disk.contains(&node));
             // A cluster that was restored from a backup counts its terms from the beginning.

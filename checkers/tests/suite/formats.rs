@@ -139,7 +139,7 @@ fn errors_in_a_history_have_line_and_field() {
         (r#"{"type":"phase","phase":"end"}"#.to_owned(), "line 2, field `time`: missing"),
         (
             r#"{"time":1,"type":"nap"}"#.to_owned(),
-            "line 2, field `type`: `nap` is not a type; expected invoke, ok, fail, info, fault, death, node-error, child-crash, spin, not-steppable, overload or phase",
+            "line 2, field `type`: `nap` is not a type; expected invoke, ok, fail, info, fault, death, node-error, child-crash, spin, not-steppable, overload, shortage or phase",
         ),
         (
             r#"{"time":1,"type":"phase","phase":"lunch"}"#.to_owned(),

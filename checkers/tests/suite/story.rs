@@ -40,6 +40,7 @@
 //! death n1 crash signal 6 (SIGABRT)   (or: death n1 machine …)
 //! spin n1 2.5 20000                   (since this time in seconds, with these milliseconds of a CPU)
 //! overload 2.5 12                     (since this time in seconds, with this slowdown)
+//! shortage n1                         (the machine has no disk space for this node)
 //! n1: boot term=1 vote=n2 snapshot=0 last=3@1
 //! n1: term 2 | role leader 2 | vote 2 n1 | truncate 3 | durable 3@1 | commit 3@1 in 2
 //! n1: apply 3@1 a state f request c | snapshot 3@1 taken members n1 n2 learners n3
@@ -65,7 +66,7 @@ use history_checker::history::trace::{
 };
 use history_checker::history::{
     Backup, Completion, Event, FailureReason, FaultAction, FaultEffect, Header, MicroOp, NodeId, Op,
-    ProcessId, Receipt, Reply, Source, WatchEvent,
+    ProcessId, Receipt, Reply, Resource, Source, WatchEvent,
 };
 use serde::de::value::Error;
 use serde::de::{DeserializeOwned, IntoDeserializer};
@@ -361,6 +362,9 @@ impl<'a> StoryLine<'a> {
             }
             "spin" => {
                 Event::Spin { time, node: self.node(), began: self.time(), cpu_ms: self.parse("a time") }
+            }
+            "shortage" => {
+                Event::Shortage { time, resource: Resource::DiskSpace, free: 0, nodes: vec![self.node()] }
             }
             "overload" => Event::Overload { time, began: self.time(), slowdown: self.parse("a slowdown") },
             word @ ("error" | "panic") => {

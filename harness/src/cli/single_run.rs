@@ -52,6 +52,7 @@ impl<'a> SingleRun<'a> {
                     print_labelled("", line);
                 }
             }
+            (_, Some(error)) if judgement.shortage().is_some() => event::warn(error.message),
             (_, Some(error)) => return Err(error),
             (Verdict::Valid, None) => {
                 run::warn(run::remove_unneeded_files(&self.directory, self.plan, keeps_files));

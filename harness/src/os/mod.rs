@@ -52,6 +52,5 @@ pub(crate) fn append_to(path: &Path) -> std::io::Result<std::fs::File> {
 
 /// Whether the file system of a path has less than a mebibyte left.
 pub(crate) fn is_disk_full(path: &Path) -> bool {
-    nix::sys::statvfs::statvfs(path)
-        .is_ok_and(|disk| disk.blocks() > 0 && disk.blocks_available() * disk.fragment_size() < 1 << 20)
+    nemesis::os::resources::free_disk_space(path) < 1 << 20
 }

@@ -103,9 +103,9 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
                 line(text, "also", &format!("{}: {first}", signature.checker));
             }
         }
-        Verdict::Unknown if next.is_interrupted => {
-            line(text, "UNKNOWN", "interrupted; no violation so far");
-            // The early end explains all other doubts.
+        Verdict::Unknown if judgement.shortage().is_some() || next.is_interrupted => {
+            line(text, "UNKNOWN", judgement.shortage().unwrap_or("interrupted; no violation so far"));
+            // That explains most other doubts.
             for (signature, first) in
                 signatures(&judgement.findings).iter().filter(|(signature, _)| signature.always_counts())
             {

@@ -81,7 +81,7 @@ pub(super) fn check_belongs(plan: &Plan, history: &History) -> Result<()> {
     let of_history = (header.system.clone(), &header.workload, header.seed);
     let operation_nodes = history.operations().iter().filter_map(|operation| operation.node);
     let affected_nodes = history.incidents().iter().flat_map(|(_, event)| match event {
-        Event::Fault { nodes, .. } => &nodes[..],
+        Event::Fault { nodes, .. } | Event::Shortage { nodes, .. } => &nodes[..],
         Event::UnexpectedExit { node, .. }
         | Event::NodeError { node, .. }
         | Event::ChildCrash { node, .. }

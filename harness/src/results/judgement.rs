@@ -54,6 +54,12 @@ impl Judgement {
         self.failures.iter().flatten().nth(self.shown)
     }
 
+    /// Describes the resource that the machine has run out of, if any.
+    pub(crate) fn shortage(&self) -> Option<&str> {
+        let mut doubts = self.findings.iter().flat_map(|finding| &finding.doubts);
+        doubts.find(|doubt| doubt.reason == UnknownReason::Shortage).map(|doubt| &*doubt.text)
+    }
+
     /// If the run is an example of a series, shows the symptom that it stands for.
     pub(crate) fn show_example(&mut self, run: &RunDir, evidence: &Evidence) {
         let Some(signature) = example_of(run.path()) else { return };

@@ -64,12 +64,12 @@ pub(crate) fn signatures(findings: &[Finding]) -> Vec<(Signature, String)> {
             );
         }
     }
-    // Drop each reason for an unknown verdict that is only a consequence of a violation or unexpected exit in the same run.
+    // Drop each reason for an unknown verdict that is only a consequence of a violation, exit or shortage in the same run.
     let ended_early =
         all.iter().any(|(signature, _)| signature.kind == SignatureKind::Unknown(UnknownReason::Incomplete));
-    let failures =
-        Vec::from_iter(all.iter().map(|(signature, _)| signature.clone()).filter(Signature::is_of_system));
-    all.retain(|(signature, _)| !failures.iter().any(|failure| failure.explains(signature, ended_early)));
+    let mut causes = Vec::from_iter(all.iter().map(|(signature, _)| signature.clone()));
+    causes.retain(|signature| signature.is_of_system() || signature.is_shortage());
+    all.retain(|(signature, _)| !causes.iter().any(|cause| cause.explains(signature, ended_early)));
     all
 }
 
@@ -153,15 +153,22 @@ impl Signature {
         self.kind == SignatureKind::Unknown(UnknownReason::NotExercised)
     }
 
-    /// Whether it is a doubt that says nothing against the system: the machine was too slow, a checker or the run ran out of
+    /// Whether it is a doubt that says nothing against the system: the machine was too slow or too small, a checker or the run ran out of
     /// time, or the run missed its aim.
     pub(crate) fn is_noise(&self) -> bool {
-        use UnknownReason::{Incomplete, NotExercised, Overload, Undecided};
-        matches!(self.kind, SignatureKind::Unknown(Overload | Undecided | Incomplete | NotExercised))
+        use UnknownReason::{Incomplete, NotExercised, Overload, Shortage, Undecided};
+        matches!(
+            self.kind,
+            SignatureKind::Unknown(Overload | Shortage | Undecided | Incomplete | NotExercised)
+        )
     }
 
     pub(crate) fn is_overload(&self) -> bool {
-        self.kind == SignatureKind::Unknown(UnknownReason::Overload)
+        self.kind == SignatureKind::Unknown(UnknownReason::Overload) || self.is_shortage()
+    }
+
+    fn is_shortage(&self) -> bool {
+        self.kind == SignatureKind::Unknown(UnknownReason::Shortage)
     }
 
     /// Whether it is a violation or an unexpected exit, as opposed to something that kept the run from being judged.
@@ -186,13 +193,13 @@ impl Signature {
         )
     }
 
-    /// Whether this violation or unexpected exit is the likely reason why the same run is also unknown. A run that `ended_early` has
+    /// Whether this violation, exit or shortage is the likely reason why the same run is also unknown. A run that `ended_early` has
     /// been stopped at its violation.
     fn explains(&self, other: &Self, ended_early: bool) -> bool {
         let SignatureKind::Unknown(reason) = other.kind else { return false };
         let leaves_node_down = matches!(
             self.kind,
-            SignatureKind::Unknown(UnknownReason::UnexpectedExit)
+            SignatureKind::Unknown(UnknownReason::UnexpectedExit | UnknownReason::Shortage)
                 | SignatureKind::Violation(
                     ViolationKind::NodeCrashed
                         | ViolationKind::NodeSpins
@@ -206,6 +213,7 @@ impl Signature {
             | UnknownReason::UnreadableResponse
             | UnknownReason::CheckerFailed
             | UnknownReason::PossibleSpin
+            | UnknownReason::Shortage
             | UnknownReason::NotSteppable => false,
             // A node that is stuck stays behind the others.
             UnknownReason::ContraryEvidence if other.checker == "same-states" => leaves_node_down,

@@ -21,6 +21,7 @@ use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::run::cluster::{RunningCluster, UnexpectedExit};
 use crate::run::event::{self, Leader, Stage};
+use crate::run::overload;
 use crate::workload::{self, Workload};
 
 /// Maximum time for which [`boot`] waits for the observer to find a leader, after all nodes serve requests.
@@ -179,7 +180,7 @@ async fn wait_until_serving(
         if stop.requested() {
             return Err(Error::harness("stopped while booting"));
         }
-        if began.elapsed().as_secs() >= limit_s {
+        if overload::elapsed(began).as_secs() >= limit_s {
             let message = format!("{node} did not serve within {limit_s} s; {obstacle}");
             let others_serve = serves_elsewhere(plan, cluster, probe, node).await;
             return Err(timeout_error(cluster, node, message, others_serve, last_exit.as_ref()));

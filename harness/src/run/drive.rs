@@ -18,9 +18,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::monotonic_ns;
+use checkers::Consistency;
 use checkers::history::{Completion, NodeId, Op, Reply, RunStage};
 use checkers::timeline::TimelineEvent;
-use checkers::{Consistency, overload};
 use nemesis::clock::stepped;
 use nemesis::cluster::{Processes, Request};
 use nemesis::net::Link;
@@ -39,6 +39,7 @@ use crate::os::stop::StopRequest;
 use crate::plan::{OPERATION_TIMEOUT_MS, Plan, RandomStream};
 use crate::run::cluster::RunningCluster;
 use crate::run::event::{self, DriveState, Stage};
+use crate::run::overload;
 use crate::run::recorder::Recorder;
 use crate::workload::{ClientSlot, Generator, TimeoutPolicy, has_written};
 
@@ -104,8 +105,7 @@ impl Driver {
 
         recorder.stage(RunStage::Drive);
         let mut clients = self.start_clients(workers, &end_of_clients);
-        let monitor =
-            if plan.stepped { self.pace_outages() } else { super::overload::monitor(Arc::clone(recorder)) }?;
+        let pacing = plan.stepped.then(|| self.pace_outages()).transpose()?;
         let outages = self.cluster.watch_outages()?;
         let sent_before = self.packets_sent();
         tokio::select! {
@@ -148,7 +148,7 @@ impl Driver {
                 "{node} has not answered a read for {limit_ms} ms; its remaining final reads are skipped"
             ));
         }
-        drop(monitor);
+        drop(pacing);
         // Record the `End` stage only if no final read is missing. If the history has no `End` stage, the checkers consider
         // the run incomplete.
         if unresponsive.is_empty() && !stop.requested() {
@@ -488,12 +488,7 @@ impl Driver {
     /// Returns a function that says whether the recovery limit has passed since this call. An overload extends the limit.
     fn recovery_timer(&self) -> impl Fn() -> bool {
         let began = Instant::now();
-        let overloaded = self.recorder.overloaded();
-        move || {
-            let waited =
-                overload::counted(began.elapsed().as_nanos() as u64, self.recorder.overloaded() - overloaded);
-            waited / 1_000_000 >= self.plan.recovery_limit_ms
-        }
+        move || overload::elapsed(began) >= Duration::from_millis(self.plan.recovery_limit_ms)
     }
 
     /// Sends operations to each node until the node has completed a write, or until the recovery limit has passed. The checker

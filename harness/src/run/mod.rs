@@ -85,6 +85,8 @@ pub(crate) async fn run(
     let recorder = Arc::new(Recorder::create(&run.history(), &header, plan, stop.clone())?);
     let context = RunContext { plan, run, sandbox, options, stop, recorder };
     let cluster = RunningCluster::new(&real, run, network(&real, sandbox, Some(run.pcap()))?)?;
+    let monitor = || overload::monitor(Arc::clone(&context.recorder), &run.history());
+    let monitor = (!plan.stepped).then(monitor).transpose()?;
     let driven = match context.boot(&real, &cluster).await {
         Ok(()) if !cluster.cannot_be_stepped() => tokio::select! {
             biased;
@@ -94,7 +96,12 @@ pub(crate) async fn run(
         },
         booted => cluster.record_failed_boot(Arc::clone(&context.recorder)).and(booted),
     };
+    drop(monitor);
     let has_switch = cluster.network().is_running();
+    if driven.is_err() {
+        // The harness itself may have been refused a resource.
+        cluster.record_shortages(&context.recorder, true);
+    }
     let stopped = context.stop(cluster);
     if !has_switch {
         return Err(Error::harness(
@@ -135,6 +142,7 @@ impl RunContext<'_> {
         if cluster.system().of_each_group().any(|group| group.node.sync_after_boot) {
             cluster.sync_disks()?;
         }
+        cluster.measure_normal_usage();
         Ok(())
     }
 

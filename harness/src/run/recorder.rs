@@ -20,6 +20,7 @@ use nemesis::actor::FaultRecord;
 use nemesis::clock::stepped;
 use nemesis::faults::heal::FINAL_HEAL;
 use nemesis::mutant;
+use nix::fcntl::{FallocateFlags, fallocate};
 use parking_lot::Mutex;
 
 use crate::error::{Error, Result};
@@ -27,6 +28,9 @@ use crate::os::clock::monotonic_ns;
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::run::ledger::Ledger;
+
+/// This many bytes are allocated beyond the end of the history, so that it can record a full disk.
+const RESERVE: i64 = 256 << 10;
 
 /// The history of one run, shared by all threads and tasks that record events.
 pub(crate) struct Recorder {
@@ -38,7 +42,6 @@ pub(crate) struct Recorder {
     /// The number of workloads.
     workloads: u32,
     ok_operations: AtomicU64,
-    overloaded: AtomicU64,
     is_abandoned: AtomicBool,
     /// The ledger in which the clients note their operations. The recorder never writes to it.
     pub(super) ledger: Ledger,
@@ -66,6 +69,7 @@ impl Recorder {
         let failed = |error| Error::io("create the history", path, &error);
         let mut file = File::options().append(true).create_new(true).open(path).map_err(failed)?;
         file.write_all((header.to_line_with(plan) + "\n").as_bytes()).map_err(failed)?;
+        reserve_space(&file);
         Ok(Self {
             origin_ns: header.origin_ns,
             path: path.to_owned(),
@@ -73,7 +77,6 @@ impl Recorder {
             next_process: AtomicU32::new(0),
             workloads: header.workloads().count() as u32,
             ok_operations: AtomicU64::new(0),
-            overloaded: AtomicU64::new(0),
             is_abandoned: AtomicBool::new(false),
             ledger: Ledger::default(),
             in_force: Mutex::default(),
@@ -140,18 +143,6 @@ impl Recorder {
         monotonic_ns() - self.origin_ns
     }
 
-    /// The total time for which the machine has been overloaded, in nanoseconds.
-    pub(crate) fn overloaded(&self) -> Time {
-        self.overloaded.load(Ordering::Relaxed)
-    }
-
-    /// Records that the machine was overloaded during the `period` that ends now.
-    pub(crate) fn overload(&self, period: Duration, slowdown: u32) {
-        let period = period.as_nanos() as Time;
-        self.overloaded.fetch_add(period, Ordering::Relaxed);
-        self.record(|time| Event::Overload { time, began: time.saturating_sub(period), slowdown });
-    }
-
     /// Records the start of a stage.
     pub(crate) fn stage(&self, stage: RunStage) {
         self.record(|time| Event::Stage { time, stage });
@@ -167,10 +158,18 @@ impl Recorder {
         self.ok_operations.load(Ordering::Relaxed)
     }
 
-    /// Syncs the file. Fails if an event could not be written, or if the file cannot be synced.
+    /// Renews the space that is reserved for the next events.
+    pub(super) fn reserve_space(&self) {
+        self.writer.lock().file.iter().for_each(reserve_space);
+    }
+
+    /// Frees the reserved space, and syncs the file. Fails if an event could not be written, or if the file cannot be synced.
     pub(crate) fn finish(&self) -> Result<()> {
         let failed = |error: &io::Error| Error::io("write the history", &self.path, error);
-        self.writer.lock().file.as_ref().map_err(failed)?.sync_all().map_err(|error| failed(&error))
+        let writer = self.writer.lock();
+        let file = writer.file.as_ref().map_err(failed)?;
+        let freed = file.metadata().and_then(|metadata| file.set_len(metadata.len()));
+        freed.and_then(|()| file.sync_all()).map_err(|error| failed(&error))
     }
 
     /// Ends the run without waiting for its heals, because it has shown the violation that its caller seeks.
@@ -214,5 +213,12 @@ impl Recorder {
             writer.violation = Some(violation);
             self.stop.request();
         }
+    }
+}
+
+fn reserve_space(file: &File) {
+    if let Ok(metadata) = file.metadata() {
+        // If the file system cannot do this, a full disk ends the run with a write error instead.
+        let _ = fallocate(file, FallocateFlags::FALLOC_FL_KEEP_SIZE, metadata.len().cast_signed(), RESERVE);
     }
 }

@@ -71,3 +71,12 @@ fn a_race_and_a_signal_below_a_script_count_although_the_node_keeps_running() {
     );
     assert!(checkout.events("death").is_empty());
 }
+
+#[apply(case)]
+fn a_panic_and_its_slow_exit_are_one_crash() {
+    let panic =
+        r#"log("thread 'main' panicked at src/log.rs:7:1: no entry\n"); time.sleep(7); os._exit(101)"#;
+    let checkout = with_store(2, panic);
+    checkout.run(1, &format!("{RESTART} --mode stepped"));
+    assert_eq!(checkout.violations("crashes"), ["node-crashed"]);
+}

@@ -40,6 +40,7 @@ mod crashes;
 mod evidence;
 mod liveness;
 mod logs;
+mod shortages;
 mod spins;
 mod states;
 mod workloads;

@@ -25,7 +25,7 @@ pub fn lack() -> Option<String> {
 
 /// Names the limit of a container. Before the kernel kills a process for it, it evicts program code, which makes everything crawl.
 pub fn limit() -> Option<String> {
-    limit_bytes().map(|bytes| format!("the limit of {} MiB", bytes >> 20))
+    super::resources::memory_limit().map(|bytes| format!("the limit of {} MiB", bytes >> 20))
 }
 
 /// The exit status that passes on the end of a run by this signal. After a lack of memory, it also prints an error.
@@ -42,25 +42,4 @@ pub(crate) fn status_after(signal: i32) -> i32 {
 fn kills() -> u64 {
     let counts = fs::read_to_string("/proc/vmstat").unwrap_or_default();
     counts.lines().find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok()).unwrap_or(0)
-}
-
-/// The lowest limit of the control groups of this process, in either version: see cgroups(7).
-fn limit_bytes() -> Option<u64> {
-    /// Version 1 writes a huge number for "no limit".
-    const UNLIMITED: u64 = 1 << 60;
-    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
-    let mut limits = Vec::new();
-    for line in groups.lines() {
-        let (root, file, path) = match Vec::from_iter(line.splitn(3, ':'))[..] {
-            [_, "", path] => ("/sys/fs/cgroup", "memory.max", path),
-            [_, "memory", path] => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", path),
-            _ => continue,
-        };
-        // A container sees its own group at the root, whatever its path is.
-        for group in std::path::Path::new(path).ancestors() {
-            let text = fs::read_to_string(format!("{root}{}/{file}", group.display())).unwrap_or_default();
-            limits.extend(text.trim().parse::<u64>());
-        }
-    }
-    limits.into_iter().min().filter(|&bytes| bytes < UNLIMITED)
 }

@@ -7,6 +7,7 @@ pub mod memory;
 mod node_processes;
 mod pidfd;
 pub mod proc;
+pub mod resources;
 pub(crate) mod seccomp;
 mod throttle;
 mod trial;

@@ -58,6 +58,7 @@ impl HistoryClock {
             | Event::NodeError { time, .. }
             | Event::ChildCrash { time, .. }
             | Event::NotSteppable { time, .. }
+            | Event::Shortage { time, .. }
             | Event::Stage { time, .. } => *time = self.time(*time),
         }
     }

@@ -10,6 +10,7 @@ pub mod keys;
 mod object;
 mod operation;
 mod receipt;
+mod resource;
 mod text;
 pub mod trace;
 mod values;
@@ -30,6 +31,7 @@ pub use object::Object;
 pub use operation::{EventIndex, History, HistoryBuilder, Operation, Recorded};
 pub use operation::{is_update, is_write};
 pub use receipt::{Observation, Outcome, Receipt, Source};
+pub use resource::Resource;
 pub use text::{Header, HistoryReader, write_line};
 pub use values::Values;
 pub(crate) use watch_event::revisions;
@@ -645,14 +647,25 @@ pub enum Event {
         /// The reason.
         text: String,
     },
-    /// The machine was overloaded: a computation of the harness waited for a CPU most of the time.
+    /// The machine was overloaded: the harness had to wait for a CPU or for the disk.
     Overload {
         /// The end of the measurement.
         time: Time,
         /// The end of the previous measurement.
         began: Time,
-        /// The real time of the computation, divided by its CPU time.
+        /// How many times longer than usual a computation or a sync took.
         slowdown: u32,
+    },
+    /// The machine ran out of a resource, and no node had leaked it. This event precedes the resulting exits.
+    Shortage {
+        /// The time of the measurement.
+        time: Time,
+        /// The resource.
+        resource: Resource,
+        /// How much was left, in bytes, threads or files.
+        free: u64,
+        /// The nodes that may have been refused the resource.
+        nodes: Vec<NodeId>,
     },
     /// A stage of the run begins.
     Stage {

@@ -325,6 +325,7 @@ impl Event {
             | Event::ChildCrash { time, .. }
             | Event::Spin { time, .. }
             | Event::NotSteppable { time, .. }
+            | Event::Shortage { time, .. }
             | Event::Overload { time, .. }
             | Event::Stage { time, .. } => time,
         }

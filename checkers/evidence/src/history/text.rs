@@ -96,6 +96,10 @@ pub fn write_line(event: &Event) -> String {
         Event::Overload { began, slowdown, .. } => {
             format!(r#""began":{began},"type":"overload","slowdown":{slowdown}"#)
         }
+        Event::Shortage { resource, free, nodes, .. } => {
+            let (resource, nodes) = (to_json(resource), to_json(nodes));
+            format!(r#""type":"shortage","resource":{resource},"free":{free},"nodes":{nodes}"#)
+        }
         Event::Stage { stage, .. } => format!(r#""type":"phase","phase":{}"#, to_json(stage)),
     };
     format!(r#"{{"time":{},{fields}}}"#, event.time())
@@ -254,11 +258,17 @@ fn read_event(line: &Line<'_>) -> Result<Event, Malformed> {
         "overload" => {
             Ok(Event::Overload { time, began: line.field("began")?, slowdown: line.field("slowdown")? })
         }
+        "shortage" => Ok(Event::Shortage {
+            time,
+            resource: line.field("resource")?,
+            free: line.field("free")?,
+            nodes: line.field("nodes")?,
+        }),
         "phase" => Ok(Event::Stage { time, stage: line.field("phase")? }),
         unknown => Err(line.malformed(
             "type",
             format!(
-                "`{unknown}` is not a type; expected invoke, ok, fail, info, fault, death, node-error, child-crash, spin, not-steppable, overload or phase"
+                "`{unknown}` is not a type; expected invoke, ok, fail, info, fault, death, node-error, child-crash, spin, not-steppable, overload, shortage or phase"
             ),
         )),
     }

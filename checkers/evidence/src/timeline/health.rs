@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 
 use crate::disturbance::{Disturbance, disturbances};
 use crate::history::{FaultEffect, NodeId, Time};
-use crate::{Evidence, MajorityService, Tolerance};
+use crate::{Evidence, MajorityService, Tolerance, overload};
 
 const MILLISECOND: Time = 1_000_000;
 
@@ -128,8 +128,8 @@ pub struct FaultPeriod {
     pub impact: Impact,
     /// When it acts, without the backlog, the settling and the backoff that follow.
     pub window: Window,
-    /// The time after `window` for which delayed packets or syncs may still be on their way.
-    backlog: Time,
+    /// The same period, until the backlog has arrived and the nodes have settled.
+    until_settled: Window,
 }
 
 /// When each node and each link of a run was healthy.
@@ -161,11 +161,12 @@ impl<'a> Health<'a> {
             }
             let backlog = backlog(fault, &faults);
             for window in windows(fault, expected.relies_on_clocks) {
+                let until = overload::after(&evidence.history, window.extended(backlog).until, SETTLING);
                 fault_periods.push(FaultPeriod {
                     fault: fault.clone(),
                     impact: impact.clone(),
                     window,
-                    backlog,
+                    until_settled: Window { until, ..window },
                 });
             }
         }
@@ -179,7 +180,7 @@ impl<'a> Health<'a> {
 
     /// Like [`Self::in_force`], but until the backlog has arrived and the nodes have settled.
     pub fn acting(&self, window: Window) -> impl Iterator<Item = &FaultPeriod> {
-        self.fault_periods.iter().filter(move |acting| self.until_settled(acting).overlaps(window))
+        self.fault_periods.iter().filter(move |acting| acting.until_settled.overlaps(window))
     }
 
     /// Like [`Self::acting`], but until the connections work again. TCP and programs double the time between their attempts. So
@@ -190,7 +191,7 @@ impl<'a> Health<'a> {
         self.fault_periods.iter().filter(move |acting| {
             let backoff =
                 if has_backoff { acting.window.until.saturating_sub(acting.window.from) } else { 0 };
-            self.until_settled(acting).extended(backoff).overlaps(window)
+            acting.until_settled.extended(backoff).overlaps(window)
         })
     }
 
@@ -207,10 +208,6 @@ impl<'a> Health<'a> {
     /// Whether a timer of the node may have expired early.
     pub fn is_skewed(&self, node: NodeId, window: Window) -> bool {
         self.acting(window).any(|acting| acting.fault.effect.skewed.contains(&node))
-    }
-
-    fn until_settled(&self, acting: &FaultPeriod) -> Window {
-        acting.window.extended(acting.backlog).extended(SETTLING)
     }
 }
 

@@ -3,6 +3,7 @@
 use evidence::Exception;
 use evidence::history::Time;
 use evidence::history::trace::{Place, PreVoteAnswer, Role};
+use evidence::overload::counted_between;
 use evidence::text::seconds;
 use evidence::timeline::{FaultPeriod, Window};
 
@@ -143,7 +144,7 @@ fn answers_to_former_leaders(run: &Conditions<'_>, violations: &mut Violations<'
                 && (impact.affects_node(node) || !fault.effect.down.contains(&candidate))
         };
         if event.role != Role::Follower
-            || event.at.saturating_sub(since) < run.election * 12 / 10
+            || counted_between(&run.evidence.history, since, event.at) < run.election * 12 / 10
             || run.health.acting(period).any(may_delay)
         {
             continue;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use evidence::history::Time;
 use evidence::history::trace::{PreVoteAnswer, Role, Term, TraceEvent};
+use evidence::overload;
 use evidence::text::{names, seconds};
 use evidence::timeline::Window;
 use evidence::{Exception, Observable, Quirk};
@@ -75,7 +76,9 @@ pub(super) fn judge_by_received_grants(run: &Conditions<'_>, violations: &mut Vi
 
 /// Returns the period in which the message that began a campaign must have arrived.
 fn arrival(run: &Conditions<'_>, campaign: &NodeEvent<'_>) -> Window {
-    Window::ending(campaign.at, HANDLED_WITHIN.max(run.evidence.history.machine_time(HANDLING_MIN)))
+    let history = &run.evidence.history;
+    let limit = HANDLED_WITHIN.max(history.machine_time(HANDLING_MIN));
+    Window { from: overload::before(history, campaign.at, limit), until: campaign.at }
 }
 
 /// Only a single voter may campaign without a round, or the target of a transfer that the logs do not show.

@@ -2,6 +2,7 @@
 
 use evidence::history::trace::Role;
 use evidence::timeline::Window;
+use evidence::{Exception, overload};
 
 use super::{has_all_answers, is_grant, is_leaderless};
 use crate::finding::ViolationKind;
@@ -65,7 +66,7 @@ fn missing_round(
 /// A pre-candidate adopts a newer term from the refusal of any voter that it reaches.
 ///
 /// Its fourth round for a passed term is reported. The first may find a broken connection, the second opens a new one, and the
-/// refusal of the third must arrive before the fourth.
+/// refusal of the third must arrive before the fourth. An overload extends that time, so it takes more rounds.
 fn outdated_round(
     run: &Conditions<'_>,
     node: &NodeEvents<'_>,
@@ -75,7 +76,13 @@ fn outdated_round(
 ) {
     let same = earlier.iter().rev().take_while(|other| other.role == event.role && other.term == event.term);
     let rounds = Vec::from_iter(same.filter(|other| other.kind == ElectionEvent::PreVote));
-    let [_third, second, first, ..] = rounds[..] else { return };
+    let Some(three_back) = rounds.get(2) else { return };
+    let history = &run.evidence.history;
+    let start = overload::before(history, event.at, event.at.saturating_sub(three_back.at));
+    let Some(&[second, first]) = rounds[1..].windows(2).find(|pair| pair[1].at <= start) else { return };
+    if overload::was_severe(history, first.at, event.at) {
+        return violations.excuse(Exception::Load, 1);
+    }
     let period = Window { from: first.at, until: event.at };
     // Some libraries grant a PreVote if they are one term ahead.
     let granting_term_max = if has_all_answers(run) || run.is_exact() { event.term } else { event.term + 1 };

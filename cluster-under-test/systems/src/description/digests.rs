@@ -72,6 +72,7 @@ impl DescriptionFile {
     /// An action that takes `{index}` first gets 0, and then the lowest index of all nodes: a node that has lost a write may
     /// never reach a higher one. Other actions are repeated until the nodes are at the same index. Digests are comparable only
     /// if all further saved values are equal.
+    /// `elapsed` says how much of the time since an instant counts towards the limits.
     ///
     /// # Errors
     ///
@@ -80,15 +81,16 @@ impl DescriptionFile {
         &self,
         nodes: &[&NodeSpec],
         within: Duration,
+        elapsed: fn(Instant) -> Duration,
     ) -> Result<StateComparison, ActionError> {
-        let deadline = Instant::now() + within;
+        let began = Instant::now();
         loop {
-            let is_over = Instant::now() >= deadline;
+            let is_over = elapsed(began) >= within;
             match self.common_sample(nodes) {
                 Ok(sample) if sample.is_comparable() && sample.is_equal() => {
                     return Ok(StateComparison::Equal(sample.states));
                 }
-                Ok(sample) if sample.is_comparable() => return Ok(self.settle(nodes, sample)),
+                Ok(sample) if sample.is_comparable() => return Ok(self.settle(nodes, sample, elapsed)),
                 Ok(sample) if is_over => {
                     return Ok(StateComparison::Incomparable(sample.describe_positions()));
                 }
@@ -99,14 +101,19 @@ impl DescriptionFile {
     }
 
     /// Asks again until a difference is proven or gone. The indexes may rise meanwhile, through entries of the system itself.
-    fn settle(&self, nodes: &[&NodeSpec], mut different: Sample) -> StateComparison {
+    fn settle(
+        &self,
+        nodes: &[&NodeSpec],
+        mut different: Sample,
+        elapsed: fn(Instant) -> Duration,
+    ) -> StateComparison {
         let index = if self.takes(Action::Digest, "index") { different.states[0].index } else { 0 };
         let began = Instant::now();
         let mut unchanged_since = began;
-        while began.elapsed() < SETTLED_WITHIN {
+        while elapsed(began) < SETTLED_WITHIN {
             // Each sample may start several programs, so they become rarer.
             std::thread::sleep(began.elapsed().clamp(PERIOD_MIN, PERIOD_MAX));
-            let has_lasted = unchanged_since.elapsed() >= LAG_MAX;
+            let has_lasted = elapsed(unchanged_since) >= LAG_MAX;
             let Ok(sample) = self.sample(nodes, index) else { continue };
             if sample.has_digests_of(&different) {
                 if has_lasted {

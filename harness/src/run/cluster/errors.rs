@@ -4,17 +4,20 @@
 //! follow a panic can be so long that the end of the log does not show why a node died. Errors do not affect the
 //! verdict; reports quote them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use checkers::STOP_LIMIT;
+use checkers::history::Resource;
 use checkers::log_lines::{is_logged_error, printable};
 use checkers::text::identity;
 use nix::sys::signal::Signal;
 use systems::{NodeSpec, System};
 
 use super::crash_report::{CrashReport, Severity, last_message};
+use super::shortages::refusals_in;
 use crate::run::observer::Tail;
+use crate::run::overload::elapsed;
 
 /// The minimum time between two reported errors of a node. Of the errors in between, the last one is reported.
 const ERROR_PERIOD: Duration = Duration::from_secs(1);
@@ -77,6 +80,8 @@ pub(super) struct Errors {
     unreported: Vec<ErrorLine>,
     unreported_error: Option<String>,
     reported_at: Option<Instant>,
+    /// The resources that the node was refused since the last measurement of the machine.
+    pub(super) refusals: BTreeSet<Resource>,
 }
 
 impl Errors {
@@ -94,6 +99,7 @@ impl Errors {
             unreported: Vec::new(),
             unreported_error: None,
             reported_at: None,
+            refusals: BTreeSet::new(),
         }
     }
 
@@ -112,6 +118,7 @@ impl Errors {
         }
         for (stream, added) in added.iter().enumerate() {
             let added = String::from_utf8_lossy(added);
+            self.refusals.extend(refusals_in(&added));
             for line in added.lines() {
                 self.read_line(stream, line);
             }
@@ -119,7 +126,7 @@ impl Errors {
                 self.unreported_error = Some(printable(error, LINE_CHARS));
             }
             if has_ended
-                || self.streams[stream].open.as_ref().is_some_and(|(_, at, _)| at.elapsed() > REPORT_LIMIT)
+                || self.streams[stream].open.as_ref().is_some_and(|(_, at, _)| elapsed(*at) > REPORT_LIMIT)
             {
                 self.close_report(stream);
             }
@@ -227,7 +234,7 @@ impl Errors {
 
     /// Describes the crashes of processes that must be recorded now.
     pub(super) fn take_crashed_children(&mut self, is_last: bool) -> Vec<String> {
-        let due = self.crashed_children.extract_if(.., |(at, ..)| is_last || at.elapsed() >= ERROR_PERIOD);
+        let due = self.crashed_children.extract_if(.., |(at, ..)| is_last || elapsed(*at) >= ERROR_PERIOD);
         due.map(|(_, program, signal)| format!("{program} died of {signal}")).collect()
     }
 
@@ -236,11 +243,13 @@ impl Errors {
     }
 
     fn had_disk_error(&self) -> bool {
-        self.disk_error_at.is_some_and(|at| at.elapsed() < STOP_LIMIT)
+        self.disk_error_at.is_some_and(|at| elapsed(at) < STOP_LIMIT)
     }
 
     /// Notes that the node has ended. Nothing that this process logged or received explains the end of the next one.
-    pub(super) fn end(&mut self) -> LoggedEnd {
+    ///
+    /// If the exit status says that it `has_panicked`, its last panic is the cause, however long the exit took.
+    pub(super) fn end(&mut self, has_panicked: bool) -> LoggedEnd {
         let after_disk_error = self.had_disk_error();
         self.disk_error_at = None;
         self.held_back.clear();
@@ -252,14 +261,17 @@ impl Errors {
             if let Some((_, line)) = stream.recent.back() {
                 lines.push(line.clone());
             }
-            recent.extend(stream.recent.drain(..).filter(|(at, _)| at.elapsed() < STOP_LIMIT));
+            recent.extend(stream.recent.drain(..).filter(|(at, _)| elapsed(*at) < STOP_LIMIT));
         }
         let message_since = |from: Option<Instant>| {
             last_message(recent.iter().filter(|(at, _)| Some(*at) > from).map(|(_, line)| line.as_str()))
         };
         let mut report = None;
-        if let Some((at, severity, text)) = self.last_report.take()
-            && at.elapsed() < STOP_LIMIT
+        let last = self.last_report.take();
+        if has_panicked && let Some((_, Severity::Panic, text)) = last {
+            report = Some((Severity::Panic, text));
+        } else if let Some((at, severity, text)) = last
+            && elapsed(at) < STOP_LIMIT
         {
             report = match message_since(Some(at + ERROR_PERIOD)) {
                 None => Some((severity, text)),
@@ -284,7 +296,7 @@ impl Errors {
 
     /// Notes that the harness has killed the node. The node has survived a panic unless it was probably about to stop.
     pub(super) fn kill(&mut self) {
-        let survived = self.held_back.drain(..).filter(|(at, _)| at.elapsed() > ERROR_PERIOD);
+        let survived = self.held_back.drain(..).filter(|(at, _)| elapsed(*at) > ERROR_PERIOD);
         self.unreported.extend(survived.map(|(_, text)| (true, text)));
         self.disk_error_at = None;
         self.last_report = None;
@@ -301,7 +313,7 @@ impl Errors {
             self.reported_at = Some(Instant::now());
         }
         // At the end of a run, a node that has neither stopped nor been restarted has survived its panic.
-        let survived = self.held_back.extract_if(.., |(at, _)| is_last || at.elapsed() >= STOP_LIMIT);
+        let survived = self.held_back.extract_if(.., |(at, _)| is_last || elapsed(*at) >= STOP_LIMIT);
         let panics = self.unreported.drain(..).chain(survived.map(|(_, text)| (true, text)));
         let mut lines = panics.collect::<Vec<_>>();
         lines.retain(|(panic, text)| {

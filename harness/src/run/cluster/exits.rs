@@ -9,7 +9,7 @@ use std::process::ExitStatus;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use checkers::history::{Event, ExitIntent, NodeId};
+use checkers::history::{Event, ExitIntent, NodeId, Resource};
 use nemesis::clock::{NodeClock, Notice};
 use nemesis::cluster::{ClusterError, Processes};
 use nemesis::disk::FaultyDisk;
@@ -105,6 +105,11 @@ impl RunningCluster {
     /// node that only refuses to start does not count as a crash.
     pub(crate) fn record_failed_boot(&self, recorder: Arc<Recorder>) -> Result<()> {
         self.exits_while_booting();
+        // Measure while the other nodes still hold their resources.
+        for node in self.node_ids() {
+            drop(self.errors(node, false));
+        }
+        self.record_shortages(&recorder, true);
         // Stop all nodes now. A later exit would be recorded like that of a node which had booted.
         self.states().restarts.clear();
         self.stop_all();
@@ -151,7 +156,7 @@ impl RunningCluster {
         let _span = tracing::info_span!("node", %node).entered();
         let NodeEnd { status, in_background, was_stopped } = end;
         let system = self.system_of(node);
-        let logged = self.errors(node, true).end();
+        let logged = self.errors(node, true).end(status.code() == Some(system.node.panic_status));
         let intent = self.intent(node, status, &logged);
         let may_abort = logged.after_disk_error && !system.node.handles_disk_errors;
         let is_reported = logged.report.as_ref().is_some_and(|(severity, _)| match severity {
@@ -206,7 +211,8 @@ impl RunningCluster {
         }
         let lack = memory::lack().filter(|_| signal(status) == Some(Signal::SIGKILL));
         if let Some(reason) = &lack {
-            status_seen += &format!(", {reason}, which is no bug of the system");
+            status_seen += &format!(", {reason}");
+            self.errors(node, true).refusals.insert(Resource::Memory);
         }
         let exit = UnexpectedExit {
             node,
@@ -259,13 +265,15 @@ impl RunningCluster {
                 // The crash of a main process must not count as that of a child.
                 cluster.reap();
             }
+            let mut exits = std::mem::take(&mut cluster.states().boot_exits);
+            exits.extend(cluster.unexpected_exits());
+            if !exits.is_empty() {
+                cluster.record_shortages(&recorder, true);
+            }
             for node in cluster.node_ids() {
                 cluster.record_errors(node, &recorder, is_last);
             }
-            let earlier = std::mem::take(&mut cluster.states().boot_exits);
-            for UnexpectedExit { node, status, crash, cause, intent, after_disk_error, log, .. } in
-                earlier.into_iter().chain(cluster.unexpected_exits())
-            {
+            for UnexpectedExit { node, status, crash, cause, intent, after_disk_error, log, .. } in exits {
                 tracing::warn!(%node, status, "node died by itself");
                 recorder.record(|time| Event::UnexpectedExit {
                     time,
@@ -299,11 +307,13 @@ impl RunningCluster {
     /// Records the errors that a node has logged since the previous call, and the crashes of its children.
     fn record_errors(&self, node: NodeId, recorder: &Recorder, is_last: bool) {
         let mut errors = self.errors(node, is_last);
-        for text in errors.take_crashed_children(is_last) {
-            recorder.record(|time| Event::ChildCrash { time, node, text });
-        }
+        let children = errors.take_crashed_children(is_last);
         let lines = errors.take(is_last);
         drop(errors);
+        self.record_shortages(recorder, !children.is_empty() || lines.iter().any(|&(panic, _)| panic));
+        for text in children {
+            recorder.record(|time| Event::ChildCrash { time, node, text });
+        }
         for (panic, text) in lines {
             if panic && self.may_be_from_relay(&text) {
                 // A part of the node has ended, so the run is neither valid nor a proof of a crash.

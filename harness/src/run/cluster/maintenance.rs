@@ -13,6 +13,7 @@ use systems::{Action, ActionError, DescriptionFile, NodeSpec};
 
 use super::RunningCluster;
 use crate::os::clock::monotonic_ns;
+use crate::run::overload;
 
 /// Time between two comparisons of the configurations.
 const COMPARE_PERIOD: Duration = Duration::from_millis(200);
@@ -95,7 +96,8 @@ impl RunningCluster {
     ///
     /// Fails if a trace cannot be written. A node that does not respond causes no error, and its trace contains no report.
     pub(crate) fn record_configurations(&self) -> crate::error::Result<()> {
-        let deadline = Instant::now() + Duration::from_millis(self.shared.plan.recovery_limit_ms);
+        let began = Instant::now();
+        let limit = Duration::from_millis(self.shared.plan.recovery_limit_ms);
         let reports = loop {
             let reports = self
                 .member_ids()
@@ -106,7 +108,7 @@ impl RunningCluster {
             if reports
                 .iter()
                 .all(|report| report.as_deref().is_some_and(is_complete) && *report == reports[0])
-                || Instant::now() >= deadline
+                || overload::elapsed(began) >= limit
                 || !self.exited().is_empty()
             {
                 break reports;

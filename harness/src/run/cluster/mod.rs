@@ -49,6 +49,7 @@ mod machine;
 mod maintenance;
 mod members;
 mod processes;
+mod shortages;
 mod spins;
 mod stacks;
 mod states;
@@ -110,6 +111,7 @@ struct NodeStates {
     /// In a run in real time, the CPU time that each node has used since it was last seen to sleep or to answer a client.
     computed: BTreeMap<NodeId, Duration>,
     processor_time_of_killed: Duration,
+    shortages: shortages::Shortages,
     /// Why the system cannot be stepped, until the history contains it.
     obstacle_to_stepping: Option<String>,
     /// The nodes that have ended after SIGTERM, each with its exit status.

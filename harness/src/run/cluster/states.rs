@@ -13,6 +13,7 @@ use systems::{Action, NodeSpec, StateComparison, StateDigest};
 
 use super::RunningCluster;
 use crate::error::Result;
+use crate::run::overload;
 
 /// The time within which the nodes must report comparable digests at the end. A node may reject requests for a while after a fault.
 const FINAL_DIGESTS_WITHIN: Duration = Duration::from_secs(10);
@@ -30,7 +31,7 @@ impl RunningCluster {
         if !self.has_states() || !is_proof || self.states().have_diverged {
             return Ok(());
         }
-        match file.compare_states(&self.member_specs(), FINAL_DIGESTS_WITHIN) {
+        match file.compare_states(&self.member_specs(), FINAL_DIGESTS_WITHIN, overload::elapsed) {
             // Nodes that are stuck, or were stopped early, may still be on their way to the same index.
             Ok(StateComparison::Incomparable(_)) if !have_caught_up => {}
             Ok(comparison) => self.append_states(&comparison)?,
@@ -51,7 +52,7 @@ impl RunningCluster {
         // Followers learn of the last commit from the next heartbeat.
         let within = Duration::from_millis(self.shared.plan.settings.election_ms) / self.shared.plan.speed();
         self.states().are_being_compared = true;
-        let comparison = self.system().file.compare_states(&self.member_specs(), within);
+        let comparison = self.system().file.compare_states(&self.member_specs(), within, overload::elapsed);
         self.states().are_being_compared = false;
         match comparison {
             Ok(StateComparison::Equal(_) | StateComparison::Incomparable(_)) => {}

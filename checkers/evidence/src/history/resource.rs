@@ -1,0 +1,24 @@
+//! The resources of which a machine can run out.
+
+use serde::{Deserialize, Serialize};
+
+/// The subject of an [`Event::Shortage`](super::Event::Shortage).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Resource {
+    /// Blocks or inodes in the file system of the run's directory.
+    DiskSpace,
+    /// Main memory.
+    Memory,
+    /// Threads and processes, which share their limits.
+    Threads,
+    /// File descriptors.
+    OpenFiles,
+}
+
+impl Resource {
+    /// Whether its amounts are in bytes. Otherwise, they are counts.
+    pub fn is_in_bytes(self) -> bool {
+        matches!(self, Self::DiskSpace | Self::Memory)
+    }
+}

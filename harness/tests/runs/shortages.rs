@@ -1,0 +1,76 @@
+//! A machine that runs out of a resource, and nodes that use one up themselves.
+
+use test_runner::{Needs, require, require_program};
+
+use crate::support::{Checkout, assert_contains, run_command, with_toy};
+
+const TEST: &str =
+    "harness test --system mine.toml --nodes 1 --faults none --time-limit 2 --rate 20 --seed 1";
+
+/// A node that runs this line of Python in a thread, as soon as the clients have begun.
+fn after_boot(line: &str) -> Checkout {
+    let script = format!(
+        r#"
+run = sys.argv[1] + "/../.."
+def fill(path):
+    with open(path, "wb", 0) as file:
+        while True: file.write(bytes(1 << 20))
+def act():
+    while '"type":"ok"' not in open(run + "/history.jsonl").read(): time.sleep(0.05)
+    try:
+        {line}
+    except OSError as error:
+        print(error, file=sys.stderr)
+        os.abort()
+threading.Thread(target=act).start()
+print("this log now has a block of its own", file=sys.stderr)"#
+    );
+    with_toy("", &script)
+}
+
+/// Runs the test with its results on a disk of 48 MiB.
+fn on_small_disk(checkout: &Checkout, status: i32) -> String {
+    require(Needs::Packets);
+    require_program("unshare");
+    let script = format!("mkdir results && mount -t tmpfs -o size=48m tmpfs results && {TEST}");
+    run_command(status, checkout.program("unshare", "--map-root-user --mount sh -c").arg(script))
+}
+
+#[apply(case)]
+fn a_node_that_cannot_allocate_its_log_has_not_crashed() {
+    let script = "try: os.posix_fallocate(os.open('wal', os.O_CREAT | os.O_RDWR), 0, 64 << 20)\n\
+        except OSError as error: print(error, file=sys.stderr); os.abort()";
+    assert_contains(
+        &on_small_disk(&with_toy("", script), 2),
+        &["UNKNOWN  the machine ran out of disk space"],
+    );
+}
+
+#[apply(case)]
+fn a_disk_that_others_fill_is_named() {
+    let text = on_small_disk(&after_boot("fill(run + '/../foreign')"), 2);
+    assert_contains(&text, &["UNKNOWN  the machine ran out of disk space"]);
+}
+
+#[apply(case)]
+fn a_node_that_fills_the_disk_itself_has_crashed() {
+    assert_contains(&on_small_disk(&after_boot("fill('leak')"), 1), &["INVALID  node crashed"]);
+}
+
+#[apply(case)]
+fn a_log_line_alone_proves_no_shortage() {
+    let text = on_small_disk(&after_boot("raise OSError(28, 'No space left on device')"), 1);
+    assert_contains(&text, &["INVALID  node crashed"]);
+}
+
+#[apply(case)]
+fn only_a_low_limit_on_open_files_explains_a_crash() {
+    let checkout = after_boot("[os.dup(2) for _ in range(2000)]");
+    let test = |status, limit: u32| {
+        run_command(status, checkout.program("sh", "-c").arg(format!("ulimit -n {limit} && {TEST}")))
+    };
+    assert_contains(&test(2, 200), &["the machine ran out of open files"]);
+    assert_eq!(checkout.events("shortage")[0]["nodes"][0], "n1");
+    test(1, 1024);
+    assert_eq!(checkout.violations("crashes"), ["node-crashed"]);
+}

@@ -1,0 +1,146 @@
+//! Measures how much disk space and memory, and how many threads and open files, are left for the nodes.
+//!
+//! Several limits can apply to one resource: the machine's own, those of the control groups around this
+//! process (cgroups(7), in either version), and those of `ulimit`. The tightest one counts. A limit that
+//! cannot be read counts as no limit, so a failed measurement never looks like a shortage.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+use nix::sys::resource::{Resource, getrlimit};
+use nix::sys::statvfs::statvfs;
+use nix::unistd::{Pid, getuid};
+
+use crate::os::proc;
+
+/// The bytes that a new file in this directory could take. Without a free inode, that is 0.
+pub fn free_disk_space(directory: &Path) -> u64 {
+    // Some file systems have no fixed number of blocks or inodes, and report a total of 0.
+    match statvfs(directory) {
+        Ok(disk) if disk.files() > 0 && disk.files_available() == 0 => 0,
+        Ok(disk) if disk.blocks() > 0 => disk.blocks_available() * disk.fragment_size(),
+        _ => u64::MAX,
+    }
+}
+
+/// The bytes of memory that a new process could take, including the page cache that the kernel can drop.
+pub fn free_memory() -> u64 {
+    let mut free = ulimit(Resource::RLIMIT_AS);
+    if let Some(kib) = field(&read("/proc/meminfo"), "MemAvailable:") {
+        free = free.min(kib << 10);
+    }
+    for (group, limit) in &*MEMORY_LIMITS {
+        let used = number(group, &["memory.current", "memory.usage_in_bytes"]).unwrap_or(0);
+        let stat = read(group.join("memory.stat"));
+        let pages = |name| field(&stat, &format!("total_{name}")).or(field(&stat, name)).unwrap_or(0);
+        free = free.min((limit + pages("active_file") + pages("inactive_file")).saturating_sub(used));
+    }
+    free
+}
+
+/// The memory limit of the container in bytes, if there is one.
+pub(crate) fn memory_limit() -> Option<u64> {
+    MEMORY_LIMITS.iter().map(|&(_, limit)| limit).min()
+}
+
+/// The number of threads or processes that can still be started.
+pub fn free_threads() -> u64 {
+    /// Counting the user's threads is slow, so it is skipped if `ulimit -u` is as high as its usual default.
+    const AMPLE: u64 = 8192;
+    let mut free = ulimit(Resource::RLIMIT_NPROC);
+    if free < AMPLE {
+        for number in proc::numbers().unwrap_or_default() {
+            let status = read(format!("/proc/{number}/status"));
+            if field(&status, "Uid:") == Some(getuid().as_raw().into()) {
+                free = free.saturating_sub(field(&status, "Threads:").unwrap_or(0));
+            }
+        }
+    }
+    for (group, limit) in &*THREAD_LIMITS {
+        free = free.min(limit.saturating_sub(number(group, &["pids.current"]).unwrap_or(0)));
+    }
+    free
+}
+
+/// The number of files that a new process could open.
+pub fn free_files() -> u64 {
+    let own = ulimit(Resource::RLIMIT_NOFILE);
+    let counts = Vec::from_iter(read("/proc/sys/fs/file-nr").split_whitespace().flat_map(str::parse::<u64>));
+    match counts[..] {
+        [open, _, limit] if limit > 0 => own.min(limit.saturating_sub(open)),
+        _ => own,
+    }
+}
+
+/// The bytes that the files below a directory occupy, except for those below `skipped`.
+pub fn used_disk_space(directory: &Path, skipped: &Path) -> u64 {
+    let mut used = 0;
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        if entry.path() != skipped
+            && let Ok(file) = entry.metadata()
+        {
+            used += if file.is_dir() { used_disk_space(&entry.path(), skipped) } else { file.blocks() * 512 };
+        }
+    }
+    used
+}
+
+/// The resident memory of a process in bytes; 0 if it has ended.
+pub fn used_memory(pid: Pid) -> u64 {
+    status_field(pid, "VmRSS:") << 10
+}
+
+/// The number of threads in a process; 0 if it has ended.
+pub fn used_threads(pid: Pid) -> u64 {
+    status_field(pid, "Threads:")
+}
+
+static MEMORY_LIMITS: LazyLock<Vec<(PathBuf, u64)>> =
+    LazyLock::new(|| limits("memory", &["memory.max", "memory.limit_in_bytes"]));
+static THREAD_LIMITS: LazyLock<Vec<(PathBuf, u64)>> = LazyLock::new(|| limits("pids", &["pids.max"]));
+
+/// The control groups around this process that have a limit in one of these files, each with that limit.
+fn limits(controller: &str, files: &[&str]) -> Vec<(PathBuf, u64)> {
+    /// Version 1 writes a huge number for "no limit".
+    const UNLIMITED: u64 = 1 << 60;
+    let mut limits = Vec::new();
+    for line in read("/proc/self/cgroup").lines() {
+        let [_, hierarchy, path] = Vec::from_iter(line.splitn(3, ':'))[..] else { continue };
+        // Version 2 has one hierarchy, without a name.
+        if !hierarchy.is_empty() && hierarchy != controller {
+            continue;
+        }
+        // A container sees its own group at the root, whatever its path is.
+        for ancestor in Path::new(path).ancestors() {
+            let group = PathBuf::from(format!("/sys/fs/cgroup/{hierarchy}{}", ancestor.display()));
+            if let Some(limit) = number(&group, files).filter(|&limit| limit < UNLIMITED) {
+                limits.push((group, limit));
+            }
+        }
+    }
+    limits
+}
+
+fn ulimit(resource: Resource) -> u64 {
+    getrlimit(resource).map_or(u64::MAX, |(soft, _)| soft)
+}
+
+fn status_field(pid: Pid, name: &str) -> u64 {
+    proc::text(pid, "status").ok().flatten().and_then(|status| field(&status, name)).unwrap_or(0)
+}
+
+/// The number in the first of these files that has one.
+fn number(group: &Path, files: &[&str]) -> Option<u64> {
+    files.iter().find_map(|file| read(group.join(file)).trim().parse().ok())
+}
+
+/// The first number in the line that begins with `name`.
+fn field(text: &str, name: &str) -> Option<u64> {
+    text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok())
+}
+
+fn read(path: impl AsRef<Path>) -> String {
+    fs::read_to_string(path).unwrap_or_default()
+}
