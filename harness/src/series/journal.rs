@@ -22,6 +22,7 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use systems::names::is_plain_name;
 
+use super::missing_faults::MissingFaults;
 use super::observations::{Observation, Observations};
 use super::suite::{SuiteEntry, cases};
 use super::tally::Tally;
@@ -50,6 +51,8 @@ pub(super) enum JournalLine {
     Header(SeriesHeader),
     /// The index of a case that is a search, and the combinations of phase and fault that are possible on this machine.
     Grid(usize, Grid),
+    /// What the machine of an attempt lacks.
+    MissingFaults(MissingFaults),
     /// A finished run.
     Work(Box<Record>),
     Failures(Observation),
@@ -193,7 +196,10 @@ impl SeriesJournal {
             match line {
                 JournalLine::Work(record) => done.push(*record),
                 JournalLine::Failures(observation) => self.observations().add(observation),
-                JournalLine::Header(_) | JournalLine::Grid(..) | JournalLine::End(_) => {}
+                JournalLine::Header(_)
+                | JournalLine::Grid(..)
+                | JournalLine::MissingFaults(_)
+                | JournalLine::End(_) => {}
             }
         }
         let runs: u64 = done.iter().map(|record| record.tally.runs).sum();
@@ -357,7 +363,7 @@ fn is_forged(line: &JournalLine, case_count: usize) -> bool {
         }
         JournalLine::Header(_) => true,
         JournalLine::Grid(case, _) => *case >= case_count,
-        JournalLine::Failures(_) | JournalLine::End(_) => false,
+        JournalLine::MissingFaults(_) | JournalLine::Failures(_) | JournalLine::End(_) => false,
     }
 }
 

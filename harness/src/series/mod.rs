@@ -50,6 +50,7 @@ mod expect;
 mod finds;
 mod journal;
 mod log_sample;
+mod missing_faults;
 mod nightly_state;
 mod observations;
 mod options;
@@ -73,6 +74,7 @@ use checkers::text::count;
 pub(crate) use compare::DECISIVE;
 pub(crate) use journal::{FILE as JOURNAL, Shard};
 use journal::{JournalLine, SeriesEnd, SeriesHeader, SeriesJournal};
+use missing_faults::MissingFaults;
 use nemesis::faults::FAULTS;
 use nightly_state::NightlyState;
 use observations::Observation;
@@ -85,14 +87,14 @@ use triage::Triage;
 
 use crate::error::{Error, Result};
 use crate::failures::{self, Occurrence, Saved, State};
-use crate::report::print_progress;
+use crate::report::{print_labelled, print_progress};
 use crate::reproduce::saved;
 use crate::run::calibrate::Calibrator;
 use crate::run::child::{RunResult, cancel_on_signals, is_interrupted};
 use crate::search::Queue;
 use crate::series::encode::digest;
 use crate::series::work::{RunJob, Worker};
-use crate::spec::faults::check_machine;
+use crate::spec::faults::{check_machine, machine};
 
 /// The default time budget, which applies if some suite entry has neither a number of runs nor a budget of its own.
 const BUDGET: Duration = Duration::from_secs(3600);
@@ -139,6 +141,10 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
         };
         let budget = budget.map(|all| if restarts == 0 { all } else { all.saturating_sub(began.elapsed()) });
         let (journal, done) = SeriesJournal::open(&directory, header, budget)?;
+        if let Some(missing) = MissingFaults::of(machine()?) {
+            print_labelled("left out", &missing.to_string());
+            journal.append(&JournalLine::MissingFaults(missing))?;
+        }
         let mut nightly_state = NightlyState::default();
         if let Some(committed) = committed {
             nightly_state = options.nightly.read_state(&options.results, &suite.name, &label);

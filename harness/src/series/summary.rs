@@ -23,6 +23,7 @@ use serde_json::json;
 
 use super::compare::{self, PairCounts};
 use super::journal::{self, JournalLine, SeriesHeader, Shard};
+use super::missing_faults::MissingFaults;
 use super::nightly_state::{Night, NightlyState};
 use super::observations::{Observation, Observations, regression_name};
 use super::rules::{self, RuleResult, RuleState};
@@ -131,6 +132,8 @@ pub(super) struct SeriesSummary {
     pub noise: Option<(u64, u64)>,
     /// The rows of each entry that is a comparison.
     pub comparisons: BTreeMap<String, Vec<compare::CounterRow>>,
+    /// What its machines lack. Equal machines share an item.
+    pub missing_faults: BTreeSet<MissingFaults>,
     /// The faults that earlier nights could inject, but some machine of this one cannot.
     pub lost_faults: FaultNames,
     #[serde(skip)]
@@ -150,6 +153,7 @@ struct Journals {
     is_interrupted: bool,
     problems: Vec<String>,
     observations: Observations,
+    missing_faults: BTreeSet<MissingFaults>,
     /// This map and the following ones are keyed by the index of the case.
     unfinished: BTreeMap<usize, String>,
     tallies: BTreeMap<usize, Tally>,
@@ -194,6 +198,9 @@ impl Journals {
                         self.grids.insert(case, grid);
                     }
                 }
+                JournalLine::MissingFaults(missing) => {
+                    self.missing_faults.insert(missing);
+                }
                 JournalLine::Failures(observation) => self.observations.add(observation),
                 JournalLine::Header(_) | JournalLine::End(_) => (),
             }
@@ -230,6 +237,7 @@ impl SeriesSummary {
             mut tallies,
             is_interrupted,
             mut grids,
+            missing_faults,
         } = journals;
         let Some(mut header) = headers.first().cloned() else {
             return Err(Error::usage(problems.join("\n")).help("name the directories of the shards"));
@@ -269,6 +277,7 @@ impl SeriesSummary {
             regressions: BTreeMap::new(),
             noise: None,
             comparisons: BTreeMap::new(),
+            missing_faults,
             lost_faults: FaultNames::new(),
             observations,
             nightly_state,

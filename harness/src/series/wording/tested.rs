@@ -35,6 +35,7 @@ impl SeriesSummary {
             sum.add(case.tally.clone());
         }
         facts.push(("tested", self.amount(&sum)));
+        facts.extend(self.missing_faults.iter().map(|missing| ("left out", missing.to_string())));
         if let Some((largest, others)) = self.gaps(&sum).split_first().filter(|_| !self.is_interrupted) {
             let more = if others.is_empty() {
                 String::new()

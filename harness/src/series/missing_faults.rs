@@ -1,0 +1,49 @@
+//! The faults that the machine of a series lacks. Unless a report names them, a team can run green nights for
+//! months without one power loss.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use nemesis::capability::Capabilities;
+use nemesis::faults::{FAULTS, Needs};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct MissingFaults {
+    /// Their kinds, such as `disk faults`.
+    kinds: Vec<String>,
+    /// Their number, and that of all faults.
+    count: usize,
+    of: usize,
+    help: BTreeSet<String>,
+}
+
+impl MissingFaults {
+    /// Returns `None` if the machine has all faults.
+    pub(super) fn of(machine: &Capabilities) -> Option<Self> {
+        let count = FAULTS.iter().filter(|fault| machine.missing(fault.needs).is_some()).count();
+        let mut faults = Self { count, of: FAULTS.len(), ..Self::default() };
+        for (needs, kind) in [
+            (Needs::Processes, "process faults"),
+            (Needs::Links, "partitions"),
+            (Needs::Disks, "disk faults"),
+            (Needs::Packets, "packet faults"),
+            (Needs::Clocks, "clock faults"),
+            (Needs::Steps, "stepped runs"),
+        ] {
+            if let Some(missing) = machine.missing(needs) {
+                faults.kinds.push(kind.to_owned());
+                faults.help.insert(missing.help.clone());
+            }
+        }
+        (count > 0).then_some(faults)
+    }
+}
+
+impl fmt::Display for MissingFaults {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { kinds, count, of, help } = self;
+        write!(f, "{count} of {of} faults, which the machine lacks ({})", kinds.join(", "))?;
+        help.iter().try_for_each(|help| write!(f, "; {help}"))
+    }
+}
