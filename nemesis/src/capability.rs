@@ -13,7 +13,7 @@ use crate::disk;
 use crate::faults::Needs;
 use crate::net::doctor;
 pub use crate::os::{DEFECT_HELP, Defect, MissingCapability, ProbeError};
-use crate::os::{may_fork, proc};
+use crate::os::{Pidfd, may_fork, proc, remedy};
 
 /// A function that tests one capability. The argument is the result of the sandbox test.
 type Trial = fn(&doctor::Report) -> Result<String, ProbeError>;
@@ -65,6 +65,30 @@ impl Capabilities {
         let needs = if needs == Needs::Threads { Needs::Steps } else { needs };
         self.found.iter().find(|(other, _)| *other == needs)?.1.as_ref().err()
     }
+
+    /// Whether nodes can run from container images.
+    ///
+    /// # Errors
+    ///
+    /// The machine refuses namespaces or `pivot_root`.
+    pub fn images(&self) -> Result<(), MissingCapability> {
+        require_namespaces(&self.sandbox)?;
+        self.sandbox.no_pivot_root.clone().map_or(Ok(()), Err)
+    }
+}
+
+/// Tests a system call that every run needs. Without it, the other tests fail for misleading reasons.
+///
+/// # Errors
+///
+/// The kernel lacks the call, or a seccomp profile forbids it.
+pub fn check_kernel() -> Result<(), MissingCapability> {
+    let Err(error) = Pidfd::open(Pid::this()) else { return Ok(()) };
+    let help = match error.raw_os_error() {
+        Some(libc::ENOSYS) => "the harness needs Linux 5.11 or later, and does not support gVisor",
+        _ => remedy(),
+    };
+    Err(MissingCapability::new(&format!("failed to call pidfd_open: {error}"), help))
 }
 
 fn processes(_sandbox: &doctor::Report) -> Result<String, ProbeError> {
@@ -78,11 +102,7 @@ fn processes(_sandbox: &doctor::Report) -> Result<String, ProbeError> {
 }
 
 fn disks(sandbox: &doctor::Report) -> Result<String, ProbeError> {
-    // Name both needs at once, so that the user does not learn of the second only after providing the first.
-    require_namespaces(sandbox).map_err(|MissingCapability { reason, help }| MissingCapability {
-        reason,
-        help: format!("{help}; disk faults also need {}", disk::DEVICE),
-    })?;
+    require_namespaces(sandbox)?;
     disk::self_test().map(|()| "a FUSE file system that can discard unsynced data".to_owned())
 }
 

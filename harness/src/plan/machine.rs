@@ -27,13 +27,8 @@ impl Plan {
                 machine.sandbox.refusals.last().map(|(_, missing)| missing),
             )?;
         }
-        if self.system().of_each_group().any(|group| group.node.image.is_some())
-            && machine.sandbox.kind.as_ref().is_ok_and(|kind| !kind.has_namespaces())
-        {
-            require(
-                "run a node from an image",
-                machine.sandbox.refusals.first().map(|(_, missing)| missing),
-            )?;
+        if self.system().of_each_group().any(|group| group.node.image.is_some()) {
+            require("run a node from an image", machine.images().err().as_ref())?;
         }
         for Injection { fault, .. } in self.schedule.injections() {
             // If no sandbox works, entering it gives the exact error.
@@ -41,8 +36,12 @@ impl Plan {
                 require(&format!("inject {}", fault.name), machine.missing(fault.needs))?;
             }
         }
-        if self.stepped {
-            require("step a run", machine.missing(Needs::Steps))?;
+        if self.stepped
+            && let Some(missing) = machine.missing(Needs::Steps)
+        {
+            // The faults that only a stepped run has were refused above.
+            let help = format!("{}; or test or replay with `--mode real-time`", missing.help);
+            return Err(Error::harness(format!("this machine cannot step a run: {missing}")).help(help));
         }
         if self.speed() > 1 {
             require("speed up clocks", machine.missing(Needs::Clocks))?;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
-use nemesis::capability::{Capabilities, DEFECT_HELP, Defect};
+use nemesis::capability::{Capabilities, DEFECT_HELP, Defect, check_kernel};
 use nemesis::faults::{Fault, Needs, Params};
 use systems::{Action, System};
 
@@ -19,8 +19,12 @@ pub(crate) fn tun() -> PathBuf {
 /// # Errors
 ///
 /// Fails if the probe shows a defect of the harness. A first call after the start of a thread is such a defect.
+/// Also fails on a kernel on which no run can work.
 pub(crate) fn machine() -> Result<&'static Capabilities> {
     static MACHINE: OnceLock<Result<Capabilities, Defect>> = OnceLock::new();
+    if MACHINE.get().is_none() {
+        check_kernel().map_err(|missing| Error::harness(&missing).help(&missing.help))?;
+    }
     let probed = MACHINE.get_or_init(|| Capabilities::probe(&tun()));
     probed.as_ref().map_err(|defect| Error::harness(defect).help(DEFECT_HELP))
 }

@@ -87,12 +87,6 @@ fn usage_errors_come_before_downloads() {
 }
 
 #[apply(case)]
-fn a_disk_fault_names_both_devices_that_it_needs() {
-    let checkout = Checkout::new().env("HARNESS_TUN", "/nonexistent");
-    assert_contains(&checkout.run(255, "test --faults power-loss"), &["/dev/fuse"]);
-}
-
-#[apply(case)]
 fn an_unwritable_results_directory_is_an_error() {
     let checkout = Checkout::new();
     checkout.write("results", "not a directory");

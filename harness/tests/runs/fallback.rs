@@ -10,7 +10,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use test_runner::Needs;
 
-use crate::support::{Checkout, run_command, wait_for};
+use crate::support::{Checkout, assert_contains, run_command, wait_for};
 
 const CONTAINER: [libc::c_long; 3] = [libc::SYS_unshare, libc::SYS_mount, libc::SYS_pidfd_getfd];
 
@@ -74,6 +74,37 @@ fn the_first_run_does_the_whole_job_with_few_descriptors_and_fits_the_terminal()
     assert!(text.lines().all(|line| line.chars().count() <= 80 || line.ends_with("report.html")), "{text}");
     assert!(text.contains("report.html") && checkout.path("results/latest/report.html").is_file());
     assert!(checkout.read("results/latest/plan.json").contains("two_leaders"));
+}
+
+#[apply(case)]
+fn a_refusal_names_one_remedy_which_for_root_is_not_sudo() {
+    refuse(&CONTAINER);
+    let checkout = Checkout::new();
+    let text = checkout.run(0, "doctor");
+    assert_eq!(text.matches("docker run --privileged").count(), 1, "{text}");
+    assert_eq!(text.contains("sudo"), !nix::unistd::geteuid().is_root(), "{text}");
+    assert_contains(&checkout.run(255, "test --mode stepped --faults kill"), &["--mode real-time"]);
+    refuse(&[libc::SYS_pidfd_open]);
+    assert_contains(&checkout.run(255, "test"), &["failed to call pidfd_open"]);
+}
+
+#[apply(case)]
+fn doctor_notices_that_images_lack_pivot_root() {
+    test_runner::require(Needs::Packets);
+    refuse(&[libc::SYS_pivot_root]);
+    assert_contains(&Checkout::new().run(0, "doctor"), &["NO   nodes from images", "pivot_root"]);
+}
+
+#[apply(case)]
+fn a_night_names_the_faults_that_the_machine_lacks_at_its_start_and_in_its_report() {
+    const LACKS: &str = "which the machine lacks (disk faults, packet faults, ";
+    refuse(&CONTAINER);
+    let checkout = Checkout::new();
+    checkout.write_suite("nodes = 1, faults = 'none', time-limit = '1s', rate = 20");
+    let text = checkout.output("nightly --runs 1");
+    assert_eq!(text.matches(LACKS).count(), 2, "{text}");
+    let summary = checkout.read(&checkout.find("results", "summary.md")[0]);
+    assert_contains(summary.split_once("<details>").expect("details").0, &["which the machine lacks"]);
 }
 
 #[apply(case)]

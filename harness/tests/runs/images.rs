@@ -8,6 +8,9 @@ use crate::support::{Checkout, run_command};
 /// `change` is the argument of that script.
 fn with_image(change: &str) -> (Checkout, String, String) {
     require(Needs::Disks);
+    if let Some(missing) = nemesis::net::doctor::probe(&test_runner::tun()).no_pivot_root {
+        test_runner::ignore(&missing.reason);
+    }
     require_program("ldd");
     let checkout = Checkout::with_python();
     let printed = run_command(0, checkout.program("python3", "image.py").arg(change));

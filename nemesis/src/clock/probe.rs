@@ -228,9 +228,7 @@ pub fn test(level: ClockLevel) -> Result<(), ProbeError> {
 }
 
 fn missing(level: ClockLevel, what: &dyn std::fmt::Display) -> ProbeError {
-    let help = "clock faults need ptrace of child processes and a seccomp filter; a container may forbid either, and \
-                kernel.yama.ptrace_scope must be below 3";
-    MissingCapability::new(&format!("failed to skew {level}: {what}"), help).into()
+    MissingCapability::new(&format!("failed to skew {level} with ptrace: {what}"), crate::os::remedy()).into()
 }
 
 fn self_test(level: ClockLevel) -> io::Result<()> {

@@ -62,13 +62,7 @@ impl MountError {
     /// How the user can fix the problem.
     pub fn help(&self) -> &'static str {
         match self.source.kind() {
-            io::ErrorKind::NotFound => {
-                "there is no FUSE device: `sudo modprobe fuse`; in a container, add --device /dev/fuse"
-            }
-            io::ErrorKind::PermissionDenied => {
-                "this user may not use FUSE: `sudo chmod 666 /dev/fuse`, or run as root; in a container, allow mounts \
-                 (docker run --privileged)"
-            }
+            io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied => crate::os::remedy(),
             _ => "run `harness doctor` to test it, or run without disk faults",
         }
     }

@@ -17,7 +17,7 @@ use super::state::DATA;
 use super::{FaultyDisk, Mode, Unsynced, probe};
 use crate::Rng;
 use crate::net::become_root_of;
-use crate::os::{Defect, MissingCapability, ProbeError, in_child, may_fork};
+use crate::os::{Defect, MissingCapability, ProbeError, in_child, may_fork, remedy};
 
 /// The path of the FUSE device.
 pub const DEVICE: &str = "/dev/fuse";
@@ -48,8 +48,7 @@ fn try_in_own_namespace(at: &Path) -> Result<(), ProbeError> {
             mount(None::<&str>, "/", None::<&str>, private, None::<&str>).map_err(|errno| errno.to_string())
         })
         .map_err(|error| {
-            let help = "disk faults need a sandbox; `harness doctor` shows what is missing on this machine";
-            MissingCapability::new(&format!("failed to get a mount namespace: {error}"), help)
+            MissingCapability::new(&format!("failed to get a mount namespace: {error}"), remedy())
         })?;
     let disk = Disk::mount(Path::new(DEVICE), at, CAPACITY_BYTES)
         .map_err(|error| MissingCapability::new(&error, error.help()))?;

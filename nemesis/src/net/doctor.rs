@@ -17,7 +17,7 @@ use super::rule::Rule;
 use super::rules::Link;
 use super::sandbox::{self, Request, Sandbox, SandboxKind};
 use super::tcp::Tcp;
-use crate::os::{MissingCapability, in_child};
+use crate::os::{MissingCapability, in_child, remedy};
 
 /// The first Linux version with `epoll_pwait2`. The switch needs the nanosecond resolution of this system call for
 /// short delays.
@@ -36,6 +36,8 @@ pub struct Report {
     pub refusals: Vec<(SandboxKind, MissingCapability)>,
     /// Why the network of a stepped run cannot be built, although that of other runs can.
     pub(crate) no_stepping: Option<MissingCapability>,
+    /// Why a node cannot change its root directory in this sandbox.
+    pub no_pivot_root: Option<MissingCapability>,
     /// One line per check.
     pub checks: Vec<DoctorLine>,
 }
@@ -75,6 +77,7 @@ pub fn probe(tun: &Path) -> Report {
                 kind: Err(MissingCapability::new(&error, error.help())),
                 refusals: Vec::new(),
                 no_stepping: None,
+                no_pivot_root: None,
                 checks,
             };
         }
@@ -100,7 +103,8 @@ pub fn probe(tun: &Path) -> Report {
         });
     }
     let no_stepping = outcome.as_ref().ok().and_then(|found| found.no_stepping.clone());
-    Report { kind: outcome.map(|_| kind), refusals, no_stepping, checks }
+    let no_pivot_root = outcome.as_ref().ok().and_then(|found| found.no_pivot_root.clone());
+    Report { kind: outcome.map(|_| kind), refusals, no_stepping, no_pivot_root, checks }
 }
 
 /// The restrictions of a sandbox that works.
@@ -109,6 +113,7 @@ struct CheckResult {
     /// Why the switch cannot capture packets. `None` if the switch can capture packets.
     no_capture: Option<String>,
     no_stepping: Option<MissingCapability>,
+    no_pivot_root: Option<MissingCapability>,
     warnings: Vec<String>,
 }
 
@@ -140,7 +145,14 @@ fn use_sandbox(kind: SandboxKind, tun: &Path) -> Outcome {
     let stepped = NetworkOptions { tcp: Tcp::stepped(), ..NetworkOptions::default() };
     let refusal = kind.has_namespaces().then(|| sandbox.network(&[NodeId(1)], stepped).err()).flatten();
     let no_stepping = refusal.map(|error| MissingCapability::new(&error, error.help()));
-    Ok(CheckResult { no_capture, no_stepping, warnings: sandbox.warnings })
+    Ok(CheckResult { no_capture, no_stepping, no_pivot_root: no_pivot_root(), warnings: sandbox.warnings })
+}
+
+/// Docker's seccomp profile forbids this call even with `CAP_SYS_ADMIN`. Where it is allowed, the kernel only
+/// objects to the empty paths.
+fn no_pivot_root() -> Option<MissingCapability> {
+    let errno = nix::unistd::pivot_root("", "").err().filter(|&errno| errno != nix::Error::ENOENT)?;
+    Some(MissingCapability::new(&format!("failed to call pivot_root: {}", errno.desc()), remedy()))
 }
 
 /// Sends one packet that must arrive and one packet that a rule must block. Returns why the packets were not captured.

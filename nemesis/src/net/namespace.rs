@@ -41,6 +41,8 @@ pub(crate) fn become_machine(name: &str) -> io::Result<()> {
 
 /// Moves this process to new namespaces of these types, and to a new user namespace in which this user is root.
 pub(crate) fn become_root_of(namespaces: CloneFlags) -> Result<(), SetupError> {
+    // Remember the answer while it is still true.
+    crate::os::is_root();
     let (uid, gid) = (geteuid(), getegid());
     unshare(namespaces.union(CloneFlags::CLONE_NEWUSER)).stage(SetupStage::UserNamespaces)?;
     // An ordinary user can write a group map only after disabling `setgroups`.

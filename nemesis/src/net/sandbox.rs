@@ -116,6 +116,7 @@ impl SandboxError {
         match self {
             Self::Threads(_) => "this is a bug in harness; please report it",
             Self::Listen { .. } => "use another port, or stop the program that uses it",
+            Self::Tun { path, .. } if path != TUN => "set HARNESS_TUN to a TUN device, or unset it",
             Self::Tun { source, .. } => source.help(),
             Self::Setup(error) => error.help(),
         }

@@ -1,4 +1,4 @@
-//! The stages in which a sandbox is created, and the possible solutions if one fails.
+//! The stages in which a sandbox is created.
 //!
 //! Which stage fails depends on the machine. For instance, many containers do not permit new namespaces. AppArmor on
 //! Ubuntu permits new namespaces, but refuses the next stages. An image without udev has no TUN device. So each error
@@ -7,6 +7,8 @@
 use std::io;
 
 use nix::errno::Errno;
+
+use crate::os::{remedy, with_profile};
 
 /// A stage in the creation of a sandbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -18,7 +20,7 @@ pub(crate) enum SetupStage {
     #[error("unshare a user namespace")]
     UserNamespaces,
     /// Writing `setgroups`, `uid_map` and `gid_map`.
-    #[error("map user and group ids")]
+    #[error("write uid_map and gid_map")]
     MapIds,
     /// Starting the processes of the sandbox.
     #[error("fork")]
@@ -27,7 +29,7 @@ pub(crate) enum SetupStage {
     #[error("set the limit on file locks, which marks the processes of a run")]
     Mark,
     /// Making mounts private.
-    #[error("make mounts private")]
+    #[error("mount / as private")]
     MountPrivate,
     /// Creating a network namespace for a node.
     #[error("unshare a network namespace for a node")]
@@ -57,13 +59,13 @@ pub(crate) enum SetupStage {
     #[error("start the relay")]
     StartRelay,
     /// Receiving the system calls of another process, and reading their arguments.
-    #[error("intercept the system calls of a node")]
+    #[error("intercept the system calls of a node with seccomp")]
     Intercept,
 }
 
 /// A stage that the kernel refused.
 #[derive(Debug, thiserror::Error)]
-#[error("failed to {stage}: {source}")]
+#[error("failed to {stage}: {}", with_profile(.source))]
 pub struct SetupError {
     /// The stage that failed.
     pub(crate) stage: SetupStage,
@@ -74,54 +76,18 @@ pub struct SetupError {
 impl SetupError {
     /// How the user can solve the problem.
     pub(crate) fn help(&self) -> &'static str {
-        const PERMISSIONS: [Errno; 2] = [Errno::EPERM, Errno::EACCES];
         let errno = self.source.raw_os_error().map_or(Errno::UnknownErrno, Errno::from_raw);
-        match self.stage {
-            SetupStage::UserNamespaces if errno == Errno::ENOSPC => {
-                "user namespaces are disabled or used up: increase the sysctl user.max_user_namespaces, or run as root"
+        match (self.stage, errno) {
+            (SetupStage::AttachTun, Errno::EBUSY) => "another network of this process still uses tun0",
+            (SetupStage::AttachTun, Errno::ENOTTY) => "the file is not a TUN device",
+            (SetupStage::Tcp, Errno::EINVAL) => {
+                "set --tcp congestion to an algorithm in /proc/sys/net/ipv4/tcp_available_congestion_control"
             }
-            SetupStage::UserNamespaces if PERMISSIONS.contains(&errno) => {
-                "this process may not create user namespaces: give a container the flags in docs/machines.md; \
-                 on Debian, set the sysctl kernel.unprivileged_userns_clone=1; or run as root"
+            // Privileges do not help against a limit.
+            (SetupStage::Mark, _) | (_, Errno::EAGAIN | Errno::EMFILE | Errno::ENFILE | Errno::ENOMEM) => {
+                "check the limits of this process (`ulimit -a`) and of its container"
             }
-            SetupStage::UserNamespaces if errno == Errno::EINVAL => {
-                "this kernel has no user namespaces (CONFIG_USER_NS): run as root"
-            }
-            SetupStage::Namespaces if PERMISSIONS.contains(&errno) => {
-                "root lacks CAP_SYS_ADMIN here: give a container the flags in docs/machines.md"
-            }
-            SetupStage::MapIds | SetupStage::MountPrivate | SetupStage::NodeNamespace
-                if PERMISSIONS.contains(&errno) =>
-            {
-                "AppArmor restricts user namespaces on this machine (Ubuntu 24.04 and later): run as root, or \
-                 `sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0`"
-            }
-            SetupStage::StartNode => "give a container the flags in docs/machines.md",
-            SetupStage::OpenTun if PERMISSIONS.contains(&errno) => {
-                "run `sudo chmod 666 /dev/net/tun`, name another device with HARNESS_TUN=PATH, or run as root"
-            }
-            SetupStage::OpenTun if [Errno::ENOENT, Errno::ENODEV, Errno::ENXIO].contains(&errno) => {
-                "give a container the flags in docs/machines.md; elsewhere run `sudo modprobe tun`, or name a device with HARNESS_TUN"
-            }
-            SetupStage::AttachTun if errno == Errno::EBUSY => {
-                "another network of this process still uses tun0: drop it before creating the next one"
-            }
-            SetupStage::AttachTun if PERMISSIONS.contains(&errno) => {
-                "this user namespace lacks CAP_NET_ADMIN: check the rules of AppArmor and of the container, or run as root"
-            }
-            SetupStage::Tcp if errno == Errno::EINVAL => {
-                "this kernel lacks the congestion control algorithm: set --tcp congestion to one of those in \
-                 /proc/sys/net/ipv4/tcp_available_congestion_control; every kernel has reno"
-            }
-            SetupStage::Tcp if errno == Errno::EROFS => {
-                "stepped runs and --tcp slow_start_after_idle=false need a writable /proc/sys; give a container the flags in docs/machines.md"
-            }
-            SetupStage::Mark => "remove this hard limit (`ulimit -Hx`); Linux does not enforce it",
-            SetupStage::Intercept => {
-                "allow seccomp notifications, and set the sysctl kernel.yama.ptrace_scope below 2"
-            }
-            SetupStage::AttachTun => "the file is not a TUN device: it should be the character device 10:200",
-            _ => "run `harness doctor`, which tests every stage and shows which one this machine refuses",
+            _ => remedy(),
         }
     }
 }
@@ -134,21 +100,5 @@ pub(super) trait InStage<T> {
 impl<T, E: Into<io::Error>> InStage<T> for Result<T, E> {
     fn stage(self, stage: SetupStage) -> Result<T, SetupError> {
         self.map_err(|error| SetupError { stage, source: error.into() })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_error_contains_the_stage_the_errno_and_a_solution() {
-        let error = Err::<(), _>(Errno::EACCES).stage(SetupStage::OpenTun).expect_err("it failed");
-        assert_eq!(error.to_string(), "failed to open the TUN device: Permission denied (os error 13)");
-        assert!(error.help().contains("HARNESS_TUN=PATH"));
-        let error = Err::<(), _>(Errno::ENOSPC).stage(SetupStage::UserNamespaces).expect_err("it failed");
-        assert!(error.help().contains("user.max_user_namespaces"));
-        let error = Err::<(), _>(Errno::EPERM).stage(SetupStage::MapIds).expect_err("it failed");
-        assert!(error.help().contains("apparmor_restrict_unprivileged_userns"));
     }
 }

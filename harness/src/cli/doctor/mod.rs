@@ -43,12 +43,20 @@ pub(super) fn run(args: &DoctorArgs) -> Result<ExitCode> {
             Err(missing) => (false, name, missing.reason.clone(), Some(missing.help.clone())),
         });
     }
+    let name = "nodes from images".to_owned();
+    lines.push(match machine.images() {
+        Ok(()) => (true, name, "a node can change its root directory".to_owned(), None),
+        Err(missing) => (false, name, missing.reason, Some(missing.help)),
+    });
     lines.push(download_tools());
     let mut text = String::new();
     let width = lines.iter().map(|(_, name, ..)| name.len()).max().unwrap_or(0);
+    let mut advised = BTreeSet::new();
     for (ok, name, detail, help) in lines {
         text.push_str(&format!("  {:<4} {name:<width$}  {detail}\n", if ok { "ok" } else { "NO" }));
-        if let Some(help) = help {
+        if let Some(help) = help
+            && advised.insert(help.clone())
+        {
             text.push_str(&format!("  {:<4} {:<width$}  help: {help}\n", "", ""));
         }
     }

@@ -90,8 +90,7 @@ pub(crate) fn check_architecture() -> Result<(), MissingCapability> {
     if cfg!(target_arch = "x86_64") {
         return Ok(());
     }
-    let help = "use --mode real-time, in which clock faults and --speed work, or an x86-64 machine";
-    Err(MissingCapability::new(&"stepped runs need x86-64", help))
+    Err(MissingCapability::new(&"stepped runs need x86-64", "use an x86-64 machine"))
 }
 
 /// Forks, and returns in the child, whose time is stepped. The calling process becomes the stepper, and exits with the status of

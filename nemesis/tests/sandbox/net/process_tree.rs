@@ -415,5 +415,5 @@ fn the_doctor_reports_a_working_sandbox() {
 fn the_doctor_reports_what_is_missing() {
     let report = doctor::probe("/nonexistent/tun".as_ref());
     let missing = report.kind.expect_err("a device that the user names must work");
-    assert!(missing.reason.contains("TUN device") && missing.help.contains("modprobe tun"), "{missing:?}");
+    assert!(missing.reason.contains("TUN device") && missing.help.contains("HARNESS_TUN"), "{missing:?}");
 }
