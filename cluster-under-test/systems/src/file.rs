@@ -3,10 +3,11 @@
 //! Reads have a size limit, because a path may name an endless device. Writes rename a new file, so they leave no partial
 //! file, and replace a symbolic link instead of its target.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use nix::unistd::geteuid;
 
@@ -14,6 +15,7 @@ use crate::error::{Error, Result};
 
 /// The maximum size of a plan, a scenario, a description or a list of findings.
 const TEXT_BYTES_MAX: u64 = 64 << 20;
+const ROOT_HOME: &str = "/root";
 
 /// Reads a text file that was named on the command line or is in a run directory.
 ///
@@ -49,35 +51,82 @@ pub fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
 
 /// Returns the cache directory: the value of `HARNESS_CACHE`, or `harness` in the user's cache directory.
 ///
+/// Under `sudo -E`, that directory is another user's, who could not replace the files that root leaves in it.
+/// So root takes its own.
+///
 /// # Errors
 ///
 /// Fails if no cache directory is configured, or if other users can write to the configured cache directory.
 pub fn cache() -> Result<PathBuf> {
-    let named = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let cache = named("HARNESS_CACHE")
-        .or_else(|| named("XDG_CACHE_HOME").map(|cache| cache.join("harness")))
-        .or_else(|| named("HOME").map(|home| home.join(".cache/harness")))
+    let mut cache = configured_cache()?;
+    if let Some(owner) = owner_other_than_root(&cache)
+        && (Some(owner) == sudo_caller() || path_in("HARNESS_CACHE").is_none())
+    {
+        cache = Path::new(ROOT_HOME).join(".cache/harness");
+    }
+    if is_writable_by_others(&cache, geteuid().as_raw()) {
+        let message =
+            format!("other users can write to {}, which contains the programs to run", cache.display());
+        return Err(Error::usage(message).help("set HARNESS_CACHE to a directory of your own"));
+    }
+    Ok(cache)
+}
+
+/// The cache of the user who has called `sudo -E`, for reading only. Root can trust its programs, because
+/// that user can name any program on the command line anyway.
+pub(crate) fn cache_of_sudo_caller() -> Option<PathBuf> {
+    let cache = configured_cache().ok()?;
+    let caller = sudo_caller()?;
+    (owner_other_than_root(&cache) == Some(caller) && !is_writable_by_others(&cache, caller)).then_some(cache)
+}
+
+/// Under `sudo -E`, keeps a package client from leaving root's files in the user's caches. It still reads the
+/// user's configuration, which may name mirrors.
+pub(crate) fn spare_user_caches(client: &mut Command) {
+    if path_in("HOME").is_some_and(|home| owner_other_than_root(&home).is_some()) {
+        for (name, path) in [
+            ("XDG_CACHE_HOME", ".cache"),
+            ("GOCACHE", ".cache/go-build"),
+            ("GOPATH", "go"),
+            ("GOMODCACHE", "go/pkg/mod"),
+        ] {
+            client.env(name, Path::new(ROOT_HOME).join(path));
+        }
+    }
+}
+
+fn configured_cache() -> Result<PathBuf> {
+    let cache = path_in("HARNESS_CACHE")
+        .or_else(|| path_in("XDG_CACHE_HOME").map(|cache| cache.join("harness")))
+        .or_else(|| path_in("HOME").map(|home| home.join(".cache/harness")))
         .ok_or_else(|| {
             Error::usage("no cache directory for downloaded systems: HOME is not set")
                 .help("set HARNESS_CACHE to a directory")
         })?;
-    match fs::metadata(&cache) {
-        Ok(found) if is_writable_by_others(&found) => {
-            let message =
-                format!("other users can write to {}, which contains the programs to run", cache.display());
-            Err(Error::usage(message).help("set HARNESS_CACHE to a directory of your own"))
-        }
-        Ok(_) | Err(_) => std::path::absolute(&cache).map_err(|error| Error::file("find", &cache, &error)),
-    }
+    std::path::absolute(&cache).map_err(|error| Error::file("find", &cache, &error))
 }
 
-fn is_writable_by_others(directory: &fs::Metadata) -> bool {
-    let is_ours = [0, geteuid().as_raw()].contains(&directory.uid());
-    !is_ours || directory.mode() & 0o002 != 0
+fn path_in(variable: &str) -> Option<PathBuf> {
+    std::env::var_os(variable).filter(|value| !value.is_empty()).map(PathBuf::from)
+}
+
+fn sudo_caller() -> Option<u32> {
+    std::env::var("SUDO_UID").ok()?.parse().ok()
+}
+
+/// If this process is root: the other user who owns this directory, or the one in which it would be created.
+fn owner_other_than_root(directory: &Path) -> Option<u32> {
+    let owner = directory.ancestors().find_map(|path| path.metadata().ok())?.uid();
+    (nemesis::os::is_root() && owner != 0).then_some(owner)
+}
+
+fn is_writable_by_others(directory: &Path, user: u32) -> bool {
+    directory.metadata().is_ok_and(|found| ![0, user].contains(&found.uid()) || found.mode() & 0o002 != 0)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::symlink;
 
     use super::*;

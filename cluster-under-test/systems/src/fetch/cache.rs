@@ -36,9 +36,9 @@ struct Fetched {
     program: Program,
 }
 
-fn directory(system: &System, package: &Package) -> Result<PathBuf> {
+fn directory(cache: &Path, system: &System, package: &Package) -> PathBuf {
     let hash = sha256_of(&serde_json::to_vec(package).expect("a package has string keys only"));
-    Ok(cache()?.join(format!("{}-{}-{}", system.name, package.version, &hash[..8])))
+    cache.join(format!("{}-{}-{}", system.name, package.version, &hash[..8]))
 }
 
 fn pins(system: &System, package: &Package) -> Result<Checksums> {
@@ -59,7 +59,16 @@ fn pins(system: &System, package: &Package) -> Result<Checksums> {
 ///
 /// Fails if the program in the cache has changed since its download.
 pub fn cached(system: &System, package: &Package) -> Result<Option<Program>> {
-    let directory = directory(system, package)?;
+    if let Some(cache) = file::cache_of_sudo_caller()
+        && let Some(program) = cached_in(&cache, system, package)?
+    {
+        return Ok(Some(program));
+    }
+    cached_in(&cache()?, system, package)
+}
+
+fn cached_in(cache: &Path, system: &System, package: &Package) -> Result<Option<Program>> {
+    let directory = directory(cache, system, package);
     let record = directory.join(RECORD);
     let Ok(text) = fs::read_to_string(&record) else { return Ok(None) };
     let Fetched { source, program, packages } = serde_json::from_str(&text).map_err(|error| {
@@ -81,8 +90,9 @@ pub(super) fn obtain(system: &System, package: &Package) -> Result<Program> {
     if let Some(program) = cached(system, package)? {
         return Ok(program);
     }
-    create_directory(&cache()?)?;
-    let directory = directory(system, package)?;
+    let cache = cache()?;
+    create_directory(&cache)?;
+    let directory = directory(&cache, system, package);
     let path = directory.with_added_extension("lock");
     let lock = File::create(&path).and_then(|lock| lock.lock().map(|()| lock));
     let lock = lock.map_err(|error| Error::file("lock", &path, &error))?;

@@ -59,6 +59,7 @@ impl<'a> Download<'a> {
 
         let directory = command.get_current_dir().unwrap_or(&self.state).to_owned();
         command.current_dir(directory).stdin(Stdio::null()).stdout(stdout).stderr(stderr);
+        crate::file::spare_user_caches(command);
         let child = command.process_group(self.janitor.id().cast_signed()).spawn();
         let (mut child, began, mut next) =
             (child.map_err(|error| cannot_run(command, &error))?, Instant::now(), PROGRESS);

@@ -14,6 +14,7 @@ const QUOTED_LINES: usize = 4;
 
 /// Runs a program until it exits, and returns its standard output.
 pub(super) fn run(command: &mut Command) -> Result<String> {
+    crate::file::spare_user_caches(command);
     let output = command.stdin(Stdio::null()).output().map_err(|error| cannot_run(command, &error))?;
     match output.status.success() {
         true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
