@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::{self, ExitCode};
 use std::time::{Duration, Instant};
 
+// Unlike the standard macro, this one does not panic if the pipe is closed.
+use anstream::eprintln;
 use checkers::finding::Doubt;
 use checkers::history::RunStage;
 use checkers::transactions::Level;

@@ -41,7 +41,9 @@ impl Locations {
             .ok()
             .and_then(|level| level.parse().ok())
             .unwrap_or(tracing::Level::INFO);
-        let logger = || tracing_subscriber::fmt().with_max_level(level).with_ansi(false);
+        // The logger would report a closed standard error on standard error, and panic.
+        let logger =
+            || tracing_subscriber::fmt().with_max_level(level).with_ansi(false).log_internal_errors(false);
         if plan.stepped {
             // This process becomes the stepper, and never returns from the call. The run directory does not exist yet, so the
             // stepper logs to stderr. The run continues in a child, which gets its own subscriber below.

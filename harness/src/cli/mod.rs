@@ -128,6 +128,9 @@ pub fn main() -> ExitCode {
 }
 
 fn run(command: &Command) -> Result<ExitCode> {
+    nemesis::net::become_ordinary_process()
+        .map_err(|error| Error::harness(format!("failed to fork: {error}")))?;
+    crate::os::protect_new_files();
     match command {
         Command::Test(args) => test::run(args),
         Command::Up(args) => up::run(args),

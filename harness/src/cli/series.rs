@@ -82,6 +82,7 @@ impl SeriesArgs {
                 tracing_subscriber::fmt()
                     .with_max_level(level)
                     .with_ansi(false)
+                    .log_internal_errors(false)
                     .with_writer(std::io::stderr)
                     .init();
             }

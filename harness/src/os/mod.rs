@@ -15,6 +15,7 @@ use std::path::Path;
 
 use nemesis::clock::stepped;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::stat::{Mode, umask};
 
 use crate::error::{Error, Result};
 
@@ -36,6 +37,13 @@ pub(crate) fn allow_more_files() {
         // If this is forbidden, the old limit stays, which is enough for most runs.
         let _ = setrlimit(Resource::RLIMIT_NOFILE, ENOUGH.clamp(soft, hard), hard);
     }
+}
+
+/// Keeps new files from being writable by everyone, also under `umask 0`. The harness runs the programs in
+/// its cache, and refuses a cache that others can change.
+pub(crate) fn protect_new_files() {
+    let inherited = umask(Mode::S_IWOTH);
+    umask(inherited | Mode::S_IWOTH);
 }
 
 /// Replaces a file atomically, and without following a link. Creates its directory if necessary.

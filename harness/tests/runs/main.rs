@@ -74,6 +74,7 @@ mod series;
 mod shards;
 
 // The command line and the repository.
+mod callers;
 mod cli;
 mod consent;
 mod docs;

@@ -46,4 +46,5 @@ pub use rules::{Endpoint, Link, LinkCounters, UnroutedPackets};
 
 pub use sandbox::{Request, Sandbox, SandboxError, SandboxKind, enter, prepare};
 pub use setup::SetupError;
+pub use supervise::become_ordinary_process;
 pub use tcp::{Resets, Tcp, TcpStacks, TcpState};

@@ -3,23 +3,54 @@
 //!
 //! The two outer processes of the sandbox only run the code in this file. Signals from the terminal, such as Ctrl-C,
 //! reach every process of the foreground process group. So the outer processes forward only signals that were sent by a
-//! process. Otherwise the child would receive signals from the terminal twice.
+//! process. Otherwise the child would receive signals from the terminal twice. The exception is the SIGHUP of
+//! a closed terminal, which only the session leader gets.
 
+use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, SigmaskHow, Signal, kill, sigaction};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
-use nix::unistd::Pid;
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
+use nix::unistd::{ForkResult, Pid, fork};
 
-use crate::os::{NodeProcesses, ProcessMark, memory};
+use crate::os::{NodeProcesses, ProcessMark, may_fork, memory};
 
 /// The signal that a guardian receives when its parent ends.
 pub(super) const PARENT_ENDED: Signal = Signal::SIGUSR1;
 /// The signals that are forwarded.
 const FORWARDED: [Signal; 3] = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP];
+
+/// Returns in a process that has no children, is not process 1, blocks no signal, and receives SIGCHLD.
+///
+/// A program can inherit children, such as the `tee` of `2> >(tee log)`, and the stepper would wait for them
+/// for ever. Process 1 must reap orphans, and gets no signal for which it lacks a handler. In both cases, the
+/// program continues in a child, which the calling process supervises.
+///
+/// # Errors
+///
+/// The fork has failed, or the process already has several threads.
+pub fn become_ordinary_process() -> io::Result<()> {
+    block_signals()?;
+    let this = Pid::this();
+    let peek = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+    let has_children = waitid(Id::All, peek) != Err(Errno::ECHILD);
+    if has_children || this.as_raw() == 1 {
+        may_fork().map_err(io::Error::other)?;
+        // SAFETY: the process has only one thread, so the child may run any code.
+        if let ForkResult::Parent { child } = unsafe { fork() }? {
+            leave_with(child, None);
+        }
+        set_pdeathsig(Signal::SIGKILL)?;
+        if Pid::parent() != this {
+            kill(Pid::this(), Signal::SIGKILL)?;
+        }
+    }
+    Ok(SigSet::empty().thread_set_mask()?)
+}
 
 /// Blocks the signals that [`leave_with`] handles. Returns the previous signal mask.
 ///
@@ -40,13 +71,13 @@ pub(super) fn leave_with(child: Pid, mark: Option<ProcessMark>) -> ! {
     // supervision.
     let status = supervise(child).unwrap_or_else(|errno| {
         let _ = kill(child, Signal::SIGKILL);
-        eprintln!("error: failed to wait for the sandbox: {errno}");
+        let _ = writeln!(io::stderr(), "error: failed to wait for the sandbox: {errno}");
         255
     });
     if let Some(rest) = mark.map(NodeProcesses::marked)
         && let Err(error) = rest.kill(|| ()).and_then(|()| rest.reap_orphans())
     {
-        eprintln!("error: failed to end the processes of the sandbox: {error}");
+        let _ = writeln!(io::stderr(), "error: failed to end the processes of the sandbox: {error}");
     }
     std::process::exit(status)
 }
@@ -59,6 +90,10 @@ pub(super) fn has_ended(alive: &OwnedFd) -> nix::Result<bool> {
 
 fn supervise(child: Pid) -> nix::Result<i32> {
     let signals = SignalFd::with_flags(&blocked(), SfdFlags::SFD_CLOEXEC)?;
+    // An inherited child may have ended before SIGCHLD was blocked.
+    if let Some(status) = reap(child)? {
+        return Ok(status);
+    }
     loop {
         let Some(info) = signals.read_signal()? else { continue };
         let signal = Signal::try_from(info.ssi_signo as i32)?;
@@ -68,7 +103,7 @@ fn supervise(child: Pid) -> nix::Result<i32> {
             }
         } else if signal == PARENT_ENDED {
             kill(child, Signal::SIGKILL)?;
-        } else if info.ssi_code != libc::SI_KERNEL {
+        } else if info.ssi_code != libc::SI_KERNEL || signal == Signal::SIGHUP {
             match kill(child, signal) {
                 // ESRCH means that the child has ended. Its SIGCHLD is still pending.
                 Ok(()) | Err(Errno::ESRCH) => {}

@@ -1,6 +1,7 @@
 //! Recognises the work of the kernel's out-of-memory killer, whose SIGKILL looks like any other.
 
 use std::fs;
+use std::io::{self, Write};
 use std::sync::LazyLock;
 
 static KILLS_AT_START: LazyLock<u64> = LazyLock::new(kills);
@@ -31,8 +32,13 @@ pub fn limit() -> Option<String> {
 /// The exit status that passes on the end of a run by this signal. After a lack of memory, it also prints an error.
 pub(crate) fn status_after(signal: i32) -> i32 {
     let Some(reason) = lack().filter(|_| signal == libc::SIGKILL) else { return 128 + signal };
-    eprintln!("error: the kernel has killed the run {reason}; that is no bug of the system under test");
-    eprintln!(
+    // A closed pipe must not change the status.
+    let _ = writeln!(
+        io::stderr(),
+        "error: the kernel has killed the run {reason}; that is no bug of the system under test"
+    );
+    let _ = writeln!(
+        io::stderr(),
         "help: raise the limit, or lower --jobs, --nodes or --value-bytes; faulty disks are in memory too"
     );
     255

@@ -244,7 +244,8 @@ impl Stepper {
                 self.table.is_signalled = true;
                 self.cpu_limit = CPU_PER_TICK_MAX;
                 // The signals of a terminal come from the kernel, and reach the run directly. It must not get them twice.
-                if signal.ssi_code != libc::SI_KERNEL {
+                // But only the session leader gets the SIGHUP of a closed terminal.
+                if signal.ssi_code != libc::SI_KERNEL || signal.ssi_signo == Signal::SIGHUP as u32 {
                     // This fails only if the process has ended.
                     let _ = kill(self.root, Signal::try_from(signal.ssi_signo as i32).ok());
                 }
