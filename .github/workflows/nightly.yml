@@ -14,7 +14,8 @@ jobs:
       matrix:
         include:
           - { name: runs, script: .ci/nightly/runs }
-          - { name: tests, script: .ci/second-tier }
+          # The scheduler tests need cgroup v1, which GitHub's runners lack.
+          - { name: tests, script: env WITHOUT_SCHEDULERS=1 .ci/second-tier }
           - { name: finds, script: .ci/nightly/finds }
           - { name: simulation, script: .ci/nightly/simulation }
           - { name: real-bugs-exposing, script: .ci/nightly/real-bugs exposing }
