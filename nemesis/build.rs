@@ -1,7 +1,13 @@
 //! Stops the build on unsupported targets, before the compiler reports each missing system call.
+//! Also tells the crate whether this is a development build, which contains the mutants.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rustc-check-cfg=cfg(dev_profile)");
+    // A feature would not do: `cargo test` could then not reuse the build of `cargo run`.
+    if std::env::var("PROFILE").is_ok_and(|profile| profile == "debug") {
+        println!("cargo::rustc-cfg=dev_profile");
+    }
     if std::env::var("CARGO_CFG_TARGET_OS").is_ok_and(|system| system != "linux") {
         println!(
             "cargo::error=harness needs Linux: build it in a container, such as the one in .devcontainer/"

@@ -159,8 +159,8 @@ mod tests {
     fn a_program_has_its_own_functions_and_not_those_of_its_runtime() {
         let Symbols { functions, .. } = Symbols::parse(&std::fs::read("/proc/self/exe").expect("this test"));
         // A release build is stripped.
-        if cfg!(debug_assertions) {
-            assert!(functions.iter().any(|function| function.name.ends_with("symbols::of_go")));
+        if cfg!(dev_profile) {
+            assert!(functions.iter().any(|function| function.name.contains("stepped::symbols::")));
         }
         assert!(functions.iter().all(|function| !function.name.starts_with("core::")));
         assert!(Symbols::parse(b"#!/bin/sh").functions.is_empty());
