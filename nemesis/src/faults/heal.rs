@@ -122,7 +122,7 @@ fn restore_disk(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult {
     if left > 0 {
         cx.proof.note(DiskJournal.saw(format!("remaining fault rules that were removed: {left}")).on(node));
     }
-    require_sound(&*disk, node, &Pattern::new("*"), &mut cx.proof)
+    require_sound(&*disk, node, &Pattern::new("*"), left > 0, &mut cx.proof)
 }
 
 fn revive(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult {

@@ -237,29 +237,33 @@ pub(super) fn disarm(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultRe
                 std::thread::sleep(Duration::from_millis(1));
             }
         }
-        require_sound(&*disk(cx.cluster, node)?, node, &path, &mut cx.proof)?;
+        let was_delayed = cx.active.sync_delay_ms.is_some();
+        require_sound(&*disk(cx.cluster, node)?, node, &path, was_delayed, &mut cx.proof)?;
     }
     Ok(())
 }
 
-/// Verifies with a probe that operations on files that match `path` succeed without delay.
+/// Verifies with a probe that operations on files that match `path` succeed. If a fault may have delayed
+/// syncs, they must also be fast again. Otherwise a slow sync only shows that the machine is busy.
 pub(in crate::faults) fn require_sound(
     disk: &dyn FaultyDisk,
     node: NodeId,
     path: &Pattern,
+    was_delayed: bool,
     proof: &mut ReceiptBuilder,
 ) -> FaultResult {
     let failed = FaultError::examining(Needs::Disks, node);
     let mut best = disk.probe(path, Duration::ZERO).map_err(failed)?;
+    let is_still_delayed = |probe: &ProbeResults| was_delayed && probe.sync_time >= DELAY_MIN;
     for _ in 1..PROBES_MAX {
-        if best.sync_time < DELAY_MIN {
+        if !is_still_delayed(&best) {
             break;
         }
         let next = disk.probe(path, Duration::ZERO).map_err(failed)?;
         best.sync_time = best.sync_time.min(next.sync_time);
     }
     let all_done = [best.create, best.write, best.sync, best.read].iter().all(Result::is_ok);
-    let shown = all_done && best.sync_time < DELAY_MIN;
+    let shown = all_done && !is_still_delayed(&best);
     proof.require(shown, DiskProbe.saw(in_words(&best)).on(node));
     Ok(())
 }
