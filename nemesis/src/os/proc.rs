@@ -68,6 +68,12 @@ pub(crate) fn switches_if_stopped(thread: u32) -> Option<(u64, u64)> {
     switches.filter(|_| status.state.starts_with(['T', 't']))
 }
 
+/// Whether a process has been sent a SIGSTOP that none of its threads has taken yet.
+pub(crate) fn has_pending_stop(pid: Pid) -> bool {
+    let Ok(Some(text)) = text(pid, "status") else { return false };
+    Status::from_read(text.as_bytes()).is_ok_and(|status| status.shdpnd & (1 << (libc::SIGSTOP - 1)) != 0)
+}
+
 /// The resident memory of this process, in bytes.
 pub fn resident_bytes() -> Option<u64> {
     Some(parse::<Status>("/proc/self/status").ok()??.vmrss? << 10)

@@ -32,6 +32,8 @@ pub(crate) const PAUSE: Fault = Fault {
 
 /// The time limit within which a signal must take effect. It is long, because a busy machine may schedule a thread late.
 const SIGNAL_EFFECT_MAX: Duration = Duration::from_millis(500);
+/// The limit instead, as long as the kernel shows that the node is only waiting for a CPU.
+const CPU_WAIT_MAX: Duration = Duration::from_secs(30);
 
 fn pause(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
     if let Some(name) = injection.params.optional_word(NAMED_PROCESS.name) {
@@ -44,12 +46,7 @@ fn pause(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut 
             continue;
         }
         cx.active.paused.insert(node, Paused { identity, cpu_ticks: cpu_ticks(cx.cluster, node)? });
-        // SIGSTOP is sent repeatedly until all processes are stopped, because the first signal may miss a process
-        // that is just being started.
-        let all = eventually(|| {
-            cx.cluster.processes().pause(node)?;
-            stays_stopped(cx.cluster, node)
-        })?;
+        let all = stop(cx.cluster, node)?;
         let (pids, threads) = threads(cx.cluster, node)?;
         let stopped = threads.iter().filter(|thread| thread.is_stopped()).count();
         // A thread that waits for a slow disk stops only when its system call returns, but cannot run before.
@@ -61,6 +58,29 @@ fn pause(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut 
         cx.active.paused.insert(node, Paused { identity, cpu_ticks: cpu_ticks(cx.cluster, node)? });
     }
     Ok(())
+}
+
+/// Sends SIGSTOP until all processes of the node are stopped, because the first signal may miss a process that
+/// is just being started. Returns whether they have stopped.
+fn stop(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<bool> {
+    let began = Instant::now();
+    loop {
+        cluster.processes().pause(node)?;
+        let waited = began.elapsed();
+        let is_last =
+            waited >= SIGNAL_EFFECT_MAX && (waited >= CPU_WAIT_MAX || !needs_cpu_to_stop(cluster, node)?);
+        let has_stopped = stays_stopped(cluster, node)?;
+        if has_stopped || is_last {
+            return Ok(has_stopped);
+        }
+        thread::sleep(Duration::from_millis(1));
+    }
+}
+
+/// Whether SIGSTOP has reached the node, but one of its threads has not yet got a CPU to act on it.
+fn needs_cpu_to_stop(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<bool> {
+    let (pids, threads) = threads(cluster, node)?;
+    Ok(threads.iter().any(|thread| thread.state == 'R') && pids.into_iter().any(proc::has_pending_stop))
 }
 
 pub(in crate::faults) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultResult {
@@ -124,8 +144,9 @@ pub(super) fn threads(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<(V
 pub(super) fn eventually(mut holds: impl FnMut() -> FaultResult<bool>) -> FaultResult<bool> {
     let deadline = Instant::now() + SIGNAL_EFFECT_MAX;
     loop {
+        let is_last = Instant::now() >= deadline;
         let answer = holds()?;
-        if answer || Instant::now() >= deadline {
+        if answer || is_last {
             return Ok(answer);
         }
         thread::sleep(Duration::from_millis(1));
