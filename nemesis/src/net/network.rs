@@ -330,7 +330,11 @@ impl Network {
     fn challenge(&self, links: &[Link], mut open: Vec<Connection>) -> io::Result<Resets> {
         let deadline = Instant::now() + RESETS_WITHIN;
         let found = open.len();
-        while !open.is_empty() && Instant::now() < deadline {
+        let mut is_last = false;
+        while !open.is_empty() && !is_last {
+            // On a busy machine, one reading of the kernel's table can outlast the limit. Only a reading that
+            // begins after the deadline shows that a connection has stayed open.
+            is_last = Instant::now() >= deadline;
             if let Ok(switched) = self.switched() {
                 for &(endpoint, local, remote) in &open {
                     nix::unistd::write(
