@@ -4,7 +4,7 @@
 //! runtime or its logger. [`checkers::text::identity`] later removes the numbers. When a report counts is decided in
 //! [`super::errors`].
 
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use checkers::log_lines::{is_error, printable};
 use regex::{Regex, RegexSet};
@@ -225,9 +225,11 @@ const FOREIGN_FRAME: &str = concat!(
     r"|^<?(core|std|alloc)::|^<.* as core::|^(rust_begin_unwind|<unknown>)",
 );
 
-/// The patterns for the message and the frames of each form.
-static PARTS: LazyLock<Vec<[Regex; 2]>> =
-    LazyLock::new(|| FORMS.iter().map(|form| [form.message, form.frame].map(pattern)).collect());
+/// The patterns for the message and the frames of a form. Compiling them is costly, and a run needs few forms.
+fn parts(form: usize) -> &'static [Regex; 2] {
+    static PARTS: [OnceLock<[Regex; 2]>; FORMS.len()] = [const { OnceLock::new() }; FORMS.len()];
+    PARTS[form].get_or_init(|| [FORMS[form].message, FORMS[form].frame].map(pattern))
+}
 
 fn pattern(text: &str) -> Regex {
     Regex::new(&format!("(?m){text}")).expect("a test compiles all patterns")
@@ -263,7 +265,7 @@ impl CrashReport {
     }
 
     pub(super) fn lacks_message(&self) -> bool {
-        !PARTS[self.form][0].is_match(&self.lines)
+        !parts(self.form)[0].is_match(&self.lines)
     }
 
     pub(super) fn add(&mut self, line: &str) {
@@ -282,7 +284,7 @@ impl CrashReport {
         if FORMS[form].message.is_empty() {
             return (message_of(first_line), true);
         }
-        let [message, frame] = &PARTS[form];
+        let [message, frame] = parts(form);
         let Some(message) = groups(&self.lines, message).into_iter().next() else {
             return (message_of(first_line), false);
         };
@@ -402,6 +404,13 @@ pub(super) fn last_message<'a>(lines: impl Iterator<Item = &'a str>) -> Option<S
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_patterns_of_all_forms_compile() {
+        for form in 0..FORMS.len() {
+            parts(form);
+        }
+    }
 
     #[test]
     fn each_form_has_its_message_and_place() {

@@ -59,6 +59,13 @@ struct OutputStream {
     recent: VecDeque<(Instant, String)>,
 }
 
+impl OutputStream {
+    /// When the first line of the open report was read.
+    fn opened_at(&self) -> Option<Instant> {
+        self.open.as_ref().map(|(_, at, _)| *at)
+    }
+}
+
 /// The errors of one node.
 pub(super) struct Errors {
     /// The standard error comes last, because it is more likely to explain an end.
@@ -106,6 +113,10 @@ impl Errors {
     /// Reads the new lines of the logs. `disk_errors` returns the number of operations that the disk has refused so far.
     /// If the node or the run `has_ended`, unfinished lines and reports are taken as they are.
     pub(super) fn read(&mut self, has_ended: bool, disk_errors: impl FnOnce() -> u64) {
+        // Parsing can take long on a busy machine, and the rest of a report may arrive meanwhile. So a report
+        // is overdue only if it already was before the logs were read.
+        let overdue =
+            self.streams.each_ref().map(|stream| stream.opened_at().filter(|at| elapsed(*at) > REPORT_LIMIT));
         // The observer reports a log that cannot be read.
         let added = self
             .streams
@@ -125,9 +136,7 @@ impl Errors {
             if let Some(error) = added.lines().rfind(|line| is_logged_error(line)) {
                 self.unreported_error = Some(printable(error, LINE_CHARS));
             }
-            if has_ended
-                || self.streams[stream].open.as_ref().is_some_and(|(_, at, _)| elapsed(*at) > REPORT_LIMIT)
-            {
+            if has_ended || self.streams[stream].opened_at() == overdue[stream] {
                 self.close_report(stream);
             }
         }
