@@ -5,6 +5,7 @@
 //! whether it would permit an operation is not reliable.
 
 use std::path::Path;
+use std::sync::OnceLock;
 
 use nix::unistd::Pid;
 
@@ -131,7 +132,9 @@ fn require_namespaces(sandbox: &doctor::Report) -> Result<(), MissingCapability>
 /// clocks are tested, because the clock to skew is drawn at random. If a clock is skewed but waits are not, even
 /// correct programs fail.
 fn clocks(_sandbox: &doctor::Report) -> Result<String, ProbeError> {
-    let tried = clock::test(clock::ClockLevel::Waits);
+    // Stepping needs this result too, and the test starts two processes.
+    static TRIED: OnceLock<Result<(), ProbeError>> = OnceLock::new();
+    let tried = TRIED.get_or_init(|| clock::test(clock::ClockLevel::Waits)).clone();
     tried.map(|()| "a replaced vDSO, and waits traced with ptrace and seccomp".to_owned())
 }
 

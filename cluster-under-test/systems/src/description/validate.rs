@@ -415,6 +415,7 @@ impl Description {
         });
         let declared = self.parameters.keys().map(|name| ("parameters".to_owned(), name));
         let mut known = RESERVED.to_vec();
+        let used = self.placeholders();
         for (table, name) in
             declared.chain(self.values.keys().map(|name| ("values".to_owned(), name))).chain(saved)
         {
@@ -432,7 +433,7 @@ impl Description {
                 format!("{{{name}}} is already defined; choose another name"),
             )?;
             let help = "the nodes and the clients do not get this value; name it with lowercase letters and `_`, and use its placeholder";
-            require(self.uses_placeholder(name), &field, help)?;
+            require(used.contains(name), &field, help)?;
             known.push(name);
         }
         for (name, Parameter { values, default, tries, .. }) in &self.parameters {

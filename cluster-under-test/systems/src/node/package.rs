@@ -144,6 +144,10 @@ impl Package {
             return Err(Error::usage(format!("debian: `{name}` is not the name of a suite or a package")));
         }
         for (field, _, names) in self.sources() {
+            // Compiling a pattern takes longer than reading the rest of a description.
+            if names.is_empty() {
+                continue;
+            }
             let (form, pattern) = match field {
                 "conda" => ("NAME==VERSION", "N==N"),
                 "pypi" => ("NAME==VERSION or NAME[EXTRA]==VERSION", r"N(\[N(,N)*\])?==N"),
