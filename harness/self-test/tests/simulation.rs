@@ -137,7 +137,7 @@ fn only_lease_reads_are_stale_with_skewed_clocks() {
 fn events_and_files_give_the_same_findings_and_a_seed_always_gives_the_same_files() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     for (seed, bug) in (0..).zip(BUGS.iter().step_by(20)) {
-        let simulation = |seed| draw(&format!("--time-limit 10 --bug {}", bug.name), seed);
+        let simulation = |seed| draw(&format!("--time-limit 10 --rate 50 --bug {}", bug.name), seed);
         let recording = simulation(seed).run_with_files().expect("valid");
         let run = simulation(seed).save_in(directory.path()).expect("writable");
         assert!(

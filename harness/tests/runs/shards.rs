@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 use test_runner::{Needs, require};
 
 use crate::series::{FAILING, NIGHT, PASSING};
-use crate::support::{Checkout, assert_contains, column, finish, send, wait_for};
+use crate::support::{Checkout, assert_contains, column, copy, finish, repository, send, wait_for};
 
 /// Interrupts one of two shards, continues it, and merges both. Each of the `cases` must have got its four seeds once.
 fn interrupt_resume_shard_and_merge(checkout: &Checkout, command: &str, cases: usize) -> Json {
@@ -122,43 +122,61 @@ fn shards_have_the_result_of_the_whole_night_and_the_next_night_knows_its_failur
 }
 
 #[apply(case)]
-fn a_missing_repeated_foreign_or_killed_shard_is_never_green() {
+fn a_shard_that_was_killed_before_its_end_is_continued_and_merged() {
     require(Needs::Steps);
     let checkout = Checkout::new();
     checkout.write_suite(PASSING);
     for shard in 1..=2 {
-        assert_contains(&checkout.run(0, &format!("{NIGHT} --shard {shard}/2")), &["no failure"]);
+        checkout.run(0, &format!("{NIGHT} --shard {shard}/2"));
     }
     let [first, second] = ["results/nightly/2026-12-05-1of2", "results/nightly/2026-12-05-2of2"];
+    let file = format!("{second}/journal.jsonl");
+    checkout.write(&file, without_end(&checkout.read(&file)));
+    assert_contains(&checkout.run(0, &format!("{NIGHT} --shard 2/2")), &["continuing after"]);
+    assert_contains(&checkout.run(0, &format!("report {first} {second}")), &["no failure in 3 runs"]);
+}
+
+fn without_end(journal: &str) -> &str {
+    &journal[..journal.find("{\"end\"").expect("it has ended")]
+}
+
+#[apply(case)]
+fn a_missing_repeated_foreign_or_killed_shard_is_never_green() {
+    let checkout = Checkout::new();
+    let [first, second] = ["results/nightly/2026-12-31-1of2", "results/nightly/2026-12-31-2of2"];
+    // Each shard is a copy of a recorded night with five runs.
+    for (number, shard) in [(1, first), (2, second)] {
+        copy(&repository().join("harness/tests/series/green-night"), &checkout.path(shard));
+        let header = format!(r#""number":{number},"of":2"#);
+        checkout.edit(&format!("{shard}/journal.jsonl"), r#""number":1,"of":1"#, &header);
+    }
     let both = format!("report {first} {second} --results merged");
-    assert_contains(&checkout.run(0, &both), &["no failure in 3 runs"]);
+    assert_contains(&checkout.run(0, &both), &["no failure in 10 runs"]);
     assert_contains(
         &checkout.run(255, &format!("report {first} --results merged")),
         &["shard 2of2 is missing"],
     );
-    assert!(checkout.read("merged/nightly/2026-12-05/junit.xml").contains("<error"));
+    assert!(checkout.read("merged/nightly/2026-12-31/junit.xml").contains("<error"));
     assert_contains(&checkout.run(254, &format!("report {first} {second} {first}")), &["named twice"]);
 
     let file = format!("{second}/journal.jsonl");
     let original = checkout.read(&file);
     for (from, to, reason) in [
-        (r#""label":"2026-12-05""#, r#""label":"../../../x""#, "is not a shard"),
+        (r#""label":"2026-12-31""#, r#""label":"../../../x""#, "is not a shard"),
         (r#""suite":"nightly""#, r#""suite":"../../x""#, "is not a shard"),
-        (r#""case":0"#, r#""case":7"#, "is not a shard"),
-        (r#""case":0"#, r#""case":"#, "line 3 is damaged"),
-        ("2026-12-05", "2026-12-06", "in the night"),
+        (r#""case":0"#, r#""case":77"#, "is not a shard"),
+        (r#""case":0"#, r#""case":"#, "line 4 is damaged"),
+        ("2026-12-31", "2026-12-06", "in the night"),
         (r#""of":2"#, r#""of":3"#, "number of shards"),
-        ("one-kill", "another", "in the entries"),
+        (r#""name":""#, r#""name":"another-"#, "in the entries"),
         (r#""harness":""#, r#""harness":"0"#, "build of the harness"),
         (r#""the description":""#, r#""the description":"0"#, "in the description"),
     ] {
         checkout.write(&file, &original.replacen(from, to, 1));
         assert_contains(&checkout.run(254, &both), &[reason]);
     }
-    checkout.write(&file, &original[..original.find("{\"end\"").expect("it has ended")]);
+    checkout.write(&file, without_end(&original));
     assert_contains(&checkout.run(255, &both), &["shard 2of2 has not ended"]);
-    assert_contains(&checkout.run(0, &format!("{NIGHT} --shard 2/2")), &["continuing after"]);
-    assert_contains(&checkout.run(0, &both), &["no failure in 3 runs"]);
     checkout.remove(&file);
     assert_contains(&checkout.run(255, &both), &["contains no journal"]);
     assert_contains(&checkout.run(255, &format!("report {second}")), &["contains no journal"]);
