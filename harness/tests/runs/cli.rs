@@ -2,6 +2,7 @@
 
 use checkers::timeline::COUNTERS;
 use regex::Regex;
+use test_runner::Needs;
 
 use crate::support::{Checkout, assert_contains, finish, printed};
 
@@ -131,8 +132,9 @@ fn list_and_doctor_agree_on_the_supported_faults() {
             .take_while(|line| line.starts_with("    "))
             // `doctor` examines the machine, and does not know what a system lacks.
             .any(|line| line.contains("NOT SUPPORTED") && !line.contains("raft-kv has"));
-        let refused =
-            |line: &str| line.contains(&format!("faults on {} ", fault.needs)) && line.contains("NO ");
+        // Only a stepped run can pause a thread.
+        let needs = if fault.needs == Needs::Threads { Needs::Steps } else { fault.needs };
+        let refused = |line: &str| line.contains(&format!("faults on {needs} ")) && line.contains("NO ");
         assert_eq!(is_unsupported, doctor.lines().any(refused), "{}\n{list}\n{doctor}", fault.name);
     }
 }

@@ -1,6 +1,9 @@
 //! Tests the main job of the harness on real processes: a night with partitions, kills and clock skew, the old leader that
 //! returns, the effect of PreVote, and the replay of a failure. The assertions read the recorded histories and traces,
 //! because a run that has injected nothing is valid too.
+//!
+//! None of these tests needs privileges. Their scenarios wait for events, so they also work in real time on a
+//! busy machine.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,7 +17,7 @@ use harness::results::evidence::read_evidence;
 use harness::results::run_dir::RunDir;
 use harness::workload::has_written;
 use serde_json::{Value as Json, json};
-use test_runner::{Needs, require};
+use test_runner::{Needs, has, require};
 
 use crate::support::{Checkout, QUICK, assert_contains, wait_for};
 
@@ -177,18 +180,34 @@ fn night_with(checkout: &Checkout, faults: &[&str]) -> String {
     run
 }
 
-/// Cuts off the leader, and gives it entries that no other node has. Random clients would do that only by chance.
-const UNCOMMITTED_ENTRIES: &str = "partition @old; held = hold all; write 3 at @old; heal held";
+/// Runs a scenario on three nodes, and requires a valid run. It is stepped if the machine allows that.
+fn play(steps: &str, options: &str) -> Record {
+    let checkout = Checkout::new();
+    checkout.write_steps(3, steps);
+    checkout.append("steps.toml", "roles = { old = 'leader', away = 'follower' }");
+    let in_real_time = "test --scenario ./steps.toml --mode real-time --seed 1 --workload set --rate 20";
+    let command = if has(Needs::Steps) { QUICK } else { in_real_time };
+    checkout.run(0, &format!("{command} {options}"));
+    Record::read(&checkout.path("results/latest"))
+}
+
+/// Cuts off the leader, and gives it entries that no other node has.
+fn uncommitted_entries() -> &'static str {
+    if has(Needs::Steps) {
+        "partition @old; held = hold all; write 3 at @old; heal held"
+    } else {
+        // Only a stepped run can send writes of its own, so wait for those of the clients. An append before
+        // the election could be a late log line about an entry that the others have.
+        "partition @old; until leader within 60; until 2 appends by @old within 60"
+    }
+}
 
 /// Runs steps whose first `fault` affects the leader, and follows the old leader and its successor through the record.
 fn old_leader_returns(steps: &str, fault: &str) -> Record {
-    require(Needs::Steps);
-    let checkout = Checkout::new();
-    checkout
-        .write_steps(3, &format!("wait 1; {steps}; until successor_write within 20; wait 1; heal; wait 3"));
-    checkout.append("steps.toml", "roles.old = 'leader'");
-    checkout.run(0, QUICK);
-    let record = Record::read(&checkout.path("results/latest"));
+    let steps =
+        format!("wait 1; {steps}; until 20 answers within 60; heal; until 15 answers by @old within 60");
+    // With CheckQuorum, the old leader could step down before a client has written to it.
+    let record = play(&steps, if has(Needs::Steps) { "" } else { "--check-quorum off" });
     let injections = record.injections();
     let Injection { nodes, period, .. } = injections.iter().find(|known| known.fault == fault).expect(fault);
     let &(old, old_term) = record.leaders(0..injections[0].began).last().expect("there was a leader");
@@ -216,14 +235,17 @@ fn has_truncated(record: &Record) -> bool {
 
 #[apply(case)]
 fn the_old_leader_returns_after_a_partition() {
-    let record = old_leader_returns(UNCOMMITTED_ENTRIES, "partition");
+    let record = old_leader_returns(uncommitted_entries(), "partition");
     assert!(has_truncated(&record), "its uncommitted entries were removed");
 }
 
 #[apply(case)]
 fn the_old_leader_returns_after_a_kill() {
     assert!(
-        has_truncated(&old_leader_returns(&format!("{UNCOMMITTED_ENTRIES}; wait 0.1; kill @old"), "kill")),
+        has_truncated(&old_leader_returns(
+            &format!("{}; wait 0.1; kill @old", uncommitted_entries()),
+            "kill"
+        )),
         "its uncommitted entries were removed"
     );
 }
@@ -233,23 +255,28 @@ fn the_old_leader_returns_after_a_pause() {
     old_leader_returns("pause @old", "pause");
 }
 
+/// Cuts off a follower until it has sought election twice.
+const ISOLATION: &str = "partition @away; until 2 timeouts by @away within 60; heal";
+
 #[apply(case)]
-fn only_without_pre_vote_an_isolated_node_raises_its_term_and_deposes_the_leader() {
-    require(Needs::Steps);
-    let checkout = Checkout::new();
-    checkout.write_steps(3, "partition follower; wait 3; heal; wait 4");
-    for pre_vote in ["off", "on"] {
-        checkout.run(0, &format!("{QUICK} --pre-vote {pre_vote}"));
-        let record = Record::read(&checkout.path("results/latest"));
-        let Injection { nodes, period, .. } = record.injections().remove(0);
-        let raised = record.terms(nodes[0], period.clone()).pop();
-        let elected = record.leaders(period.end..Time::MAX).pop().map(|(_, term)| term);
-        if pre_vote == "on" {
-            assert_eq!((raised, elected), (None, None));
-        } else {
-            assert!(raised.is_some() && elected > raised, "{raised:?}, {elected:?}");
-        }
-    }
+fn without_pre_vote_an_isolated_node_raises_its_term_and_deposes_the_leader() {
+    let record = play(&format!("{ISOLATION}; until leader within 60"), "--pre-vote off");
+    let Injection { nodes, period, .. } = record.injections().remove(0);
+    let raised = record.terms(nodes[0], period.clone()).pop();
+    let elected = record.leaders(period.end..Time::MAX).pop().map(|(_, term)| term);
+    assert!(raised.is_some() && elected > raised, "{raised:?}, {elected:?}");
+}
+
+#[apply(case)]
+fn with_pre_vote_an_isolated_node_keeps_its_term_and_the_leader_stays() {
+    let record = play(&format!("{ISOLATION}; until answer by @away within 60; wait 3"), "--pre-vote on");
+    let Injection { nodes, period, .. } = record.injections().remove(0);
+    assert_eq!(record.terms(nodes[0], period.clone()).pop(), None);
+    // A leader that gets no CPU for an election timeout is rightly replaced.
+    let was_overloaded =
+        record.0.history.incidents().iter().any(|(_, event)| matches!(event, Event::Overload { .. }));
+    let elected = record.leaders(period.end..Time::MAX);
+    assert!(elected.is_empty() || was_overloaded, "{elected:?}");
 }
 
 #[apply(case)]
