@@ -9,7 +9,7 @@ use std::process::{Command, Output, Stdio};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use crate::support::{Checkout, HARNESS, assert_contains, finish, printed};
+use crate::support::{Checkout, assert_contains, finish, harness_path, printed};
 
 /// A register whose last read is stale.
 const STALE: &str = "{:process 0, :type :invoke, :f :write, :value 1}\n{:process 0, :type :ok, :f :write, :value 1}\n\
@@ -22,7 +22,7 @@ fn valid() -> String {
 }
 
 fn check(arguments: &[&str], input: &[u8]) -> Output {
-    let mut command = Command::new(HARNESS);
+    let mut command = Command::new(harness_path());
     command.arg("check").args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("the harness starts");
     // The harness reads standard input only if an argument is `-`.
@@ -127,7 +127,7 @@ fn a_growing_history_is_watched_until_it_is_invalid() {
     let path = checkout.path("history.edn");
     let stale_read = &STALE[STALE.find("{:process 1").expect("the history has a read")..];
     write(&path, &valid());
-    let mut command = Command::new(HARNESS);
+    let mut command = Command::new(harness_path());
     command.args(["check", "--watch"]).arg(&path).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("the harness starts");
     // Without the first result, the harness could read the complete file at once.

@@ -2,7 +2,9 @@
 
 use test_runner::{Needs, require};
 
-use crate::support::{Checkout, HARNESS, STEPPED_ALONE, assert_contains, repository, run_command, with_toy};
+use crate::support::{
+    Checkout, STEPPED_ALONE, assert_contains, harness_path, repository, run_command, with_toy,
+};
 
 #[apply(case)]
 fn a_system_without_traces_is_judged_by_the_responses_to_its_clients() {
@@ -34,7 +36,7 @@ fn the_example_with_log_patterns_and_a_client_program_works() {
     checkout.write_steps(3, "wait 1; kill leader; until successor; expect leader_change");
     let mut test =
         checkout.command("test --mode stepped --seed 1 --rate 20 --concurrency 3 --scenario ./steps.toml");
-    test.args(["--binary", HARNESS, "--system"]).arg(repository().join("examples/lines.toml"));
+    test.args(["--binary", &harness_path(), "--system"]).arg(repository().join("examples/lines.toml"));
     run_command(0, &mut test);
     checkout.assert_verdicts("valid", &["election-safety"]);
     assert!(checkout.finding("log-matching").is_null());

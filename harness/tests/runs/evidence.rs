@@ -4,7 +4,6 @@
 //! responses to its clients.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use checkers::history::NodeId;
 use checkers::trace::{Role, TraceEvent, TraceLine};
@@ -17,7 +16,7 @@ use serde_json::{Value as Json, json};
 use systems::{NodeSpec, Observe};
 
 use crate::story::Story;
-use crate::support::Checkout;
+use crate::support::{Checkout, repository};
 
 const DESCRIPTION: &str = r#"
     name = "described"
@@ -101,7 +100,7 @@ fn held_and_failed(evidence: &Evidence, budget: Budget) -> (BTreeSet<String>, BT
 
 #[apply(case)]
 fn every_checker_that_can_hold_can_fail_on_the_same_kind_of_evidence() {
-    let testdata = Path::new(env!("CARGO_MANIFEST_DIR")).join("../checkers/testdata");
+    let testdata = repository().join("checkers/testdata");
     let files = CHECKERS.iter().flat_map(|checker| testdata.join(checker.name).read_dir().expect("stories"));
     let read = |file: std::io::Result<std::fs::DirEntry>| {
         let text = std::fs::read_to_string(file.expect("an entry").path()).expect("a story");

@@ -10,28 +10,10 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use test_runner::Needs;
 
+use crate::support::container::{CONTAINER, refuse};
 use crate::support::{Checkout, assert_contains, run_command, wait_for};
 
-const CONTAINER: [libc::c_long; 3] = [libc::SYS_unshare, libc::SYS_mount, libc::SYS_pidfd_getfd];
-
 const DAEMONS: &str = "test --system sockets.toml --nodes 3 --rate 50 --seed 1";
-
-/// Makes these system calls fail in this process and its descendants.
-fn refuse(calls: &[libc::c_long]) {
-    let op = |code: u32, k: u32, jf| libc::sock_filter { code: code as u16, jt: 0, jf, k };
-    let mut program = vec![op(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0)];
-    for &call in calls {
-        program.push(op(libc::BPF_JMP | libc::BPF_JEQ, call as u32, 1));
-        program.push(op(libc::BPF_RET, libc::SECCOMP_RET_ERRNO | libc::EPERM as u32, 0));
-    }
-    program.push(op(libc::BPF_RET, libc::SECCOMP_RET_ALLOW, 0));
-    let program = libc::sock_fprog { len: program.len() as u16, filter: program.as_mut_ptr() };
-    nix::sys::prctl::set_no_new_privs().expect("every process may");
-    // SAFETY: the program outlives the call.
-    if unsafe { libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &raw const program) } != 0 {
-        test_runner::ignore("this machine has no seccomp filters");
-    }
-}
 
 /// Returns a checkout on a machine that can run other programs than raft-kv through the relay.
 fn in_container() -> Checkout {

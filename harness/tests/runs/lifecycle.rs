@@ -9,7 +9,7 @@ use std::process::{Child, Command};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::support::{Checkout, HARNESS, assert_contains, finish, run_command, send, wait_for};
+use crate::support::{Checkout, assert_contains, finish, harness_path, run_command, send, wait_for};
 
 /// Starts a run of five minutes, and waits until it has acknowledged more than 20 operations.
 fn start_long_run(checkout: &Checkout) -> Child {
@@ -132,7 +132,7 @@ fn an_unprivileged_user_with_a_tun_device_can_run_a_test() {
     // results.
     let checkout = Checkout::new();
     let (binary, tun, results) = (checkout.path("harness"), checkout.path("tun"), checkout.path("results"));
-    fs::copy(HARNESS, &binary).expect("a copy");
+    fs::copy(harness_path(), &binary).expect("a copy");
     fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).expect("it is ours");
     fs::create_dir(&results).expect("a directory for results");
     chown(&results, Some(NOBODY), Some(NOBODY)).expect("root may change the owner");

@@ -90,6 +90,9 @@ mod replication;
 mod zookeeper;
 
 fn main() -> std::process::ExitCode {
-    // The longest test downloads and boots every released system.
-    test_runner::main(std::time::Duration::from_secs(7200), |role, _| panic!("there is no role {role}"))
+    test_runner::main(|role, arguments| match role {
+        // `.ci/unprivileged` starts the tests through this role.
+        "container" => support::container::exec(arguments),
+        _ => panic!("there is no role {role}"),
+    })
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use checkers::explain::explain;
 use harness::report::files::judge_run;
@@ -12,10 +12,10 @@ use harness::results::findings::{SavedFindings, read_findings};
 use harness::results::run_dir::RunDir;
 use test_runner::{Needs, require};
 
-use crate::support::{Checkout, assert_contains, copy, printed};
+use crate::support::{Checkout, assert_contains, copy, printed, repository};
 
 fn records() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/records")
+    repository().join("harness/tests/records")
 }
 
 #[apply(case)]

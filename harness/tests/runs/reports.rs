@@ -5,17 +5,16 @@
 //! After a change of the wording, `UPDATE_DOCS=1` rewrites these files. Read their difference as a new user would.
 
 use std::fs;
-use std::path::Path;
 
 use crate::docs::require_generated;
-use crate::support::{Checkout, printed};
+use crate::support::{Checkout, printed, repository};
 
 /// Requires the exit status, the text for the terminal, and these further files.
 fn require_reports(name: &str, status: i32, files: &[&str]) {
     let checkout = Checkout::new();
     let output = checkout
         .command("report")
-        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/series").join(name))
+        .arg(repository().join("harness/tests/series").join(name))
         .env_clear()
         .output()
         .expect("the harness starts");

@@ -5,15 +5,15 @@ use std::process::Stdio;
 
 use test_runner::{Needs, require};
 
-use crate::support::{Checkout, HARNESS, assert_contains, column, finish, run_command, wait_for};
+use crate::support::{Checkout, assert_contains, column, finish, harness_path, run_command, wait_for};
 
 pub(crate) const NIGHT: &str = "nightly --night 2026-12-05 --runs 3 --jobs 1 --shrink-budget 0";
 /// The options of a short, valid run.
-pub(crate) const PASSING: &str =
-    "mode = 'stepped', scenario = './one-kill.toml', workload = 'set', rate = 10";
+pub(crate) const PASSING: &str = "mode = 'stepped', scenario = './short-kill.toml', \
+    election-timeout = '300ms', workload = 'set', rate = 20";
 /// Every leader has voted for itself, so these runs fail with every seed.
-pub(crate) const FAILING: &str =
-    "mode = 'stepped', scenario = './one-kill.toml', workload = 'set', rate = 10, bug = 'forget-vote'";
+pub(crate) const FAILING: &str = "mode = 'stepped', scenario = './short-kill.toml', \
+    election-timeout = '300ms', workload = 'set', rate = 20, bug = 'forget-vote'";
 
 #[apply(case)]
 fn a_series_with_other_entries_or_scenarios_starts_anew() {
@@ -22,10 +22,10 @@ fn a_series_with_other_entries_or_scenarios_starts_anew() {
     let night = "nightly --night 2026-12-05 --runs 1 --jobs 1";
     checkout.write_suite(PASSING);
     checkout.run(0, night);
-    checkout.edit("nightly.toml", "rate = 10", "rate = 11");
+    checkout.edit("nightly.toml", "rate = 20", "rate = 21");
     assert_contains(&checkout.run(0, night), &["the entries changed, so the series starts anew"]);
     assert!(checkout.path("results/nightly/replaced/2026-12-05-1of1/summary.md").exists());
-    checkout.edit("one-kill.toml", "kill n1", "pause n1");
+    checkout.edit("short-kill.toml", "kill n1", "pause n1");
     assert_contains(&checkout.run(0, night), &["scenario changed, so the series starts anew"]);
 }
 
@@ -114,7 +114,7 @@ fn a_series_names_the_promises_that_no_run_checked() {
 fn a_series_survives_a_rebuild_of_the_harness() {
     require(Needs::Steps);
     let checkout = Checkout::new();
-    fs::copy(HARNESS, checkout.path("harness")).expect("a temporary file");
+    fs::copy(harness_path(), checkout.path("harness")).expect("a temporary file");
     let mut command = checkout.program(
         "./harness",
         "test --runs 2 --jobs 1 --mode stepped --scenario one-kill.toml --workload set --rate 10",

@@ -12,7 +12,6 @@
 //!
 //! ```standalone_crate
 //! use std::process::ExitCode;
-//! use std::time::Duration;
 //!
 //! use test_runner::{apply, case};
 //!
@@ -22,8 +21,8 @@
 //! }
 //!
 //! fn main() -> ExitCode {
-//!     // The second argument is for tests that start this program in another role, for example as a node.
-//!     test_runner::main(Duration::from_secs(60), |_role, _arguments| ExitCode::FAILURE)
+//!     // The argument is for tests that start this program in another role, for example as a node.
+//!     test_runner::main(|_role, _arguments| ExitCode::FAILURE)
 //! }
 //! ```
 
@@ -54,6 +53,10 @@ const TEST_ROLE: &str = "test";
 const IGNORED: i32 = 77;
 /// This variable lists capabilities, such as `packets disks`, whose absence makes a test fail.
 const REQUIRED: &str = "HARNESS_TESTS_REQUIRE";
+/// The time after which a test counts as hanging, and is killed.
+const LIMIT: Duration = Duration::from_secs(300);
+/// The same for a test with `#[ignore]`. The longest one downloads and boots every released system.
+const SECOND_TIER_LIMIT: Duration = Duration::from_secs(7200);
 
 /// A test, as [`case!`] and [`tests!`] define it.
 pub struct Test {
@@ -152,15 +155,15 @@ pub fn tun() -> PathBuf {
     std::env::var_os("HARNESS_TUN").map_or_else(|| Request::default().tun, PathBuf::from)
 }
 
-/// The `main` function of a test program. Each test has this time `limit`. `run_role` performs the roles of [`again`].
-pub fn main(limit: Duration, run_role: fn(&str, &[String]) -> ExitCode) -> ExitCode {
+/// The `main` function of a test program. `run_role` performs the roles of [`again`].
+pub fn main(run_role: fn(&str, &[String]) -> ExitCode) -> ExitCode {
     let arguments = std::env::args().skip(1).collect::<Vec<_>>();
     let first = arguments.first().map_or("", String::as_str);
     match first.strip_prefix(ROLE) {
         Some(TEST_ROLE) => run_in_this_process(&arguments[1]),
         Some(role) => run_role(role, &arguments[1..]),
         None if first == probe::ARGUMENT => probe::main(),
-        None => run(Arguments::from_args(), limit),
+        None => run(Arguments::from_args()),
     }
 }
 
@@ -206,10 +209,11 @@ fn path_without_python_shim() -> Option<String> {
 }
 
 /// Runs the tests that the command line selects.
-fn run(mut arguments: Arguments, limit: Duration) -> ExitCode {
+fn run(mut arguments: Arguments) -> ExitCode {
     let shows_output = arguments.nocapture;
     let mut trials = Vec::new();
     for (name, test, _) in instances() {
+        let limit = if test.ignored.is_empty() { LIMIT } else { SECOND_TIER_LIMIT };
         let trial = Trial::ignorable_test(name.clone(), move || run_in_child(&name, shows_output, limit));
         trials.push(trial.with_ignored_flag(!test.ignored.is_empty()));
     }

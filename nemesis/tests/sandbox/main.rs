@@ -29,14 +29,9 @@ mod net {
 }
 
 use std::process::ExitCode;
-use std::time::Duration;
-
-/// The time limit of a test. Some tests can fail only by exceeding this limit, because a program in the test waits for
-/// an hour if the tested code does not work.
-const LIMIT: Duration = Duration::from_secs(180);
 
 fn main() -> ExitCode {
-    test_runner::main(LIMIT, run_role)
+    test_runner::main(run_role)
 }
 
 /// Runs this program in the role that a test selected with [`test_runner::again`].

@@ -11,7 +11,7 @@ use self_test::Simulator;
 use serde_json::Value as Json;
 use tempfile::TempDir;
 
-use super::{HARNESS, column, copy, printed, repository, run_command, wait_for};
+use super::{column, copy, harness_path, printed, repository, run_command, wait_for};
 
 /// A temporary copy of `tests/fixtures/`, in which commands run with `harness` on the `PATH`. It is kept if the test fails.
 pub(crate) struct Checkout {
@@ -33,7 +33,8 @@ impl Checkout {
     pub(crate) fn new() -> Self {
         let directory = TempDir::with_prefix("harness-test-").expect("a temporary directory");
         copy(&repository().join("harness/tests/fixtures"), directory.path());
-        let programs = Path::new(HARNESS).parent().expect("a directory").display();
+        let harness = harness_path();
+        let programs = Path::new(&harness).parent().expect("a directory").display();
         let path = format!("{programs}:{}", std::env::var("PATH").unwrap_or_default());
         Self { directory, environment: vec![("PATH", path.into())] }
     }
@@ -170,7 +171,7 @@ impl Checkout {
 
     /// Returns the command for `harness`.
     pub(crate) fn command(&self, arguments: &str) -> Command {
-        self.program(HARNESS, arguments)
+        self.program(&harness_path(), arguments)
     }
 
     /// Runs `harness`, requires this exit status, and returns what it has printed.

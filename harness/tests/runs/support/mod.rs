@@ -1,6 +1,7 @@
 //! What the tests share: a directory in which they run `harness` as a user would, small systems, and assertions.
 
 mod checkout;
+pub(crate) mod container;
 mod systems;
 
 use std::fs;
@@ -17,12 +18,15 @@ pub(crate) use self::systems::{
     QUICK, STEPPED_ALONE, with_bundled, with_journal, with_script, with_store, with_toy,
 };
 
-/// The program under test.
-pub(crate) const HARNESS: &str = env!("CARGO_BIN_EXE_harness");
+/// The program under test. Cargo's variables are first read at run time, so that the tests also work in a copy.
+pub(crate) fn harness_path() -> String {
+    std::env::var("CARGO_BIN_EXE_harness").unwrap_or_else(|_| env!("CARGO_BIN_EXE_harness").to_owned())
+}
 
 /// The root of the repository.
 pub(crate) fn repository() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+    let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
+    Path::new(&package).join("..")
 }
 
 /// Runs a command, requires this exit status, and returns what it has printed.
