@@ -26,6 +26,8 @@
 //! }
 //! ```
 
+mod turns;
+
 use std::collections::BTreeMap;
 use std::io::{Read, Seek};
 use std::path::{Path, PathBuf};
@@ -55,7 +57,8 @@ const IGNORED: i32 = 77;
 const REQUIRED: &str = "HARNESS_TESTS_REQUIRE";
 /// The time after which a test counts as hanging, and is killed.
 const LIMIT: Duration = Duration::from_secs(300);
-/// The same for a test with `#[ignore]`. The longest one downloads and boots every released system.
+/// The limit if the tests with `#[ignore]` run too. One of them downloads and boots every released system, and
+/// any other test may have to wait for the CPU of a long one.
 const SECOND_TIER_LIMIT: Duration = Duration::from_secs(7200);
 
 /// A test, as [`case!`] and [`tests!`] define it.
@@ -116,12 +119,16 @@ pub fn ignore(reason: &str) -> ! {
     std::process::exit(IGNORED)
 }
 
-/// Ends the current test as ignored, unless the machine has this capability.
+/// Ends the current test as ignored, unless the machine has this capability. A test that needs stepping then
+/// waits until a CPU is free.
 pub fn require(needs: Needs) {
     if let Ok(reason) = std::env::var(lack_variable(needs)) {
         let is_required = std::env::var(REQUIRED).is_ok_and(|required| required.contains(&needs.to_string()));
         assert!(!is_required, "{REQUIRED} has {needs}, but: {reason}");
         ignore(&format!("needs faults on {needs}: {reason}"));
+    }
+    if needs == Needs::Steps {
+        turns::wait_for_cpu();
     }
 }
 
@@ -211,9 +218,9 @@ fn path_without_python_shim() -> Option<String> {
 /// Runs the tests that the command line selects.
 fn run(mut arguments: Arguments) -> ExitCode {
     let shows_output = arguments.nocapture;
+    let limit = if arguments.ignored || arguments.include_ignored { SECOND_TIER_LIMIT } else { LIMIT };
     let mut trials = Vec::new();
     for (name, test, _) in instances() {
-        let limit = if test.ignored.is_empty() { LIMIT } else { SECOND_TIER_LIMIT };
         let trial = Trial::ignorable_test(name.clone(), move || run_in_child(&name, shows_output, limit));
         trials.push(trial.with_ignored_flag(!test.ignored.is_empty()));
     }
