@@ -3,7 +3,7 @@
 cp "$HARNESS" harness
 cp "$examples/../cluster-under-test/systems/bundled/black-box/black-box.toml" mykv.toml
 # A night ends after these runs, not after its budget. A shard performs its two runs in turn, so it can be killed between them.
-echo 'entries = [{ name = "search", search = "guided", runs = 6, run.system = "mykv.toml" }]' > nightly.toml
+echo 'entries = [{ name = "search", runs = 6, run.system = "mykv.toml" }]' > nightly.toml
 export XDG_CACHE_HOME=$PWD/cache
 first=2026-12-01
 second=2026-12-02

@@ -16,7 +16,7 @@ for night in args.nights:
     journals = sorted(args.results.glob(f"**/{night}-?of3*/journal.jsonl"), key=lambda path: path.parent.name)
     assert len(journals) == 3, journals
     lines = [[json.loads(line) for line in journal.open()] for journal in journals]
-    runs = sum("work" in line for shard in lines for line in shard)
+    runs = sum("run" in line for shard in lines for line in shard)
     ended = ["end" in shard[-1] for shard in lines]
     assert ended == [night != args.nights[0] or args.lost != f"{number}/3" for number in (1, 2, 3)], ended
     history = json.loads((args.results / "history" / f"{night}.json").read_text())

@@ -6,7 +6,7 @@ devices=(--device /dev/net/tun --device /dev/fuse)
 # Whatever `doctor` approves must run.
 expect 0 '[0-9]+ of [0-9]+ faults' podman run harness doctor
 expect 0 '[0-9]+ of [0-9]+ faults' podman run "${devices[@]}" harness doctor
-expect 0 ' VALID' podman run "${devices[@]}" harness test --nodes 3 --time-limit 10s --seed 1 --faults kill,pause --speed 2
+expect 0 ' VALID' podman run "${devices[@]}" harness test --nodes 3 --time-limit 10s --seed 1 --faults kill,clock-rate
 all=("${devices[@]}" --cap-add SYS_ADMIN,NET_ADMIN,SYS_PTRACE)
 expect 0 '([0-9]+) of \1 faults' podman run "${all[@]}" harness doctor
 expect 0 ' VALID' podman run "${all[@]}" harness test --scenario figure-8 --seed 1

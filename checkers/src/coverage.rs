@@ -64,9 +64,6 @@ fn doubts(evidence: &Evidence, summary: &Summary) -> Vec<Doubt> {
     if let Some(gap) = gaps::in_logs(evidence) {
         doubt(UnknownReason::MissingEvidence, format!("a log is late or silent: {gap}"));
     }
-    if let Some(text) = gaps::real_time(evidence) {
-        doubt(UnknownReason::MissingEvidence, text);
-    }
     for text in unexercised_parts(evidence, summary) {
         doubt(UnknownReason::NotExercised, text);
     }

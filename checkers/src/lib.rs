@@ -8,7 +8,7 @@
 //! use history_checker::{Budget, CHECKERS, Evidence, History, Verdict, check, verdict};
 //!
 //! // The write of 7 is acknowledged, and a later read does not see it.
-//! let text = r#"{"format":1,"kind":"history","origin_ns":0,"system":"example","workload":"register","seed":1}
+//! let text = r#"{"format":2,"kind":"history","origin_ns":0,"system":"example","workload":"register","seed":1}
 //! {"time":1,"type":"invoke","process":0,"node":"n1","f":"write","key":"x","value":7}
 //! {"time":2,"type":"ok","process":0,"reply":"write"}
 //! {"time":3,"type":"invoke","process":1,"node":"n2","f":"read","key":"x"}

@@ -3,7 +3,6 @@ package main
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"maps"
 	"math"
 	"os"
@@ -45,7 +44,7 @@ func openDisk(o options) *disk {
 		if o.join {
 			create(o, raft.Ready{})
 		} else {
-			create(o, founding(o, emptyState()))
+			create(o, founding(o))
 		}
 	}
 	// The previous process may have been killed between the rename and its fsync.
@@ -53,16 +52,8 @@ func openDisk(o options) *disk {
 	return openDatabase(databasePath(o))
 }
 
-func restore(o options, backup state) error {
-	if exists(databasePath(o)) {
-		return fmt.Errorf("%s already contains a node", o.data)
-	}
-	create(o, founding(o, backup))
-	return nil
-}
-
 // founding returns the first state of a cluster: a snapshot at index 1 that all founders share.
-func founding(o options, s state) raft.Ready {
+func founding(o options) raft.Ready {
 	members := map[uint64]member{}
 	for id, address := range o.peers {
 		members[id] = member{ID: id, Address: address}
@@ -71,7 +62,7 @@ func founding(o options, s state) raft.Ready {
 	return raft.Ready{
 		HardState: raftpb.HardState{Term: 1, Commit: 1},
 		Snapshot: raftpb.Snapshot{
-			Data:     encode(image{s, members}),
+			Data:     encode(image{emptyState(), members}),
 			Metadata: raftpb.SnapshotMetadata{Index: 1, Term: 1, ConfState: voters},
 		},
 	}

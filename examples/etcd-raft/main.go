@@ -29,17 +29,10 @@ type options struct {
 	inflight        int
 	preVote         bool
 	join            bool
-	restore         string
 }
 
 func main() {
 	o := parseOptions()
-	if o.restore != "" {
-		backup, err := readBackup(o.restore)
-		check(err)
-		check(restore(o, backup))
-		return
-	}
 	n, err := startNode(o)
 	check(err)
 	server := http.Server{
@@ -73,7 +66,6 @@ func parseOptions() options {
 	flag.IntVar(&o.inflight, "inflight", 256, "maximum number of unanswered appends to one follower")
 	flag.BoolVar(&o.preVote, "pre-vote", true, "run a PreVote before each election")
 	flag.BoolVar(&o.join, "join", false, "with an empty disk, wait to be added instead of bootstrapping")
-	flag.StringVar(&o.restore, "restore", "", "create the data directory from this backup, then exit")
 	flag.Parse()
 	if o.id == 0 || o.address == "" || o.data == "" || *heartbeat == 0 {
 		flag.Usage()

@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"maps"
 	"os"
@@ -26,34 +25,23 @@ func raftDir(o options) string {
 
 func openDisk(o options) disk {
 	if !exists(raftDir(o)) {
-		create(o, func(d disk) error {
-			if o.join {
-				return nil
-			}
-			return bootstrap(o, d, nil)
-		})
+		create(o)
 	}
 	// The previous process may have been killed between a rename and its fsync.
 	check(syncDir(o.data))
 	return openDir(raftDir(o))
 }
 
-func restore(o options, backup state) error {
-	if exists(raftDir(o)) {
-		return fmt.Errorf("%s already contains a node", o.data)
-	}
-	create(o, func(d disk) error { return bootstrap(o, d, &backup) })
-	return nil
-}
-
 // create fills a temporary directory and renames it. A bootstrap consists of several writes, and
 // a node that crashed between them would have a term but no configuration.
-func create(o options, fill func(disk) error) {
+func create(o options) {
 	temporary := raftDir(o) + ".tmp"
 	check(os.RemoveAll(temporary))
 	check(os.MkdirAll(temporary, 0o755))
 	d := openDir(temporary)
-	check(fill(d))
+	if !o.join {
+		check(bootstrap(o, d))
+	}
 	check(d.log.Close())
 	check(syncDir(temporary))
 	check(os.Rename(temporary, raftDir(o)))
@@ -61,19 +49,14 @@ func create(o options, fill func(disk) error) {
 	check(syncDir(filepath.Join(o.data, "..")))
 }
 
-func bootstrap(o options, d disk, backup *state) error {
+func bootstrap(o options, d disk) error {
 	// Sorted, because all founding members must write the same first entry.
 	var founders raft.Configuration
 	for _, id := range slices.Sorted(maps.Keys(o.peers)) {
 		founders.Servers = append(founders.Servers, raft.Server{ID: serverID(id), Address: serverAddress(o.peers[id])})
 	}
 	_, offline := raft.NewInmemTransport("")
-	err := raft.BootstrapCluster(raftConfig(o), d.log, d.log, d.snapshots, offline, founders)
-	if err != nil || backup == nil {
-		return err
-	}
-	// This replaces the log with a snapshot of the given state, which later members then receive.
-	return raft.RecoverCluster(raftConfig(o), fsm{&store{state: *backup}}, d.log, d.log, d.snapshots, offline, founders)
+	return raft.BootstrapCluster(raftConfig(o), d.log, d.log, d.snapshots, offline, founders)
 }
 
 func openDir(dir string) disk {

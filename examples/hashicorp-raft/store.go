@@ -99,16 +99,6 @@ func writeBackup(path string, s state) error {
 	return syncDir(filepath.Dir(path))
 }
 
-// readBackup returns a state with index 0, because the restored cluster starts a new log.
-func readBackup(path string) (state, error) {
-	s := emptyState()
-	data, err := os.ReadFile(path)
-	if err == nil {
-		err = json.Unmarshal(data, &s.Values)
-	}
-	return s, err
-}
-
 // syncDir makes the names in a directory durable. The fsync of a file covers only its contents.
 func syncDir(path string) error {
 	dir, err := os.Open(path)

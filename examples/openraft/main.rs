@@ -48,7 +48,6 @@ struct Options {
     batch: u64,
     pre_vote: bool,
     join: bool,
-    restore: Option<PathBuf>,
 }
 
 #[tokio::main(worker_threads = 2)]
@@ -58,9 +57,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
 
     disk::create_directory(&options.data)?;
-    if let Some(backup) = &options.restore {
-        return store::restore(&options.data, backup, options.peers);
-    }
     let store = Store::open(&options.data)?;
     let log = LogStore::open(&options.data)?;
     let raft = Raft::new(options.id, options.config()?, network::Network, log, store.clone()).await?;
@@ -118,7 +114,6 @@ impl Options {
             batch: take("--batch").map_or(Ok(300), |value| value.parse())?,
             pre_vote: take("--pre-vote").map_or(Ok(true), |value| value.parse())?,
             join: take("--join").map_or(Ok(false), |value| value.parse())?,
-            restore: take("--restore").ok().map(PathBuf::from),
         };
         match given.keys().next() {
             Some(name) => Err(format!("unknown option {name}").into()),

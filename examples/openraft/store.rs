@@ -1,7 +1,6 @@
 //! The state machine. It is in memory only: a restart rebuilds it from the snapshot and the log.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::{fmt, io};
@@ -9,8 +8,7 @@ use std::{fmt, io};
 use futures_util::{Stream, TryStreamExt};
 use openraft::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::storage::{EntryResponder, RaftStateMachine};
-use openraft::vote::leader_id_std::CommittedLeaderId;
-use openraft::{BasicNode, EntryPayload, Membership, RaftSnapshotBuilder, StoredMembership};
+use openraft::{EntryPayload, RaftSnapshotBuilder, StoredMembership};
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 
@@ -100,25 +98,6 @@ impl Store {
             }
         });
     }
-}
-
-/// Creates the first state of a new cluster: a snapshot that all founding members share. It must be
-/// a snapshot, because later members cannot obtain the restored values from the log.
-pub fn restore(
-    directory: &Path,
-    backup: &Path,
-    peers: BTreeMap<u64, BasicNode>,
-) -> Result<(), Box<dyn Error>> {
-    let store = Store::open(directory)?;
-    if store.path.try_exists()? || directory.join("log").try_exists()? {
-        return Err(format!("{} already contains a node", directory.display()).into());
-    }
-    let last_log_id = Some(LogIdOf::<Types>::new(CommittedLeaderId::new(0), 0));
-    let membership = Membership::new(vec![peers.keys().copied().collect()], peers)?;
-    let last_membership = StoredMembership::new(last_log_id, membership);
-    let meta = SnapshotMetaOf::<Types> { last_log_id, last_membership };
-    store.save(&State { meta, data: Data { index: 0, values: disk::read(backup)? } });
-    Ok(())
 }
 
 impl RaftStateMachine<Types> for Store {

@@ -16,10 +16,11 @@ use std::time::{Duration, Instant};
 
 use checkers::history::{Completion, NodeId, Op};
 use checkers::model::Object;
+use harness::plan::Plan;
 use harness::plan::consent::Admitted;
-use harness::plan::{Plan, Planner};
 use harness::results::run_dir::{Purpose, RunDir};
 use harness::run::cluster::RunningCluster;
+use harness::search::planner_from_words;
 use nemesis::net::{self, Request, Sandbox};
 use systems::{ClientOptions, NodeSpec, Reads};
 
@@ -79,7 +80,7 @@ fn report(sandbox_times: &mut [Duration], loopback_times: &mut [Duration]) {
 }
 
 fn idle_plan(seed: u64) -> Result<Admitted<Plan>, Failure> {
-    let planner = Planner::from_words(&format!("--nodes {NODES} --faults none"))?;
+    let planner = planner_from_words(&format!("--nodes {NODES} --faults none"))?;
     Ok(planner.base.admit(planner.plan(seed)?)?)
 }
 

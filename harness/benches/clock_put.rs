@@ -13,8 +13,9 @@ use std::time::{Duration, Instant};
 
 use checkers::history::{Completion, NodeId, Op};
 use harness::os::stop::StopRequest;
-use harness::plan::{Plan, Planner};
+use harness::plan::Plan;
 use harness::results::run_dir::{Purpose, RunDir};
+use harness::search::planner_from_words;
 use nemesis::clock::probe;
 use nemesis::net::{self, Request, Sandbox};
 
@@ -78,7 +79,7 @@ fn all_puts(
 
 fn idle_plan(fault: Option<&str>, seed: u64) -> Result<Plan, Failure> {
     // The fault is never injected. It only determines how the nodes are started.
-    Ok(Planner::from_words(&format!("--nodes {NODES} --faults {}", fault.unwrap_or("none")))?.plan(seed)?)
+    Ok(planner_from_words(&format!("--nodes {NODES} --faults {}", fault.unwrap_or("none")))?.plan(seed)?)
 }
 
 fn puts(

@@ -14,7 +14,7 @@
 //! This example draws the plan of a run in which all nodes are killed and restarted:
 //!
 //! ```
-//! let planner = harness::plan::Planner::from_words("--faults kill:all --nodes 3 --time-limit 5")?;
+//! let planner = harness::search::planner_from_words("--faults kill:all --nodes 3 --time-limit 5")?;
 //! let plan = planner.plan(1)?;
 //! assert_eq!(plan.schedule.injections().next().map(|injection| injection.fault.name), Some("kill"));
 //! assert_eq!(plan, planner.plan(1)?);

@@ -6,7 +6,7 @@
 //! ```
 //! use history_evidence::{Evidence, history::History, timeline::Timeline};
 //!
-//! let text = r#"{"format":1,"kind":"history","origin_ns":0,"system":"example","workload":"register","seed":1}
+//! let text = r#"{"format":2,"kind":"history","origin_ns":0,"system":"example","workload":"register","seed":1}
 //! {"time":1,"type":"invoke","process":0,"node":"n1","f":"write","key":"x","value":7}
 //! {"time":2,"type":"ok","process":0,"reply":"write"}
 //! "#;
@@ -28,6 +28,6 @@ pub use history::trace;
 pub use run::{
     Bound, CheckerOutput, Consistency, Evidence, Exception, Expectations, ExpectedFault, MAIN_GROUP,
     MajorityService, NO_LOGS, NodeGroup, Observable, Observables, Quirk, RaftSettings, ServiceTimes,
-    TimeLimit, Tolerance, Topology, disturbance, gaps, level, overload, receipts, restorations, summary,
+    TimeLimit, Tolerance, Topology, disturbance, gaps, level, overload, receipts, summary,
 };
 pub use timeline::connectivity;

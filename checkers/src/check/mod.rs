@@ -3,13 +3,11 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use evidence::receipts::failed_heal;
-use evidence::restorations::{Restored, restorations, view};
-use evidence::{Evidence, NO_LOGS, gaps};
+use evidence::{Evidence, NO_LOGS};
 
 use crate::explain::{cause, diagnosis};
 use crate::finding::{
-    Budget, Checker, Clusters, Doubt, Finding, UnknownReason, Verdict, Violation, ViolationForm, Workloads,
-    exceptions,
+    Budget, Checker, Doubt, Finding, UnknownReason, Verdict, Violation, ViolationForm, Workloads, exceptions,
 };
 
 use crate::{client, coverage, linearizable, liveness, raft};
@@ -40,7 +38,6 @@ pub const CHECKERS: &[&Checker] = &[
     &client::one_response::CHECKER,
     &raft::reads::CHECKER,
     // Results that clients observe.
-    &client::restoration::CHECKER,
     &client::lost_writes::CHECKER,
     &client::DELIVERY,
     &client::exclusion::CHECKER,
@@ -78,7 +75,6 @@ const EITHER_FIRST: [[&Checker; 2]; 4] = [
 /// Runs the given checkers that apply to the run, in the given order. A checker that could not have failed has no finding.
 /// The last finding, which is that of `coverage` for a run, lists its promise as not checked, and its exceptions.
 pub fn check(checkers: &[&Checker], evidence: &Evidence, budget: Budget) -> Vec<Finding> {
-    let restorations = restorations(&evidence.history);
     let workloads = evidence.by_workload();
     let all = checkers.iter().filter_map(|&checker| {
         let parts = match checker.workloads {
@@ -88,7 +84,7 @@ pub fn check(checkers: &[&Checker], evidence: &Evidence, budget: Budget) -> Vec<
         let check = || {
             let mut findings = Vec::new();
             for part in parts.iter().filter(|part| (checker.applies)(part)) {
-                let mut finding = check_clusters(checker, part, &restorations, budget);
+                let mut finding = checker.check(part, budget);
                 if checker.needs_reads {
                     finding = client::unless_unobserved(&part.history, finding);
                 }
@@ -178,33 +174,6 @@ pub fn completed(evidence: &Evidence, mut findings: Vec<Finding>) -> Vec<Finding
     findings.into_iter().map(Finding::escaped).collect()
 }
 
-/// Runs a checker on the whole run, or on the views of the clusters. Returns the worst finding, with the violations and
-/// doubts of the others.
-fn check_clusters(
-    checker: &Checker,
-    evidence: &Evidence,
-    restorations: &[Restored],
-    budget: Budget,
-) -> Finding {
-    let first = match checker.clusters {
-        Clusters::Each if !restorations.is_empty() => 0,
-        Clusters::Last if !restorations.is_empty() => restorations.len(),
-        _ => return checker.check(evidence, budget),
-    };
-    let findings = (first..=restorations.len()).map(|number| {
-        checker.check(&evidence.with_history(view(&evidence.history, restorations, number)), budget)
-    });
-    let mut findings = findings.collect::<Vec<_>>();
-    findings.sort_by_key(Finding::verdict);
-    let mut worst = findings.pop().expect("a run has at least one cluster");
-    for other in findings {
-        worst.violations.extend(other.proven_violations().cloned());
-        worst.total += other.total;
-        worst = worst.doubting(other.doubts);
-    }
-    worst
-}
-
 /// Replaces the violations of liveness by a doubt if the harness left a fault in force. An earlier outage still counts.
 fn discount_outages(evidence: &Evidence, findings: &mut [Finding]) {
     let mut incidents = evidence.history.incidents().iter();
@@ -228,13 +197,11 @@ fn discount_outages(evidence: &Evidence, findings: &mut [Finding]) {
 }
 
 /// Replaces a violation by a doubt if the missing logs could have excused it. Only they show whether the nodes that reached a
-/// majority had outdated entries, and whether all timers followed the fast clocks of a run.
+/// majority had outdated entries.
 fn discount_without_logs(evidence: &Evidence, findings: &mut [Finding]) {
     let expected = &evidence.expectations;
     for finding in findings {
-        let form = finding.violation_form;
-        let is_excusable =
-            form == ViolationForm::Outage || (form.depends_on_heals() && gaps::may_hide_real_time(evidence));
+        let is_excusable = finding.violation_form == ViolationForm::Outage;
         if expected.lacks_logs && is_excusable && finding.verdict() == Verdict::Invalid {
             let text = format!("{}; a log could excuse that, but {NO_LOGS}", finding.summary);
             finding.violations.clear();

@@ -25,7 +25,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::finding::{
-    Budget, Checker, Clusters, Finding, Opportunities, UnknownReason, Violation, ViolationKind, Workloads,
+    Budget, Checker, Finding, Opportunities, UnknownReason, Violation, ViolationKind, Workloads,
 };
 use evidence::history::{NodeId, Object, Op, Operation, Reply, RunStage, Time, Value, by_key};
 use evidence::text::{count, seconds};
@@ -43,7 +43,6 @@ pub(crate) const CHECKER: Checker = Checker {
             && matches!(evidence.history.object(), Object::Register | Object::Set | Object::List)
             && evidence.history.operations().iter().any(|operation| written(operation).is_some())
     },
-    clusters: Clusters::Last,
     workloads: Workloads::Each,
     ..Checker::new(check)
 };

@@ -10,7 +10,6 @@ pub(crate) mod logged_once;
 pub(crate) mod lost_writes;
 mod observation;
 pub(crate) mod one_response;
-pub(crate) mod restoration;
 pub mod sequential;
 pub(crate) mod staleness;
 pub mod transactions;

@@ -11,8 +11,7 @@ use serde::Serialize;
 
 use crate::finding::Violation;
 
-/// The operations and trace events that prove a violation. In `findings.json`, the field `core` contains the
-/// counterexample.
+/// The operations and trace events that prove a violation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Counterexample {
     /// Operations of clients, in the order of invocation.
@@ -205,7 +204,6 @@ pub fn describe(evidence: &Evidence, event: &TraceEvent) -> String {
         }
         TraceEvent::Failpoint { name } => format!("dies at the failpoint {name}"),
         TraceEvent::Reset => "discards its Raft state".to_owned(),
-        TraceEvent::RealTime { what } => format!("ran in real time: {what}"),
         TraceEvent::OlderTerm { term } => format!("logs the older term {term}"),
         TraceEvent::LeaderWithoutTerm => "leads an unknown term".to_owned(),
         TraceEvent::StillLeads => "still leads".to_owned(),

@@ -9,21 +9,20 @@ use super::counterexample::Counterexample;
 use crate::finding::{Doubt, Finding, NotChecked, Verdict, Violation, not_checked, verdict};
 
 /// The version of `findings.json`.
-const FORMAT: u32 = 1;
+pub const FINDINGS_FORMAT: u32 = 2;
 
-/// Returns the text of `findings.json`. The file contains the findings. The field `core` of each violation contains the
-/// counterexample.
+/// Returns the text of `findings.json`: the findings, with a counterexample for each violation.
 pub fn to_json(findings: &[Finding], evidence: &Evidence) -> String {
     #[derive(Serialize)]
     struct File<'a> {
         format: u32,
         verdict: Verdict,
-        findings: Vec<FindingWithCores<'a>>,
+        findings: Vec<WrittenFinding<'a>>,
         not_checked: Vec<&'a NotChecked>,
         judged_events: BTreeMap<String, usize>,
     }
     #[derive(Serialize)]
-    struct FindingWithCores<'a> {
+    struct WrittenFinding<'a> {
         checker: &'a str,
         verdict: Verdict,
         summary: &'a str,
@@ -32,23 +31,24 @@ pub fn to_json(findings: &[Finding], evidence: &Evidence) -> String {
         doubts: &'a [Doubt],
         #[serde(skip_serializing_if = "BTreeMap::is_empty")]
         exceptions: &'a BTreeMap<Exception, usize>,
-        #[serde(rename = "anomalies")]
-        violations: Vec<ViolationWithCore<'a>>,
+        violations: Vec<WrittenViolation<'a>>,
         checked: &'a BTreeMap<String, u64>,
     }
     #[derive(Serialize)]
-    struct ViolationWithCore<'a> {
+    struct WrittenViolation<'a> {
         #[serde(flatten)]
         violation: &'a Violation,
-        core: Counterexample,
+        counterexample: Counterexample,
     }
     let mut entries = Vec::new();
     for finding in findings {
         let Finding { checker, summary, doubts, exceptions, violations, checked, .. } = finding;
-        let with_core =
-            |violation| ViolationWithCore { violation, core: Counterexample::of(evidence, violation) };
-        let violations = violations.iter().map(with_core).collect();
-        entries.push(FindingWithCores {
+        let written = |violation| WrittenViolation {
+            violation,
+            counterexample: Counterexample::of(evidence, violation),
+        };
+        let violations = violations.iter().map(written).collect();
+        entries.push(WrittenFinding {
             checker,
             verdict: finding.verdict(),
             summary,
@@ -60,7 +60,7 @@ pub fn to_json(findings: &[Finding], evidence: &Evidence) -> String {
         });
     }
     let file = File {
-        format: FORMAT,
+        format: FINDINGS_FORMAT,
         verdict: verdict(findings),
         findings: entries,
         not_checked: not_checked(findings),

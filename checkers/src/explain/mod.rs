@@ -30,7 +30,7 @@ mod read;
 
 pub use counterexample::describe;
 pub use diagnosis::Moments;
-pub use json::to_json;
+pub use json::{FINDINGS_FORMAT, to_json};
 
 /// The time between the start of the timeline and the first event of the violation.
 const LEAD_NS: Time = 500_000_000;

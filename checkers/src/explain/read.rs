@@ -4,8 +4,6 @@
 //! Most often, the node was a leader that did not notice that another leader had replaced it. For a replaced leader,
 //! this module also provides a summary in two sentences.
 
-use std::time::Duration;
-
 use evidence::Observable;
 use evidence::history::trace::{Role, TraceEvent};
 use evidence::history::{Completion, NodeId, OpKind, Reply, Time};
@@ -16,7 +14,7 @@ use super::ViolationCase;
 use crate::explain::counterexample::CoreOperation;
 
 /// The maximum delay between an election and the time when the harness reads the log line that shows the election.
-pub(super) const LOG_DELAY: Duration = Duration::from_millis(50);
+pub(super) const LOG_DELAY: Time = 50_000_000;
 
 impl ViolationCase<'_> {
     /// Explains in two sentences why a replaced leader gave a stale answer to a read. Returns `None` if the evidence
@@ -28,7 +26,7 @@ impl ViolationCase<'_> {
         let (old, new) = self.deposed(node, read.invoked_ns)?;
         // If the value was already overwritten before the new leader took over, the answer is stale for another reason.
         // If the time of an election comes from a log line, the election was up to `LOG_DELAY` earlier.
-        let elected = new.from.saturating_sub(self.evidence.history.machine_time(LOG_DELAY));
+        let elected = new.from.saturating_sub(LOG_DELAY);
         let is_since = |operation: &&CoreOperation| {
             let ended = operation.completed_ns.unwrap_or(Time::MAX);
             operation.op.kind() != OpKind::Read && (elected..=read.invoked_ns).contains(&ended)

@@ -25,7 +25,6 @@ pub struct Checker {
     pub(crate) needs_reads: bool,
     /// The field of `[settings]` that a system without a trace must state.
     pub(crate) setting: Option<StatedSetting>,
-    pub(crate) clusters: Clusters,
     pub(crate) workloads: Workloads,
     pub(crate) violation_form: ViolationForm,
     pub(crate) judge: fn(&Evidence, Budget) -> Finding,
@@ -33,16 +32,6 @@ pub struct Checker {
 
 /// The name of a setting, and whether it is on.
 type StatedSetting = (&'static str, fn(RaftSettings) -> bool);
-
-/// What a checker judges in a run whose cluster was restored from a backup.
-pub(crate) enum Clusters {
-    /// The whole run.
-    Together,
-    /// The operations of each cluster separately.
-    Each,
-    /// Only the last cluster, which answers the final reads.
-    Last,
-}
 
 /// What a checker judges in a run with several workloads.
 pub(crate) enum Workloads {
@@ -89,7 +78,6 @@ impl Checker {
             needs_times: false,
             needs_reads: false,
             setting: None,
-            clusters: Clusters::Together,
             workloads: Workloads::Together,
             violation_form: ViolationForm::WrongResult,
             judge,
@@ -143,9 +131,6 @@ impl Checker {
         }
         if self.needs_times && gaps::in_logs(evidence).is_some() {
             return Some(Finding::skipped("a log is late or silent"));
-        }
-        if self.violation_form.depends_on_heals() && gaps::real_time(evidence).is_some() {
-            return Some(Finding::skipped("a timer did not follow the speed"));
         }
         None
     }

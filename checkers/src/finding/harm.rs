@@ -144,11 +144,9 @@ impl ViolationKind {
             | Self::CommittedEntryRemoved
             | Self::LeaderWithoutACommittedEntry => (DamageKind::State, Harm::LostCommits),
             Self::TwoLeadersInOneTerm => (DamageKind::State, Harm::TwoLeaders),
-            Self::LostWrite
-            | Self::LostUpdate
-            | Self::LostElement
-            | Self::LostAddition
-            | Self::WriteMissingAfterARestoration => (DamageKind::State, Harm::LostWrites),
+            Self::LostWrite | Self::LostUpdate | Self::LostElement | Self::LostAddition => {
+                (DamageKind::State, Harm::LostWrites)
+            }
             Self::NewLeaderAppendedNoNoOp
             | Self::ReadBeforeAnEntryOfTheTermWasCommitted
             | Self::ReadOfAnOlderStateAfterARestart

@@ -1,4 +1,4 @@
-//! The kinds of violations. Signatures, suites and saved failures compare kinds, never texts.
+//! The kinds of violations. Rules, suites and saved failures compare kinds, never texts.
 
 use std::fmt;
 use std::str::FromStr;
@@ -68,7 +68,6 @@ pub enum ViolationKind {
     LostAddition,
     DuplicateElement,
     UpdatesNotLinearizable,
-    WriteMissingAfterARestoration,
     OperationRepeatedInTheLog,
     IncompatibleOrder,
 

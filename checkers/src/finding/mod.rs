@@ -23,8 +23,8 @@ use evidence::text::plain::message;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use builder::FindingBuilder;
+pub(crate) use checker::Workloads;
 pub use checker::{Checker, ViolationForm};
-pub(crate) use checker::{Clusters, Workloads};
 pub use failure::{Extent, Symptom, failures};
 pub(crate) use harm::DamageKind;
 pub use harm::Harm;
@@ -47,8 +47,7 @@ pub struct Finding {
     pub exceptions: BTreeMap<Exception, usize>,
     /// A one-line result that is understandable on its own.
     pub summary: String,
-    /// The violations, or the details of an unknown verdict. Files use the name that Jepsen has for them.
-    #[serde(rename = "anomalies")]
+    /// The violations, or the details of an unknown verdict.
     pub violations: Vec<Violation>,
     /// The number of checked items by kind: `operations`, `keys`, `leaders`, ….
     pub checked: BTreeMap<String, u64>,

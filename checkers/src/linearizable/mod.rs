@@ -46,8 +46,8 @@ use evidence::text::{count, seconds};
 use evidence::{Consistency, Evidence};
 
 use crate::finding::{
-    Budget, Checker, Clusters, Finding, FindingBuilder, Opportunities, UnknownReason, Violation,
-    ViolationKind, Workloads,
+    Budget, Checker, Finding, FindingBuilder, Opportunities, UnknownReason, Violation, ViolationKind,
+    Workloads,
 };
 use crate::model::{Election, List, Lock, Register};
 
@@ -63,7 +63,6 @@ pub const CHECKER: Checker = Checker {
             && !matches!(evidence.history.object(), Object::Lease | Object::Custom)
             && (operations.is_empty() || operations.iter().any(|operation| operation.op.key().is_some()))
     },
-    clusters: Clusters::Each,
     needs_plan: false,
     needs_reads: true,
     workloads: Workloads::Each,

@@ -9,7 +9,6 @@
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use evidence::disturbance::{Disturbance, disturbances};
 use evidence::history::{Event, EventIndex, ExitIntent, NodeId, Time};
@@ -25,7 +24,7 @@ use crate::finding::{
 
 /// The longest time between a cause, such as a disk error or a panic, and the exit that is attributed to it. A node
 /// may print a backtrace first.
-pub const STOP_LIMIT: Duration = Duration::from_secs(5);
+pub const STOP_LIMIT: Time = 5_000_000_000;
 /// How often a node may exit because it cannot join the cluster yet, between two injections or heals.
 const RETRIES_MAX: usize = 10;
 
@@ -76,8 +75,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                     cpu_ms / 1000
                 );
                 // A long computation is a violation only if both its CPU time and its duration reach the recovery limit.
-                let computed = evidence.history.machine_time(Duration::from_millis(cpu_ms));
-                if computed.min(time.saturating_sub(began)) / 1_000_000
+                if cpu_ms.min(time.saturating_sub(began) / 1_000_000)
                     < evidence.expectations.recovery_limit_ms
                 {
                     doubts.push(Doubt::new(UnknownReason::PossibleSpin, line));
@@ -159,7 +157,7 @@ struct NodeExit {
 /// The intent was recorded during the run, for example from the last log line. For a disk error, it does not
 /// suffice: a matching fault must have been in force, so that a node that stops without a cause is still reported.
 fn is_expected(evidence: &Evidence, faults: &[Disturbance], end: &NodeExit) -> bool {
-    let since = overload::before(&evidence.history, end.died, evidence.history.machine_time(STOP_LIMIT));
+    let since = overload::before(&evidence.history, end.died, STOP_LIMIT);
     let recent = faults.iter().filter(|fault| fault.touches(since, end.died));
     let mut effects = recent.map(|fault| &fault.effect);
     match end.intent {

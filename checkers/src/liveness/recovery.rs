@@ -8,7 +8,6 @@
 //! *write*.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use evidence::connectivity::StablePeriod;
 use evidence::disturbance::disturbances;
@@ -312,8 +311,7 @@ impl<'a> Deadline<'a> {
     fn why_unfair(&self) -> Option<String> {
         let history = self.history;
         let boot = history.stage_start(RunStage::Drive).unwrap_or(0);
-        let restart = history.machine_time(Duration::from_nanos(boot));
-        if boot > SLOW_BOOT && restart > self.limit / BOOTS_PER_RECOVERY {
+        if boot > SLOW_BOOT && boot > self.limit / BOOTS_PER_RECOVERY {
             return Some(format!(
                 "the cluster did not recover within {}, but its boot alone took {}; increase --recovery-limit",
                 seconds(self.limit),
@@ -321,7 +319,8 @@ impl<'a> Deadline<'a> {
             ));
         }
         if was_severe(history, self.healed_at, history.last_time()) {
-            let text = "the cluster did not recover, but the machine was too slow for its timeouts; reduce the load or --speed";
+            let text =
+                "the cluster did not recover, but the machine was too slow for its timeouts; reduce the load";
             return Some(text.to_owned());
         }
         None

@@ -10,7 +10,6 @@
 //! A gap never spans two periods. Each change may force a new election, so the cluster gets the whole limit again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use evidence::connectivity::StablePeriod;
 use evidence::disturbance::{Disturbance, disturbances, until_healed};
@@ -121,14 +120,8 @@ impl<'a> Service<'a> {
     /// Extends the planned limit by what a period adds, such as the boot of a restarted node, or timers that were late.
     fn extended_limit(&self, planned: &TimeLimit, demand: &Demand<'_>, lateness: Time) -> TimeLimit {
         let history = &self.evidence.history;
-        let boot = Duration::from_nanos(history.stage_start(RunStage::Drive).unwrap_or(0));
-        planned.in_period(
-            demand.period,
-            demand.majority.as_ref(),
-            &self.faults,
-            history.machine_time(boot),
-            lateness,
-        )
+        let boot = history.stage_start(RunStage::Drive).unwrap_or(0);
+        planned.in_period(demand.period, demand.majority.as_ref(), &self.faults, boot, lateness)
     }
 
     /// A gap above the limit is a violation, unless an exception applies.

@@ -32,7 +32,7 @@ pub(crate) fn first(history: &History) -> Option<(Time, Doubt)> {
 
 /// Whether the node lacked a resource shortly before it crashed or exited at this time.
 pub(super) fn explains_exit(history: &History, node: NodeId, at: Time) -> bool {
-    let recently = overload::before(history, at, history.machine_time(STOP_LIMIT))..=at;
+    let recently = overload::before(history, at, STOP_LIMIT)..=at;
     history.incidents().iter().any(|(_, event)| {
         matches!(event, Event::Shortage { time, nodes, .. } if nodes.contains(&node) && recently.contains(time))
     })

@@ -13,8 +13,6 @@
 //! A client that gives up early cannot tell a dropped request from a late one. So a violation needs several overtaken requests,
 //! and one of them must have stayed without an answer for much longer; see [`PATIENT_TIMEOUTS`].
 
-use std::time::Duration;
-
 use evidence::history::{OpKind, Operation, Time};
 use evidence::overload;
 use evidence::text::log_lines::printable;
@@ -33,13 +31,13 @@ const PROMPT_PART: Time = 10;
 const PATIENT_TIMEOUTS: Time = 4;
 /// No shorter wait counts as dropped, so clients with a shorter timeout cannot show a violation. The machine may pause a node
 /// for this long, for example to collect garbage.
-const PATIENT_MIN: Duration = Duration::from_millis(1500);
+const PATIENT_MIN: Time = 1500 * MILLISECOND;
 
 /// Returns why [`requests`] can find nothing in this run, so that the report does not claim to have checked it.
 pub(super) fn obstacle(evidence: &Evidence) -> Option<&'static str> {
     let MajorityService::Required(times) = &evidence.expectations.majority_service else { return None };
-    if times.operation_timeout_ms.saturating_mul(MILLISECOND) < evidence.history.machine_time(PATIENT_MIN) {
-        Some("clients time out within 1.5 s of real time; raise --operation-timeout, or lower --speed")
+    if times.operation_timeout_ms.saturating_mul(MILLISECOND) < PATIENT_MIN {
+        Some("clients time out within 1.5 s; raise --operation-timeout")
     } else if leadership_intervals(evidence).is_empty() {
         Some("no log shows a leader, so an election could explain any lost request")
     } else {
@@ -55,8 +53,7 @@ pub(super) fn requests(evidence: &Evidence) -> Option<Violation> {
     let election = times.answer_ms.saturating_mul(MILLISECOND);
     // A user's client program gives up after nine tenths of the timeout, so that wait must already count as the full timeout.
     let timeout = times.operation_timeout_ms.saturating_mul(MILLISECOND / 10 * 9);
-    let patient =
-        timeout.min(election.saturating_mul(PATIENT_TIMEOUTS)).max(history.machine_time(PATIENT_MIN));
+    let patient = timeout.min(election.saturating_mul(PATIENT_TIMEOUTS)).max(PATIENT_MIN);
     let leaders = leadership_intervals(evidence);
     // If no log shows a leader, elections cannot be seen, and any of them could explain a lost request.
     leaders.first()?;

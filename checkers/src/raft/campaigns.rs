@@ -8,7 +8,6 @@ use evidence::disturbance::disturbances;
 use evidence::history::trace::{Place, Role, Term, TraceEvent};
 use evidence::history::{NodeId, Time};
 use evidence::overload;
-use evidence::restorations::clusters;
 use evidence::{Evidence, Exception, Quirk};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +31,7 @@ impl Campaigns {
             transfers.insert((event.term, to));
             // This line of a leader does not name the successor.
             if to == event.place.node() && event.role == Role::Leader {
-                let delay = run.evidence.history.machine_time(super::LOGGED_WITHIN);
+                let delay = super::LOGGED_WITHIN;
                 requests.push((event.term, overload::before(&run.evidence.history, event.at, delay)));
             }
         }
@@ -77,12 +76,11 @@ pub(super) struct Campaign<'a> {
     pub won: Option<Place<'a>>,
 }
 
-/// Returns the campaigns by cluster, term and candidate.
-pub(super) fn received_votes(evidence: &Evidence) -> BTreeMap<(usize, Term, NodeId), Campaign<'_>> {
-    let cluster = clusters(evidence);
+/// Returns the campaigns by term and candidate.
+pub(super) fn received_votes(evidence: &Evidence) -> BTreeMap<(Term, NodeId), Campaign<'_>> {
     let mut all = BTreeMap::<_, Campaign<'_>>::new();
     for (place, event) in evidence.events() {
-        let key = |term| (cluster(place), term, place.node());
+        let key = |term| (term, place.node());
         match *event {
             TraceEvent::VoteReceived { term, ref voter, own } => {
                 all.entry(key(term)).or_default().votes.insert(voter, (own, place));

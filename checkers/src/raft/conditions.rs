@@ -4,13 +4,12 @@
 //! from the end of its injection to the start of its heal. Every answer errs on the side of the system under test.
 
 use std::cell::OnceCell;
-use std::time::Duration;
 
 use evidence::disturbance::Disturbance;
 use evidence::history::trace::{Trace, TraceEvent, TraceLine};
 use evidence::history::{Event, FINAL_HEAL, FaultAction, NodeId, Operation, RunStage, Time};
 use evidence::timeline::{FaultPeriod, Health, SETTLING, Window};
-use evidence::{Evidence, Observable, RaftSettings, Tolerance, gaps, overload};
+use evidence::{Evidence, Observable, RaftSettings, Tolerance, overload};
 
 use super::events::{ClusterEvents, ElectionEvent, NodeEvent, Tenure};
 
@@ -19,8 +18,6 @@ pub(super) const SECOND: Time = 1000 * MILLISECOND;
 
 /// The minimum slack in real time: a machine that stands still for a third of it is [noticed](Conditions::is_steady).
 const LOAD_SLACK_MIN: Time = 10 * SECOND;
-/// The wait for a CPU that this slack always covers.
-const CPU_WAIT: Duration = Duration::from_secs(2);
 
 /// A history that ends before the final heal may lack the fault that explains a later line of a trace. A run that is cut short
 /// still records that heal, although it has no recovery stage.
@@ -48,10 +45,7 @@ pub(super) struct Conditions<'a> {
 impl<'a> Conditions<'a> {
     /// Returns `None` if the settings are unknown, or the history may lack a fault.
     pub(super) fn new(evidence: &'a Evidence) -> Option<Self> {
-        let settings = evidence
-            .expectations
-            .raft
-            .filter(|_| has_all_faults(evidence) && gaps::real_time(evidence).is_none())?;
+        let settings = evidence.expectations.raft.filter(|_| has_all_faults(evidence))?;
         let duration = |ms: u64| ms.clamp(1, u32::MAX.into()) * MILLISECOND;
         let heartbeat = duration(settings.heartbeat_ms);
         let election = duration(settings.election_ms);
@@ -64,7 +58,7 @@ impl<'a> Conditions<'a> {
             Tolerance::Latency | Tolerance::Backoff => 2 * election,
             // Many libraries count ticks, and a node that waits for a CPU misses some.
             Tolerance::Load => {
-                let usual = LOAD_SLACK_MIN.max(10 * election).max(history.machine_time(CPU_WAIT));
+                let usual = LOAD_SLACK_MIN.max(10 * election);
                 overload::extended(history, usual)
             }
         };

@@ -11,7 +11,6 @@ use super::{NO_VOTES, Violations, is_wiped};
 use crate::finding::{Budget, Checker, Finding, Opportunities, UnknownReason, ViolationKind};
 use evidence::history::NodeId;
 use evidence::history::trace::{LogIndex, Place, Term, Trace, TraceEvent};
-use evidence::restorations::clusters;
 use evidence::text::count;
 use evidence::{Evidence, Observable};
 use rustc_hash::FxHashMap;
@@ -162,12 +161,12 @@ impl<'a> Voter<'a> {
 /// No two candidates receive the vote of one node in one term. Returns the number of different votes.
 fn one_receiver(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
     let mut first = BTreeMap::new();
-    for ((cluster, term, candidate), campaign) in received_votes(evidence) {
+    for ((term, candidate), campaign) in received_votes(evidence) {
         // A candidate may log its own vote, and crash before the vote is durable.
         for (voter, (_, place)) in
             campaign.votes.into_iter().filter(|(_, (own, _))| !own || campaign.won.is_some())
         {
-            let other: Place<'_> = *first.entry((cluster, term, voter)).or_insert(place);
+            let other: Place<'_> = *first.entry((term, voter)).or_insert(place);
             if other.node() != candidate {
                 let what = format!("received the vote of {voter} in term {term}, as {} did", other.node());
                 let proof = [(other, format!("received the vote of {voter}"))];
@@ -181,7 +180,6 @@ fn one_receiver(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
 /// Compares the vote that a node shows with the one that it has cast. A node logs a vote before it stores it, so the vote
 /// must survive a crash only if it has had an effect by then. Returns the number of comparisons after a restart.
 fn kept_votes(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
-    let cluster = clusters(evidence);
     let all = received_votes(evidence);
     let mut compared = 0;
     for trace in &evidence.traces {
@@ -195,19 +193,15 @@ fn kept_votes(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
                     has_restarted = false;
                 }
                 (TraceEvent::Reset, _) => cast = None,
-                (TraceEvent::Exit, Some((term, candidate, voted))) if !has_restarted => {
-                    let effect = all.get(&(cluster(voted), term, candidate)).and_then(|campaign| {
-                        match candidate == node {
-                            true => campaign.won,
-                            false => Some(campaign.votes.get(&*node.to_string())?.1),
-                        }
+                (TraceEvent::Exit, Some((term, candidate, _))) if !has_restarted => {
+                    let effect = all.get(&(term, candidate)).and_then(|campaign| match candidate == node {
+                        true => campaign.won,
+                        false => Some(campaign.votes.get(&*node.to_string())?.1),
                     });
                     cast = cast.filter(|_| effect.is_some_and(|effect| effect.at_ns() < place.at_ns()));
                     has_restarted = true;
                 }
-                (&TraceEvent::VoteShown { term, vote }, Some((voted_in, candidate, voted)))
-                    if cluster(voted) == cluster(place) =>
-                {
+                (&TraceEvent::VoteShown { term, vote }, Some((voted_in, candidate, voted))) => {
                     compared += usize::from(has_restarted && term == voted_in);
                     let shown =
                         vote.map_or_else(|| "no vote".to_owned(), |node| format!("a vote for {node}"));

@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use evidence::disturbance::disturbances;
 use evidence::history::trace::{Place, Role, Term, TraceEvent};
 use evidence::history::{NodeId, is_write};
-use evidence::restorations::clusters;
 use evidence::text::count;
 use evidence::{Evidence, Exception, Observable, Quirk};
 
@@ -58,7 +57,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         // Without this check, a run without leader events in its traces would be valid.
         return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node became leader");
     }
-    for ((_, group, term), places) in leaders.iter().filter(|(_, places)| places.len() > 1) {
+    for ((group, term), places) in leaders.iter().filter(|(_, places)| places.len() > 1) {
         report(&mut violations, *group, *term, places);
     }
     let valid = format!("{}, at most one per term", count(leaders.len(), "leader"));
@@ -82,15 +81,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 
 /// What the roles in the traces show.
 struct Elections<'a> {
-    /// The places at which a node became leader, by cluster, group and term.
-    leaders: BTreeMap<(usize, RaftGroup<'a>, Term), Vec<Place<'a>>>,
+    /// The places at which a node became leader, by group and term.
+    leaders: BTreeMap<(RaftGroup<'a>, Term), Vec<Place<'a>>>,
     /// How often a leader has resumed its term after a restart.
     resumptions: usize,
     has_candidates: bool,
 }
 
 fn elections(evidence: &Evidence, has_terms: bool) -> Elections<'_> {
-    let cluster = clusters(evidence);
     let mut leaders: BTreeMap<_, Vec<_>> = BTreeMap::new();
     // The term that each leader currently leads. If a leader records the same role and term again, this is not a
     // second election.
@@ -123,7 +121,7 @@ fn elections(evidence: &Evidence, has_terms: bool) -> Elections<'_> {
         if role != Role::Leader {
             leading.remove(&key);
         } else if leading.insert(key, term).or(resumed) != Some(term) {
-            leaders.entry((cluster(place), group, term)).or_default().push(place);
+            leaders.entry((group, term)).or_default().push(place);
         }
     }
     Elections { leaders, resumptions, has_candidates }

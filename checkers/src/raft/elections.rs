@@ -4,11 +4,10 @@
 //! here depends on timeouts or faults.
 
 use evidence::history::NodeId;
-use evidence::history::trace::{Place, Role, Term, TraceEvent};
+use evidence::history::trace::{Role, Term, TraceEvent};
 use evidence::overload;
-use evidence::restorations::clusters;
 use evidence::text::{count, names};
-use evidence::{Evidence, Exception, Observable, Quirk, gaps};
+use evidence::{Evidence, Exception, Observable, gaps};
 use std::collections::BTreeSet;
 
 use super::campaigns::{Campaign, received_votes, shows_votes};
@@ -195,15 +194,6 @@ fn invented_votes(evidence: &Evidence, violations: &mut Violations<'_>) {
         _ => None,
     });
     let votes = BTreeSet::from_iter(votes);
-    // The tool that restores a cluster writes its first term. That of etcd also writes a vote for the first member.
-    let cluster = clusters(evidence);
-    let is_restored = |place, term| {
-        let is_election = |(other, event): (Place<'_>, &TraceEvent)| {
-            matches!(*event, TraceEvent::Vote { term: voted, .. } if voted <= term)
-                && cluster(other) == cluster(place)
-        };
-        cluster(place) > 0 && !evidence.events().any(is_election)
-    };
     let shows_own_votes = evidence.events().any(|(_, event)| matches!(event, TraceEvent::VoteShown { .. }));
     for (place, event) in evidence.events().filter(|(place, _)| evidence.time(*place) > booted_at(evidence)) {
         match *event {
@@ -212,10 +202,6 @@ fn invented_votes(evidence: &Evidence, violations: &mut Violations<'_>) {
                     && !votes.contains(&(candidate, term, candidate))
                     && !votes.contains(&(place.node(), term, candidate)) =>
             {
-                if evidence.expectations.declares(Quirk::RestoredVote) && is_restored(place, term) {
-                    violations.excuse(Exception::Quirk, 1);
-                    continue;
-                }
                 let what = format!(
                     "showed a vote for {candidate} in term {term}, in which {candidate} had not campaigned"
                 );
@@ -228,7 +214,7 @@ fn invented_votes(evidence: &Evidence, violations: &mut Violations<'_>) {
                     let received = evidence.time(place);
                     *event == TraceEvent::Exit
                         && overload::counted_between(&evidence.history, at.min(received), at.max(received))
-                            < evidence.history.machine_time(super::LOGGED_WITHIN)
+                            < super::LOGGED_WITHIN
                 };
                 if !votes.contains(&(voter, term, place.node()))
                     && votes.iter().any(|(node, _, candidate)| *node == voter && node != candidate)
@@ -273,7 +259,7 @@ fn received_majorities(evidence: &Evidence, violations: &mut Violations<'_>) -> 
     let electorates = electorates(evidence);
     let mut leaders = 0;
     let mut unjudged = 0;
-    for ((_, term, candidate), Campaign { mut votes, began, won }) in received_votes(evidence) {
+    for ((term, candidate), Campaign { mut votes, began, won }) in received_votes(evidence) {
         let Some(won) = won.filter(|&won| evidence.time(won) >= booted_at(evidence)) else { continue };
         let Some(possible) = electorates(began.map_or(0, |began| evidence.time(began)), evidence.time(won))
         else {

@@ -6,8 +6,7 @@
 //! by a snapshot. A leader that learns of a newer term records its new role before it changes its log. So in a correct
 //! trace, the log is never truncated during a leadership interval.
 
-use std::time::Duration;
-
+use evidence::history::Time;
 use evidence::history::trace::{Place, Role, Term, TraceEvent};
 use evidence::overload;
 use evidence::text::count;
@@ -18,7 +17,7 @@ use super::{NO_TRUNCATION, Violations};
 use crate::finding::{Budget, Checker, Finding, Opportunities, UnknownReason, ViolationKind};
 
 /// The time by which the harness may read a line of one log later than a line of another log.
-const READ_SLACK: Duration = Duration::from_secs(2);
+const READ_SLACK: Time = 2_000_000_000;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "leader-append-only",
@@ -97,11 +96,7 @@ fn change(log: &LogView, event: &TraceEvent) -> Option<String> {
 
 /// Some libraries log the step-down of a leader after the truncation that it causes. But only a newer leader can cause one.
 fn has_successor(evidence: &Evidence, truncation: Place<'_>, term: Term) -> bool {
-    let latest = overload::after(
-        &evidence.history,
-        evidence.time(truncation),
-        evidence.history.machine_time(READ_SLACK),
-    );
+    let latest = overload::after(&evidence.history, evidence.time(truncation), READ_SLACK);
     evidence.events().any(|(other, event)| {
         other.node() != truncation.node()
             && evidence.time(other) <= latest

@@ -2,7 +2,6 @@
 //! all higher-numbered terms (Figure 3).
 
 use evidence::history::trace::{LogIndex, Place, Progress, Role, Term, TraceEvent};
-use evidence::restorations::clusters;
 use evidence::text::count;
 use evidence::{Evidence, Observable};
 
@@ -161,7 +160,6 @@ fn wrong_votes<'a>(
 /// An entry that was committed before a campaign began is in the log of its winner. The harness reads all logs before it
 /// records a response, so the order of the response and the campaign is certain. Returns the number of leaders that were compared.
 fn reported_indexes(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
-    let cluster = clusters(evidence);
     let mut leaders = 0;
     // The campaign that the node is in or has won, and the first index that it has reported since then.
     let mut campaign = None::<Place<'_>>;
@@ -180,9 +178,7 @@ fn reported_indexes(evidence: &Evidence, violations: &mut Violations<'_>) -> usi
         }
         let (Some(began), Some((index, shown)), Some(term)) = (campaign, last, won) else { continue };
         campaign = None;
-        let earlier = evidence
-            .progress()
-            .filter(|&(place, _)| place.at_ns() < began.at_ns() && cluster(place) == cluster(began));
+        let earlier = evidence.progress().filter(|&(place, _)| place.at_ns() < began.at_ns());
         let commits =
             earlier.filter_map(|(place, progress)| Some((progress.commit.or(progress.applied)?, place)));
         let Some((commit, committed)) = commits.max_by_key(|(commit, _)| *commit) else { continue };

@@ -37,8 +37,6 @@ pub(crate) mod stable_leader;
 pub(crate) mod state_machine_safety;
 mod voters;
 
-use std::time::Duration;
-
 use crate::finding::{
     Finding, Opportunities, Stall, UnknownReason, VIOLATIONS_MAX, Violation, ViolationKind, listed,
 };
@@ -63,7 +61,7 @@ fn silent_nodes(evidence: &Evidence) -> Vec<NodeId> {
 }
 
 /// The time by which a line of a log may follow its event.
-const LOGGED_WITHIN: Duration = Duration::from_secs(1);
+const LOGGED_WITHIN: Time = 1_000_000_000;
 
 const POLLED: &str = "a status may lag behind the state of its node";
 const NO_ENTRIES: &str = "a log does not show the entries of a node";

@@ -12,13 +12,10 @@
 //! Two kinds of lower terms contradict the rule without proving a violation, and make the verdict unknown: one in a line
 //! without a role, which may quote an old message, and the loss of a term that the node held for long, but without a write.
 
-use std::time::Duration;
-
 use evidence::disturbance::{Disturbance, disturbances};
 use evidence::history::trace::{LogIndex, Place, Progress, Term, Trace, TraceEvent};
 use evidence::history::{FaultEffect, History, Time, is_write};
 use evidence::overload::{self, counted_between};
-use evidence::restorations::restorations;
 use evidence::text::count;
 use evidence::{Evidence, Observable};
 
@@ -26,9 +23,9 @@ use super::{Violations, is_wiped, time, when};
 use crate::finding::{Budget, Checker, Doubt, Finding, Opportunities, UnknownReason, ViolationKind};
 
 /// The time that a node gets to store a logged term, because it may forward a write without the help of its disk.
-const STORED_WITHIN: Duration = Duration::from_millis(200);
+const STORED_WITHIN: Time = 200_000_000;
 /// After this time without a fault, a node has answered its leader in a term, or voted in it, so it should have stored it.
-const HELD_MIN: Duration = Duration::from_secs(1);
+const HELD_MIN: Time = 1_000_000_000;
 
 /// The checker for decreasing terms and commit indexes, and for lost durable data.
 pub const CHECKER: Checker = Checker {
@@ -271,8 +268,7 @@ impl<'a> NodeRecord<'a> {
         faults.retain(|fault| fault.nodes.contains(&boot.node()) && may_delay_storing(&fault.effect));
         let is_held = |entered: Time| {
             let calm = longest_calm(history, &faults, entered, booted);
-            calm > history.machine_time(HELD_MIN)
-                && !restorations(history).iter().any(|restored| (entered..booted).contains(&restored.began))
+            calm > HELD_MIN
         };
         self.terms.iter().copied().rfind(|&(_, entered)| is_held(evidence.time(entered)))
     }
@@ -289,14 +285,11 @@ impl<'a> NodeRecord<'a> {
         let is_stored = |entered: Time| {
             let writes =
                 history.operations().iter().filter(|write| write.node == Some(node) && is_write(write));
-            let stored = overload::after(history, entered, history.machine_time(STORED_WITHIN));
+            let stored = overload::after(history, entered, STORED_WITHIN);
             let later = writes.filter(|write| write.invoked_at > stored);
             let Some(written) = later.filter_map(|write| write.completed_at).min() else { return false };
             let mut on_its_disk = faults.iter().filter(|fault| fault.effect.faulty_disk.contains(&node));
-            // A cluster that was restored from a backup counts its terms from the beginning.
-            written < booted
-                && !on_its_disk.any(|fault| fault.touches(entered, written))
-                && !restorations(history).iter().any(|restored| (entered..booted).contains(&restored.began))
+            written < booted && !on_its_disk.any(|fault| fault.touches(entered, written))
         };
         self.terms.iter().copied().rfind(|&(_, entered)| is_stored(evidence.time(entered)))
     }

@@ -7,7 +7,6 @@
 use evidence::history::trace::{LogIndex, TraceEvent, TraceLine};
 use evidence::history::{RunStage, Time};
 use evidence::overload::counted_between;
-use evidence::restorations::{clusters, restorations};
 use evidence::text::{count, names, seconds};
 use evidence::timeline::Window;
 use evidence::{Evidence, Observable, receipts};
@@ -133,13 +132,8 @@ fn last_reports(evidence: &Evidence, mut violations: Violations<'_>) -> Finding 
     if let Some(doubt) = history.incidents().iter().find_map(|(_, event)| receipts::heal(event)) {
         return Finding::skipped(&doubt);
     }
-    let cluster = clusters(evidence);
-    let last_cluster = restorations(history).len();
     let reports = || {
-        evidence
-            .progress()
-            .filter(|(place, _)| cluster(*place) == last_cluster)
-            .filter_map(|(place, progress)| Some((place.node(), (progress.reached()?, place))))
+        evidence.progress().filter_map(|(place, progress)| Some((place.node(), (progress.reached()?, place))))
     };
     let before = reports().filter(|(_, (_, place))| evidence.time(*place) < from).collect::<BTreeMap<_, _>>();
     let Some(&(target, ahead)) = before.values().max_by_key(|(index, _)| *index) else {
@@ -187,7 +181,6 @@ fn last_reports(evidence: &Evidence, mut violations: Violations<'_>) -> Finding 
             format!("no status of {nodes} shows index {target}; see steps.log, or increase --recovery-limit"),
         );
     }
-    // Any cluster can show that the patterns work. The last one may have been restored just before the clients ended.
     let mut indexes = evidence.progress().filter_map(|(_, progress)| progress.reached());
     if violations.found == 0 && indexes.all(|index| index == target) {
         return Finding::unknown(

@@ -8,7 +8,7 @@ use history_checker::history::{
 use history_checker::{History, Trace};
 
 const HEADER: &str =
-    r#"{"format":1,"kind":"history","origin_ns":5,"system":"raft-kv","workload":"register","seed":7}"#;
+    r#"{"format":2,"kind":"history","origin_ns":5,"system":"raft-kv","workload":"register","seed":7}"#;
 
 fn header() -> Header {
     Header { origin_ns: 5, system: "raft-kv".into(), workload: "register".into(), seed: 7 }
@@ -133,17 +133,17 @@ fn errors_in_a_history_have_line_and_field() {
     let ok = r#"{"time":2,"type":"ok","process":3,"reply":"read","value":1}"#;
     let cases = [
         (
-            r#"{"time":"soon","type":"phase","phase":"end"}"#.to_owned(),
+            r#"{"time":"soon","type":"stage","stage":"end"}"#.to_owned(),
             "line 2, field `time`: invalid type: string \"soon\", expected u64",
         ),
-        (r#"{"type":"phase","phase":"end"}"#.to_owned(), "line 2, field `time`: missing"),
+        (r#"{"type":"stage","stage":"end"}"#.to_owned(), "line 2, field `time`: missing"),
         (
             r#"{"time":1,"type":"nap"}"#.to_owned(),
-            "line 2, field `type`: `nap` is not a type; expected invoke, ok, fail, info, fault, death, node-error, child-crash, spin, not-steppable, overload, shortage or phase",
+            "line 2, field `type`: `nap` is not a type; expected invoke, ok, fail, info, fault, unexpected-exit, node-error, child-crash, spin, not-steppable, overload, shortage or stage",
         ),
         (
-            r#"{"time":1,"type":"phase","phase":"lunch"}"#.to_owned(),
-            "line 2, field `phase`: unknown variant `lunch`, expected one of `drive`, `recovery`, `final-reads`, `end`",
+            r#"{"time":1,"type":"stage","stage":"lunch"}"#.to_owned(),
+            "line 2, field `stage`: unknown variant `lunch`, expected one of `drive`, `recovery`, `final-reads`, `end`",
         ),
         (
             r#"{"time":1,"type":"invoke","process":3,"f":"incr","key":"x"}"#.to_owned(),
@@ -223,8 +223,8 @@ fn errors_in_a_header_have_line_and_field() {
     let error = |text: &str| History::parse(text, "history.jsonl").expect_err(text).to_string();
     assert_eq!(error(""), "history.jsonl line 1: the file has no header");
     assert_eq!(
-        error(&HEADER.replace(":1,", ":2,")),
-        "history.jsonl line 1, field `format`: unknown version 2; this program reads version 1"
+        error(&HEADER.replace(":2,", ":1,")),
+        "history.jsonl line 1, field `format`: an older version of harness wrote this file, in format 1; this version reads only format 2"
     );
     assert_eq!(
         error(&HEADER.replace("\"history\"", "\"trace\"")),
@@ -259,25 +259,25 @@ fn a_truncated_last_line_is_a_warning() {
 #[test]
 fn errors_in_a_trace_have_line_and_field() {
     let parse = |text: &str| Trace::parse(text, "nodes/n1/trace.jsonl", NodeId(1));
-    let good = r#"{"format":1,"node":"n1","at":9,"event":"vote","term":2,"candidate":"n3","mood":"good"}"#;
+    let good = r#"{"format":2,"node":"n1","at":9,"event":"vote","term":2,"candidate":"n3","mood":"good"}"#;
     let (trace, warnings) = parse(&format!("{good}\n{}", &good[..30])).expect("unknown fields are ignored");
     assert_eq!((trace.lines().len(), warnings.len()), (1, 1));
     let cases = [
-        (good.replace(":1,", ":3,"), "line 1, field `format`: unknown version 3; this program reads version 1"),
+        (good.replacen(":2,", ":3,", 1), "line 1, field `format`: a newer version of harness wrote this file, in format 3; this version reads only format 2"),
         (good.replace("\"n1\"", "\"n2\""), "line 1, field `node`: an event of n2 in the trace of n1"),
-        (good.replace("vote", "veto"), "line 1, field `event`: `veto` is not an event of format 1"),
+        (good.replace("vote", "veto"), "line 1, field `event`: `veto` is not an event of format 2"),
         (good.replace("term", "tern"), "line 1, field `term`: missing"),
         (
             good.replace("\"n3\"", "3"),
             "line 1, field `candidate`: invalid type: integer `3`, expected a string",
         ),
         (
-            r#"{"format":1,"node":"n1","at":9,"event":"restore","index":2,"state":"12"}"#.to_owned(),
+            r#"{"format":2,"node":"n1","at":9,"event":"restore","index":2,"state":"12"}"#.to_owned(),
             "line 1, field `state`: `12` is not 16 hexadecimal digits",
         ),
-        (good.replace(":2,", ":9007199254740992,"), "line 1, field `term`: 9007199254740992 is too large"),
+        (good.replace("term\":2", "term\":9007199254740992"), "line 1, field `term`: 9007199254740992 is too large"),
         (
-            r#"{"format":1,"node":"n1","at":9,"event":"append","term":1,"prev_term":0,"first_index":0,"entries":[]}"#
+            r#"{"format":2,"node":"n1","at":9,"event":"append","term":1,"prev_term":0,"first_index":0,"entries":[]}"#
                 .to_owned(),
             "line 1, field `first_index`: no entry has index 0",
         ),
@@ -305,7 +305,7 @@ fn every_trace_event_is_read() {
         r#""event":"restore","index":1,"state":"ffffffffffffffff""#,
     ];
     let text: String =
-        events.iter().map(|event| format!("{{\"format\":1,\"node\":\"n1\",\"at\":9,{event}}}\n")).collect();
+        events.iter().map(|event| format!("{{\"format\":2,\"node\":\"n1\",\"at\":9,{event}}}\n")).collect();
     let (trace, _) = Trace::parse(&text, "trace.jsonl", NodeId(1)).expect("each event is known");
     assert_eq!(trace.lines().len(), events.len());
 }

@@ -17,7 +17,6 @@ mod oracle;
 mod overload;
 mod picture;
 mod random;
-mod restorations;
 
 mod stories;
 mod story;

@@ -6,27 +6,27 @@ use history_checker::picture::{BYTES_MAX, draw};
 use history_checker::{Budget, CHECKERS, Evidence, Expectations, Finding, History, Trace, check};
 
 const HEADER: &str =
-    r#"{"format":1,"kind":"history","origin_ns":1000,"system":"s <&> t","workload":"register","seed":7}"#;
+    r#"{"format":2,"kind":"history","origin_ns":1000,"system":"s <&> t","workload":"register","seed":7}"#;
 
 /// Node n1 is isolated at 40 ms. At 71 ms, n1 still answers a read of process 1 from its old state.
 const STALE_READ: &str = r#"
 {"time":10000000,"type":"invoke","process":0,"node":"n1","f":"write","key":"x","value":1}
 {"time":20000000,"type":"ok","process":0,"reply":"write"}
-{"time":40000000,"began":40000000,"type":"fault","fault":"partition","phase":"inject","nodes":["n1"],"effect":{"impaired":["n1"]},"receipt":{"outcome":"installed","evidence":[]}}
+{"time":40000000,"began":40000000,"type":"fault","fault":"partition","action":"inject","nodes":["n1"],"effect":{"impaired":["n1"]},"receipt":{"outcome":"installed","evidence":[]}}
 {"time":50000000,"type":"invoke","process":2,"node":"n2","f":"write","key":"x","value":2}
 {"time":60000000,"type":"ok","process":2,"reply":"write"}
 {"time":61000000,"type":"invoke","process":3,"node":"n2","f":"read","key":"x"}
 {"time":70000000,"type":"invoke","process":1,"node":"n1","f":"read","key":"x"}
 {"time":71000000,"type":"ok","process":1,"reply":"read","value":1}
 {"time":75000000,"type":"ok","process":3,"reply":"read","value":2}
-{"time":80000000,"began":80000000,"type":"fault","fault":"partition","phase":"heal","nodes":["n1"],"effect":{},"receipt":{"outcome":"installed","evidence":[]}}
+{"time":80000000,"began":80000000,"type":"fault","fault":"partition","action":"heal","nodes":["n1"],"effect":{},"receipt":{"outcome":"installed","evidence":[]}}
 "#;
 
-const N1: &str = r#"{"format":1,"node":"n1","at":6000000,"event":"role","role":"leader","term":1}
-{"format":1,"node":"n1","at":82000000,"event":"term","term":2}
+const N1: &str = r#"{"format":2,"node":"n1","at":6000000,"event":"role","role":"leader","term":1}
+{"format":2,"node":"n1","at":82000000,"event":"term","term":2}
 "#;
 
-const N2: &str = r#"{"format":1,"node":"n2","at":45000000,"event":"role","role":"leader","term":2}
+const N2: &str = r#"{"format":2,"node":"n2","at":45000000,"event":"role","role":"leader","term":2}
 "#;
 
 fn evidence(events: &str, traces: &[&str]) -> Evidence {
@@ -116,9 +116,9 @@ fn the_same_evidence_gives_the_same_picture() {
 
 #[test]
 fn a_violation_without_client_operations_is_drawn_from_the_traces() {
-    let one = r#"{"format":1,"node":"n1","at":6000000,"event":"role","role":"leader","term":2}"#;
-    let other = r#"{"format":1,"node":"n2","at":9000000,"event":"role","role":"leader","term":2}"#;
-    let events = r#"{"time":1,"type":"phase","phase":"drive"}"#;
+    let one = r#"{"format":2,"node":"n1","at":6000000,"event":"role","role":"leader","term":2}"#;
+    let other = r#"{"format":2,"node":"n2","at":9000000,"event":"role","role":"leader","term":2}"#;
+    let events = r#"{"time":1,"type":"stage","stage":"drive"}"#;
     let evidence = evidence(events, &[&format!("{one}\n"), &format!("{other}\n")]);
     let picture = draw_first(&evidence, &judged(&evidence)).expect("two leaders have a picture");
     assert_eq!(picture.matches(r#"<path class="violation""#).count(), 1);
@@ -131,7 +131,7 @@ fn a_violation_without_client_operations_is_drawn_from_the_traces() {
 
 #[test]
 fn the_log_of_a_crash_is_readable_and_follows_the_events() {
-    let exit = r#"{"time":1,"type":"death","node":"n1","status":"SIGABRT","crash":true,"log":["{\"level\":\"fatal\",\"msg\":\"no WAL\"}"]}"#;
+    let exit = r#"{"time":1,"type":"unexpected-exit","node":"n1","status":"SIGABRT","crash":true,"log":["{\"level\":\"fatal\",\"msg\":\"no WAL\"}"]}"#;
     let evidence = evidence(&format!("{exit}\n"), &[]);
     let text = history_checker::explain::explain(&[], &evidence, &judged(&evidence), 0);
     assert!(text.contains("Events around") && text.ends_with("n1: FATAL no WAL\n"), "{text}");
@@ -180,7 +180,7 @@ fn findings_contain_the_core_of_a_violation() {
     let file: serde_json::Value = serde_json::from_str(&text).expect("findings are JSON");
     let findings = file["findings"].as_array().expect("findings are a list");
     let linearizable = findings.iter().find(|finding| finding["checker"] == "linearizable");
-    let core = &linearizable.expect("it was checked")["anomalies"][0]["core"];
+    let core = &linearizable.expect("it was checked")["violations"][0]["counterexample"];
     let operations = core["operations"].as_array().expect("a core has operations");
     assert_eq!(operations.len(), 3, "{core:#}");
     let read = operations.last().expect("the read came last");

@@ -4,7 +4,7 @@
 //! # What the story shows and why it matters.
 //! check linearizable            (for a counter: count two_leaders; for the failures that several checkers find: check crashes recovery;
 //!                               for the sentences about a run: check narrative)
-//! expect nodes n1 n2            (also: kinds read write | ok 10 | fault kill 1 | recovery 5000 | speed 5 | unavailable 2000 | majority-serves 5000 | complete | successor)
+//! expect nodes n1 n2            (also: kinds read write | ok 10 | fault kill 1 | recovery 5000 | unavailable 2000 | majority-serves 5000 | complete | successor)
 //! expect group main member votes serves spare 1 n1 n2   (all words between the name and the nodes are optional)
 //! expect exception faulty-disk the reason
 //! expect bound votes at-most 2  (or: at-least 2, or: at-least 2 required)
@@ -26,18 +26,17 @@
 //! 4 ok     txn append x 1, r y [] (invoked as: txn append x 1, r y)
 //! 5 ok     events 3 x 1, 4 x nil  (revision, key, value; or: compacted 7; invoked as: watch 3)
 //! 2 info   timeout              (or: fail invalid-response 200 -17, or: fail undeclared 500 oops)
-//! phase recovery
+//! stage recovery
 //! fault kill inject installed since 2.9 n1   (`since`: the time in seconds when the effect began; default: the time of the line)
 //! fault kill#2 inject installed n1    (`#2`: number of the injection, repeated by its heal)
 //! fault kill inject installed n1      (a partition separates these nodes from all other nodes of the story)
 //! fault partition-chain inject installed n1 n2 cut n1 n3 n3 n1   (or cuts these links, given as pairs: from, to)
-//! fault lose-majority inject installed backup 1.5 1.7 n1 n2   (the period of the backup, in seconds)
 //! fault slow-fsync inject installed delay 800 n1   (in milliseconds; for `clock-step`, the size of the step)
 //! fault delay inject installed delay 10 n1 cut n1 n2   (delays these links)
 //! fault power-loss inject installed damages n1 data/log n1
 //! fault demote inject installed n3    (makes it a learner; `remove-stale` leaves a request at a former leader)
 //! panic n1 assertion failed           (or: error n1 …, a line of its log)
-//! death n1 crash signal 6 (SIGABRT)   (or: death n1 machine …)
+//! unexpected-exit n1 crash signal 6 (SIGABRT)   (or: unexpected-exit n1 machine …)
 //! spin n1 2.5 20000                   (since this time in seconds, with these milliseconds of a CPU)
 //! overload 2.5 12                     (since this time in seconds, with this slowdown)
 //! shortage n1                         (the machine has no disk space for this node)
@@ -65,8 +64,8 @@ use history_checker::history::trace::{
     Digest, LogIndex, Members, ReportedSettings, Role, SecondResponse, Term, TraceEvent, TraceLine,
 };
 use history_checker::history::{
-    Backup, Completion, Event, FailureReason, FaultAction, FaultEffect, Header, MicroOp, NodeId, Op,
-    ProcessId, Receipt, Reply, Resource, Source, WatchEvent,
+    Completion, Event, FailureReason, FaultAction, FaultEffect, Header, MicroOp, NodeId, Op, ProcessId,
+    Receipt, Reply, Resource, Source, WatchEvent,
 };
 use serde::de::value::Error;
 use serde::de::{DeserializeOwned, IntoDeserializer};
@@ -283,7 +282,6 @@ impl<'a> StoryLine<'a> {
                 });
             }
             "recovery" => expectations.recovery_limit_ms = self.number(),
-            "speed" => expectations.speed = u32::try_from(self.number()).ok(),
             "raft" => {
                 let (heartbeat_ms, election_ms) = (self.number(), self.number());
                 let [pre_vote, check_quorum] =
@@ -326,7 +324,7 @@ impl<'a> StoryLine<'a> {
 
     fn event(&mut self, time: u64) -> Event {
         match self.next() {
-            "phase" => Event::Stage { time, stage: self.named() },
+            "stage" => Event::Stage { time, stage: self.named() },
             "fault" => {
                 let word = self.next();
                 let (fault, injection) = word.split_once('#').unwrap_or((word, ""));
@@ -336,8 +334,6 @@ impl<'a> StoryLine<'a> {
                     receipt.evidence.push(Source::DiskLoss.saw("emptied").on(self.node()).of(self.next()));
                 }
                 let began = if self.accept("since") { self.time() } else { time };
-                let backup =
-                    self.accept("backup").then(|| Backup { began_ns: self.time(), ended_ns: self.time() });
                 let delay_ms = self.accept("delay").then(|| self.number());
                 let (nodes, cut) = self.nodes_and_cut(&fault);
                 let mut effect = match action {
@@ -357,7 +353,7 @@ impl<'a> StoryLine<'a> {
                 } else {
                     effect.sync_delay_ms = delay_ms;
                 }
-                let effect = Box::new(FaultEffect { backup, ..effect });
+                let effect = Box::new(effect);
                 Event::Fault { time, began, injection, fault, action, nodes, receipt, effect }
             }
             "spin" => {
@@ -370,7 +366,7 @@ impl<'a> StoryLine<'a> {
             word @ ("error" | "panic") => {
                 Event::NodeError { time, node: self.node(), panic: word == "panic", text: self.rest() }
             }
-            "death" => {
+            "unexpected-exit" => {
                 let node = self.node();
                 let word = self.next();
                 let crash = word == "crash";

@@ -10,8 +10,8 @@
 //! does not sync the trace, so keep the trace on a disk that simulated power losses do not affect.
 //!
 //! ```text
-//! {"format":1,"node":"n1","at":7162530141,"event":"vote","term":2,"candidate":"n3"}
-//! {"format":1,"node":"n1","at":7162948822,"event":"apply","index":9,"entry_term":2,"digest":"…","state":"…"}
+//! {"format":2,"node":"n1","at":7162530141,"event":"vote","term":2,"candidate":"n3"}
+//! {"format":2,"node":"n1","at":7162948822,"event":"apply","index":9,"entry_term":2,"digest":"…","state":"…"}
 //! ```
 
 use std::fs::{File, OpenOptions};
@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn nodes_are_written_by_name_and_hashes_in_hexadecimal() {
         let line = TraceLine { at_ns: 5, event: TraceEvent::Vote { term: 2, candidate: traced(3) } };
-        let text = r#"{"format":1,"node":"n1","at":5,"event":"vote","term":2,"candidate":"n3"}"#;
+        let text = r#"{"format":2,"node":"n1","at":5,"event":"vote","term":2,"candidate":"n3"}"#;
         assert_eq!(line.to_json(traced(1)).trim_end(), text);
         assert_eq!(serde_json::to_string(&Digest(0xab)).unwrap(), r#""00000000000000ab""#);
     }
@@ -141,7 +141,7 @@ mod tests {
         trace.push(boot(&Recovered::default(), 0));
         trace.flush().unwrap();
         let text = std::fs::read_to_string(&path).unwrap();
-        assert!(text.starts_with("{\"whole\":1}\n{\"format\":1,\"node\":\"n1\","), "{text}");
+        assert!(text.starts_with("{\"whole\":1}\n{\"format\":2,\"node\":\"n1\","), "{text}");
         assert!(text.ends_with("}\n"));
     }
 }

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use harness::plan::Planner;
 use harness::report::statistics::{Estimate, median};
 use harness::results::run_dir::{Purpose, RunDir};
+use harness::search::planner_from_words;
 use systems::program::Program;
 use tokio::time::sleep;
 
@@ -91,7 +91,7 @@ impl TestCluster {
         subnet: u8,
     ) -> Result<Self, Failure> {
         let system = systems::find(name)?;
-        let mut plan = Planner::from_words(&format!("--nodes {NODES} --faults none"))?.plan(1)?;
+        let mut plan = planner_from_words(&format!("--nodes {NODES} --faults none"))?.plan(1)?;
         plan.system = name.to_owned();
         plan.program = program;
         let run = RunDir::create(directory, &plan, Purpose::Up)?;

@@ -151,7 +151,6 @@ impl Row {
             entry["expect"] = json!({ "violations": ["any"], "optional": may_miss });
             return entry;
         }
-        entry["search"] = json!("random");
         entry["controls"] = json!(["bug="]);
         entry["expect"] = json!({ "violations": breaks, "allowed": ["any"], "higher": self.is_compared(), "optional": may_miss });
         entry["runs"] = json!(10);

@@ -5,8 +5,8 @@ use harness::error::{Error, Result};
 use harness::plan::consent::Admitted;
 
 use harness::plan::Planner;
-use harness::search::Batch;
-use harness::spec::{Mode, RunSpec};
+use harness::search::{self, Batch, Search};
+use harness::spec::{Mode, RunKind, RunSpec, Searching};
 use nemesis::faults::{BEFORE, Fault, Params};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
@@ -16,7 +16,7 @@ use crate::simulation::{Environment, Simulation};
 /// The bundled description of raft-kv without its trace. The checkers then get only its log and its status.
 pub(crate) const BLACK_BOX: &str = "black-box";
 
-/// The requests per second of a search. A real one has as many per election timeout, with its fast clocks.
+/// The requests per second of a search. A real one has as many per election timeout.
 const SEARCH_RATE: u32 = 35;
 /// The seeds from 1 on get the visits of the first runs of a search. After this number, they get the same visits with new draws.
 const SEARCH_RUNS: usize = 300;
@@ -24,6 +24,7 @@ const SEARCH_RUNS: usize = 300;
 /// Draws the simulations for one set of options.
 pub struct Simulator {
     planner: Planner,
+    search: Option<Search>,
     /// The visits of the runs of a search; empty if the options name the faults.
     batches: Vec<Batch>,
 }
@@ -43,7 +44,6 @@ impl Simulator {
         }
         for (option, is_set) in [
             ("--mode", given.mode.is_some()),
-            ("--speed", given.speed.is_some()),
             ("a list of workloads", given.workload.as_ref().is_some_and(|list| list.contains('+'))),
             ("--tcp", given.tcp.is_some()),
             ("--binary", given.cluster.binary.is_some()),
@@ -52,13 +52,15 @@ impl Simulator {
                 return Err(Error::usage(format!("{option} cannot be simulated")).help("remove it"));
             }
         }
-        let is_search = given.faults.is_none() && given.scenario.is_none();
-        // Virtual time takes the place of real time. Neither a scenario nor the search may ask for steps or for fast clocks.
-        let mut spec = RunSpec { mode: Some(Mode::RealTime), speed: Some(1), ..given.clone() };
+        let kind = given.kind(Searching::ByDefault)?;
+        let is_search = kind == RunKind::Search;
+        // Virtual time takes the place of real time. Neither a scenario nor the search may ask for steps.
+        let mut spec = RunSpec { mode: Some(Mode::RealTime), ..given.clone() };
         spec.rate = spec.rate.or(is_search.then_some(SEARCH_RATE));
-        let planner = Planner::with_support(&Admitted::spec(spec, false)?, is_search, check_fault)?;
-        let batches = if is_search { planner.first_batches(SEARCH_RUNS, 1)? } else { Vec::new() };
-        Ok(Self { planner, batches })
+        let planner = search::planner(&Admitted::spec(spec, false)?, &kind, check_fault)?;
+        let search = is_search.then(|| Search::new(planner.clone())).transpose()?;
+        let batches = search.as_ref().map(|search| search.first_batches(SEARCH_RUNS, 1)).unwrap_or_default();
+        Ok(Self { planner, search, batches })
     }
 
     /// Like [`new`](Self::new), for options such as `--nodes 3 --bug stale-read`.
@@ -78,8 +80,10 @@ impl Simulator {
     pub fn draw(&self, seed: u64) -> Result<Simulation> {
         let rng = &mut Pcg64Mcg::seed_from_u64(seed);
         let environment = self.environment(rng);
-        let mut plan = match self.batches.get(seed.wrapping_sub(1) as usize % SEARCH_RUNS) {
-            Some(batch) => self.planner.plan_batch(batch, seed)?,
+        let mut plan = match &self.search {
+            Some(search) => {
+                search.plan_batch(&self.batches[seed.wrapping_sub(1) as usize % SEARCH_RUNS], seed)?
+            }
             None => self.planner.plan(seed)?,
         };
         // Only the main workload has simulated clients.

@@ -97,9 +97,7 @@ fn ramps_and_single_links_are_simulated() {
 
 #[test]
 fn what_cannot_be_simulated_is_refused() {
-    for options in
-        ["--faults slow-tcp", "--tcp congestion=reno", "--system etcd", "--speed 2", "--scenario figure-8"]
-    {
+    for options in ["--faults new-address", "--tcp congestion=reno", "--system etcd", "--scenario figure-8"] {
         assert!(command(254, &format!("simulate {options}")).contains("cannot be simulated"), "{options}");
     }
 }

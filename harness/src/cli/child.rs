@@ -10,7 +10,7 @@ use super::single_run::{SingleRun, with_current_programs, with_derived_expectati
 use crate::error::Result;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
-use crate::results::signature::Signature;
+use crate::results::symptom::Symptom;
 use crate::run::event::{self, RunEvent};
 use crate::run::{RunOptions, child};
 
@@ -21,8 +21,8 @@ pub(super) struct ChildArgs {
     locations: Locations,
     #[arg(long)]
     keep_going: bool,
-    #[arg(long, value_parser = |json: &str| serde_json::from_str::<Signature>(json))]
-    until: Option<Signature>,
+    #[arg(long, value_parser = |json: &str| serde_json::from_str::<Symptom>(json))]
+    until: Option<Symptom>,
     #[arg(long)]
     keep_files: bool,
     #[arg(long)]

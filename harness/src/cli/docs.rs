@@ -1,16 +1,38 @@
-//! Checks every command line in the documentation and in the built-in suites: its options, and their names and values.
+//! Checks every command line in the documentation and in the suites: its options, and their names and values.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::Parser;
 
 use super::{Cli, Command};
 use crate::error::{Error, Result};
+use crate::failures::Saved;
 use crate::plan::Planner;
 use crate::plan::consent::Admitted;
+use crate::search::selection;
 use crate::series::suite::{Suite, cases};
-use crate::spec::RunSpec;
+use crate::spec::faults::this_machine;
+use crate::spec::{RunSpec, Searching};
+
+/// The directories of the finds. The archive of a release lacks the second.
+const FINDS: [&str; 2] = ["docs/finds", "docs/finds/embargoed"];
+
+/// Tests run in the directory of their crate.
+fn in_repository(path: &str) -> String {
+    format!("../{path}")
+}
+
+/// Whether a word names a suite or a scenario in the repository, and not a file of the reader.
+fn is_ours(word: &str) -> bool {
+    word.starts_with("suites/") || word.starts_with("docs/")
+}
+
+/// The files with this extension in a directory of the repository.
+fn files(directory: &str, extension: &str) -> Vec<PathBuf> {
+    let entries = fs::read_dir(in_repository(directory)).into_iter().flatten().flatten();
+    entries.map(|entry| entry.path()).filter(|path| path.extension() == Some(extension.as_ref())).collect()
+}
 
 /// The arguments of every `harness` command in a page. Words in capitals and words with `…` are placeholders.
 fn commands(page: &str) -> Vec<Vec<&str>> {
@@ -47,6 +69,11 @@ fn check(words: &[&str]) -> Result<()> {
     let suite = match cli.command {
         Command::Test(args) => args.suite(),
         Command::Compare(args) => args.suite(),
+        Command::Suite(_) if words.get(1).is_some_and(|file| is_ours(file)) => {
+            let mut suite = Suite::find(&in_repository(words[1]))?;
+            let entries = words[2..].iter().take_while(|word| !word.starts_with("--"));
+            return suite.select(&Vec::from_iter(entries.map(ToString::to_string)));
+        }
         Command::Suite(_) if words.iter().any(|word| word.ends_with(".toml")) => return Ok(()),
         Command::Suite(args) => args.suite()?,
         Command::Doctor(args) => {
@@ -60,14 +87,25 @@ fn check(words: &[&str]) -> Result<()> {
 /// Checks what can be checked without a download, and without the files of the reader.
 fn check_spec(mut spec: RunSpec) -> Result<()> {
     let is_file = |text: &mut String| text.contains(".toml");
-    spec.scenario.take_if(is_file);
+    if let Some(find) = spec.scenario.take_if(|file| is_ours(file)) {
+        spec.scenario = Some(in_repository(&find));
+        // An example server would have to be built first.
+        if !spec.cluster.system.as_mut().is_some_and(is_file) {
+            let source = selection::source(&spec, &spec.kind(Searching::ByDefault)?)?;
+            return Planner::check_offline(&Admitted::spec(spec, true)?, source, |_, _| Ok(()));
+        }
+    } else {
+        spec.scenario.take_if(is_file);
+    }
     spec.other_version.take_if(|version| version.contains('/'));
     let is_described = spec.cluster.system.take_if(is_file).is_some();
     let (system, version) = spec.cluster.system()?;
     let packages = &system.download;
     if system.is_built_in && !is_described {
         // A test has threads, so it cannot probe the machine.
-        return match Planner::new(&Admitted::spec(spec, true)?, false).and_then(|planner| planner.plan(1)) {
+        let spec = Admitted::spec(spec, true)?;
+        let planner = selection::planner(&spec, &spec.kind(Searching::ByDefault)?, this_machine);
+        return match planner.and_then(|planner| planner.plan(1)) {
             Err(error) if error.origin == crate::error::ErrorOrigin::Usage => Err(error),
             _ => Ok(()),
         };
@@ -89,15 +127,8 @@ fn check_spec(mut spec: RunSpec) -> Result<()> {
 
 #[test]
 fn every_command_in_the_documentation_is_valid() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let files = ["", "docs", "docs/finds", "results", "checkers"]
-        .map(|name| fs::read_dir(root.join(name)).expect(name));
-    let pages = files
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|file| file.path())
-        .filter(|path| path.extension() == Some("md".as_ref()));
+    let directories = ["", "docs", "results", "checkers"].into_iter().chain(FINDS);
+    let pages = directories.flat_map(|directory| files(directory, "md"));
     let (mut count, mut errors) = (0, Vec::new());
     for page in pages {
         for words in commands(&fs::read_to_string(&page).expect("the page can be read")) {
@@ -118,6 +149,50 @@ fn every_built_in_suite_is_valid() {
 }
 
 #[test]
+fn every_suite_file_and_every_scenario_of_a_find_is_valid() {
+    let mut suites = files("suites", "toml");
+    assert!(!suites.is_empty());
+    for path in FINDS.into_iter().flat_map(|directory| files(directory, "toml")) {
+        if path.ends_with("suite.toml") {
+            suites.push(path);
+        } else {
+            crate::spec::scenario::select(&path.to_string_lossy()).expect("a scenario");
+        }
+    }
+    for path in suites {
+        let suite = Suite::find(&path.to_string_lossy()).expect("a suite");
+        for case in cases(&suite.entries).expect("its cases") {
+            check_spec(case.spec).expect(&case.name);
+        }
+    }
+}
+
+#[test]
+fn every_find_has_a_listed_page_with_the_command_of_its_suite() {
+    let read = |path: &str| fs::read_to_string(in_repository(path)).expect(path);
+    for entry in Suite::find(&in_repository("suites/finds.toml")).expect("a suite").entries {
+        let link = format!("finds/{}.md", entry.name);
+        let page = read(&format!("docs/{link}"));
+        let shown = RunSpec::from_words(&commands(&page)[0][1..].join(" ")).expect(&link);
+        assert_eq!(shown, RunSpec::from_settings(&entry.vary[0]).expect(&link).over(&entry.run));
+        for index in ["docs/finds.md", "docs/SUMMARY.md"] {
+            assert!(read(index).contains(&link), "{index} lacks {link}");
+        }
+    }
+}
+
+#[test]
+fn the_example_rules_name_only_known_kinds_and_faults() {
+    for directory in ["examples/rules", "results/saved"] {
+        let saved = Saved::read(Path::new(&in_repository(directory))).expect(directory);
+        assert!(!saved.rules.is_empty(), "{directory}");
+        for (file, rule) in saved.rules {
+            assert!(rule.unknown_names().is_empty(), "{file}: {:?}", rule.unknown_names());
+        }
+    }
+}
+
+#[test]
 fn wrong_names_and_values_are_noticed() {
     for command in [
         "test --scenario nonsense",
@@ -128,7 +203,9 @@ fn wrong_names_and_values_are_noticed() {
         "test --system redis --param nonsense=1",
         "test --bug nonsense",
         "compare --a pre-vote=maybe --b pre-vote=on",
-        "suite finds nonsense",
+        "suite suites/finds.toml nonsense",
+        "test --system etcd --scenario docs/finds/nonsense.toml",
+        "test --system nats --scenario docs/finds/etcd-forgotten-promotion.toml",
         "suite nonsense",
         "test --mode simulated",
     ] {

@@ -46,9 +46,6 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
     if let Some(bug) = bug.as_deref().and_then(raft_kv::bugs::find) {
         text.push_str(&format!("\nPlanted bug\n  {}: {}\n", bug.name, bug.about));
     }
-    if let Some(speed) = evidence.expectations.speed {
-        text.push_str(&format!("\nTimes\n  {}\n", crate::report::fast_clocks(speed)));
-    }
     if judgement.lacks_logs {
         text.push_str(&format!("\nLogs\n  {WITHOUT_LOGS}\n"));
     }

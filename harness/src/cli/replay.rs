@@ -18,7 +18,7 @@ use crate::report::{Task, files, labelled, print_progress};
 use crate::reproduce::local::{LocalSystem, Replacements, localize, programs_for, with_programs};
 use crate::reproduce::named::Named;
 use crate::reproduce::replay::{
-    REPLAYS, Replay, ReplayOutcome, Replays, Sought, in_normal_time, neighbours, nth_replay,
+    REPLAYS, Replay, ReplayOutcome, Replays, Sought, neighbours, nth_replay, real_time_control,
 };
 use crate::reproduce::scenario;
 use crate::results::run_dir::{Purpose, RunDir};
@@ -45,14 +45,11 @@ pub(super) struct ReplayArgs {
     /// Number of runs at the same time [default: number of cores]
     #[arg(long, value_name = "N", value_parser = super::jobs())]
     jobs: Option<u32>,
-    /// Run the clocks of all nodes N times faster [default: as recorded; a failure is also replayed once at speed 1]
-    #[arg(long, value_name = "N")]
-    speed: Option<u32>,
     /// Run the plan in this mode [default: as recorded]
     #[arg(long)]
     mode: Option<Mode>,
     /// Stop the time of a stepped run after this step, and keep the cluster frozen until Ctrl-C
-    #[arg(long, value_name = "STEP", conflicts_with_all = ["runs", "jobs", "speed", "mode", "json", "keep_going"])]
+    #[arg(long, value_name = "STEP", conflicts_with_all = ["runs", "jobs", "mode", "json", "keep_going"])]
     until: Option<usize>,
     /// Continue until the time limit when a violation has been found
     #[arg(long)]
@@ -70,23 +67,19 @@ pub(super) struct ReplayArgs {
 }
 
 impl ReplayArgs {
-    /// Returns the plan in the mode and at the speed that the user has chosen.
-    fn adapted(&self, mut plan: Plan) -> Result<Plan> {
-        if let Some(mode) = self.mode.filter(|mode| *mode != plan.mode()) {
-            plan = plan.in_mode(mode);
+    /// Returns the plan in the mode that the user has chosen.
+    fn adapted(&self, plan: Plan) -> Plan {
+        match self.mode {
+            Some(mode) if mode != plan.mode() => plan.in_mode(mode),
+            _ => plan,
         }
-        super::refuse_unused("except in real time", &[("--speed", self.speed.is_some() && plan.stepped)])?;
-        if let Some(speed) = self.speed {
-            plan = plan.at_speed(speed);
-        }
-        Ok(plan)
     }
 
     /// Returns the plans for a record, for the file of a failure, or for an example that has both.
     fn plans(&self, named: &Named, path: &Path) -> Result<Plans> {
         let (programs, local) = match (&named.record, &named.stored) {
             (Some(record), _) => {
-                let recorded = self.adapted(record.plan_to_run()?.clone())?;
+                let recorded = self.adapted(record.plan_to_run()?.clone());
                 let (plan, local) = localize(&recorded, path, &self.replacements, self.allow_programs)?;
                 (plan, Some(local))
             }
@@ -96,15 +89,16 @@ impl ReplayArgs {
         let (targeted, sought) = match (&named.stored, named.failures.first()) {
             (Some(stored), _) => {
                 let plan = scenario::plan(&stored.reproduction, &programs)?;
-                (Plan::clone(&plan), Sought::in_scenario(stored.keys(), &plan))
+                (Plan::clone(&plan), Sought::in_scenario(stored.symptoms(), &plan))
             }
             (None, Some(first)) => {
-                let keys = named.failures.iter().flat_map(|failure| failure.occurrence.keys()).collect();
-                (first.plan.clone(), Sought { keys, faults: first.occurrence.faults.clone() })
+                let symptoms =
+                    named.failures.iter().flat_map(|failure| failure.occurrence.symptoms()).collect();
+                (first.plan.clone(), Sought { symptoms, faults: first.occurrence.faults.clone() })
             }
             (None, None) => (Plan::clone(&programs), Sought::default()),
         };
-        let targeted = with_programs(&self.adapted(targeted)?, &programs)?;
+        let targeted = with_programs(&self.adapted(targeted), &programs)?;
         let recorded = if named.record.is_some() { programs } else { targeted.clone() };
         recorded.check_machine()?;
         Ok(Plans { recorded, targeted, sought, local })
@@ -146,11 +140,11 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     if let Some(failure) = goal.failure
         && results.replays.has_recurred()
         && !is_interrupted()
-        && let Some(plan) = in_normal_time(&failure.lead().key, &plans.targeted)
+        && let Some(plan) = real_time_control(&failure.lead().symptom, &plans.targeted)
     {
-        print_progress("once more, in real time at normal speed");
+        print_progress("once more, in real time");
         let ran = runner.run(&plans.targeted.admit(plan)?);
-        results.at_normal_speed = Some(plans.sought.replay(&plans.targeted, false, &ran));
+        results.in_real_time = Some(plans.sought.replay(&plans.targeted, false, &ran));
     }
     print_results(&plans, &goal, &results, args.json)
 }
@@ -240,7 +234,7 @@ struct ReplayResults {
     failed: Option<RunDir>,
     /// Real time never repeats the order of events, so only a stepped run is compared with its record.
     agreement: Option<ReplayMatch>,
-    at_normal_speed: Option<Replay>,
+    in_real_time: Option<Replay>,
 }
 
 /// Runs the recorded plan once, and then the targeted one with new randomness.
@@ -262,7 +256,7 @@ fn run_replays(
         verdict: Verdict::Valid,
         failed: None,
         agreement: None,
-        at_normal_speed: None,
+        in_real_time: None,
     };
     print_progress(&recorded.summary());
     cancel_on_signals()?;
@@ -298,7 +292,7 @@ fn print_results(
     results: &ReplayResults,
     as_json: bool,
 ) -> Result<ExitCode> {
-    let ReplayResults { replays, verdict, failed, agreement, at_normal_speed } = results;
+    let ReplayResults { replays, verdict, failed, agreement, in_real_time } = results;
     let (status, word, sentence) = goal.conclusion(results);
     let warning = if status == 0 { goal.warning(replays) } else { None };
 
@@ -312,8 +306,8 @@ fn print_results(
         let exact = if steps.difference.is_none() { "the replay with the recorded randomness" } else { "no" };
         add("exact", &[format!("{exact}: {steps}")]);
     }
-    if let Some(replay) = at_normal_speed {
-        add("speed 1", &[format!("in real time, {}", replay.to_text())]);
+    if let Some(replay) = in_real_time {
+        add("control", &[format!("in real time, {}", replay.to_text())]);
     }
     add(word, &[sentence]);
     add("warning", warning.as_slice());
@@ -332,7 +326,7 @@ fn print_results(
     let reproduced = replays.0.iter().filter(|replay| replay.outcome == ReplayOutcome::Recurred).count();
     let object = json!({
         "format": 2, "verdict": verdict, "reproduced": reproduced, "rate": replays.rate(), "runs": replays, "steps": agreement,
-        "speed": plans.recorded.speed(), "at_normal_speed": at_normal_speed, "ran": plans.local, "warning": warning,
+        "in_real_time": in_real_time, "ran": plans.local, "warning": warning,
     });
     match super::print_report(as_json, object, &text, &plans.recorded.left_out) {
         Err(error) if status != 1 => Err(error),

@@ -124,8 +124,10 @@ fn accept(file: &Path, occurrence: &Occurrence, reason: &str, allows_whole_kind:
 /// Writes the regression scenario of a failure, and returns the lines for the terminal.
 fn close(file: &Path, occurrence: &Occurrence, reason: &str) -> Result<String> {
     let regression = failures::close(file, occurrence, reason)?;
-    let closed =
-        regression.violations.iter().map(|key| format!("{key}, up to the night of {}", occurrence.night));
+    let closed = regression
+        .violations
+        .iter()
+        .map(|symptom| format!("{symptom}, up to the night of {}", occurrence.night));
     let mut warnings = Vec::new();
     if occurrence.reproduction.rate.is_none() {
         warnings.push(

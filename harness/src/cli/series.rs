@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use super::locations::Locations;
 use crate::error::Result;
 use crate::results::run_dir::date;
-use crate::series::suite::{Suite, cases};
+use crate::series::suite::{Suite, SuiteCase, cases};
 use crate::series::{self, NightlyOptions, SeriesOptions, SeriesOutput, Shard};
 use crate::spec::Span;
 
@@ -32,7 +32,7 @@ pub(super) struct SeriesArgs {
     #[arg(long, value_name = "TIME", help_heading = HEADING)]
     pub budget: Option<Span>,
 
-    /// Number of runs at the same time [default: as many as fit on the CPUs]
+    /// Number of runs at the same time [default: as many as the CPUs and the memory allow]
     #[arg(long, value_name = "N", value_parser = super::jobs(), help_heading = HEADING)]
     pub jobs: Option<u32>,
     /// Keep the captured packets and long logs of valid runs too, and in a series the directories of all runs
@@ -89,8 +89,8 @@ impl SeriesArgs {
             return print(&series::run(&suite, options)?, self.json, self.verbose);
         }
         super::refuse_unused(
-            "in a guided search, whose runs differ",
-            &[("--print-spec", cases.iter().any(|case| case.is_guided))],
+            "in a search, whose runs differ",
+            &[("--print-spec", cases.iter().any(SuiteCase::is_search))],
         )?;
         super::print(&series::specifications(&suite, options)?).map(|()| ExitCode::SUCCESS)
     }

@@ -10,7 +10,7 @@ use systems::program::sha256_of;
 
 use super::locations::Locations;
 use crate::error::{Error, Result};
-use crate::failures::Key;
+use crate::failures::SavedSymptom;
 use crate::report::{labelled, print_progress};
 use crate::reproduce::failure::RunFailure;
 use crate::reproduce::local::{Replacements, build_of, localize, programs_for};
@@ -18,8 +18,8 @@ use crate::reproduce::named::{self, Named};
 use crate::reproduce::replay::{REPLAYS, nth_replay};
 use crate::reproduce::scenario;
 use crate::reproduce::shrink::ShrinkOptions;
-use crate::results::signature::Signature;
-use crate::results::signature::SignatureKind::Violation;
+use crate::results::symptom::Symptom;
+use crate::results::symptom::SymptomKind::Violation;
 use crate::run::child::{Runner, cancel_on_signals, is_interrupted};
 use crate::spec::Span;
 
@@ -65,7 +65,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
         jobs: args.jobs,
         budget: args.budget.into(),
         on_failure: &|ran| {
-            let failures = RunFailure::all(&ran.run, &ran.found.findings, &Signature::is_of_system)?;
+            let failures = RunFailure::all(&ran.run, &ran.found.findings, &Symptom::is_of_system)?;
             others.lock().extend(failures.into_iter().map(|other| (other, ran.run.path().to_owned())));
             Ok(())
         },
@@ -109,20 +109,20 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
 
 /// Describes the violations that the runs of the shrinker have had instead of the sought one, each with a run.
 fn other_violations(shrunk: &RunFailure, found: &[(RunFailure, PathBuf)]) -> String {
-    let mut known = shrunk.occurrence.keys();
-    let forms = shrunk.occurrence.lead().key.forms();
-    for keys in found.iter().map(|(other, _)| other.occurrence.keys()) {
-        if forms.iter().any(|form| keys.contains(form)) {
-            known.extend(keys);
+    let mut known = shrunk.occurrence.symptoms();
+    let forms = shrunk.occurrence.lead().symptom.forms();
+    for symptoms in found.iter().map(|(other, _)| other.occurrence.symptoms()) {
+        if forms.iter().any(|form| symptoms.contains(form)) {
+            known.extend(symptoms);
         }
     }
     let mut text = String::new();
     for (other, run) in found {
-        let symptom = &other.signature;
-        if !known.insert(other.occurrence.lead().key.clone()) {
+        let symptom = &other.symptom;
+        if !known.insert(other.occurrence.lead().symptom.clone()) {
             continue;
         }
-        let (label, doubt) = match (symptom.kind, shrunk.signature.kind) {
+        let (label, doubt) = match (symptom.kind, shrunk.symptom.kind) {
             (Violation(rule), Violation(harm)) if rule.breaks_rule_against(harm) => ("origin", "perhaps "),
             _ => ("also", ""),
         };
@@ -134,7 +134,7 @@ fn other_violations(shrunk: &RunFailure, found: &[(RunFailure, PathBuf)]) -> Str
 /// Returns the failure to shrink. That needs a failed run, so a scenario first runs until it fails. So does the plan of a history
 /// that shows no failure, which may have had one in its logs.
 fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunFailure> {
-    if let Some(first) = named.failures.iter().find(|failure| failure.signature.is_of_system()) {
+    if let Some(first) = named.failures.iter().find(|failure| failure.symptom.is_of_system()) {
         return Ok(first.clone());
     }
     let plan = match (&named.stored, &named.record) {
@@ -152,9 +152,12 @@ fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunFailur
         _ => return Err(named::no_failure(path)),
     };
     plan.check_machine()?;
-    let is_meant = |signature: &Signature| {
-        signature.is_of_system()
-            && named.stored.as_ref().is_none_or(|stored| stored.keys().contains(&Key::of(signature, "")))
+    let is_meant = |symptom: &Symptom| {
+        symptom.is_of_system()
+            && named
+                .stored
+                .as_ref()
+                .is_none_or(|stored| stored.symptoms().contains(&SavedSymptom::of(symptom, "")))
     };
     let deadline = Instant::now() + Duration::from(args.budget);
     let plans = (0..=REPLAYS).map(|nth| ((), nth_replay(&plan, nth)));

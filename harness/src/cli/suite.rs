@@ -84,7 +84,7 @@ pub(super) fn run(args: &SuiteArgs) -> Result<ExitCode> {
     if args.list {
         let lines = cases(&suite.entries)?.into_iter().map(|case| {
             let (search, about) =
-                (if case.is_guided { " (as a guided search)" } else { "" }, &suite.entries[case.entry].about);
+                (if case.is_search() { " (as a search)" } else { "" }, &suite.entries[case.entry].about);
             format!(
                 "  {}\n    harness test {}{search}\n    {}",
                 case.name,

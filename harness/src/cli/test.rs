@@ -9,14 +9,14 @@ use systems::Reads;
 
 use super::single_run::{SingleRun, with_current_programs, with_derived_expectations};
 use crate::error::Result;
+use crate::plan::Plan;
 use crate::plan::consent::Admitted;
-use crate::plan::{Plan, Planner};
 use crate::report::{self, JudgedRun, files, print_labelled};
 use crate::reproduce::local::{Replacements, localize};
 use crate::results::judgement::Judgement;
 use crate::results::run_dir::RunDir;
-use crate::run::calibrate::Calibrator;
-use crate::run::{self, RunOptions};
+use crate::run::RunOptions;
+use crate::search::single_run_planner;
 use crate::series::suite::{Suite, SuiteEntry};
 use crate::spec::RunSpec;
 
@@ -45,27 +45,15 @@ impl TestArgs {
         Suite::single("test", entry)
     }
 
-    /// Draws a plan from the options, after the calibration that it needs, and runs it.
+    /// Draws a plan from the options, and runs it.
     fn run_options(&self) -> Result<ExitCode> {
-        let results = &self.series.locations.results;
         let seed = self.series.seed.unwrap_or_else(super::fresh_seed);
-        let mut planner = Planner::new(&Admitted::spec(self.spec.clone().or_tour(), true)?, false)?;
-        // A mistake in the options is reported before any trial.
-        planner.plan(seed)?;
-        // Printing starts no cluster, and uses only stored results.
-        let calibrator = Calibrator { results, is_anew: false, is_over: &|| self.series.print_spec };
-        let calibrated = calibrator.calibrate(&planner, &planner.open_trials())?;
-        if let Some(failed) = calibrated.failures.into_iter().next() {
-            let run = failed?.run;
-            report::print_progress("the system failed in that calibration run, which has no faults");
-            run::warn(run.make_latest(results));
-            return self.conclude(&files::judge_run(&run)?, &run, &run.read_plan()?);
-        }
-        planner.calibrate(calibrated.calibration)?;
+        let planner = single_run_planner(&Admitted::spec(self.spec.clone(), true)?)?;
+        let plan = planner.plan(seed)?;
         if self.series.print_spec {
             return super::print(&planner.to_toml()).map(|()| ExitCode::SUCCESS);
         }
-        self.run_plan(&planner.base.admit(planner.plan(seed)?)?)
+        self.run_plan(&planner.base.admit(plan)?)
     }
 
     /// Reads the plan of `--plan`, with the programs of this checkout.
@@ -145,11 +133,7 @@ fn announce(plan: &Plan, is_from_file: bool) {
 
 fn describe(plan: &Plan) -> String {
     let bug = plan.settings.bug.as_ref().map(|bug| format!(" · planted bug {bug}")).unwrap_or_default();
-    let speed = match plan.expectations.speed {
-        Some(speed) => format!(" with clocks {speed}× faster"),
-        None if plan.stepped => " in stepped time".to_owned(),
-        None => String::new(),
-    };
+    let mode = if plan.stepped { " in stepped time" } else { "" };
     let reads = match plan.settings.reads {
         Reads::ReadIndex => "",
         Reads::Lease => " · lease reads",
@@ -166,7 +150,7 @@ fn describe(plan: &Plan) -> String {
         other => format!(" · consistency {other}"),
     };
     format!(
-        "{} of {}{pre_vote}{check_quorum} · workload {}{reads}{consistency} · {} clients · {} s{speed} · {} · seed {}{bug}",
+        "{} of {}{pre_vote}{check_quorum} · workload {}{reads}{consistency} · {} clients · about {} s{mode} · {} · seed {}{bug}",
         plan.describe_nodes(),
         plan.system_label(),
         plan.workload,

@@ -62,7 +62,7 @@ pub(super) fn run(args: &UpArgs) -> Result<ExitCode> {
         workload: workload::known_to(system).next().map(|workload| workload.name.to_owned()),
         ..RunSpec::default()
     };
-    let plan = Planner::new(&Admitted::spec(spec, true)?, false)?
+    let plan = Planner::faultless(&Admitted::spec(spec, true)?)?
         .plan(args.seed.unwrap_or_else(super::fresh_seed))?;
     system.client.port().ok_or_else(|| {
         Error::usage(format!("{}: the port for clients of its nodes is not known", plan.system))

@@ -10,7 +10,7 @@ use super::occurrence::Occurrence;
 use super::rule::Acceptance;
 use super::saved::{Saved, State};
 
-/// Occurrences with the same state, and with keys in common.
+/// Occurrences with the same state, and with symptoms in common.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub state: State,
@@ -34,7 +34,7 @@ pub(crate) fn failures<'a>(
             let mut violations = whole.violations.clone();
             violations.retain(|violation| saved.state(whole, violation, tonight) == state);
             let Some(lead) = violations.first() else { continue };
-            let shrunk = whole.shrunk.clone().filter(|shrunk| shrunk.key == lead.key);
+            let shrunk = whole.shrunk.clone().filter(|shrunk| shrunk.symptom == lead.symptom);
             parts.push((state, is_new, Occurrence { violations, shrunk, ..whole.clone() }));
         }
     }
@@ -75,12 +75,12 @@ impl Failure {
         self.new.iter().chain(&self.earlier)
     }
 
-    /// Whether an occurrence begins with one of its keys. If it came without a fault that the example needs, it has another
+    /// Whether an occurrence begins with one of its symptoms. If it came without a fault that the example needs, it has another
     /// cause, and gets its own scenario and its own rule.
     fn takes(&self, other: &Occurrence) -> bool {
         let (example, lead) = (&self.example, other.lead());
         example.system == other.system
-            && example.keys().iter().any(|key| key.is_like(&lead.key))
+            && example.symptoms().iter().any(|symptom| symptom.is_like(&lead.symptom))
             && (lead.is_named_by_message || example.needed().is_subset(&lead.faults))
     }
 

@@ -14,21 +14,21 @@
 //! [`Failure`]s only arranges the report. Nothing here starts a run, and only `saved` touches files.
 
 mod group;
-mod key;
 mod occurrence;
 mod rate;
 mod regression;
 mod rule;
 mod saved;
 mod status;
+mod symptom;
 #[cfg(test)]
 pub(crate) mod tests;
 
 pub(crate) use group::{Failure, failures};
-pub(crate) use key::Key;
 pub(crate) use occurrence::{FaultNames, Occurrence, SavedViolation, Shrunk, Source};
 pub(crate) use rate::Rate;
 pub(crate) use regression::{Regression, Reproduction};
 pub(crate) use rule::{Acceptance, Mismatch};
 pub(crate) use saved::{DIRECTORY, Saved, State, accept, close, is_toml};
 pub(crate) use status::{Facts, SeriesVerdict, is_too_noisy, status};
+pub(crate) use symptom::SavedSymptom;

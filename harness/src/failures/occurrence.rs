@@ -1,8 +1,8 @@
 //! What one run has shown, as a value that outlives the directory of the run.
 //!
 //! A rule may be committed weeks later, so an occurrence has everything that a rule can ask for. Journals, the nightly state
-//! and the file `failure.toml` all contain occurrences. Unknown fields are ignored and most may be missing, so that another
-//! version of the harness can read them.
+//! and the file `failure.toml` all contain occurrences. Unknown fields are ignored and most may be missing, so that adding
+//! one needs no new format.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -14,8 +14,8 @@ use checkers::text::joined;
 use serde::{Deserialize, Serialize};
 use systems::program::sha256_of;
 
-use super::key::Key;
 use super::regression::Reproduction;
+use super::symptom::SavedSymptom;
 
 /// The names of some faults, such as `kill`.
 pub(crate) type FaultNames = BTreeSet<String>;
@@ -46,23 +46,21 @@ pub(crate) struct Occurrence {
     pub log: Vec<String>,
 }
 
-/// The first violation with one key in a run. A doubt that is no noise, such as a failed boot, is treated like one.
+/// A run's first violation with a given symptom. Doubts such as a failed boot count too, unless they are noise.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct SavedViolation {
-    pub key: Key,
+    pub symptom: SavedSymptom,
     pub is_doubt: bool,
-    /// Whether the message of the key says more about the cause than the faults do, as that of a panic.
+    /// Whether the symptom's message says more about the cause than the faults do, as that of a panic.
     pub is_named_by_message: bool,
     /// The faults that had taken effect before the history proved it.
     pub faults: FaultNames,
-    /// Its key in words, one line on what happened, and what had led to it, the most telling line first.
+    /// Its symptom in words, one line on what happened, and what had led to it, the most telling line first.
     pub title: String,
     pub summary: String,
     pub story: Vec<String>,
     pub nodes: Vec<NodeId>,
-    /// The known bug of a released system that has the same symptoms, by its name in the suite `finds`.
-    pub like: Option<String>,
 }
 
 /// The purpose of a run.
@@ -82,7 +80,7 @@ pub(crate) enum Source {
 #[serde(default)]
 pub(crate) struct Shrunk {
     /// The violation that the smallest scenario has kept.
-    pub key: Key,
+    pub symptom: SavedSymptom,
     /// Its faults that are not shown to be necessary.
     pub untested: FaultNames,
     /// Whether more time would not change its faults.
@@ -97,14 +95,14 @@ impl Occurrence {
 
     /// Its kinds of violation in words, the most harmful first.
     pub(crate) fn harms(&self) -> Vec<String> {
-        let mut keys = Vec::from_iter(self.violations.iter().map(|violation| &violation.key));
-        keys.sort_by_key(|key| key.kind.parse().map_or(Harm::Doubt, ViolationKind::harm));
+        let mut symptoms = Vec::from_iter(self.violations.iter().map(|violation| &violation.symptom));
+        symptoms.sort_by_key(|symptom| symptom.kind.parse().map_or(Harm::Doubt, ViolationKind::harm));
         let mut seen = BTreeSet::new();
-        keys.iter().map(|key| key.title()).filter(|title| seen.insert(title.clone())).collect()
+        symptoms.iter().map(|symptom| symptom.title()).filter(|title| seen.insert(title.clone())).collect()
     }
 
-    pub(crate) fn keys(&self) -> BTreeSet<Key> {
-        self.violations.iter().map(|violation| violation.key.clone()).collect()
+    pub(crate) fn symptoms(&self) -> BTreeSet<SavedSymptom> {
+        self.violations.iter().map(|violation| violation.symptom.clone()).collect()
     }
 
     pub(crate) fn verdict(&self) -> Verdict {
@@ -121,9 +119,9 @@ impl Occurrence {
 
     /// A name that is safe for files, whatever a journal or the nightly state contains.
     pub(crate) fn name(&self) -> String {
-        let key = &self.lead().key;
-        let kind = key.kind.replace(|character: char| !character.is_ascii_alphanumeric(), "-");
-        format!("{kind:.40}-{:.10}", sha256_of(format!("{} {key}", self.id).as_bytes()))
+        let symptom = &self.lead().symptom;
+        let kind = symptom.kind.replace(|character: char| !character.is_ascii_alphanumeric(), "-");
+        format!("{kind:.40}-{:.10}", sha256_of(format!("{} {symptom}", self.id).as_bytes()))
     }
 
     pub(crate) fn is_shrunk(&self) -> bool {
@@ -150,9 +148,9 @@ impl Occurrence {
         }
     }
 
-    /// Adds the violations of another occurrence whose keys this one lacks.
+    /// Adds the violations of another occurrence whose symptoms this one lacks.
     pub(crate) fn add_violations(&mut self, other: &Self) {
-        let known = self.keys();
-        self.violations.extend(other.violations.iter().filter(|new| !known.contains(&new.key)).cloned());
+        let known = self.symptoms();
+        self.violations.extend(other.violations.iter().filter(|new| !known.contains(&new.symptom)).cloned());
     }
 }

@@ -17,8 +17,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Deserializer, Serialize, de};
 
-use super::key::Key;
 use super::rate::Rate;
+use super::symptom::SavedSymptom;
 use crate::spec::RunSpec;
 use crate::spec::scenario::REGRESSION;
 
@@ -46,7 +46,7 @@ pub(crate) struct Reproduction {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Regression {
     pub system: String,
-    pub violations: BTreeSet<Key>,
+    pub violations: BTreeSet<SavedSymptom>,
     pub closed: Date,
     /// The ID of the occurrence from which it was made.
     #[serde(default)]

@@ -14,9 +14,9 @@ use nemesis::faults::FAULTS;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 
-use super::key::Key;
 use super::occurrence::{FaultNames, Occurrence, SavedViolation};
 use super::regression::{Date, lines};
+use super::symptom::SavedSymptom;
 
 /// A rule matches a violation that meets all its conditions. A misspelled field would drop one, so it is an error.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -24,7 +24,7 @@ use super::regression::{Date, lines};
 pub(crate) struct Acceptance {
     pub system: String,
     pub kinds: Vec<String>,
-    /// Must be found in the message of the key.
+    /// Must be found in the symptom's message.
     pub message: Option<Pattern>,
     /// Must be found in a line that some node has logged in the run.
     pub log: Option<Pattern>,
@@ -61,10 +61,10 @@ impl Acceptance {
         if self.system != occurrence.system {
             unmet.push(Mismatch::System);
         }
-        if !self.kinds.contains(&violation.key.kind) {
+        if !self.kinds.contains(&violation.symptom.kind) {
             unmet.push(Mismatch::Kind);
         }
-        if self.message.as_ref().is_some_and(|pattern| !pattern.0.is_match(&violation.key.message)) {
+        if self.message.as_ref().is_some_and(|pattern| !pattern.0.is_match(&violation.symptom.message)) {
             unmet.push(Mismatch::Message);
         }
         if self
@@ -89,7 +89,7 @@ impl Acceptance {
     /// The kinds and faults that this build does not know. They are no error: they can only make the rule match less, and the
     /// nightly state may have names from another version.
     pub(crate) fn unknown_names(&self) -> Vec<&String> {
-        let kinds = Key::kinds();
+        let kinds = SavedSymptom::kinds();
         let mut unknown = Vec::from_iter(self.kinds.iter().filter(|kind| !kinds.contains(kind)));
         unknown.extend(self.faults.iter().filter(|name| FAULTS.iter().all(|fault| fault.name != *name)));
         unknown
@@ -117,7 +117,7 @@ impl Acceptance {
 
     /// Returns a rule that matches one violation.
     pub(super) fn draft(occurrence: &Occurrence, violation: &SavedViolation, reason: &str) -> Self {
-        let key = &violation.key;
+        let symptom = &violation.symptom;
         let faults = if violation.is_named_by_message {
             // Many faults can bring about the state in which a node panics.
             FaultNames::new()
@@ -126,11 +126,11 @@ impl Acceptance {
         } else {
             violation.faults.clone()
         };
-        let exact = format!("^{}$", regex::escape(&key.message));
+        let exact = format!("^{}$", regex::escape(&symptom.message));
         Self {
             system: occurrence.system.clone(),
-            kinds: key.forms().into_iter().map(|form| form.kind).collect(),
-            message: Pattern::try_from(exact).ok().filter(|_| !key.message.is_empty()),
+            kinds: symptom.forms().into_iter().map(|form| form.kind).collect(),
+            message: Pattern::try_from(exact).ok().filter(|_| !symptom.message.is_empty()),
             log: None,
             faults,
             expires: None,

@@ -23,7 +23,7 @@ pub(crate) enum State {
     Open,
     /// A rule matches it.
     Accepted,
-    /// A regression scenario that was committed after it names its key, and its night or a later one.
+    /// A regression scenario that was committed after it names its symptom, and its night or a later one.
     Closed,
 }
 
@@ -75,14 +75,14 @@ impl Saved {
         }
     }
 
-    /// The commits that have closed a key of this occurrence. A date alone cannot tell whether an occurrence came before a fix:
+    /// The commits that have closed a symptom of this occurrence. A date alone cannot tell whether an occurrence came before a fix:
     /// a night is often repeated on the day of the fix.
     pub(crate) fn closures(&self, occurrence: &Occurrence) -> BTreeSet<String> {
         let regressions = occurrence.violations.iter().flat_map(|own| self.regressions_of(occurrence, own));
         regressions.map(|(_, regression)| closure(regression)).collect()
     }
 
-    /// The regression scenarios that name the key of a violation.
+    /// The regression scenarios that name the symptom of a violation.
     pub(crate) fn regressions_of(
         &self,
         occurrence: &Occurrence,
@@ -90,7 +90,7 @@ impl Saved {
     ) -> impl Iterator<Item = (&String, &Regression)> {
         self.regressions
             .iter()
-            .filter(|(_, own)| own.system == occurrence.system && own.violations.contains(&violation.key))
+            .filter(|(_, own)| own.system == occurrence.system && own.violations.contains(&violation.symptom))
     }
 }
 
@@ -149,7 +149,7 @@ pub(crate) fn accept(
         if !allows_whole_kind && Acceptance::draft(occurrence, violation, reason).faults.is_empty() {
             let message = format!(
                 "no fault limits this failure, so its rule would accept every `{}` of {}",
-                violation.key, occurrence.system
+                violation.symptom, occurrence.system
             );
             return Err(Error::usage(message).help(
                 "if you want that, add --whole-kind; `log` or `expires` in the file can then limit the rule",
@@ -175,7 +175,7 @@ pub(crate) fn accept(
 pub(crate) fn close(path: &Path, occurrence: &Occurrence, reason: &str) -> Result<Regression> {
     let mut regression = Regression {
         system: occurrence.system.clone(),
-        violations: occurrence.keys(),
+        violations: occurrence.symptoms(),
         closed: Date(occurrence.night.clone()),
         occurrence: occurrence.id.clone(),
         reason: reason.to_owned(),

@@ -8,25 +8,25 @@ use crate::reproduce::named::Named;
 const TONIGHT: &str = "2027-01-05";
 
 /// An occurrence of the system `mykv` in the case `a`, after these faults.
-pub(crate) fn occurrence(night: &str, keys: &[&str], faults: &[&str]) -> Occurrence {
+pub(crate) fn occurrence(night: &str, symptoms: &[&str], faults: &[&str]) -> Occurrence {
     let faults = FaultNames::from_iter(faults.iter().map(ToString::to_string));
     let violation = |text: &&str| {
-        let key = Key::from(text.to_string());
-        let is_named_by_message = !key.message.is_empty();
+        let symptom = SavedSymptom::from(text.to_string());
+        let is_named_by_message = !symptom.message.is_empty();
         SavedViolation {
-            title: key.to_string(),
-            key,
+            title: symptom.to_string(),
+            symptom,
             is_named_by_message,
             faults: faults.clone(),
             ..SavedViolation::default()
         }
     };
     Occurrence {
-        id: format!("{night} {keys:?} {faults:?}"),
+        id: format!("{night} {symptoms:?} {faults:?}"),
         system: "mykv".to_owned(),
         night: night.to_owned(),
         case: "a".to_owned(),
-        violations: keys.iter().map(violation).collect(),
+        violations: symptoms.iter().map(violation).collect(),
         faults,
         ..Occurrence::default()
     }
@@ -65,10 +65,10 @@ fn the_rule_for_a_recorded_run_accepts_it_but_not_without_any_one_of_its_kinds()
         let run = [recorded(name)];
         let saved = accepted(&run[0]);
         assert_eq!(exit_status(&saved, &[], &run), 0, "{name}");
-        for key in run[0].keys() {
+        for symptom in run[0].symptoms() {
             let mut narrower = saved.clone();
-            narrower.rules.iter_mut().for_each(|(_, rule)| rule.kinds.retain(|kind| *kind != key.kind));
-            assert_ne!(exit_status(&narrower, &[], &run), 0, "{name} without {key}");
+            narrower.rules.iter_mut().for_each(|(_, rule)| rule.kinds.retain(|kind| *kind != symptom.kind));
+            assert_ne!(exit_status(&narrower, &[], &run), 0, "{name} without {symptom}");
         }
     }
 }

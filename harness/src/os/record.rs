@@ -9,12 +9,34 @@ use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path};
 
+use checkers::history::json::check_format;
 use flate2::Compression;
 use flate2::read::{GzDecoder, GzEncoder};
 use nix::fcntl::{self, AtFlags, OFlag};
 use nix::sys::stat::{Mode, fstatat};
+use serde::Deserialize;
 
 use crate::error::{Error, Result};
+
+/// The version of a recorded file. It is read first, because the other fields depend on it.
+#[derive(Deserialize)]
+pub(crate) struct Versioned {
+    format: Option<u32>,
+}
+
+impl Versioned {
+    /// Fails unless the file has the `known` format.
+    pub(crate) fn require(&self, known: u32, path: &Path) -> Result<()> {
+        let Some(format) = self.format else {
+            let reason = "it has no field `format`, so it is another kind of file, or from an older version of harness";
+            return Err(Error::usage(format!("{}: {reason}", path.display())));
+        };
+        check_format(format, known).map_err(|error| {
+            Error::usage(format!("{}: {error}", path.display()))
+                .help("read it with the version that wrote it")
+        })
+    }
+}
 
 /// The content of a file may have this many bytes, plus [`EXPANSION_MAX`] times its size on the disk. So the history of a long
 /// run has no limit, but its sender must pay for it.

@@ -1,6 +1,6 @@
 //! What short calibration runs have shown about one system on one machine. `run::calibrate` performs them.
 //!
-//! The planner must choose a mode, a speed and a number of nodes, and only running the system shows which of them work. If it
+//! A series must choose a mode and a number of nodes, and only running the system shows which of them work. If it
 //! learned that from the runs of a search, the plan of a seed would depend on the runs before it. So the calibration comes
 //! first, and its result is an input of every plan, like the options.
 
@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// A calibration run: a short run without faults, which answers one question of the planner.
+/// A calibration run: a short run without faults, which answers one question.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::Display)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Trial {
-    /// How fast can the clocks of the nodes run, and how many CPUs does the cluster then need?
-    #[strum(to_string = "fast clocks")]
-    Speed,
+    /// How much CPU and memory does a run in real time need? This affects no plan, only how many run at once.
+    #[strum(to_string = "real time")]
+    RealTime,
     /// Does the system work in stepped time, at an acceptable cost?
     #[strum(to_string = "stepped time")]
     Stepping,
@@ -28,12 +28,12 @@ pub(crate) enum Trial {
 
 impl Trial {
     /// All trials, in the order in which they run.
-    pub(crate) const ALL: [Self; 4] = [Self::Speed, Self::Stepping, Self::OneNode, Self::TwoNodes];
+    pub(crate) const ALL: [Self; 4] = [Self::RealTime, Self::Stepping, Self::OneNode, Self::TwoNodes];
 
     /// What a description can say if its system cannot even boot this way.
     pub(crate) fn way_out(self) -> &'static str {
         match self {
-            Self::Speed => {
+            Self::RealTime => {
                 "if only its faulty disk keeps the system from booting, raise `node.boot_limit_s`, or list the disk faults under [excluded_faults]"
             }
             Self::Stepping => {
@@ -50,7 +50,7 @@ impl Trial {
         match self {
             Self::OneNode => Some(1),
             Self::TwoNodes => Some(2),
-            Self::Speed | Self::Stepping => None,
+            Self::RealTime | Self::Stepping => None,
         }
     }
 }
@@ -58,8 +58,6 @@ impl Trial {
 /// The limits within which the planner chooses. They never apply to an option that the user has given.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Calibration {
-    /// The highest factor by which the clocks may be accelerated. Without it, they keep their normal speed.
-    pub speed_max: Option<u32>,
     /// What each trial has shown: `None` if the system works that way, or else why it does not.
     pub(crate) obstacles: BTreeMap<Trial, Option<String>>,
 }
@@ -71,7 +69,7 @@ impl Calibration {
     }
 
     /// Why a cluster of this size did not work.
-    pub(super) fn obstacle_to_size(&self, nodes: u16) -> Option<&str> {
+    pub(crate) fn obstacle_to_size(&self, nodes: u16) -> Option<&str> {
         self.obstacle(Trial::ALL.into_iter().find(|trial| trial.nodes() == Some(nodes))?)
     }
 

@@ -204,7 +204,7 @@ fn fingerprint(config: &Plan) -> String {
 #[cfg(test)]
 impl Admitted<Plan> {
     /// Admits a plan that is never run.
-    pub(super) fn for_test(plan: Plan) -> Self {
+    pub(crate) fn for_test(plan: Plan) -> Self {
         Self(plan)
     }
 }

@@ -7,7 +7,7 @@
 
 use checkers::{NodeGroup, Observable};
 use nemesis::faults::{Fault, Needs, Params};
-use nemesis::script::{Injection, Instruction, alternatives};
+use nemesis::script::{Condition, Injection, Instruction, alternatives};
 use nemesis::target::Target;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -18,47 +18,50 @@ use crate::error::{Error, Result};
 use crate::spec::faults::{check_support, opt_in_reason};
 use crate::spec::left_out::LeftOut;
 
-/// Why a run lacks the faults of [`Planner::omitting`](super::Planner::omitting).
-pub(super) const OMITTED: &str = "an accepted failure needs it, so half of the runs omit it";
+/// Why a run lacks the [omitted](ScheduleContext::omitted) faults.
+pub(crate) const OMITTED: &str = "an accepted failure needs it, so half of the runs omit it";
+
+/// The limit of a wait, in election timeouts. `until served` uses the system's limit for a failover instead, if it has one.
+const WAIT_TIMEOUTS: u64 = 12;
 
 /// Fails with the reason why the machine that will execute a plan cannot inject a fault with these settings.
 pub type FaultSupport = fn(&Fault, &Params) -> Result<()>;
 
 /// The state for drawing one schedule. It serves the plan of a single run, or the plans of all sides of a comparison, which
 /// must get the same faults.
-pub(super) struct ScheduleContext<'a> {
+pub(crate) struct ScheduleContext<'a> {
     /// The first plan gives the number of nodes and the times.
-    pub(super) plan: &'a Plan,
+    pub(crate) plan: &'a Plan,
     sides: Vec<(&'a Plan, &'static System)>,
     support: FaultSupport,
     /// The names of faults that this schedule must do without.
-    pub(super) omitted: &'a [&'static str],
-    /// Whether the systems of all sides report their leader.
-    pub(super) shows_leader: bool,
+    pub(crate) omitted: &'a [&'static str],
+    /// Whether scripts can aim at the leader, which the systems of all sides must report.
+    pub(crate) shows_leader: bool,
     /// The random numbers of the schedule.
-    pub(super) rng: nemesis::Rng,
+    pub(crate) rng: nemesis::Rng,
     /// How many passes over the named scenarios count as done. It begins at the seed minus 1, so that runs with successive
     /// seeds continue the rotation through alternatives and crash points instead of repeating its start.
-    pub(super) turn: u64,
+    pub(crate) turn: u64,
     /// What the user has asked for, but the schedule does not contain.
-    pub(super) left_out: LeftOut,
+    pub(crate) left_out: LeftOut,
 }
 
 /// Who has chosen a fault. The less specific the user's request, the more certain it must be that a correct system tolerates
 /// it.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum ChosenBy {
+pub(crate) enum ChosenBy {
     /// The user has named the fault, or a scenario that contains it.
     Name,
     /// The user has named a group, such as `disk`.
     Group,
-    /// The harness has chosen the fault, at random or in a search.
+    /// The harness has chosen the fault, for the tour or in a search.
     Seed,
 }
 
 impl<'a> ScheduleContext<'a> {
     /// Begins to draw a schedule for these plans, of which there must be at least one.
-    pub(super) fn new(plans: &'a [Plan], support: FaultSupport) -> Self {
+    pub(crate) fn new(plans: &'a [Plan], support: FaultSupport) -> Self {
         let sides: Vec<_> = plans.iter().map(|plan| (plan, plan.system())).collect();
         Self {
             plan: &plans[0],
@@ -73,7 +76,7 @@ impl<'a> ScheduleContext<'a> {
     }
 
     /// Fails with the reason why some side does not allow the fault.
-    pub(super) fn allows(&self, fault: &Fault, params: &Params, chosen: ChosenBy) -> Result<()> {
+    pub(crate) fn allows(&self, fault: &Fault, params: &Params, chosen: ChosenBy) -> Result<()> {
         if self.omitted.contains(&fault.name) {
             return Err(Error::usage(OMITTED));
         }
@@ -102,7 +105,7 @@ impl<'a> ScheduleContext<'a> {
     }
 
     /// Returns the useful targets of a fault that are possible, beginning with the one that exposes the most bugs.
-    pub(super) fn targets(&self, fault: &Fault) -> Vec<Target> {
+    pub(crate) fn targets(&self, fault: &Fault) -> Vec<Target> {
         let is_possible = |target: &&Target| {
             target.check_in(&self.plan.topology()).is_ok() && (self.shows_leader || !target.needs_leader())
         };
@@ -110,13 +113,13 @@ impl<'a> ScheduleContext<'a> {
     }
 
     /// Returns the instruction that injects a fault, with random values for the settings that `params` lacks.
-    pub(super) fn inject(&mut self, fault: &'static Fault, params: &Params, target: Target) -> Instruction {
+    pub(crate) fn inject(&mut self, fault: &'static Fault, params: &Params, target: Target) -> Instruction {
         Instruction::Inject(Injection { fault, params: params.complete(fault.params, &mut self.rng), target })
     }
 
     /// Draws from a scenario line that the planner has generated. Returns `None` for a fault that the harness may not choose for
     /// these plans.
-    pub(super) fn step(&mut self, line: &str) -> Option<Instruction> {
+    pub(crate) fn step(&mut self, line: &str) -> Option<Instruction> {
         let line = self.pick(&alternatives(line).expect("the planner writes only valid lines"));
         match line.draw(self.plan.settings.election_ms, &mut self.rng)? {
             Instruction::Inject(Injection { fault, params, target }) => {
@@ -130,13 +133,18 @@ impl<'a> ScheduleContext<'a> {
         }
     }
 
+    /// Returns a wait with the usual limit.
+    pub(crate) fn until(&self, condition: Condition) -> Instruction {
+        Instruction::Until(condition, WAIT_TIMEOUTS * self.plan.settings.election_ms)
+    }
+
     /// Draws one of the values, of which there must be at least one.
-    pub(super) fn pick<T: Clone>(&mut self, values: &[T]) -> T {
+    pub(crate) fn pick<T: Clone>(&mut self, values: &[T]) -> T {
         values.choose(&mut self.rng).expect("the list is not empty").clone()
     }
 
     /// Draws a time between two numbers of election timeouts, in milliseconds.
-    pub(super) fn timeouts(&mut self, min: f64, max: f64) -> u64 {
+    pub(crate) fn timeouts(&mut self, min: f64, max: f64) -> u64 {
         (self.rng.random_range(min..=max) * self.plan.settings.election_ms as f64) as u64
     }
 }

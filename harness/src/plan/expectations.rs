@@ -56,23 +56,28 @@ impl Plan {
                     self.expectations.ok_operations_min = 1;
                 }
             }
-            FaultSource::Drawn(_) if !source.is_open() => {
+            FaultSource::Tour => {
+                self.time_limit_ms = self.time_limit_ms.max(self.schedule.length_ms(0));
+                self.expect_scripts(|name, times| if BASIC_FAULTS.contains(&name) { times } else { 1 });
+                self.expectations.successor = self.nodes >= 3;
+            }
+            FaultSource::Random(_) => {
                 self.deadline_ms = Some(2 * self.time_limit_ms);
                 self.expect_faults(|_, _| 1);
                 self.expectations.successor = true;
                 self.expectations.ok_operations_min = self.ok_operations_min();
             }
-            FaultSource::Drawn(_) if self.schedule.0.first().is_some_and(elects) => {
+            FaultSource::Supplied if self.schedule.0.first().is_some_and(elects) => {
                 self.expect_drawn_scripts();
                 self.expect_elections();
             }
-            FaultSource::Drawn(_) => self.expect_drawn_scripts(),
+            FaultSource::Supplied => self.expect_drawn_scripts(),
         }
         self.expect_service(!matches!(source, FaultSource::Named(_)));
     }
 
     /// Whether the system is correct only while the clocks of its nodes run at similar rates.
-    pub(super) fn relies_on_clocks(&self) -> bool {
+    pub(crate) fn relies_on_clocks(&self) -> bool {
         let mut restricted = self.system().excluded_faults.keys().chain(self.system().opt_in_faults.keys());
         self.settings.reads == Reads::Lease || restricted.any(|fault| fault.starts_with("clock-"))
     }

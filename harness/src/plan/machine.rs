@@ -43,9 +43,6 @@ impl Plan {
             let help = format!("{}; or test or replay with `--mode real-time`", missing.help);
             return Err(Error::harness(format!("this machine cannot step a run: {missing}")).help(help));
         }
-        if self.speed() > 1 {
-            require("speed up clocks", machine.missing(Needs::Clocks))?;
-        }
         if !self.tcp.is_default() {
             require("set TCP parameters", machine.missing(Needs::Packets))?;
         }

@@ -1,10 +1,8 @@
-//! Refuses plans whose changes of version or restorations from a backup ask for something that the system does not promise,
+//! Refuses plans whose changes of version ask for something that the system does not promise,
 //! such as an unsupported downgrade. A correct system could fail in such a run, which would be a false alarm.
 
 use std::collections::BTreeSet;
 
-use checkers::Consistency;
-use checkers::model::Object;
 use nemesis::faults::Needs;
 use nemesis::script::{Injection, Instruction, Schedule};
 use nemesis::target::Target;
@@ -12,24 +10,16 @@ use systems::System;
 
 use super::Plan;
 use crate::error::{Error, Result};
-use crate::workload;
 
-/// Checks the changes of version and the restorations of a schedule.
+/// Checks the changes of version in a schedule.
 ///
 /// # Errors
 ///
 /// Returns a usage error that names the fault or the option.
 pub(crate) fn check(config: &Plan, schedule: &Schedule, system: &System) -> Result<()> {
-    if schedule.needs(Needs::Versions) {
-        check_versions(config, schedule, system)?;
+    if !schedule.needs(Needs::Versions) {
+        return Ok(());
     }
-    if schedule.needs(Needs::Backups) {
-        check_restoration(config, schedule)?;
-    }
-    Ok(())
-}
-
-fn check_versions(config: &Plan, schedule: &Schedule, system: &System) -> Result<()> {
     let (Some(first), Some(other)) = (&config.program, &config.other_program) else {
         return Err(Error::usage("change-version: the run has only one version")
             .help("add --other-version VERSION (`harness list versions`) , or the path of its program"));
@@ -69,9 +59,7 @@ fn check_versions(config: &Plan, schedule: &Schedule, system: &System) -> Result
                         ));
                     }
                 }
-                Instruction::Inject(Injection { fault, .. })
-                    if fault.removes_members() || fault.needs == Needs::Backups =>
-                {
+                Instruction::Inject(Injection { fault, .. }) if fault.removes_members() => {
                     replacing = Some(fault.name);
                 }
                 Instruction::Heal(numbers) if numbers.is_empty() => replacing = None,
@@ -81,40 +69,6 @@ fn check_versions(config: &Plan, schedule: &Schedule, system: &System) -> Result
                 return Err(no_way_back.help(format!("{fault} could give upgraded data to a node of the old version; select the faults without it")));
             }
         }
-    }
-    Ok(())
-}
-
-fn check_restoration(config: &Plan, schedule: &Schedule) -> Result<()> {
-    let refuse =
-        |reason: String, help: &str| Err(Error::usage(format!("lose-majority: {reason}")).help(help));
-    if let Some(step) =
-        schedule.injections().find(|step| step.fault.removes_members() || step.fault.needs == Needs::Disks)
-    {
-        return refuse(
-            format!("a restoration replaces the members and disks that {} changes", step.fault.name),
-            "inject the two faults in separate runs",
-        );
-    }
-    for workload::Workload { name, object, lease, .. } in config.workloads() {
-        if matches!(object, Object::Lock | Object::Election | Object::Lease) || lease.is_some() {
-            return refuse(
-                format!("a backup of the workload {name} contains locks that no client would release"),
-                "choose another workload, such as --workload set",
-            );
-        }
-    }
-    if config.main_workload().object == Object::Custom {
-        return refuse(
-            "`workload.check` would take the writes that a restoration discards for lost ones".to_owned(),
-            "choose a built-in workload",
-        );
-    }
-    if config.expectations.consistency != Consistency::Linearizable {
-        return refuse(
-            "a restoration can be checked only with linearizable operations".to_owned(),
-            "choose --workload set, without --consistency",
-        );
     }
     Ok(())
 }

@@ -5,31 +5,28 @@
 //! shrinker executes edited copies.
 //!
 //! ```text
-//! options ─ consent ─▶ Planner ─ seed ─▶ options: layers of defaults, and those that a search draws
-//!        calibration, date ─┘            schedule: named scenarios, or visits of the search ─▶ Plan
+//! options ─ consent ─▶ Planner ─ seed ─▶ options: layers of defaults
+//!        calibration, date ─┘            schedule: the tour, scenarios or random faults ─▶ Plan
 //!                                        expectations of the checkers
 //! ```
 //!
 //! A *scenario* is a template with ranges and alternatives. Drawing it, that is, choosing these at random, gives a *script*,
-//! and the scripts of a run are its *schedule*. They come from named scenarios (`scenarios.rs`), or from the
-//! combinations of the search (`batch.rs`). Overlapping random faults (`random.rs`) are one of these, which `--faults` selects.
+//! and the scripts of a run are its *schedule*. They come from the tour (`tour.toml`), from named scenarios
+//! (`scenarios.rs`) or from random faults (`random.rs`). A caller such as the search can also supply them.
 //!
 //! Users may edit a plan, so one that is read from a file passes the same checks as the command line (`validate.rs`).
 
-mod background;
-mod batch;
 mod calibration;
 pub mod consent;
 mod context;
-mod endings;
+mod crash_points;
 mod expectations;
-mod format_2;
+mod goal;
 mod machine;
 mod maintenance;
 mod options;
-#[cfg(test)]
-mod pairs;
 mod planner;
+mod possible;
 mod random;
 mod rounds;
 mod scenarios;
@@ -47,7 +44,9 @@ use checkers::model::Object;
 use checkers::text::count;
 use checkers::{Expectations, MajorityService, RaftSettings, Tolerance, Topology};
 pub use context::FaultSupport;
-pub(crate) use options::{FaultSource, OPERATION_TIMEOUT_MS};
+pub(crate) use context::{ChosenBy, OMITTED, ScheduleContext};
+pub use goal::CoverageGoal;
+pub(crate) use options::{FaultSource, OPERATION_TIMEOUT_MS, RATE_PER_ELECTION};
 pub use planner::Planner;
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
@@ -62,13 +61,13 @@ use systems::program::Program;
 use systems::{ClientOptions, DescriptionFile, Padding, Settings, System, file, shell};
 
 use crate::error::{Error, Result};
-use crate::search::CoverageGoal;
+use crate::os::record::Versioned;
 use crate::spec::left_out::LeftOut;
 use crate::spec::{Mode, RunSpec};
 use crate::workload::{self, TimeoutPolicy, Workload};
 
 /// The version of the format of plans.
-pub(crate) const FORMAT: u32 = 3;
+pub(crate) const FORMAT: u32 = 4;
 
 /// An estimate of the real time that injecting and healing one fault takes.
 const INJECTION_TIME: Duration = Duration::from_millis(100);
@@ -109,7 +108,7 @@ pub struct Plan {
     pub nodes: u16,
     /// The names of the workloads, joined by `+`, beginning with the main one.
     pub workload: String,
-    /// The scenarios that the user has named; `None` if the seed has drawn the faults.
+    /// The scenarios that the user has named; `None` for the tour, random faults and a search.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scenario: Option<String>,
     /// The settings of the nodes.
@@ -121,7 +120,7 @@ pub struct Plan {
     /// The size of the large values of registers, if there are any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_bytes: Option<u32>,
-    /// The minimum duration of the drive stage, in which clients send requests. The phase also lasts until the schedule has
+    /// The minimum duration of the drive stage, in which clients send requests. The stage also lasts until the schedule has
     /// ended.
     pub time_limit_ms: u64,
     /// The time after which no further script begins. Only random faults have one.
@@ -201,19 +200,7 @@ impl Plan {
     /// Like [`Self::read`], for the text of the file.
     pub(crate) fn parse(text: &str, path: &Path) -> Result<Self> {
         let not_a_plan = |error| Error::usage(format!("{}: not a plan: {error}", path.display()));
-        let fields: serde_json::Value = serde_json::from_str(text).map_err(not_a_plan)?;
-        if fields["format"] == 2
-            && let Some(converted) = format_2::convert(fields.clone())
-        {
-            return Self::parse(&converted.to_string(), path);
-        }
-        if let Some(format) = fields.get("format").filter(|format| **format != FORMAT) {
-            return Err(Error::usage(format!(
-                "{}: unknown format {format}; this version of harness reads format {FORMAT}",
-                path.display()
-            ))
-            .help("`harness check` can still judge a copy of its history.jsonl in another directory"));
-        }
+        serde_json::from_str::<Versioned>(text).map_err(not_a_plan)?.require(FORMAT, path)?;
         let mut plan: Self = serde_json::from_str(text).map_err(not_a_plan)?;
         // A plan without a description uses the bundled one of this build.
         plan.described = plan.described.or_else(|| systems::find(&plan.system).ok()?.recorded().cloned());
@@ -244,10 +231,6 @@ impl Plan {
     #[must_use]
     pub(crate) fn in_mode(mut self, mode: Mode) -> Self {
         self.stepped = mode == Mode::Stepped;
-        if self.stepped {
-            self.rate = self.rate.div_ceil(self.speed());
-            self.expectations.speed = None;
-        }
         self.with_raft_settings()
     }
 
@@ -259,59 +242,23 @@ impl Plan {
         }
     }
 
-    /// How many times faster than real time the clocks of the nodes run. All times of a plan are those of the nodes.
-    pub fn speed(&self) -> u32 {
-        self.expectations.speed.unwrap_or(1)
-    }
-
-    /// The same plan at another speed.
-    #[must_use]
-    pub(crate) fn at_speed(mut self, speed: u32) -> Self {
-        self.expectations.speed = Some(speed).filter(|speed| *speed > 1);
-        self
-    }
-
-    /// Converts the times that the harness and its clients use from the accelerated time of the nodes to real time. The
-    /// schedule and the expectations stay on the clocks of the nodes.
-    #[must_use]
-    pub(crate) fn in_real_time(&self) -> Self {
-        let speed = self.speed().max(1);
-        let expectations = self.expectations.clone().allowing_for_speed();
-        let recovery =
-            Expectations { recovery_limit_ms: self.recovery_limit_ms, ..self.expectations.clone() };
-        let real = |time_ms: u64| time_ms.div_ceil(speed.into());
-        Self {
-            time_limit_ms: real(self.time_limit_ms),
-
-            // A faster clock does not make a node compute faster, so the conversion never takes the timeout below one second.
-            operation_timeout_ms: real(self.operation_timeout_ms).max(self.operation_timeout_ms.min(1000)),
-            short_timeout_ms: self.short_timeout_ms.map(real),
-            recovery_limit_ms: real(recovery.allowing_for_speed().recovery_limit_ms),
-            tcp: Tcp { rto_min_ms: self.tcp.rto_min_ms.div_ceil(speed), ..self.tcp.clone() },
-            expectations,
-            ..self.clone()
-        }
-    }
-
     /// The real time for which clients and faults are expected to run.
     pub(crate) fn duration(&self) -> Duration {
         if self.deadline_ms.is_some() {
-            return Duration::from_millis(self.time_limit_ms) / self.speed();
+            return Duration::from_millis(self.time_limit_ms);
         }
         let length_ms = self.time_limit_ms.max(self.schedule.length_ms(self.settings.election_ms));
-        Duration::from_millis(length_ms) / self.speed()
-            + INJECTION_TIME * self.schedule.injections().count() as u32
+        Duration::from_millis(length_ms) + INJECTION_TIME * self.schedule.injections().count() as u32
     }
 
-    /// The inputs of the nemesis. The plan must be in real time, and `boot` is how long the cluster took
-    /// to boot.
+    /// The inputs of the nemesis. `boot` is how long the cluster took to boot.
     pub fn execution(&self, boot: Duration) -> Execution<'_> {
         Execution {
             schedule: &self.schedule,
             seed: self.seed_of(RandomStream::Targets),
             heartbeat_ms: self.settings.heartbeat_ms,
             election_ms: self.settings.election_ms,
-            recovery_ms: self.recovery_limit_ms * u64::from(self.speed()),
+            recovery_ms: self.recovery_limit_ms,
             deadline_ms: self.deadline_ms,
             clients: self.concurrency as usize,
             shows_leader: self.system().shows_leader,
@@ -329,10 +276,10 @@ impl Plan {
         }
         // The wait must outlast the limit of the checker `availability`, or the heal would hide an outage. The checker extends
         // that limit for delays and for a booting node, and the last request proves nothing until it has timed out.
-        let limit = 2 * Duration::from_nanos(times.limit.total()) / self.speed()
+        let limit = 2 * Duration::from_nanos(times.limit.total())
             + boot
             + Duration::from_millis(self.write_timeout_ms());
-        Some(Failover { election: Duration::from_millis(times.answer_ms) / self.speed(), limit })
+        Some(Failover { election: Duration::from_millis(times.answer_ms), limit })
     }
 
     /// The time after which some client sends a new write if none is answered.

@@ -12,22 +12,20 @@ use std::sync::Arc;
 use checkers::Expectations;
 use serde_json::json;
 
+use super::scenarios::TOUR;
 use super::{FORMAT, Plan};
 use crate::error::{Error, Result};
-use crate::search::{self, Combination};
 use crate::spec::scenario::Scenario;
 use crate::spec::syntax::plain;
-use crate::spec::{ClientTimeouts, ClusterSpec, Mode, OnOff, RunSpec, SYSTEM, Span, refuse_unused};
+use crate::spec::{ClientTimeouts, ClusterSpec, Mode, OnOff, RunSpec, Span};
 use crate::workload::{self, TimeoutPolicy, Workload};
-use nemesis::faults::selection::{self, Choice};
-use nemesis::faults::{BASIC_FAULTS, Needs};
+use nemesis::faults::Needs;
+use nemesis::faults::selection::Choice;
 use nemesis::net::Tcp;
 use nemesis::script::Line;
 use systems::System;
 use systems::parameters::{Assignments, Value};
 
-/// The scenario of plain `harness test`.
-const TOUR: &str = "tour";
 const WORKLOAD: &str = "register";
 /// The range of the requests per second of a run in real time. Client programs always get the minimum.
 const RATE_MIN: u64 = 100;
@@ -37,100 +35,43 @@ pub(crate) const OPERATION_TIMEOUT_MS: u64 = 2000;
 const RECOVERY_LIMIT_S: u64 = 20;
 /// The time limit, in seconds or in election timeouts, whichever is longer. That is enough for about eight faults.
 const TIME_LIMIT: u64 = 30;
-/// If the harness chooses the scenarios, it accelerates the clocks until an election timeout takes this much real time.
-const FAST_ELECTION_MS: u64 = 200;
-const DEFAULT_SPEED_MAX: u64 = 10;
 /// The requests per election timeout.
-pub(super) const RATE_PER_ELECTION: u64 = 35;
+pub(crate) const RATE_PER_ELECTION: u64 = 35;
 const STEPPED_RATE_PER_ELECTION: u64 = 20;
 
 /// The source of the scripts of a run.
 #[derive(Clone, Debug)]
 pub(crate) enum FaultSource {
+    /// The parts of `tour.toml` that are possible.
+    Tour,
     /// These scenarios, in order.
     Named(Vec<Arc<Scenario>>),
-    /// The seed or the queue of a search chooses among these combinations.
-    Drawn(Vec<Combination>),
+    /// These faults, at random times.
+    Random(Vec<Choice>),
+    /// The caller chooses the scripts, and passes them to [`Planner::complete`](super::Planner::complete).
+    Supplied,
 }
 
 impl FaultSource {
-    /// Only the row of random faults, with these choices.
-    pub(crate) fn random(choices: Vec<Choice>) -> Self {
-        Self::Drawn(vec![Combination::overlapping(choices)])
-    }
-
-    /// The faults, if that row is the only one. The user has then asked for each of them, so each must take effect.
-    pub(super) fn choices(&self) -> Option<&[Choice]> {
-        match self {
-            Self::Drawn(combinations) if combinations.len() == 1 => combinations[0].choices(),
-            _ => None,
-        }
-    }
-
-    /// Whether the user has left the choice of the faults to the harness.
-    pub(super) fn is_open(&self) -> bool {
-        matches!(self, Self::Drawn(_)) && self.choices().is_none()
-    }
+    /// No faults.
+    pub(crate) const NONE: Self = Self::Random(Vec::new());
 
     /// Whether some of its faults may need this capability.
     pub(super) fn may_use(&self, needs: Needs) -> bool {
         let is_such =
             |line: &Line| matches!(line, Line::Inject(injection, _) if injection.fault.needs == needs);
         match self {
+            Self::Tour => TOUR.iter().flat_map(|own| own.lines.iter().flatten()).any(is_such),
             Self::Named(scenarios) => {
                 scenarios.iter().flat_map(|own| own.lines.iter().flatten()).any(is_such)
             }
-            Self::Drawn(_) => {
-                self.choices().is_none_or(|choices| choices.iter().any(|choice| choice.fault.needs == needs))
-            }
-        }
-    }
-
-    pub(super) fn of(spec: &RunSpec, system: &System, is_search: bool) -> Result<Self> {
-        let random = |list: &str| selection::parse(list).map(Self::random).map_err(Error::usage);
-        match (&spec.faults, &spec.scenario) {
-            (Some(_), Some(_)) => Err(Error::usage("--scenario cannot be used with --faults")),
-            (Some(list), None) => random(list),
-            (None, Some(list)) => {
-                let selected = search::select(list, system)?;
-                if !is_search
-                    && !spec.draws_scenarios()
-                    && let Some(scenarios) = selected.iter().map(|named| named.scenario(None, 0)).collect()
-                {
-                    return Ok(Self::Named(scenarios));
-                }
-                Ok(Self::Drawn(selected))
-            }
-            (None, None) if is_search || !system.is_built_in => {
-                search::select("all", system).map(Self::Drawn)
-            }
-            (None, None) => random(&BASIC_FAULTS.join(",")),
+            Self::Random(choices) => choices.iter().any(|choice| choice.fault.needs == needs),
+            Self::Supplied => true,
         }
     }
 }
 
 impl RunSpec {
-    /// Selects the scenario `tour` for a plain run of raft-kv. Any option that changes the faults, the clients or the timing
-    /// disables it.
-    pub(crate) fn or_tour(mut self) -> Self {
-        let mut rest = Self { mode: None, ..self.clone() };
-        rest.cluster = ClusterSpec { bug: None, pre_vote: None, check_quorum: None, ..rest.cluster };
-        rest.cluster.system.take_if(|system| system == SYSTEM);
-        rest.cluster.nodes.take_if(|nodes| (3..=9).contains(nodes));
-        if rest == Self::default() {
-            self.scenario = Some(TOUR.to_owned());
-        }
-        self
-    }
-
-    /// Whether the harness chooses the scenarios: with `--scenario all`, or by default if no faults are named.
-    pub(crate) fn draws_scenarios(&self) -> bool {
-        if let Some(list) = &self.scenario {
-            return list.split(',').any(|name| name.trim() == "all");
-        }
-        self.faults.is_none()
-    }
-
     fn workloads_on<'a>(&'a self, system: &'a System) -> &'a str {
         let first = if system.workload.is_some() {
             Some(&workload::CUSTOM)
@@ -187,63 +128,38 @@ pub(super) fn resolve(
         ..Plan::default()
     };
     plan.settings.check()?;
-    plan.expectations.speed = Some(speed(&plan, &spec, source)?).filter(|speed| *speed != 1);
     set_clients(&mut plan, &spec, workload);
     let election_ms = plan.settings.election_ms;
     let stated_s = system.defaults.time_limit_s.or(workload.load.map(|load| load.time_limit_s));
-    // A time limit is real time, unless the user has chosen the speed too.
-    let factor = if given.speed.is_none() { u64::from(plan.speed()) } else { 1 };
     plan.time_limit_ms = match (spec.time_limit, source, stated_s) {
-        (Some(limit), ..) => limit.0.saturating_mul(factor),
+        (Some(limit), ..) => limit.0,
         // `set_schedule` extends it to the length of the scripts.
-        (None, FaultSource::Named(_), _) => 1,
-        (None, _, Some(limit_s)) => limit_s.saturating_mul(1000 * factor),
-        (None, _, None) => TIME_LIMIT * election_ms.max(1000 * factor),
+        (None, FaultSource::Tour | FaultSource::Named(_), _) => 1,
+        (None, _, Some(limit_s)) => limit_s.saturating_mul(1000),
+        (None, _, None) => TIME_LIMIT * election_ms.max(1000),
     };
     plan.check_ranges()?;
     plan.expectations.operation_kinds = plan.supported_operations()?;
     Ok(plan)
 }
 
-fn speed(plan: &Plan, spec: &RunSpec, source: &FaultSource) -> Result<u32> {
-    if plan.stepped {
-        refuse_unused("in a stepped run", &[("--speed", spec.speed.is_some_and(|speed| speed != 1))])?;
-        return Ok(1);
-    }
-    if let Some(speed) = spec.speed {
-        return Ok(speed);
-    }
-    let may_be_fast = source.is_open() && spec.recovery_limit.is_none() && plan.needs_real_time().is_none();
-    Ok(if may_be_fast {
-        wanted_speed(plan.system(), plan.settings.election_ms).min(plan.calibration.speed_max.unwrap_or(1))
-    } else {
-        1
-    })
-}
-
-/// The clock speed for scenarios that the harness chooses, before the calibration limits it.
-pub(super) fn wanted_speed(system: &System, election_ms: u64) -> u32 {
-    system.defaults.speed.unwrap_or((election_ms / FAST_ELECTION_MS).clamp(1, DEFAULT_SPEED_MAX) as u32)
-}
-
 /// Sets the number of the clients, their rate and their timeouts.
 fn set_clients(plan: &mut Plan, spec: &RunSpec, workload: &Workload) {
     let system = plan.system();
     let election_ms = plan.settings.election_ms;
-    let speed = u64::from(plan.speed());
     // A client with the short timeout gives up on a stuck leader before its successor is elected, and so is free to use the
     // successor at once. A client program gets more time, because it must be restarted after a timeout.
     let short_ms = if system.client.is_program() {
-        (2 * election_ms).max(1000 * speed)
+        (2 * election_ms).max(1000)
     } else {
-        (election_ms * 7 / 10).max(100 * speed)
+        (election_ms * 7 / 10).max(100)
     };
     let (per_node, rate_max) = if system.client.is_program() { (3, RATE_MIN) } else { (5, RATE_MAX) };
     // Requests are expensive in a stepped run, and a high rate is not needed to hit short windows of time.
     let rate = if plan.stepped {
         (STEPPED_RATE_PER_ELECTION * 1000).div_ceil(election_ms)
     } else {
-        (RATE_PER_ELECTION * speed * 1000 / election_ms).clamp(RATE_MIN, rate_max)
+        (RATE_PER_ELECTION * 1000 / election_ms).clamp(RATE_MIN, rate_max)
     } as u32;
     let concurrency = (u32::from(plan.servers()) * per_node).max(CONCURRENCY_MIN);
     plan.concurrency = spec.concurrency.or(workload.load.map(|load| load.concurrency)).unwrap_or(concurrency);
@@ -302,7 +218,6 @@ impl Plan {
                 unsafe_no_fsync: settings.unsafe_no_fsync,
                 ..ClusterSpec::default()
             },
-            speed: self.expectations.speed,
             mode: self.stepped.then_some(Mode::Stepped),
             workload: Some(self.workload.clone()),
             tcp: Some(Assignments(tcp.collect())),

@@ -2,13 +2,10 @@
 //!
 //! The [`Planner`] resolves the user's options once, into a base plan without faults. For each seed, it copies that plan and
 //! draws a schedule. Options that the user has set are binding, and an impossible one is an error. Options that a scenario or
-//! the search only prefers are dropped if they are impossible.
+//! the caller only prefers are dropped if they are impossible.
 //!
 //! The same options, calibration, date and seed give the same plan, byte for byte, whatever has run before. A planted bug does
-//! not change the schedule, so a run and its control get the same faults. The plans of a search have their visits as a further
-//! input (see `batch.rs`).
-
-use std::sync::OnceLock;
+//! not change the schedule, so a run and its control get the same faults.
 
 use checkers::Observable;
 use checkers::text::joined;
@@ -16,93 +13,69 @@ use nemesis::faults::{FAULTS, Needs, Params};
 use nemesis::script::Schedule;
 use systems::{Action, Settings, fetch};
 
-use super::batch::{Cache, Space};
 use super::consent::Admitted;
-use super::context::{FaultSupport, ScheduleContext};
-use super::options::{FaultSource, RATE_PER_ELECTION, resolve, wanted_speed};
+use super::context::{ChosenBy, FaultSupport, ScheduleContext};
+use super::options::{FaultSource, RATE_PER_ELECTION, resolve};
 use super::validate::check_script;
 use super::{Calibration, Plan, Trial, maintenance};
 use crate::error::{Error, Result};
-use crate::search;
 use crate::spec::faults::this_machine;
 use crate::spec::left_out::{LeftOut, Omitted};
 use crate::spec::{Mode, RunSpec, Span};
 
-/// The length of a run in a search, in election timeouts. Short runs have more combinations of settings, and shrink sooner.
-pub(super) const SEARCH_TIMEOUTS: u64 = 60;
-
-/// The length of a calibration run, in milliseconds of real time. A stepped one has a quarter of [`SEARCH_TIMEOUTS`] instead.
+/// The length of a calibration run in real time, and of a stepped one in election timeouts.
 const TRIAL_MS: u64 = 2000;
+const STEPPED_TRIAL_TIMEOUTS: u64 = 15;
 
-/// The heartbeats per election timeout in the stepped runs of a search; etcd allows no fewer. Heartbeats are most of the
+/// The heartbeats per election timeout if the harness chooses to step; etcd allows no fewer. Heartbeats are most of the
 /// messages, and so most of the cost, of such a run. Few are enough, because machine load cannot delay them in stepped time.
 const STEPPED_HEARTBEATS: u64 = 5;
 
 /// Draws the plans for one set of options.
+#[derive(Clone)]
 pub struct Planner {
     /// The plan with only the user's options and their defaults, and no faults. Drawn plans have its programs, so they are
     /// [admitted](Admitted::admit) through it.
     pub base: Admitted<Plan>,
     pub(crate) source: FaultSource,
-    pub(super) given: RunSpec,
+    pub(crate) given: RunSpec,
     /// See [`prefer`](Self::prefer).
     preferred: RunSpec,
-    pub(super) is_search: bool,
-    /// The non-default options under which the system is still expected to be correct (`defaults.vary` in its description).
-    pub(super) variations: Vec<RunSpec>,
-    /// The possible combinations of a search. Computed on first use, since that takes up to a second, and reset by a
-    /// calibration.
-    pub(super) space: OnceLock<Space>,
-    pub(super) cache: Cache,
-    pub(super) support: FaultSupport,
-    /// See [`omitting`](Self::omitting).
-    pub(super) omitted: Vec<&'static str>,
+    support: FaultSupport,
 }
 
 impl Planner {
-    /// Checks the options, and downloads the programs or starts them to learn their versions. A search takes its plans
-    /// from [`plan_batch`](Self::plan_batch), and also draws some of the options that the user has not set.
+    /// Checks the options, and downloads the programs or starts them to learn their versions.
     ///
     /// # Errors
     ///
     /// Fails if an option is invalid or the system is not available. A usage error names the invalid option.
-    pub fn new(given: &Admitted<RunSpec>, is_search: bool) -> Result<Self> {
-        Self::with_support(given, is_search, this_machine)
-    }
-
-    /// Like [`new`](Self::new), but `support` decides which faults can be injected, instead of a probe of this machine.
-    ///
-    /// # Errors
-    ///
-    /// As for [`new`](Self::new).
-    pub fn with_support(given: &Admitted<RunSpec>, is_search: bool, support: FaultSupport) -> Result<Self> {
+    pub(crate) fn new(given: &Admitted<RunSpec>, source: FaultSource, support: FaultSupport) -> Result<Self> {
         let (system, _) = given.cluster.system()?;
-        let source = FaultSource::of(given, system, is_search)?;
         // A download can take minutes, so first report the mistakes that do not depend on its files.
         if !system.download.is_empty() && given.cluster.binary.is_none() {
-            let placeholders = given.programs(fetch::placeholder)?;
-            Self::of(&placeholders, given, source.clone(), is_search, support)?.check_named_faults()?;
+            Self::check_offline(given, source.clone(), support)?;
         }
-        Self::of(&given.programs(fetch::program)?, given, source, is_search, support)
+        Self::of(&given.programs(fetch::program)?, given, source, support)
     }
 
-    /// Fails if the user has named faults or scenarios that are not possible. Some are possible only with some seeds.
-    fn check_named_faults(&self) -> Result<()> {
-        const SEEDS: u64 = 20;
-        let are_named = self.given.faults.is_some() || matches!(self.source, FaultSource::Named(_));
-        if !are_named || (1..SEEDS).any(|seed| self.plan(seed).is_ok()) {
-            return Ok(());
-        }
-        self.plan(0).map(drop)
+    /// Checks the options without a download.
+    pub(crate) fn check_offline(
+        given: &Admitted<RunSpec>,
+        source: FaultSource,
+        support: FaultSupport,
+    ) -> Result<()> {
+        Self::of(&given.programs(fetch::placeholder)?, given, source, support)?.plan(1).map(drop)
     }
 
-    /// Like [`new`](Self::new), for options of `harness test` such as `--nodes 3 --bug stale-read`.
-    ///
-    /// # Errors
-    ///
-    /// As for [`new`](Self::new).
-    pub fn from_words(options: &str) -> Result<Self> {
-        Self::new(&Admitted::spec(RunSpec::from_words(options)?, false)?, false)
+    /// Like [`new`](Self::new), for a run without faults.
+    pub(crate) fn faultless(given: &Admitted<RunSpec>) -> Result<Self> {
+        Self::new(given, FaultSource::NONE, this_machine)
+    }
+
+    /// Begins to check or draw the scripts for a plan.
+    pub(crate) fn context<'a>(&self, plan: &'a Plan) -> ScheduleContext<'a> {
+        ScheduleContext::new(std::slice::from_ref(plan), self.support)
     }
 
     /// A planner for the system and the programs of another plan.
@@ -111,30 +84,21 @@ impl Planner {
         given: &RunSpec,
         source: FaultSource,
     ) -> Result<Self> {
-        Self::of(programs, given, source, false, this_machine)
+        Self::of(programs, given, source, this_machine)
     }
 
-    pub(super) fn of(
+    pub(crate) fn of(
         programs: &Admitted<Plan>,
         given: &RunSpec,
         source: FaultSource,
-        is_search: bool,
         support: FaultSupport,
     ) -> Result<Self> {
-        let parse = |text: &String| {
-            RunSpec::from_settings(text).map_err(|error| error.within(format!("defaults.vary: {text}")))
-        };
         let mut planner = Self {
             base: programs.clone(),
             source,
             given: given.clone(),
             preferred: RunSpec::default(),
-            is_search,
-            variations: programs.system().defaults.vary.iter().map(parse).collect::<Result<_>>()?,
-            space: OnceLock::new(),
-            cache: Cache::default(),
             support,
-            omitted: Vec::new(),
         };
         planner.prefer(&RunSpec::default())?;
         Ok(planner)
@@ -162,36 +126,13 @@ impl Planner {
             }
         }
         self.base = self.base.admit(Plan { left_out, ..plan })?;
-        self.space.take();
-        self.cache = Cache::default();
         Ok(())
-    }
-
-    /// Returns a planner for the same search, whose batches and endings have none of these faults.
-    pub(crate) fn omitting(&self, omitted: Vec<&'static str>) -> Result<Self> {
-        let planner = Self::of(&self.base, &self.given, self.source.clone(), self.is_search, self.support)?;
-        Ok(Self { base: self.base.clone(), space: self.space()?.clone().into(), omitted, ..planner })
     }
 
     /// Sets the limits within which the planner chooses.
     pub(crate) fn calibrate(&mut self, calibration: Calibration) -> Result<()> {
         self.base = self.base.admit(Plan { calibration, ..Plan::clone(&self.base) })?;
         self.prefer(&RunSpec::default())
-    }
-
-    /// The calibration runs that are needed to choose the options that the user has not set.
-    pub(crate) fn open_trials(&self) -> Vec<Trial> {
-        let FaultSource::Drawn(combinations) = &self.source else { return Vec::new() };
-        let is_open = |trial: &Trial| match trial.nodes() {
-            None if *trial == Trial::Speed => self.given.speed.is_none() && !self.base.stepped,
-            None => self.is_search && self.given.mode.is_none(),
-            Some(nodes) => {
-                self.is_search
-                    && self.given.cluster.nodes.is_none()
-                    && combinations.iter().any(|combination| combination.sizes().contains(&nodes))
-            }
-        };
-        Trial::ALL.into_iter().filter(|trial| self.source.is_open() && is_open(trial)).collect()
     }
 
     /// Returns the plan of a calibration run, or why it is not possible. It uses the defaults of the description, so that one
@@ -206,45 +147,35 @@ impl Planner {
             spec.cluster.election_timeout = self.given.cluster.election_timeout;
             spec.cluster.heartbeat = self.given.cluster.heartbeat;
             spec.cluster.param = self.base.options().cluster.param;
-            spec.cluster.nodes = trial.nodes().or(self.given.cluster.nodes).or(Some(if self.is_search {
-                3
-            } else {
-                self.base.nodes
-            }));
+            spec.cluster.nodes = trial.nodes().or(self.given.cluster.nodes).or(Some(self.base.nodes.min(3)));
             spec.recovery_limit = self.given.recovery_limit;
             // With a single client, the stale reads that some systems allow do not fail the calibration.
             spec.concurrency = Some(1);
             spec.rate = Some(RATE_PER_ELECTION as u32);
             spec.time_limit = Some(Span(TRIAL_MS));
-            if self.base.needs_real_time().is_none() {
+            if !self.base.checks_durations() {
                 spec.workload.clone_from(&self.given.workload);
                 spec.consistency.clone_from(&self.given.consistency);
             }
         });
         match trial {
-            Trial::Speed if self.supports(Needs::Clocks).is_ok() => {
-                let speed = wanted_speed(system, election_ms);
-                spec.speed = Some(speed);
-                spec.rate = spec.rate.map(|rate| rate * speed);
-                spec.time_limit = Some(Span(TRIAL_MS * u64::from(speed)));
-            }
-            Trial::Speed => {}
+            Trial::RealTime => {}
             Trial::Stepping => {
                 self.supports(Needs::Steps)?;
                 system.defaults.not_stepped.as_ref().map_or(Ok(()), |reason| Err(Error::usage(reason)))?;
                 spec.mode = Some(Mode::Stepped);
                 spec.rate = spec.rate.map(|rate| {
-                    (u64::from(rate) * TRIAL_MS).div_ceil(SEARCH_TIMEOUTS / 4 * election_ms) as u32
+                    (u64::from(rate) * TRIAL_MS).div_ceil(STEPPED_TRIAL_TIMEOUTS * election_ms) as u32
                 });
-                spec.time_limit = Some(Span(SEARCH_TIMEOUTS / 4 * election_ms));
+                spec.time_limit = Some(Span(STEPPED_TRIAL_TIMEOUTS * election_ms));
             }
             Trial::OneNode | Trial::TwoNodes => self.check_small_cluster()?,
         }
-        let source = FaultSource::random(Vec::new());
+        let source = FaultSource::NONE;
         let mut plan = resolve(&self.base, &spec, &RunSpec::default(), &source)?.with_raft_settings();
         plan.set_schedule(Schedule::default(), &source);
         // Faulty disks make a run slower and need more CPU, and any run of a search may get them.
-        let context = ScheduleContext::new(std::slice::from_ref(&plan), self.support);
+        let context = self.context(&plan);
         let mut disk_faults = FAULTS.iter().filter(|fault| fault.needs == Needs::Disks);
         plan.measures_disks =
             self.source.may_use(Needs::Disks) && disk_faults.any(|fault| context.suits_any_script(fault));
@@ -255,7 +186,7 @@ impl Planner {
     }
 
     /// Fails unless the logs show Raft elections. Other protocols may not support a cluster of one or two nodes.
-    pub(super) fn check_small_cluster(&self) -> Result<()> {
+    pub(crate) fn check_small_cluster(&self) -> Result<()> {
         if self.base.expectations.shown.contains(Observable::Role) {
             return Ok(());
         }
@@ -272,13 +203,13 @@ impl Planner {
     pub(crate) fn to_toml(&self) -> String {
         let mut spec = self.given.over(&self.base.options());
         spec.cluster.system.get_or_insert_with(|| self.base.system.clone());
-        if !matches!(self.source, FaultSource::Named(_)) {
+        if matches!(self.source, FaultSource::Random(_)) {
             spec.time_limit = Some(Span(self.base.time_limit_ms));
         }
         spec.to_toml()
     }
 
-    /// Draws the plan of a single run.
+    /// Draws the plan of a seed. If the caller supplies the scripts, this plan has none.
     ///
     /// # Errors
     ///
@@ -292,14 +223,13 @@ impl Planner {
         let inputs = |Self { given, source, .. }: &Self| {
             (
                 std::mem::discriminant(source),
-                source.is_open(),
                 given.faults.clone(),
                 given.scenario.clone(),
                 given.cluster.nodes,
                 given.time_limit,
             )
         };
-        !self.is_search && inputs(self) == inputs(other)
+        inputs(self) == inputs(other)
     }
 
     /// Draws a plan with the schedule that all `sides` get for this seed, from the faults that each of them allows.
@@ -311,17 +241,16 @@ impl Planner {
         }
         let mut context = ScheduleContext::new(&plans, self.support);
         let schedule = match &self.source {
-            FaultSource::Named(scenarios) => context.in_order(scenarios)?,
-            FaultSource::Drawn(combinations) => match self.source.choices() {
-                Some(choices) => context.random(choices)?,
-                None => context.drawn_visits(combinations)?,
-            },
+            FaultSource::Tour => context.tour()?,
+            FaultSource::Named(scenarios) => context.in_order(scenarios, ChosenBy::Name)?,
+            FaultSource::Random(choices) => context.random(choices)?,
+            FaultSource::Supplied => Schedule::default(),
         };
         self.complete(plan, schedule, &context.left_out)
     }
 
     /// Validates a schedule, stores it in the plan, and records everything that the run leaves out.
-    pub(super) fn complete(&self, mut plan: Plan, schedule: Schedule, left_out: &LeftOut) -> Result<Plan> {
+    pub(crate) fn complete(&self, mut plan: Plan, schedule: Schedule, left_out: &LeftOut) -> Result<Plan> {
         self.check(&plan, &schedule)?;
         plan.left_out.extend(left_out);
         for trial in Trial::ALL {
@@ -368,11 +297,11 @@ impl Planner {
         }
         let mut changes_version = schedule.needs(Needs::Versions);
         match &self.source {
-            FaultSource::Named(_)
+            FaultSource::Tour | FaultSource::Named(_)
                 if self.given.time_limit.is_some() && schedule.length_ms(0) > plan.time_limit_ms =>
             {
                 let needs_s = schedule.length_ms(0).div_ceil(1000);
-                return Err(Error::usage(format!("--time-limit: the scenario needs at least {needs_s} s"))
+                return Err(Error::usage(format!("--time-limit: the faults need at least {needs_s} s"))
                     .help("raise or remove it"));
             }
             FaultSource::Named(scenarios) if scenarios.len() > 1 => {
@@ -382,13 +311,10 @@ impl Planner {
                 }
             }
             // Even if this schedule has no change of version, that of another seed may.
-            FaultSource::Drawn(_) => {
-                changes_version = self
-                    .source
-                    .choices()
-                    .is_none_or(|choices| choices.iter().any(|choice| choice.fault.needs == Needs::Versions));
+            FaultSource::Random(_) | FaultSource::Supplied => {
+                changes_version = self.source.may_use(Needs::Versions);
             }
-            FaultSource::Named(_) => {}
+            FaultSource::Tour | FaultSource::Named(_) => {}
         }
         if self.given.other_version.is_some() && !changes_version {
             return Err(Error::usage("--other-version: no fault of the run changes the version")
@@ -416,27 +342,15 @@ impl Planner {
         })
     }
 
-    /// Whether the system is expected to be correct under an option, so that the harness may choose it. Another kind of reads,
-    /// a special workload, or any workload other than the description's default must be listed in `defaults.vary`: a system
-    /// with its own workload may not offer the guarantees that others check, and a client protocol may have leases or watches
-    /// that the server lacks.
-    pub(super) fn is_promised(&self, option: &RunSpec) -> bool {
-        let own = self.base.system().defaults.workload.as_deref();
-        let is_other = |name: &str| own.map_or(search::options::is_special(name), |own| own != name);
-        let needs_promise =
-            option.cluster.reads.is_some() || option.workload.as_deref().is_some_and(is_other);
-        !needs_promise || self.variations.contains(option)
-    }
-
     /// Adds to `chosen` those `options` that the user's options, the system, the machine and `check` allow. Later ones override
     /// earlier ones. Also returns the refused options, each with its reason.
-    pub(super) fn allowed(
+    pub(crate) fn allowed(
         &self,
         mut chosen: RunSpec,
         options: &[RunSpec],
         check: &dyn Fn(&Plan) -> Result<()>,
     ) -> (RunSpec, LeftOut) {
-        let attempt = |options: &RunSpec| check(&self.try_options(options)?);
+        let attempt = |options: &RunSpec| check(&self.with_options(options)?);
         let mut refused = LeftOut::default();
         // Try all at once first: some options are possible only together, such as a heartbeat and an election timeout.
         let all = options.iter().fold(chosen.clone(), |all, option| option.over(&all));
@@ -456,7 +370,7 @@ impl Planner {
     }
 
     /// Resolves the user's options over `chosen`, or fails with the reason why no run can have them.
-    pub(super) fn try_options(&self, chosen: &RunSpec) -> Result<Plan> {
+    pub(crate) fn with_options(&self, chosen: &RunSpec) -> Result<Plan> {
         let plan = resolve(&self.base, &self.given, chosen, &self.source)?;
         if chosen.tcp.is_some() {
             self.supports(Needs::Packets)?;

@@ -1,5 +1,5 @@
-//! Draws the scripts of the row `overlapping`. Each has a quiet period and a fault, and often a second fault. A visit of the search
-//! is one such script, and `--faults` fills a run with them:
+//! Draws scripts of random faults. Each has a quiet period and a fault, and often a second fault. `--faults`
+//! fills a run with them:
 //!
 //! ```text
 //! |-quiet-|---kill---|-quiet-|--partition--|-quiet-|------pause------|- … -| time limit
@@ -38,16 +38,19 @@ type Pool<'a> = VecDeque<&'a Choice>;
 
 impl ScheduleContext<'_> {
     /// Draws one script with two of the faults that the system must tolerate.
-    pub(super) fn overlapping(&mut self, choices: &[Choice]) -> Result<Script> {
-        let mut pool = Pool::from_iter(choices);
-        pool.retain(|choice| self.suits_any_script(choice.fault) && !self.targets_of(choice).is_empty());
-        let first = *pool
-            .make_contiguous()
-            .choose(&mut self.rng)
-            .ok_or_else(|| Error::usage("no fault is possible"))?;
+    pub(crate) fn overlapping(&mut self, choices: &[Choice]) -> Result<Script> {
+        let mut pool = self.tolerated(choices)?;
+        let first = self.pick(pool.make_contiguous());
         let target = self.pick(&self.targets_of(first));
         let (quiet_ms, fault_ms) = (self.timeouts(0.3, 0.6), self.timeouts(2.6, 3.6));
         Ok(self.round(first, &target, &[pool], quiet_ms, fault_ms))
+    }
+
+    /// Returns the faults that the system must tolerate, or fails if there is none.
+    pub(crate) fn tolerated<'c>(&self, choices: &'c [Choice]) -> Result<Pool<'c>> {
+        let mut pool = Pool::from_iter(choices);
+        pool.retain(|choice| self.suits_any_script(choice.fault) && !self.targets_of(choice).is_empty());
+        if pool.is_empty() { Err(Error::usage("no fault is possible")) } else { Ok(pool) }
     }
 
     /// Fills the time limit with these faults.

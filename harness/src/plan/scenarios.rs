@@ -5,21 +5,22 @@
 //! the *repetition*, the number of scripts drawn from the scenario before, so that a few repetitions try them all. A
 //! search draws the repetition.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use checkers::timeline::Counter;
 use nemesis::faults::{FAULTS, Fault, Needs, Params};
 use nemesis::script::{Condition, Injection, Instruction, Line, Schedule, Script, StepCommand};
-use nemesis::target::{ANY_GROUP, Target};
+use nemesis::target::Target;
 
 use rand::seq::{IndexedRandom, SliceRandom};
 
 use super::context::{ChosenBy, ScheduleContext};
+use super::crash_points;
+use super::possible::set_group;
 use super::validate::check_script;
 use crate::error::{Error, Result};
-use crate::search::crash_points;
 use crate::spec::left_out::Omitted;
-use crate::spec::scenario::Scenario;
+use crate::spec::scenario::{self, Scenario};
 
 /// The fixed wait that replaces a wait for an event which the system does not report, in election timeouts. It covers the
 /// longest randomized timeout and an election.
@@ -33,17 +34,38 @@ const SCRIPTS_MAX: usize = 100_000;
 /// The count of passes wraps around at this number, so that its product with the repetitions cannot overflow.
 const TURNS: u64 = 1 << 40;
 
+pub(super) static TOUR: LazyLock<Vec<Arc<Scenario>>> =
+    LazyLock::new(|| scenario::read("tour.toml", include_str!("tour.toml")).expect("a test plans the tour"));
+
 impl ScheduleContext<'_> {
+    /// Draws the parts of the tour that are possible, and records why the others are not.
+    pub(super) fn tour(&mut self) -> Result<Schedule> {
+        // Fewer than three nodes cannot replace their leader, so there is no failover to wait for.
+        self.shows_leader &= self.plan.nodes >= 3;
+        let mut parts = Vec::new();
+        for part in TOUR.iter() {
+            match self.check_scenario(part, ChosenBy::Seed) {
+                Ok(()) => parts.push(Arc::clone(part)),
+                Err(error) => self.left_out.add(Omitted::Scenario, &part.name, error.message),
+            }
+        }
+        if parts.is_empty() {
+            return Err(Error::usage("no fault of the tour is possible; choose others with --faults")
+                .help(self.left_out.lines().join("\n")));
+        }
+        self.in_order(&parts, ChosenBy::Seed)
+    }
+
     /// Draws the scenarios in order, and repeats that pass while it fits into the time limit. The first pass need not fit.
     /// Scenarios with assertions are not repeated, since counters add up over the run.
-    pub(super) fn in_order(&mut self, scenarios: &[Arc<Scenario>]) -> Result<Schedule> {
+    pub(super) fn in_order(&mut self, scenarios: &[Arc<Scenario>], chosen: ChosenBy) -> Result<Schedule> {
         let mut is_repeated = !scenarios.iter().any(|scenario| scenario.has_assertions());
         let mut schedule = Schedule::default();
         let mut length_ms = 0;
         loop {
             let mut round = Schedule::default();
             for scenario in scenarios {
-                let drawn = self.scripts(scenario, ChosenBy::Name);
+                let drawn = self.scripts(scenario, chosen);
                 round.0.extend(drawn.map_err(|error| error.within(format!("scenario {}", scenario.name)))?.0);
             }
             length_ms += round.length_ms(self.plan.settings.election_ms);
@@ -57,11 +79,14 @@ impl ScheduleContext<'_> {
         }
     }
 
-    /// Checks the changes of version and the restorations of one script, as if it were the whole schedule.
-    pub(super) fn check_alone(&self, script: Script) -> Result<Script> {
-        let mut schedule = Schedule(vec![script]);
-        super::maintenance::check(self.plan, &schedule, self.plan.system())?;
-        Ok(schedule.0.remove(0))
+    /// Cuts off the healthiest minority, then heals all earlier faults, and waits for a write of the remaining bare majority.
+    pub(crate) fn leave_bare_majority(&mut self, script: &mut Script) {
+        let faults = script.injections().count();
+        script.steps.extend(self.step("partition healthiest"));
+        script.steps.extend((faults > 0).then(|| Instruction::Heal((1..=faults).collect())));
+        // The wait is optional because the checker `availability` judges a missing write. Unlike the script, it knows when an
+        // unfinished membership change explains one.
+        script.steps.push(self.until(Condition::Served).optional());
     }
 
     /// Draws the next repetitions of a scenario, or fails with the reason why it is not possible.
@@ -74,17 +99,12 @@ impl ScheduleContext<'_> {
     }
 
     /// Draws one repetition of a scenario, or fails with the reason why it is not possible.
-    pub(super) fn script(
+    pub(crate) fn script(
         &mut self,
         scenario: &Scenario,
         chosen: ChosenBy,
         repetition: u64,
     ) -> Result<Script> {
-        let nodes = self.plan.nodes;
-        let fits = scenario.nodes.contains(&nodes) || (scenario.nodes.is_empty() && nodes >= 3);
-        if !fits && chosen == ChosenBy::Seed {
-            return Err(Error::usage("it is written for another number of nodes"));
-        }
         let mut script = Script { name: scenario.name.clone(), ..Script::default() };
         for (name, choice) in &scenario.roles {
             script.roles.insert(name.clone(), self.pick(&choice.0));
@@ -135,7 +155,7 @@ impl ScheduleContext<'_> {
                     line => plain.push(line),
                 }
             }
-            match (self.choose(&plain, chosen), plain.first()) {
+            match (self.choose(scenario, &plain, chosen), plain.first()) {
                 (Ok(Some(step)), _) => {
                     script.steps.push(step);
                     continue;
@@ -154,32 +174,21 @@ impl ScheduleContext<'_> {
         if !self.shows_leader {
             self.adapt_to_unknown_leader(&mut script, chosen)?;
         }
-        self.draw_group(&mut script);
+        if let Some(group) = self.plan.topology().0[1..].choose(&mut self.rng) {
+            set_group(&mut script, &group.name);
+        }
         check_script(&script, &self.plan.topology())?;
         Ok(script)
     }
 
-    /// Replaces the group `any` by one of the further groups, the same one in all lines.
-    fn draw_group(&mut self, script: &mut Script) {
-        let topology = self.plan.topology();
-        let Some(drawn) = topology.0[1..].choose(&mut self.rng) else { return };
-        for target in script.targets_mut() {
-            if let Target::InGroup(_, name) = target
-                && name == ANY_GROUP
-            {
-                name.clone_from(&drawn.name);
-            }
-        }
-    }
-
     /// Draws the first of the alternatives of a line that the run allows. Returns `None` for `-`.
-    fn choose(&mut self, lines: &[Line], mut chosen: ChosenBy) -> Result<Option<Instruction>> {
-        let fault_of =
-            |line: &Line| if let Line::Inject(injection, _) = line { Some(injection.fault) } else { None };
-        // If the line offers different faults, the user has not asked for any one of them, so the stricter rules apply.
-        if lines.iter().any(|line| fault_of(line) != fault_of(&lines[0])) {
-            chosen = ChosenBy::Seed;
-        }
+    fn choose(
+        &mut self,
+        scenario: &Scenario,
+        lines: &[Line],
+        chosen: ChosenBy,
+    ) -> Result<Option<Instruction>> {
+        let chosen = chosen.among(lines);
         let mut refusal = Error::usage("no fault is possible");
         for line in lines {
             let mut step = line.draw(self.plan.settings.election_ms, &mut self.rng);
@@ -200,12 +209,13 @@ impl ScheduleContext<'_> {
                 );
                 step = step.map(Instruction::optional);
             }
-            let Some(Instruction::Inject(Injection { fault, params, target })) = step else {
-                return Ok(step);
-            };
-            match self.allows(fault, &params, chosen) {
-                Ok(()) => return Ok(Some(self.inject(fault, &params, target))),
-                Err(error) => refusal = error.within(format!("{} cannot be injected", fault.name)),
+            let Some(step) = step else { return Ok(None) };
+            match (self.check_step(scenario, &step, chosen), step) {
+                (Ok(()), Instruction::Inject(Injection { fault, params, target })) => {
+                    return Ok(Some(self.inject(fault, &params, target)));
+                }
+                (Ok(()), step) => return Ok(Some(step)),
+                (Err(error), _) => refusal = error,
             }
         }
         Err(refusal)
@@ -214,10 +224,9 @@ impl ScheduleContext<'_> {
     /// Whether the harness may choose a fault for a script that was not written for it.
     pub(super) fn suits_any_script(&self, fault: &Fault) -> bool {
         // These faults need more preparation or more time than such a script gives them.
-        let is_slow = matches!(
-            fault.needs,
-            Needs::Membership | Needs::Versions | Needs::Backups | Needs::Steps | Needs::Threads
-        ) || fault.name == "new-address";
+        let is_slow =
+            matches!(fault.needs, Needs::Membership | Needs::Versions | Needs::Steps | Needs::Threads)
+                || fault.name == "new-address";
         !is_slow && self.allows(fault, &Params::default(), ChosenBy::Seed).is_ok()
     }
 
@@ -225,18 +234,10 @@ impl ScheduleContext<'_> {
     fn any_faults(&mut self, target: Option<&Target>) -> Vec<Line> {
         let mut lines = Vec::new();
         for &fault in FAULTS {
-            let targets = self.targets(fault);
             // Filter out impossible faults here. Otherwise each would fall back to its neighbour in the rotation, which would
             // then be chosen twice as often.
-            let is_allowed = self.suits_any_script(fault);
-            let fits = match target {
-                Some(target) => {
-                    targets.contains(&Target::One) && fault.parse_target(&target.to_string()).is_ok()
-                }
-                None => !targets.is_empty(),
-            };
-            if fits && is_allowed {
-                let target = target.cloned().unwrap_or_else(|| self.pick(&targets));
+            if self.can_be_any(fault, target) {
+                let target = target.cloned().unwrap_or_else(|| self.pick(&self.targets(fault)));
                 lines.push(Line::Inject(Injection { fault, params: Params::default(), target }, Vec::new()));
             }
         }
@@ -245,7 +246,7 @@ impl ScheduleContext<'_> {
 
     /// Adapts a script to a system that does not report its leader: targets such as `leader` become random nodes, and waits for
     /// Raft events become fixed waits. A scenario that the user has named is refused instead, if it targets the leader.
-    fn adapt_to_unknown_leader(&self, script: &mut Script, chosen: ChosenBy) -> Result<()> {
+    pub(super) fn adapt_to_unknown_leader(&self, script: &mut Script, chosen: ChosenBy) -> Result<()> {
         for target in script.targets_mut().into_iter().filter(|target| target.needs_leader()) {
             if chosen == ChosenBy::Name {
                 return Err(Error::usage(format!(

@@ -8,12 +8,14 @@ use systems::program::Program;
 use super::consent::Admitted;
 use super::{Calibration, FaultSource, Plan, Planner, Trial};
 use crate::error::Result;
-use crate::spec::RunSpec;
+use crate::search::{self, Search};
+use crate::spec::{RunKind, RunSpec, Searching, scenario};
 
 /// Draws a plan for a machine that supports all faults.
 fn plan(options: &str, seed: u64) -> Result<Plan> {
-    let spec = RunSpec::from_words(&format!("--speed 1 {options}"))?;
-    Planner::with_support(&Admitted::spec(spec, false)?, false, |_, _| Ok(()))?.plan(seed)
+    let spec = RunSpec::from_words(options)?;
+    let kind = spec.kind(Searching::Never)?;
+    search::planner(&Admitted::spec(spec, false)?, &kind, |_, _| Ok(()))?.plan(seed)
 }
 
 fn faults(plan: &Plan) -> Vec<&str> {
@@ -34,10 +36,40 @@ fn the_clients_do_not_depend_on_the_source_of_the_faults() {
         let plan = plan(&format!("--nodes 3 {options}"), 1).expect(options);
         (plan.concurrency, plan.rate, plan.operation_timeout_ms, plan.short_timeout_ms)
     };
-    for options in
-        ["--scenario all", "--scenario leading+kill", "--scenario leader-cut-off", "--scenario overlapping"]
-    {
+    for options in ["", "--scenario leading+kill", "--scenario leader-cut-off"] {
         assert_eq!(clients(options), clients("--faults kill"), "{options}");
+    }
+}
+
+#[test]
+fn a_plain_run_is_the_tour_without_what_is_impossible() {
+    let all = ["leader-returns", "follower-returns", "kill", "pause", "clock-skew"];
+    for (options, parts) in [
+        ("", &all[..]),
+        ("--rate 100 --workload set", &all),
+        ("--system quorum", &all),
+        ("--nodes 2", &all),
+        ("--nodes 1", &all[2..]),
+        ("--reads lease", &all[..4]),
+    ] {
+        let plan = plan(options, 1).expect(options);
+        assert_eq!(Vec::from_iter(plan.schedule.0.iter().map(|script| &*script.name)), parts, "{options}");
+        assert!(all.iter().all(|part| parts.contains(part) || plan.left_out.to_text().contains(part)));
+        assert!(plan.duration().as_secs() <= 35, "{options}");
+    }
+}
+
+#[test]
+fn a_search_in_real_time_has_short_timeouts_unless_the_user_sets_one() {
+    for (options, election_ms) in
+        [("real-time", 500), ("real-time --heartbeat 200ms", 1000), ("stepped", 1000)]
+    {
+        let spec = RunSpec::from_words(&format!("--scenario leading+kill --mode {options}")).expect(options);
+        let spec = Admitted::spec(spec, false).expect("raft-kv");
+        let search =
+            search::planner(&spec, &RunKind::Search, |_, _| Ok(())).and_then(Search::new).expect(options);
+        let plan = search.plan_batch(&search.first_batches(1, 1)[0], 1).expect(options);
+        assert_eq!(plan.settings.election_ms, election_ms, "{options}");
     }
 }
 
@@ -57,11 +89,11 @@ fn workloads_that_cannot_share_a_run_are_refused() {
 #[test]
 fn a_preference_that_is_not_possible_is_left_out_and_named() {
     let stepped =
-        plan("--scenario late-responses-to-old-leader --mode stepped", 1).expect("nobody gave --tcp");
+        plan("--scenario ../docs/finds/etcd-stale-read.toml --mode stepped", 1).expect("nobody gave --tcp");
     assert!(stepped.tcp.is_default() && stepped.left_out.to_text().contains("tcp."));
     assert_eq!(stepped.rate, 80);
-    let slow =
-        plan("--scenario leader-disk-hangs --heartbeat 200ms", 1).expect("nobody gave --election-timeout");
+    let slow = plan("--scenario ../docs/finds/etcd-revoked-lease.toml --heartbeat 200ms", 1)
+        .expect("nobody gave --election-timeout");
     assert_eq!(slow.settings.election_ms, 1000);
 }
 
@@ -71,16 +103,17 @@ fn a_search_keeps_within_its_calibration_and_gives_a_seed_and_its_visits_the_sam
     let spec = RunSpec::from_words("--scenario all-crash,leader-cut-off,rounds,installing+kill")
         .expect("valid options");
     for refused in Trial::ALL {
-        let speed_max = rng.random_range(1..=4);
         let obstacles = Trial::ALL.map(|trial| (trial, (trial == refused).then(|| "it fails".to_owned())));
-        let calibration = Calibration { speed_max: Some(speed_max), obstacles: obstacles.into() };
+        let calibration = Calibration { obstacles: obstacles.into() };
         let first = rng.random_range(0..u64::MAX / 2);
         let mut seeds = Vec::from_iter(first..first + 16);
         let [one, other] = [(); 2].map(|()| {
             let admitted = Admitted::spec(spec.clone(), false).expect("raft-kv");
-            let mut search = Planner::with_support(&admitted, true, |_, _| Ok(())).expect("valid options");
-            search.calibrate(calibration.clone()).expect("valid options");
-            let batches = search.first_batches(seeds.len(), first).expect("a search");
+            let mut planner =
+                search::planner(&admitted, &RunKind::Search, |_, _| Ok(())).expect("valid options");
+            planner.calibrate(calibration.clone()).expect("valid options");
+            let search = Search::new(planner).expect("a search");
+            let batches = search.first_batches(seeds.len(), first);
             seeds.shuffle(rng);
             let mut plans = Vec::from_iter(seeds.iter().map(|&seed| Plan {
                 date: 0,
@@ -92,7 +125,7 @@ fn a_search_keeps_within_its_calibration_and_gives_a_seed_and_its_visits_the_sam
         assert_eq!(one, other);
         assert_eq!(one.iter().any(|plan| plan.stepped), refused != Trial::Stepping);
         for plan in one {
-            assert!(plan.speed() <= speed_max && Some(plan.nodes) != refused.nodes());
+            assert_ne!(Some(plan.nodes), refused.nodes());
             assert!(plan.calibration == calibration && plan.left_out.to_text().contains("it fails"));
         }
     }
@@ -102,9 +135,10 @@ fn a_search_keeps_within_its_calibration_and_gives_a_seed_and_its_visits_the_sam
 fn a_search_draws_only_the_options_that_the_user_has_left_open() {
     let spec = RunSpec::from_words("--scenario leading+kill,following+pause --rate 7")
         .and_then(|spec| Admitted::spec(spec, false));
-    let search =
-        Planner::with_support(&spec.expect("valid options"), true, |_, _| Ok(())).expect("valid options");
-    let batches = search.first_batches(20, 1).expect("a search");
+    let search = search::planner(&spec.expect("valid options"), &RunKind::Search, |_, _| Ok(()))
+        .and_then(Search::new)
+        .expect("valid options");
+    let batches = search.first_batches(20, 1);
     let plans = Vec::from_iter(
         batches.iter().zip(0..).map(|(batch, seed)| search.plan_batch(batch, seed).expect("a plan")),
     );
@@ -114,7 +148,7 @@ fn a_search_draws_only_the_options_that_the_user_has_left_open() {
 
 #[test]
 fn every_source_gives_plans_that_depend_only_on_the_seed_and_can_be_read_back() {
-    for options in ["", "--faults all", "--scenario all", "--scenario paired+kill"] {
+    for options in ["", "--faults all", "--faults kill,pause", "--scenario paired+kill"] {
         for seed in 0..10 {
             let drawn = plan(options, seed).expect(options);
             let text = serde_json::to_string(&drawn).expect("plain data");
@@ -200,7 +234,7 @@ fn plan_of_etcd(options: &str, [first, other]: [&str; 2]) -> Result<Plan> {
         ..Plan::default()
     };
     let spec = RunSpec::from_words(options)?;
-    let source = FaultSource::of(&spec, programs.system(), false)?;
+    let source = FaultSource::Named(scenario::select(spec.scenario.as_deref().expect("a scenario"))?);
     Planner::with_programs(&Admitted::for_test(programs), &spec, source)?.plan(1)
 }
 
@@ -225,11 +259,4 @@ fn a_scenario_needs_all_its_changes_of_version_and_shows_both_programs() {
     let plan = plan_of_etcd("--scenario rolling-downgrade", ["3.5.16", "3.5.30"]).expect("one minor version");
     assert_eq!(plan.expectations.faults[0].times, 6);
     assert!(plan.commands().concat().contains("after a change of version"));
-}
-
-#[test]
-fn locks_are_not_restored() {
-    let message =
-        plan_of_etcd("--faults lose-majority --workload lock", ["3.5.30"; 2]).expect_err("refused").message;
-    assert!(message.contains("contains locks"), "{message}");
 }

@@ -25,7 +25,7 @@ const PROCESSES_MAX: u32 = 10_000;
 /// Maximum rate of operations per second. No cluster can serve a higher rate.
 pub(crate) const RATE_MAX: u32 = 1_000_000;
 /// Maximum duration of a stage of the run: one day.
-const PHASE_MAX_S: u64 = 86_400;
+const STAGE_MAX_S: u64 = 86_400;
 /// Limits of the TCP parameters. The kernel limits each retransmission timeout to 120 s and each name to 15 bytes.
 const TCP_RTO_MIN_MAX_MS: u64 = 60_000;
 const TCP_WINDOW_MAX: u64 = 5000;
@@ -123,17 +123,11 @@ impl Plan {
             )));
         }
         self.settings.parameters.check(self.system(), self.nodes)?;
-        if self.speed() > 1
-            && let Some(reason) = self.needs_real_time()
-        {
-            return Err(Error::usage(format!("--speed: {reason}")).help("remove --speed"));
-        }
         let time_within = |option: &str, ms: u64, max_ms: u64| {
             let too_long = |_| Error::usage(format!("{option} must be 1ms to {}", Span::<false>(max_ms)));
             within(option, ms, max_ms).map_err(too_long)
         };
         within("--concurrency", self.concurrency.into(), PROCESSES_MAX.into())?;
-        within("--speed", self.speed().into(), nemesis::clock::SPEED_MAX.into())?;
         within("--rate", self.rate.into(), RATE_MAX.into())?;
         time_within("--operation-timeout", self.operation_timeout_ms, TIMEOUT_MAX_MS)?;
         time_within("--operation-timeout", self.short_timeout_ms.unwrap_or(1), TIMEOUT_MAX_MS)?;
@@ -158,40 +152,30 @@ impl Plan {
             ("--recovery-limit", self.recovery_limit_ms.max(self.expectations.recovery_limit_ms)),
             ("--unavailable-max", self.expectations.unavailable_max_ms.unwrap_or(1)),
         ] {
-            time_within(option, ms, PHASE_MAX_S * 1000)?;
+            time_within(option, ms, STAGE_MAX_S * 1000)?;
         }
         if let Consistency::StaleWithinMs(bound_ms) = self.expectations.consistency
-            && bound_ms > PHASE_MAX_S * 1000
+            && bound_ms > STAGE_MAX_S * 1000
         {
             let message =
-                format!("--consistency stale-ms={bound_ms}: the maximum is {} ms", PHASE_MAX_S * 1000);
+                format!("--consistency stale-ms={bound_ms}: the maximum is {} ms", STAGE_MAX_S * 1000);
             return Err(Error::usage(message));
         }
         Ok(())
     }
 
-    /// Why this plan cannot use accelerated clocks: they would make a check wrong, or more lenient than the user has asked for.
-    pub(super) fn needs_real_time(&self) -> Option<&'static str> {
-        if self.workloads().into_iter().any(Workload::has_leases) {
-            Some("the clients of this workload renew leases in real time")
-        } else if let Consistency::StaleWithinMs(_) = self.expectations.consistency {
-            Some("the age of a read is measured in real time")
-        } else {
-            self.expectations.unavailable_max_ms.and(Some("--unavailable-max is a limit in real time"))
-        }
+    /// Whether the run checks a promise about time: a lease, the age of a read, or a stated outage limit.
+    pub(super) fn checks_durations(&self) -> bool {
+        self.workloads().into_iter().any(Workload::has_leases)
+            || matches!(self.expectations.consistency, Consistency::StaleWithinMs(_))
+            || self.expectations.unavailable_max_ms.is_some()
     }
 
     /// Returns those operations of the workload that the clients of the system support. Fails
     /// if the system does not support the settings or the workload.
     pub(super) fn supported_operations(&self) -> Result<Vec<OpKind>> {
         let system = self.system();
-        refuse_unused(
-            "in a stepped run",
-            &[
-                ("--tcp", self.stepped && !self.tcp.is_default()),
-                ("--speed", self.stepped && self.speed() > 1),
-            ],
-        )?;
+        refuse_unused("in a stepped run", &[("--tcp", self.stepped && !self.tcp.is_default())])?;
         raft_kv_rules(self.settings.bug.as_deref())?;
         system.check(self.nodes, self.program.as_ref(), &self.settings)?;
         let mut kinds = Vec::new();
@@ -271,7 +255,7 @@ impl Plan {
             ("it needs a stepped run", "add --mode stepped")
         } else if !system.shows_leader {
             ("the system does not show its leader", "add `library` or a [leader] section to its description")
-        } else if !self.main_workload().is_plain() || has_sessions || self.needs_real_time().is_some() {
+        } else if !self.main_workload().is_plain() || has_sessions || self.checks_durations() {
             ("the promises of this workload rely on clocks", "choose --workload register")
         } else {
             return Ok(());
@@ -343,7 +327,6 @@ impl Plan {
 
 /// Checks each line of a script for this cluster.
 pub(super) fn check_script(script: &Script, topology: &Topology) -> Result<()> {
-    let nodes = topology.all().len() as u16;
     if let Some(step) = script.step_command_without_hold() {
         return Err(
             Error::usage(format!("`{step}`: no `hold` is in force")).help("write `hold all` before it")
@@ -355,6 +338,12 @@ pub(super) fn check_script(script: &Script, topology: &Topology) -> Result<()> {
             "`kill:before=boot` must be the first line of the first scenario, and name one node, such as n3",
         ));
     }
+    check_targets(script, topology)
+}
+
+/// Checks that the cluster has the nodes that a script needs.
+pub(super) fn check_targets(script: &Script, topology: &Topology) -> Result<()> {
+    let nodes = topology.all().len() as u16;
     if script.late_founder().is_some() && topology.members().len() < 3 {
         return Err(
             Error::usage("`kill:before=boot`: the other nodes must be a majority").help("raise --nodes")

@@ -5,10 +5,10 @@ use serde_json::{Value as Json, json};
 
 use crate::plan::Plan;
 use crate::results::judgement::Judgement;
-use crate::results::signature::signatures;
+use crate::results::symptom::symptoms;
 
 /// The version of the format of the JSON object.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 
 /// The run of a judgement, for the JSON object.
 pub(crate) struct JudgedRun<'a> {
@@ -51,7 +51,7 @@ pub(crate) fn object(judgement: &Judgement, run: Option<&JudgedRun<'_>>) -> Json
         "counters": judgement.counters,
         "not_checked": checkers::finding::not_checked(&judgement.findings),
         "exceptions": checkers::finding::exceptions(&judgement.findings),
-        "problems": signatures(&judgement.findings).into_iter().map(|(signature, _)| signature).collect::<Vec<_>>(),
+        "symptoms": symptoms(&judgement.findings).into_iter().map(|(symptom, _)| symptom).collect::<Vec<_>>(),
         "findings": judgement.findings.iter().map(finding).collect::<Vec<_>>(),
     })
 }

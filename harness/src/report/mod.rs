@@ -22,13 +22,6 @@ pub(crate) use terminal::{NextSteps, outcome};
 pub(crate) const WITHOUT_LOGS: &str = "none came with this history, so leaders, terms and the rules of Raft are not checked; \
                                        `replay` runs its plan again, with logs";
 
-/// Explains why the times in a report differ from those in the files of its run.
-pub(crate) fn fast_clocks(speed: u32) -> String {
-    format!(
-        "Times are on the clocks of the nodes, which ran {speed}× faster after the boot. The history, the traces and quoted texts have real times."
-    )
-}
-
 /// Indented lines, of which the first begins with a label. The label is padded to `width` columns.
 pub(crate) fn labelled(label: &str, width: usize, lines: &[String]) -> String {
     let labels = std::iter::once(label).chain(std::iter::repeat(""));

@@ -9,7 +9,7 @@ use checkers::{Diagnosis, Finding, NotChecked, Verdict};
 
 use crate::os::wrap;
 use crate::results::judgement::Judgement;
-use crate::results::signature::signatures;
+use crate::results::symptom::symptoms;
 use crate::spec::left_out::LeftOut;
 
 /// Width of the label at the beginning of a line, in columns.
@@ -69,12 +69,6 @@ pub(crate) fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) ->
     if let Some(excused) = excused(&judgement.findings) {
         line(&mut text, "ignored", &excused);
     }
-    // A valid run can have lost updates, which the user must see.
-    let is_restoration =
-        |finding: &&Finding| finding.checker == "restoration" && judgement.verdict == Verdict::Valid;
-    if let Some(finding) = judgement.findings.iter().find(is_restoration) {
-        line(&mut text, "backup", &finding.summary);
-    }
     if let Some(reported) = &judgement.reported {
         line(&mut text, "Jepsen", &format!("{reported} (results.edn)"));
     }
@@ -97,19 +91,19 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
     }
     match judgement.verdict {
         _ if !judgement.failures.is_empty() => {
-            for (signature, first) in
-                signatures(&judgement.findings).iter().filter(|(signature, _)| !signature.is_of_system())
+            for (symptom, first) in
+                symptoms(&judgement.findings).iter().filter(|(symptom, _)| !symptom.is_of_system())
             {
-                line(text, "also", &format!("{}: {first}", signature.checker));
+                line(text, "also", &format!("{}: {first}", symptom.checker));
             }
         }
         Verdict::Unknown if judgement.shortage().is_some() || next.is_interrupted => {
             line(text, "UNKNOWN", judgement.shortage().unwrap_or("interrupted; no violation so far"));
             // That explains most other doubts.
-            for (signature, first) in
-                signatures(&judgement.findings).iter().filter(|(signature, _)| signature.always_counts())
+            for (symptom, first) in
+                symptoms(&judgement.findings).iter().filter(|(symptom, _)| symptom.always_counts())
             {
-                line(text, "also", &format!("{first} ({})", signature.checker));
+                line(text, "also", &format!("{first} ({})", symptom.checker));
             }
         }
         Verdict::Invalid | Verdict::Unknown => {
@@ -281,7 +275,6 @@ fn run_summary(judgement: &Judgement) -> String {
     if summary.terms == 0 && summary.leader_changes > 0 {
         text += &format!(" · {}", count(summary.leader_changes as usize, "leader change"));
     }
-    text.extend(summary.speed.map(|speed| format!(" · times are on clocks {speed}× faster")));
     text
 }
 

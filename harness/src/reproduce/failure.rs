@@ -13,12 +13,12 @@ use systems::program::sha256_of;
 
 use super::scenario::Candidate;
 use crate::error::{Error, Result};
-use crate::failures::{FaultNames, Key, Occurrence, SavedViolation};
+use crate::failures::{FaultNames, Occurrence, SavedSymptom, SavedViolation};
 use crate::plan::Plan;
 use crate::results::findings::read_findings;
 use crate::results::record::Record;
 use crate::results::run_dir::{RunDir, date};
-use crate::results::signature::{Signature, SignatureKind, Symptom, failures, stories, system_of};
+use crate::results::symptom::{ObservedSymptom, Symptom, SymptomKind, failures, stories, system_of};
 
 /// How many times a replay in real time repeats the script that failed. One execution hits a narrow timing window only
 /// occasionally.
@@ -29,12 +29,12 @@ const REPETITIONS: usize = 8;
 pub(crate) struct RunFailure {
     pub occurrence: Occurrence,
     /// Its first violation, as the checker has reported it.
-    pub signature: Signature,
+    pub symptom: Symptom,
     /// The recorded plan, adjusted to make this failure more likely.
     pub plan: Plan,
     /// The index of the last injection that began before the failure was proven.
     pub injection: Option<usize>,
-    /// How long its run had lasted when it was proven, on the clocks of the nodes.
+    /// How long its run had lasted when it was proven.
     pub shown_ms: Option<u64>,
     /// Whether its run stopped early at a violation of linearizability. The runs that shrink it then do so too, which saves
     /// time.
@@ -42,22 +42,23 @@ pub(crate) struct RunFailure {
 }
 
 impl RunFailure {
-    /// Returns the failures of a run, one for each group of related signatures. It omits noise, and the signatures for which
+    /// Returns the failures of a run, one for each group of related symptoms. It omits noise, and the symptoms for which
     /// `counts` does not hold.
     pub(crate) fn all(
         run: &RunDir,
         findings: &[Finding],
-        counts: &dyn Fn(&Signature) -> bool,
+        counts: &dyn Fn(&Symptom) -> bool,
     ) -> Result<Vec<Self>> {
-        if !failures(findings).iter().flatten().any(|symptom| counts(&symptom.signature)) {
+        if !failures(findings).iter().flatten().any(|observed| counts(&observed.symptom)) {
             return Ok(Vec::new());
         }
         Self::in_record(&Record::of_run(run)?, findings, counts)
     }
 
-    /// Returns the failure of a run that consists of the violation or unexpected exit with a key like this.
-    pub(crate) fn find(run: &RunDir, key: &Key) -> Result<Option<Self>> {
-        let counts = |signature: &Signature| signature.is_of_system() && key.is_like(&Key::of(signature, ""));
+    /// Returns the failure of a run that consists of the violation or unexpected exit with a symptom like `sought`.
+    pub(crate) fn find(run: &RunDir, sought: &SavedSymptom) -> Result<Option<Self>> {
+        let counts =
+            |symptom: &Symptom| symptom.is_of_system() && sought.is_like(&SavedSymptom::of(symptom, ""));
         Ok(Self::all(run, &read_findings(run.path())?.findings, &counts)?.into_iter().next())
     }
 
@@ -65,7 +66,7 @@ impl RunFailure {
     pub(crate) fn in_record(
         record: &Record,
         findings: &[Finding],
-        counts: &dyn Fn(&Signature) -> bool,
+        counts: &dyn Fn(&Symptom) -> bool,
     ) -> Result<Vec<Self>> {
         let (recorded, evidence) = (record.plan_to_run()?, &record.evidence);
         let stories = stories(evidence, findings);
@@ -73,8 +74,8 @@ impl RunFailure {
         let is_incomplete = doubts.any(|doubt| doubt.reason == UnknownReason::Incomplete);
         let mut all = Vec::new();
         for mut symptoms in failures(findings) {
-            symptoms.retain(|symptom| counts(&symptom.signature));
-            let Some(Symptom { signature, period, .. }) = symptoms.first().cloned() else { continue };
+            symptoms.retain(|observed| counts(&observed.symptom));
+            let Some(ObservedSymptom { symptom, period, .. }) = symptoms.first().cloned() else { continue };
             let violations = violations(symptoms, evidence, &stories);
 
             // A symptom begins at `onset`, and the history proves it at `proof`, which may be much later, as for a lost write.
@@ -93,12 +94,12 @@ impl RunFailure {
             let plan = targeted(recorded, evidence, injection);
             let place = record.path.to_string_lossy();
             all.push(Self {
-                occurrence: occurrence(&plan, &place, violations, faults, signature.is_assertion()),
+                occurrence: occurrence(&plan, &place, violations, faults, symptom.is_assertion()),
                 injection,
                 shown_ms: period.map(|_| proof.div_ceil(1_000_000)),
-                ends_early: is_incomplete && signature.checker == LINEARIZABLE.name,
+                ends_early: is_incomplete && symptom.checker == LINEARIZABLE.name,
                 plan,
-                signature,
+                symptom,
             });
         }
         Ok(all)
@@ -113,15 +114,15 @@ pub(crate) fn of_error(error: &Error, plan: &Plan) -> Vec<Occurrence> {
     if let Some(record) = &record {
         has_booted = record.evidence.history.stage_start(RunStage::Drive).is_some();
         let findings = read_findings(&record.path).map(|found| found.findings).unwrap_or_default();
-        let exits = RunFailure::in_record(record, &findings, &Signature::is_of_system);
+        let exits = RunFailure::in_record(record, &findings, &Symptom::is_of_system);
         all.extend(exits.into_iter().flatten().map(|failure| failure.occurrence));
     }
     // If a node has exited, its message says why the boot has failed.
     if has_booted || all.is_empty() {
-        let key = Key::of_error(error, has_booted);
+        let symptom = SavedSymptom::of_error(error, has_booted);
         let violation = SavedViolation {
-            title: format!("{} ({})", key.title(), key.message),
-            key,
+            title: format!("{} ({})", symptom.title(), symptom.message),
+            symptom,
             is_doubt: true,
             is_named_by_message: true,
             ..SavedViolation::default()
@@ -152,7 +153,7 @@ fn occurrence(
     is_assertion: bool,
 ) -> Occurrence {
     Occurrence {
-        id: sha256_of(format!("{place} {}", violations[0].key).as_bytes())[..16].to_owned(),
+        id: sha256_of(format!("{place} {}", violations[0].symptom).as_bytes())[..16].to_owned(),
         system: system_of(plan),
         night: date(SystemTime::now()),
         seed: plan.seed,
@@ -163,30 +164,29 @@ fn occurrence(
     }
 }
 
-/// Returns one violation for each key among some symptoms.
+/// Returns one violation for each distinct kind and message.
 fn violations(
-    symptoms: Vec<Symptom>,
+    symptoms: Vec<ObservedSymptom>,
     evidence: &Evidence,
-    stories: &BTreeMap<Signature, Vec<String>>,
+    stories: &BTreeMap<Symptom, Vec<String>>,
 ) -> Vec<SavedViolation> {
     let mut violations = Vec::<SavedViolation>::new();
-    for Symptom { signature, text, nodes, period } in symptoms {
-        let key = Key::of(&signature, &text);
+    for ObservedSymptom { symptom, text, nodes, period } in symptoms {
+        let saved = SavedSymptom::of(&symptom, &text);
         let faults = faults_before(evidence, period.map_or(Time::MAX, |(_, proof)| proof));
         // Two checkers can report one kind. A rule must match the earlier report too.
-        if let Some(known) = violations.iter_mut().find(|known| known.key == key) {
+        if let Some(known) = violations.iter_mut().find(|known| known.symptom == saved) {
             known.faults = &known.faults & &faults;
             continue;
         }
         violations.push(SavedViolation {
-            key,
-            is_doubt: signature.verdict() == Verdict::Unknown,
-            is_named_by_message: is_named_by_message(&signature, evidence),
+            symptom: saved,
+            is_doubt: symptom.verdict() == Verdict::Unknown,
+            is_named_by_message: is_named_by_message(&symptom, evidence),
             faults,
-            title: signature.phrase(),
-            like: None,
+            title: symptom.phrase(),
             summary: text,
-            story: stories.get(&signature).cloned().unwrap_or_default(),
+            story: stories.get(&symptom).cloned().unwrap_or_default(),
             nodes,
         });
     }
@@ -194,15 +194,13 @@ fn violations(
 }
 
 /// Whether it is a doubt, a crash with a message, or the outage after an exit, which is reported by itself. A node that dies
-/// silently has only its exit status in the key, and any segmentation fault has the same.
-fn is_named_by_message(signature: &Signature, evidence: &Evidence) -> bool {
-    let SignatureKind::Violation(kind) = signature.kind else { return true };
+/// silently has only its exit status in the symptom, and any segmentation fault has the same.
+fn is_named_by_message(symptom: &Symptom, evidence: &Evidence) -> bool {
+    let SymptomKind::Violation(kind) = symptom.kind else { return true };
     let is_silent = evidence.history.incidents().iter().any(|(_, event)| {
-        matches!(event, Event::UnexpectedExit { status: end, .. } | Event::ChildCrash { text: end, .. } if *end == signature.identity)
+        matches!(event, Event::UnexpectedExit { status: end, .. } | Event::ChildCrash { text: end, .. } if *end == symptom.identity)
     });
-    (signature.checker == "crashes" || kind.is_lack_of_progress())
-        && !signature.identity.is_empty()
-        && !is_silent
+    (symptom.checker == "crashes" || kind.is_lack_of_progress()) && !symptom.identity.is_empty() && !is_silent
 }
 
 /// Returns the faults whose receipts prove that they took effect by this time.

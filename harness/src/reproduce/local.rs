@@ -20,7 +20,7 @@ use crate::error::{Error, Result};
 use crate::failures::Occurrence;
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, Planner};
-use crate::results::signature::system_of;
+use crate::results::symptom::system_of;
 use crate::spec::RunSpec;
 
 const HELP: &str =
@@ -204,7 +204,7 @@ pub(crate) fn programs_for(
     spec.cluster.system().map_err(|error| error.help(HELP))?;
     // Naming the programs is consent to start them, unless the file adds one.
     let is_allowed = allows_programs || spec == given;
-    let programs = Planner::new(&Admitted::spec(spec, is_allowed)?, false)?.base;
+    let programs = Planner::faultless(&Admitted::spec(spec, is_allowed)?)?.base;
     if programs.described.is_none() && named.system.is_none() && system_of(&programs) != occurrence.system {
         return Err(Error::usage(format!("the file does not say where {} is described", occurrence.system))
             .help(HELP));

@@ -13,12 +13,15 @@ use history_import::CheckOptions;
 
 use super::failure::RunFailure;
 use crate::error::{Error, Result};
-use crate::failures::{Key, Occurrence, Regression, SavedViolation, is_toml};
-use crate::os::record::read_text;
+use crate::failures::{Occurrence, Regression, SavedSymptom, SavedViolation, is_toml};
+use crate::os::record::{Versioned, read_text};
 use crate::results::findings::{example_of, read_findings};
 use crate::results::record::{Record, locate};
 use crate::results::run_dir::RunDir;
-use crate::results::signature::Signature;
+use crate::results::symptom::Symptom;
+
+/// The version of the format of an occurrence's file.
+const FORMAT: u32 = 1;
 
 /// The file of an occurrence, in an example and beside a shrunk scenario.
 pub(crate) const FILE: &str = "failure.toml";
@@ -48,11 +51,10 @@ impl Named {
             None => record.judge(Budget::default()).findings,
         };
         let meant = example_of(path);
-        let counts = |signature: &Signature| meant.as_ref().is_none_or(|meant| meant == signature);
+        let counts = |symptom: &Symptom| meant.as_ref().is_none_or(|meant| meant == symptom);
         let mut failures = RunFailure::in_record(&record, &findings, &counts)?;
         // Among violations, a failed `assert` of a scenario comes last, because it cannot be shrunk.
-        failures
-            .sort_by_key(|failure| (failure.occurrence.lead().is_doubt, failure.signature.is_assertion()));
+        failures.sort_by_key(|failure| (failure.occurrence.lead().is_doubt, failure.symptom.is_assertion()));
         Ok(Self { record: Some(record), failures, stored })
     }
 
@@ -65,14 +67,20 @@ impl Named {
 /// Reads the file of an occurrence, or a regression file as the occurrence that it has closed.
 pub(crate) fn read(path: &Path) -> Result<Occurrence> {
     let text = read_text(&path.with_file_name(""), path)?;
-    let occurrence: Occurrence = toml::from_str(&text).map_err(|error| {
+    let damaged = |error: toml::de::Error| {
         Error::usage(format!("{}: not the file of a failure: {}", path.display(), error.message()))
-    })?;
+    };
+    let occurrence: Occurrence = toml::from_str(&text).map_err(damaged)?;
     if !occurrence.violations.is_empty() {
+        toml::from_str::<Versioned>(&text).map_err(damaged)?.require(FORMAT, path)?;
         return Ok(occurrence);
     }
     let Regression { system, violations, closed, reproduction, .. } = Regression::read(path)?;
-    let violation = |key: Key| SavedViolation { title: key.to_string(), key, ..SavedViolation::default() };
+    let violation = |symptom: SavedSymptom| SavedViolation {
+        title: symptom.to_string(),
+        symptom,
+        ..SavedViolation::default()
+    };
     let violations = Vec::from_iter(violations.into_iter().map(violation));
     if violations.is_empty() {
         return Err(no_failure(path).help("`harness test --scenario` runs its scenario"));
@@ -85,7 +93,9 @@ pub(crate) fn write(path: &Path, occurrence: &Occurrence) -> Result<()> {
     let text = toml::to_string(&Occurrence { run: None, ..occurrence.clone() }).map_err(Error::harness)?;
     crate::os::write(
         path,
-        &format!("# A failure that harness has found. `harness replay FILE` runs its scenario.\n{text}"),
+        &format!(
+            "# A failure that harness has found. `harness replay FILE` runs its scenario.\nformat = {FORMAT}\n{text}"
+        ),
     )
 }
 

@@ -16,10 +16,10 @@ use serde::{Deserialize, Serialize};
 
 use super::failure::{faults_before, has_ordinal, of_error};
 use crate::error::Result;
-use crate::failures::{FaultNames, Key, Occurrence, Rate};
+use crate::failures::{FaultNames, Occurrence, Rate, SavedSymptom};
 use crate::plan::Plan;
 use crate::results::evidence::read_evidence;
-use crate::results::signature::signatures;
+use crate::results::symptom::symptoms;
 use crate::run::child::RunResult;
 use crate::spec::Mode;
 
@@ -31,7 +31,7 @@ const NEIGHBOURS: [i64; 7] = [0, 1, -1, 2, -2, 3, -3];
 /// What a replay looks for.
 #[derive(Default)]
 pub(crate) struct Sought {
-    pub keys: BTreeSet<Key>,
+    pub symptoms: BTreeSet<SavedSymptom>,
     /// The faults that must take effect.
     pub faults: FaultNames,
 }
@@ -70,13 +70,13 @@ impl Replay {
 }
 
 impl Sought {
-    /// Looks for these keys in a plan that was made from a scenario, whose expectations name the required faults.
-    pub(crate) fn in_scenario(keys: BTreeSet<Key>, plan: &Plan) -> Self {
-        Self { keys, faults: plan.expectations.faults.iter().map(|fault| fault.name.clone()).collect() }
+    /// Looks for these symptoms in a plan that was made from a scenario, whose expectations name the required faults.
+    pub(crate) fn in_scenario(symptoms: BTreeSet<SavedSymptom>, plan: &Plan) -> Self {
+        Self { symptoms, faults: plan.expectations.faults.iter().map(|fault| fault.name.clone()).collect() }
     }
 
-    pub(crate) fn has(&self, key: &Key) -> bool {
-        self.keys.iter().any(|own| own.is_like(key))
+    pub(crate) fn has(&self, symptom: &SavedSymptom) -> bool {
+        self.symptoms.iter().any(|own| own.is_like(symptom))
     }
 
     /// Judges a run of this plan.
@@ -84,7 +84,10 @@ impl Sought {
         let outcome = match ran {
             Ok(ran) => self.outcome(ran).unwrap_or_else(|error| ReplayOutcome::Inconclusive(error.message)),
             Err(error)
-                if of_error(error, plan).iter().flat_map(Occurrence::keys).any(|key| self.has(&key)) =>
+                if of_error(error, plan)
+                    .iter()
+                    .flat_map(Occurrence::symptoms)
+                    .any(|symptom| self.has(&symptom)) =>
             {
                 ReplayOutcome::Recurred
             }
@@ -94,11 +97,11 @@ impl Sought {
     }
 
     fn outcome(&self, RunResult { found, run, .. }: &RunResult) -> Result<ReplayOutcome> {
-        let signatures = signatures(&found.findings);
-        if signatures.iter().any(|(signature, text)| self.has(&Key::of(signature, text))) {
+        let symptoms = symptoms(&found.findings);
+        if symptoms.iter().any(|(symptom, text)| self.has(&SavedSymptom::of(symptom, text))) {
             return Ok(ReplayOutcome::Recurred);
         }
-        if let Some((doubt, text)) = signatures.iter().find(|(signature, _)| !signature.is_of_system()) {
+        if let Some((doubt, text)) = symptoms.iter().find(|(symptom, _)| !symptom.is_of_system()) {
             return Ok(ReplayOutcome::Inconclusive(format!("{}: {text}", doubt.checker)));
         }
         let (evidence, _) = read_evidence(run)?;
@@ -115,7 +118,7 @@ impl Sought {
             .any(|own| own.invoked_at >= final_reads && own.reply().is_some());
         let mut doubts = found.findings.iter().flat_map(|finding| &finding.doubts);
         let is_judged = was_read && doubts.all(|doubt| doubt.reason == UnknownReason::UnexpectedExit);
-        Ok(match signatures.first() {
+        Ok(match symptoms.first() {
             Some((other, _)) if !is_judged => {
                 ReplayOutcome::Inconclusive(format!("another failure has ended its test: {other}"))
             }
@@ -209,11 +212,10 @@ pub(crate) fn nth_replay(plan: &Plan, nth: u32) -> Plan {
     plan
 }
 
-/// Returns the plan in real time at normal speed, if its fast or stepped clocks may have caused the failure. Fast clocks make
-/// disks and CPUs look slow to the nodes. In stepped time, a node may hang on a timer that the stepper does not see, which can
-/// only explain a lack of progress.
-pub(crate) fn in_normal_time(key: &Key, plan: &Plan) -> Option<Plan> {
-    let is_outage = key.kind.parse().is_ok_and(ViolationKind::is_lack_of_progress);
-    let is_doubtful = plan.speed() > 1 || (plan.stepped && is_outage && !plan.schedule.needs(Needs::Steps));
-    is_doubtful.then(|| plan.clone().in_mode(Mode::RealTime).at_speed(1))
+/// Returns the plan in real time, if stepping may have caused the failure. In stepped time, a node may hang
+/// on a timer that the stepper does not see, which can only explain a lack of progress.
+pub(crate) fn real_time_control(symptom: &SavedSymptom, plan: &Plan) -> Option<Plan> {
+    let is_outage = symptom.kind.parse().is_ok_and(ViolationKind::is_lack_of_progress);
+    let is_doubtful = plan.stepped && is_outage && !plan.schedule.needs(Needs::Steps);
+    is_doubtful.then(|| plan.clone().in_mode(Mode::RealTime))
 }

@@ -2,13 +2,14 @@
 
 use std::path::Path;
 
+use checkers::explain::FINDINGS_FORMAT;
 use checkers::finding::ViolationKind;
 use checkers::{Finding, NotChecked, Verdict};
 use serde::Deserialize;
 
-use super::signature::{Signature, signatures};
+use super::symptom::{Symptom, symptoms};
 use crate::error::{Error, Result};
-use crate::os::record;
+use crate::os::record::{self, Versioned};
 
 /// The findings that were saved with a failure.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -29,15 +30,17 @@ pub struct SavedFindings {
 /// Fails if `findings.json` does not exist or has an invalid format.
 pub fn read_findings(place: &Path) -> Result<SavedFindings> {
     let path = place.join("findings.json");
-    serde_json::from_str(&record::read_text(place, &path)?)
-        .map_err(|error| Error::usage(format!("{}: {error}", path.display())))
+    let text = record::read_text(place, &path)?;
+    let damaged = |error| Error::usage(format!("{}: {error}", path.display()));
+    serde_json::from_str::<Versioned>(&text).map_err(damaged)?.require(FINDINGS_FORMAT, &path)?;
+    serde_json::from_str(&text).map_err(damaged)
 }
 
 /// The file in which the example of a series names the failure that it stands for.
-pub(crate) const EXAMPLE_OF: &str = "signature.json";
+pub(crate) const EXAMPLE_OF: &str = "symptom.json";
 
-/// Returns the signature that a run stands for, if it is the example of a series.
-pub(crate) fn example_of(run: &Path) -> Option<Signature> {
+/// Returns the symptom that a run stands for, if it is the example of a series.
+pub(crate) fn example_of(run: &Path) -> Option<Symptom> {
     serde_json::from_str(&record::read_text(run, &run.join(EXAMPLE_OF)).ok()?).ok()
 }
 
@@ -52,21 +55,19 @@ impl SavedFindings {
     /// Whether something went wrong that neither an early end nor an unexercised scenario explains. Such a record is never
     /// pruned.
     pub(crate) fn has_failure(&self) -> bool {
-        signatures(&self.findings)
-            .iter()
-            .any(|(signature, _)| signature.is_of_system() || signature.always_counts())
+        symptoms(&self.findings).iter().any(|(symptom, _)| symptom.is_of_system() || symptom.always_counts())
     }
 
     /// Whether a failure could have shown: nothing but an unexercised scenario has kept the run from being judged.
     pub(crate) fn is_judged(&self) -> bool {
-        signatures(&self.findings)
+        symptoms(&self.findings)
             .iter()
-            .all(|(signature, _)| signature.is_of_system() || signature.is_not_exercised())
+            .all(|(symptom, _)| symptom.is_of_system() || symptom.is_not_exercised())
     }
 
-    /// Whether the run has a violation of one of these kinds; see [`super::signature::Signature::is_of_kind`].
+    /// Whether the run has a violation of one of these kinds; see [`super::symptom::Symptom::is_of_kind`].
     pub(crate) fn shows(&self, kinds: &[String]) -> bool {
-        signatures(&self.findings).iter().any(|(signature, _)| signature.is_of_kind(kinds))
+        symptoms(&self.findings).iter().any(|(symptom, _)| symptom.is_of_kind(kinds))
     }
 
     /// The first finding that has the verdict of the run. `None` for a valid run.

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use super::findings::example_of;
 use super::run_dir::RunDir;
-use super::signature::Signature;
+use super::symptom::Symptom;
 use crate::error::Error;
 
 /// The result of the checkers for a run.
@@ -62,10 +62,10 @@ impl Judgement {
 
     /// If the run is an example of a series, shows the symptom that it stands for.
     pub(crate) fn show_example(&mut self, run: &RunDir, evidence: &Evidence) {
-        let Some(signature) = example_of(run.path()) else { return };
+        let Some(meant) = example_of(run.path()) else { return };
         let mut symptoms = self.failures.iter().flatten();
         self.shown = symptoms
-            .position(|symptom| Signature::of(&symptom.finding, symptom.violation()) == signature)
+            .position(|found| Symptom::of(&found.finding, found.violation()) == meant)
             .unwrap_or(self.shown);
         self.picture = self.diagnosis().and_then(|shown| picture::draw(evidence, &shown.finding));
     }

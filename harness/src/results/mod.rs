@@ -8,5 +8,5 @@ pub(crate) mod judgement;
 pub(crate) mod record;
 pub(crate) mod recorded;
 pub mod run_dir;
-pub(crate) mod signature;
 pub mod steps;
+pub(crate) mod symptom;

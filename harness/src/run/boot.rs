@@ -49,8 +49,6 @@ const USUAL_BOOT: Duration = Duration::from_secs(3);
 /// excerpts of the nodes' logs.
 pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> Result<()> {
     check_client_port(cluster)?;
-    // A first start computes and writes a lot, often under a timeout, which fast clocks would shorten.
-    cluster.set_speed(1)?;
     let probe = Probe::of(plan)?;
     let began = Instant::now();
     // The servers may need the other nodes, so they come last.
@@ -108,7 +106,7 @@ pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> 
         after: began.elapsed(),
         leader: leader(cluster),
     });
-    cluster.set_speed(plan.speed())
+    Ok(())
 }
 
 /// Lets a client of each workload prepare the system, through this node.

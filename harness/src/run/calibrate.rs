@@ -5,15 +5,20 @@
 //!
 //! - The system works, or has a limitation: it refuses to start alone, say, or never becomes idle. The result is stored.
 //! - The system fails: a node crashes, a boot hangs, or a write is lost. The caller reports that, and the next command tries again.
-//! - The command ends first. Nothing is stored.
+//! - The command ends first, or the machine is overloaded. Nothing is stored.
+//!
+//! Load never rules out a mode or a size: a trial is limited by its CPU time, and one that was starved counts
+//! as passed for this command.
 
+use std::cell::Cell;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use checkers::{UnknownReason, Verdict};
+use checkers::{UnknownReason, Verdict, overload};
 use nemesis::faults::Needs;
+use nemesis::os::resources::used_by_descendants;
 use serde::{Deserialize, Serialize};
 use systems::program::sha256_of;
 
@@ -22,15 +27,19 @@ use crate::error::{ErrorOrigin, Result};
 use crate::os::pool::cores;
 use crate::plan::consent::Admitted;
 use crate::plan::{Calibration, Plan, Planner, Trial};
-use crate::results::signature::{SignatureKind, signatures};
+use crate::results::evidence::read_plan_and_history;
+use crate::results::symptom::{SymptomKind, symptoms};
 use crate::run::event::{self, RunEvent};
 use crate::spec::faults::machine;
 
-/// Stepping is too expensive if its calibration run takes longer. Most systems need a few seconds; a JVM with frequent timers
-/// needs minutes.
-const STEPPING_MAX: Duration = Duration::from_secs(30);
+/// Stepping is too expensive if its calibration run needs more CPU time. Most systems need a few seconds; a
+/// JVM with frequent timers needs minutes.
+const STEPPING_CPU_MAX: Duration = Duration::from_secs(30);
+/// The interval at which the CPU time and the memory of a trial are measured.
+const SAMPLE_PERIOD: Duration = Duration::from_millis(250);
 
-/// A cluster under faults needs this many times the CPU of a healthy one, because nodes restart and catch up.
+/// A cluster under faults needs this many times the CPU and memory of a healthy one, because nodes
+/// restart and catch up.
 const PEAK_LOAD: f64 = 2.0;
 
 /// Performs trials, or finds their stored results.
@@ -47,18 +56,26 @@ pub(crate) struct Calibrator<'a> {
 #[derive(Default)]
 pub(crate) struct Calibrated {
     pub calibration: Calibration,
-    /// The CPUs that each node needs in a run in real time, if the speed was calibrated.
-    pub processors_per_node: Option<f64>,
+    /// The result of [`Trial::RealTime`].
+    pub demand: Demand,
     /// The trials in which the system has failed, and the errors of those without a verdict.
     pub failures: Vec<Result<RunResult>>,
+}
+
+/// What to reserve for each node of a run, including its share of the harness and the clients.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Demand {
+    /// The CPUs; `None` if they are unknown.
+    pub processors: Option<f64>,
+    /// The memory; 0 if it is unknown.
+    pub bytes: u64,
 }
 
 /// The stored result of a trial.
 #[derive(Default, Serialize, Deserialize)]
 struct TrialResult {
     obstacle: Option<String>,
-    /// The CPUs that the run has kept busy, on average.
-    processors: f64,
+    demand: Demand,
 }
 
 impl Calibrator<'_> {
@@ -79,14 +96,8 @@ impl Calibrator<'_> {
                 }
             };
             let result = self.result(trial, &plan, &mut all.failures)?;
-            if trial == Trial::Speed {
-                // CPU use is about proportional to the speed, as heartbeats and requests are. So lower the speed until the peak
-                // fits the machine.
-                let needed = PEAK_LOAD * result.processors;
-                let sustained = f64::from(plan.speed()) * (cores() as f64 / needed).min(1.0);
-                all.calibration.speed_max =
-                    Some(if result.obstacle.is_none() { (sustained as u32).max(1) } else { 1 });
-                all.processors_per_node = (needed > 0.0).then_some(needed / plan.node_ids().len() as f64);
+            if trial == Trial::RealTime {
+                all.demand = result.demand;
             }
             all.calibration.obstacles.insert(trial, result.obstacle);
         }
@@ -121,8 +132,9 @@ impl Calibrator<'_> {
         plan: &Admitted<Plan>,
         failures: &mut Vec<Result<RunResult>>,
     ) -> (TrialResult, bool) {
-        let refused = |reason: &str| TrialResult { obstacle: Some(reason.to_owned()), processors: 0.0 };
-        let unfinished = refused("its calibration run did not end in time");
+        let refused =
+            |reason: &str| TrialResult { obstacle: Some(reason.to_owned()), ..TrialResult::default() };
+        let unfinished = refused("its calibration run did not finish");
         if (self.is_over)() {
             return (unfinished, false);
         }
@@ -133,16 +145,25 @@ impl Calibrator<'_> {
             watches_programs: true,
             ..Runner::new(self.results.join("calibration"), None)
         };
-        let began = Instant::now();
-        let is_over = || (self.is_over)() || (plan.stepped && began.elapsed() > STEPPING_MAX);
+        let meter = Meter::start();
+        let is_too_expensive = || plan.stepped && meter.cpu.get() > STEPPING_CPU_MAX;
+        let is_over = || {
+            meter.sample();
+            (self.is_over)() || is_too_expensive()
+        };
         let ran = match runner.run_until(plan, &is_over) {
-            Ok(Some(ran)) => ran,
-            Ok(None) => return (unfinished, false),
+            Ok(Some(ran)) if !ran.is_cut_short || ran.found.has_failure() => ran,
+            Ok(_) if is_too_expensive() => {
+                let limit_s = STEPPING_CPU_MAX.as_secs();
+                return (refused(&format!("a short run needs more than {limit_s} s of CPU time")), true);
+            }
+            Ok(_) => return (unfinished, false),
             Err(mut error) => {
                 let result = refused(&error.message);
                 // A node that exits in order has refused. A hang may be a limitation or a bug, and only the user knows which.
                 let is_refusal = trial.nodes().is_some() && error.origin == ErrorOrigin::ExitAtBoot;
-                if error.origin == ErrorOrigin::SlowBoot && (trial != Trial::Speed || plan.measures_disks) {
+                if error.origin == ErrorOrigin::SlowBoot && (trial != Trial::RealTime || plan.measures_disks)
+                {
                     error.message += &format!("; {}", trial.way_out());
                 }
                 if !is_refusal {
@@ -153,32 +174,66 @@ impl Calibrator<'_> {
                 return (result, failures.is_empty());
             }
         };
-        let signatures = signatures(&ran.found.findings);
+        let symptoms = symptoms(&ran.found.findings);
         // Only an unknown verdict rules out a mode. A violation is a bug of the system, and is reported.
-        let doubts = signatures.iter().filter(|(signature, _)| signature.verdict() == Verdict::Unknown);
+        let doubts = symptoms.iter().filter(|(symptom, _)| symptom.verdict() == Verdict::Unknown);
         // A run that cannot be stepped has also ended early and checked nothing, but these are only consequences.
-        let cause = doubts.min_by_key(|(signature, _)| {
-            (signature.kind != SignatureKind::Unknown(UnknownReason::NotSteppable), signature.kind)
+        let cause = doubts.min_by_key(|(symptom, _)| {
+            (symptom.kind != SymptomKind::Unknown(UnknownReason::NotSteppable), symptom.kind)
         });
-        // The cluster is idle while it waits for its first election, which fast clocks do not shorten.
-        let idle = Duration::from_millis(if plan.stepped { 0 } else { plan.settings.election_ms })
-            .min(began.elapsed() / 2);
-        let result = TrialResult {
-            obstacle: if ran.is_cut_short {
-                unfinished.obstacle
-            } else {
-                cause.map(|(_, text)| text.clone())
-            },
-            processors: ran.cpu_s / (began.elapsed() - idle).as_secs_f64(),
+        let was_starved = symptoms.iter().any(|(symptom, _)| symptom.is_overload())
+            || read_plan_and_history(&ran.run)
+                .is_ok_and(|(_, history, _)| overload::occurred(&history, 0, history.last_time()));
+        let mut result = TrialResult {
+            obstacle: cause.map(|(_, text)| text.clone()),
+            demand: meter.demand(plan, ran.cpu_s),
         };
-        // On a busy machine, a run can be slow or unknown through no fault of the system. Such a result is not stored.
-        let was_starved = (ran.is_cut_short && PEAK_LOAD * result.processors < 1.0)
-            || signatures.iter().any(|(signature, _)| signature.is_overload());
+        if was_starved {
+            // The load explains its doubts, and it has got less CPU than it needs.
+            result.obstacle = None;
+            result.demand.processors = None;
+        }
         let has_failed = ran.found.has_failure();
         if has_failed {
             failures.push(Ok(ran));
         }
         (result, !has_failed && !was_starved && !(self.is_over)())
+    }
+}
+
+/// Measures the processes of a trial. No other run is in progress during a calibration.
+struct Meter {
+    began: Instant,
+    sampled: Cell<Instant>,
+    cpu: Cell<Duration>,
+    peak_bytes: Cell<u64>,
+}
+
+impl Meter {
+    fn start() -> Self {
+        let began = Instant::now();
+        Self { began, sampled: began.into(), cpu: Cell::default(), peak_bytes: Cell::default() }
+    }
+
+    fn sample(&self) {
+        if self.sampled.get().elapsed() >= SAMPLE_PERIOD {
+            let (cpu, bytes) = used_by_descendants();
+            self.cpu.set(cpu);
+            self.peak_bytes.set(bytes.max(self.peak_bytes.get()));
+            self.sampled.set(Instant::now());
+        }
+    }
+
+    /// Derives the demand under faults from the trial, which has just ended after using `cpu_s`.
+    fn demand(&self, plan: &Plan, cpu_s: f64) -> Demand {
+        let elapsed = self.began.elapsed();
+        // The cluster is idle while it waits for its first election.
+        let idle = Duration::from_millis(plan.settings.election_ms).min(elapsed / 2);
+        let share = PEAK_LOAD / plan.node_ids().len() as f64;
+        Demand {
+            processors: Some(share * cpu_s / (elapsed - idle).as_secs_f64()),
+            bytes: (share * self.peak_bytes.get() as f64) as u64,
+        }
     }
 }
 

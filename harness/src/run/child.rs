@@ -28,7 +28,7 @@ use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
-use crate::results::signature::Signature;
+use crate::results::symptom::Symptom;
 use crate::run::event::{self, RunEvent, Stage};
 
 /// The time that a cancelled run gets to check what it has recorded, before a second signal ends it.
@@ -75,7 +75,7 @@ pub(crate) struct Runner {
     /// Whether a run continues until its time limit even after a violation, so that all runs have the same length.
     pub keep_going: bool,
     /// A violation that ends a run.
-    pub until: Option<Signature>,
+    pub until: Option<Symptom>,
     /// Whether a valid run keeps its packets and its long logs.
     pub keep_files: bool,
     /// Whether the caller notices a change of the programs, so that no run needs to hash them.

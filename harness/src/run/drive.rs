@@ -65,7 +65,7 @@ const VOLLEYS_PER_ELECTION_MIN: u64 = 5;
 const MAIN: usize = 0;
 /// The clients that each further workload has at a node: two that write, one of them patiently, and one that only reads or watches.
 const FURTHER_CLIENTS_PER_NODE: u32 = 3;
-/// The time between two requests of such a client, on the clocks of the nodes. It varies by half, so most leases of 2 s are renewed in time.
+/// The time between two requests of such a client. It varies by half, so most leases of 2 s are renewed in time.
 const FURTHER_PERIOD: Duration = Duration::from_millis(1300);
 const PROGRESS_PERIOD: Duration = Duration::from_millis(250);
 
@@ -228,7 +228,7 @@ impl Driver {
                 recorder.fault(&record);
                 cluster.observer().follow(TimelineEvent::Incident(&record.into_event(monotonic_ns())));
             };
-            let pace = actor::RealTime::new(&ended).at_speed(plan.speed());
+            let pace = actor::RealTime::new(&ended);
             actor::run(&mut cluster.clone(), &pace, execution, &mut record)
         });
         let joined = tokio::select! {
@@ -274,7 +274,7 @@ impl Driver {
         let period = Duration::from_secs_f64(f64::from(self.plan.concurrency) / f64::from(self.plan.rate));
         let mut tasks = JoinSet::new();
         for process in workers {
-            let period = if process.workload == MAIN { period } else { FURTHER_PERIOD / self.plan.speed() };
+            let period = if process.workload == MAIN { period } else { FURTHER_PERIOD };
             tasks.spawn(process.work(period, Pcg64Mcg::seed_from_u64(seeds.random()), end.clone()));
         }
         tasks
@@ -638,7 +638,7 @@ impl ClientProcess {
             }
             let op = self.driver.next_op(self.workload, self.slot, &mut rng);
             if !matches!(self.perform(&op).await, Completion::Ok(_)) {
-                sleep(RETRY_DELAY / self.driver.plan.speed()).await;
+                sleep(RETRY_DELAY).await;
                 if let leaves_after_ms @ Some(timeout_ms) = self.leaves_after_ms {
                     let servers = self.driver.cluster.server_ids();
                     let next = *servers.iter().find(|&&node| node > self.node).unwrap_or(&servers[0]);

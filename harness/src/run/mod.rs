@@ -28,7 +28,6 @@ use checkers::Consistency;
 use checkers::history::Header;
 use checkers::model::Object;
 use nemesis::capability::DEFECT_HELP;
-use nemesis::faults::Needs;
 use nemesis::net::{Network, NetworkOptions, Sandbox, Tcp};
 
 use crate::error::{Error, Result};
@@ -39,8 +38,8 @@ use crate::plan::{Plan, RandomStream};
 use crate::results::evidence::{read_plan_and_history, with_traces};
 use crate::results::record::Record;
 use crate::results::run_dir::RunDir;
-use crate::results::signature::Signature;
 use crate::results::steps::{self, ReplayMatch, StepRecord};
+use crate::results::symptom::Symptom;
 use crate::run::boot::boot;
 use crate::run::cluster::{Intrusion, RunningCluster, SpinWatch};
 use crate::run::event::Stage;
@@ -55,7 +54,7 @@ pub(crate) struct RunOptions<'a> {
     /// the run.
     pub keep_going: bool,
     /// A violation that ends the run as soon as a [watch] sees it.
-    pub until: Option<&'a Signature>,
+    pub until: Option<&'a Symptom>,
     /// For `replay --until`: the recorded steps after which time is frozen.
     pub until_step: Option<&'a [StepRecord]>,
 }
@@ -75,7 +74,6 @@ pub(crate) async fn run(
     options: RunOptions<'_>,
     stop: &StopRequest,
 ) -> Result<EndedRun> {
-    let real = plan.admit(plan.in_real_time())?;
     let header = Header {
         origin_ns: monotonic_ns(),
         system: plan.system_label(),
@@ -84,14 +82,14 @@ pub(crate) async fn run(
     };
     let recorder = Arc::new(Recorder::create(&run.history(), &header, plan, stop.clone())?);
     let context = RunContext { plan, run, sandbox, options, stop, recorder };
-    let cluster = RunningCluster::new(&real, run, network(&real, sandbox, Some(run.pcap()))?)?;
+    let cluster = RunningCluster::new(plan, run, network(plan, sandbox, Some(run.pcap()))?)?;
     let monitor = || overload::monitor(Arc::clone(&context.recorder), &run.history());
     let monitor = (!plan.stepped).then(monitor).transpose()?;
-    let driven = match context.boot(&real, &cluster).await {
+    let driven = match context.boot(&cluster).await {
         Ok(()) if !cluster.cannot_be_stepped() => tokio::select! {
             biased;
             Err(error) = context.freeze_time(&cluster) => Err(error),
-            driven = context.drive(&real, &cluster) => driven,
+            driven = context.drive(&cluster) => driven,
             never = event::tick() => never,
         },
         booted => cluster.record_failed_boot(Arc::clone(&context.recorder)).and(booted),
@@ -123,17 +121,17 @@ struct RunContext<'a> {
 }
 
 impl RunContext<'_> {
-    /// Starts the nodes, and waits until all serve, or until they turn out not to be steppable. `real` is the plan in real time.
-    async fn boot(&self, real: &Plan, cluster: &RunningCluster) -> Result<()> {
+    /// Starts the nodes, and waits until all serve, or until they turn out not to be steppable.
+    async fn boot(&self, cluster: &RunningCluster) -> Result<()> {
         let booted = tokio::select! {
             biased;
-            () = cluster.await_obstacle_to_stepping(), if real.stepped => return Ok(()),
-            booted = boot(real, cluster, self.stop) => booted,
+            () = cluster.await_obstacle_to_stepping(), if self.plan.stepped => return Ok(()),
+            booted = boot(self.plan, cluster, self.stop) => booted,
         };
         if let Err(mut error) = booted {
-            if real.stepped {
+            if self.plan.stepped {
                 // A certificate or a licence may not be valid on that day.
-                let date = UNIX_EPOCH + Duration::from_secs(real.date.min(u32::MAX.into()));
+                let date = UNIX_EPOCH + Duration::from_secs(self.plan.date.min(u32::MAX.into()));
                 let date = humantime::format_rfc3339_seconds(date);
                 error.message += &format!(" (the run was stepped, and its clocks began at {date})");
             }
@@ -147,27 +145,26 @@ impl RunContext<'_> {
     }
 
     /// Runs the clients and the nemesis, and then asks the nodes for their final states.
-    async fn drive(&self, real: &Plan, cluster: &RunningCluster) -> Result<()> {
-        let workload = real.main_workload();
-        // Only linearizability of registers can be checked during the run, and only if no restoration discards writes.
+    async fn drive(&self, cluster: &RunningCluster) -> Result<()> {
+        let workload = self.plan.main_workload();
+        // Only linearizability of registers can be checked during the run.
         let can_judge = workload.object == Object::Register
-            && real.expectations.consistency == Consistency::Linearizable
-            && !real.schedule.needs(Needs::Backups);
+            && self.plan.expectations.consistency == Consistency::Linearizable;
         if can_judge && !self.options.keep_going {
             self.recorder.judge_live();
         }
         let watch =
-            |sought: &Signature| watch::start(self.run.clone(), sought.clone(), Arc::clone(&self.recorder));
+            |sought: &Symptom| watch::start(self.run.clone(), sought.clone(), Arc::clone(&self.recorder));
         let watch = self.options.until.map(watch).transpose()?;
         // A node can also crash while it answers the last requests.
         let supervisor = cluster.supervise(Arc::clone(&self.recorder))?;
         let spins = SpinWatch::start(cluster, &self.recorder)?;
         let mut generators = Vec::new();
-        for workload in real.workloads() {
-            generators.push(real.start_generator(workload)?.into());
+        for workload in self.plan.workloads() {
+            generators.push(self.plan.start_generator(workload)?.into());
         }
         let driver = drive::Driver {
-            plan: real.clone(),
+            plan: Plan::clone(self.plan),
             duration: self.plan.duration(),
             cluster: cluster.clone(),
             recorder: Arc::clone(&self.recorder),
@@ -179,7 +176,6 @@ impl RunContext<'_> {
         drop(watch);
         warn(self.run.write_traffic(packets, cluster.processor_time()));
         cluster.record_states(!is_stuck && !self.stop.requested())?;
-        cluster.record_real_time()?;
         cluster.record_requests()?;
         if cluster.system().file.has(systems::Action::Members) && !self.stop.requested() {
             cluster.record_configurations()?;

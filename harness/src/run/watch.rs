@@ -16,13 +16,13 @@ use crate::error::Result;
 use crate::os::periodic::Periodic;
 use crate::results::evidence::read_evidence;
 use crate::results::run_dir::RunDir;
-use crate::results::signature::{Signature, signatures};
+use crate::results::symptom::{Symptom, symptoms};
 
 /// The minimum time between two checks.
 const PERIOD: Duration = Duration::from_millis(500);
 
 /// Watches a run until the returned value is dropped.
-pub(super) fn start(run: RunDir, sought: Signature, recorder: Arc<Recorder>) -> Result<Periodic> {
+pub(super) fn start(run: RunDir, sought: Symptom, recorder: Arc<Recorder>) -> Result<Periodic> {
     let mut checkers = CHECKERS.to_vec();
     checkers.retain(|checker| checker.name == sought.checker);
     let mut due = 0;
@@ -35,7 +35,7 @@ pub(super) fn start(run: RunDir, sought: Signature, recorder: Arc<Recorder>) -> 
         due = now + now / 4;
         let Ok((evidence, _)) = read_evidence(&run) else { return };
         let findings = checkers::check(&checkers, &evidence, Budget::default());
-        if signatures(&findings).iter().any(|(signature, _)| *signature == sought) {
+        if symptoms(&findings).iter().any(|(symptom, _)| *symptom == sought) {
             recorder.abandon();
         }
     };

@@ -22,31 +22,11 @@ use nemesis::script::{Injection, Instruction, Schedule, Script};
 use serde::{Deserialize, Serialize};
 
 use super::space::load_levels;
+use crate::plan::CoverageGoal;
 
 /// An operator action, such as a backup, is reported as broken if it has failed this often on a healthy cluster and never
 /// succeeded.
 const FAILURES_MIN: u64 = 2;
-
-/// What one script of a plan is meant to cover. The plan of a search has one goal per script, in the same order. Only the
-/// script that ends the run (see `plan/endings.rs`) has none.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct CoverageGoal {
-    /// The name of the combination.
-    pub(crate) combination: String,
-    /// The number of earlier visits of the combination.
-    pub(crate) visit: u64,
-    /// The index of its load level, if the phase takes one. The first of `counters` shows whether this load was enough.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "effort")]
-    pub(crate) load_level: Option<usize>,
-    /// The indexes of the injections in the script that must take effect. If it is empty, any one of them must.
-    pub(crate) injections: Vec<usize>,
-    /// The counters that must rise.
-    pub(crate) counters: Vec<String>,
-    /// Whether the logs of the system can show the phase.
-    pub(crate) is_provable: bool,
-}
 
 impl CoverageGoal {
     /// Whether the receipts of its script show that the required injections have taken effect.
@@ -68,7 +48,7 @@ pub struct Coverage {
     /// The combinations whose script has begun, by name.
     pub combinations: BTreeMap<String, Visits>,
     /// By counter and load level: the number of scripts that ran to their end, and the number in which the phase occurred.
-    #[serde(rename = "efforts", skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     by_load_level: BTreeMap<String, BTreeMap<usize, (u64, u64)>>,
     /// The outcomes of operator actions, by the name of their fault.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -211,7 +191,7 @@ impl Coverage {
             let Injection { fault, params, .. } = injections[nth];
             let is_request = matches!(
                 fault.needs,
-                Needs::Membership | Needs::Compaction | Needs::Defragmentation | Needs::Copies
+                Needs::Membership | Needs::Compaction | Needs::Defragmentation | Needs::Backups
             );
             // With `expect=abandoned` or `ask=…`, the script deliberately makes a request that need not succeed.
             let may_fail = params.optional_word("expect").is_some() || params.optional_word("ask").is_some();

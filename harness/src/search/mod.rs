@@ -1,10 +1,10 @@
 //! The search: which scripts to run against an unfamiliar system, in which order, and what they have covered.
 //!
 //! Most bugs need one fault at one moment: a crash while a snapshot is installed, or a slow link while a leader is replaced.
-//! Random faults rarely hit such moments. So the search drives the cluster into a chosen situation, and injects the fault
+//! Random faults rarely hit such moments. So the search drives the cluster into a chosen phase, and injects the fault
 //! there. `space.toml` lists the ingredients, and every script is generated from them:
 //!
-//! - A *phase* is a situation of the cluster, such as installing a snapshot, with a script template that provokes it.
+//! - A *phase* is something that the cluster does, such as installing a snapshot, with a script template that provokes it.
 //! - A `Combination` is one phase with one fault, such as `installing+power-loss`. The combinations form a
 //!   *grid*, with phases as rows and faults as columns. Each hand-written scenario is a further row with a single cell,
 //!   and so is `overlapping`, which has random faults.
@@ -16,9 +16,9 @@
 //! All these draws are independent. If two of them followed one counter, some of their pairs would never occur.
 //!
 //! ```text
-//! space ──▶ queue ──▶ (the planner, a run) ──▶ coverage ──▶ grid
-//!             ▲                                   │
-//!             └──── this series, earlier nights ──┘
+//! space ──▶ capabilities ──▶ queue ──▶ batch ──▶ (the planner, a run) ──▶ coverage ──▶ grid
+//!                              ▲                                             │
+//!                              └───────── this series, earlier nights ───────┘
 //! ```
 //!
 //! Two invariants hold. A combination is *covered* only if the recorded run shows both its phase and its fault; having planned
@@ -28,19 +28,29 @@
 //! `RUST_LOG=debug` prints the decisions of a search on standard error, and `RUST_LOG=trace` also each visit that a batch
 //! skips.
 
+mod background;
+mod batch;
+mod capabilities;
 mod coverage;
-pub(crate) mod crash_points;
+mod endings;
 mod grid;
-pub(crate) mod options;
+mod options;
+#[cfg(test)]
+mod pairs;
 mod queue;
+pub(crate) mod selection;
 mod space;
 #[cfg(test)]
 mod tests;
 
-pub use coverage::{Coverage, CoverageGoal};
+pub use batch::Search;
+pub(crate) use capabilities::open_trials;
+pub use coverage::Coverage;
 pub(crate) use grid::{Gap, Grid, Row};
 pub use queue::{Batch, Visit};
 pub(crate) use queue::{Queue, RunRequirements};
+pub(crate) use selection::combinations;
+pub use selection::{planner, planner_from_words, single_run_planner};
 pub(crate) use space::Combination;
 pub use space::phases;
 pub(crate) use space::{RowKind, select};

@@ -22,12 +22,15 @@
 //! failure, the end of a budget or a lost shard prevents a visit, it stays due and runs first next time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
-use super::coverage::{Coverage, CoverageGoal};
+use super::coverage::Coverage;
 use super::space::Combination;
+use crate::plan::CoverageGoal;
+use crate::spec::scenario::Scenario;
 
 /// The rounds by which a visit is postponed if no load level has provoked its phase.
 const GIVEN_UP_ROUNDS: f64 = 2.0;
@@ -45,6 +48,17 @@ pub struct Visit {
     pub(crate) load_level: Option<usize>,
     /// Whether it is one of the basics, which precede all other visits and get runs of their own.
     pub(crate) is_basic: bool,
+}
+
+impl Visit {
+    pub(super) fn plain(combination: &Combination) -> Self {
+        Self { combination: combination.clone(), number: 0, seed: None, load_level: None, is_basic: false }
+    }
+
+    /// Generates its scenario; `None` for random faults.
+    pub(super) fn scenario(&self) -> Option<Arc<Scenario>> {
+        self.combination.scenario(self.seed, self.load_level.unwrap_or(0))
+    }
 }
 
 /// The visits of one run.

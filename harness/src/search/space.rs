@@ -7,7 +7,7 @@
 //! which is planned, executed and shrunk like any other.
 //!
 //! Nothing here depends on the system: the combination, the seed of the visit and the load level determine the
-//! scenario. `plan/batch.rs` decides which combinations a given system and machine support.
+//! scenario. `capabilities.rs` decides which combinations a given system and machine support.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -68,7 +68,7 @@ struct Family {
     wait: Option<String>,
 }
 
-/// A situation of the cluster, with the template of the script that provokes it.
+/// Something that the cluster does, with the template of the script that provokes it.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Phase {
@@ -227,8 +227,8 @@ fn victims(phase: &'static Phase, fault: &'static Fault) -> impl Iterator<Item =
 }
 
 impl Combination {
-    /// The row of random faults. `--faults` restricts a run to this row, and the row to the user's choices.
-    pub(crate) fn overlapping(choices: Vec<Choice>) -> Self {
+    /// The row of random faults.
+    fn overlapping(choices: Vec<Choice>) -> Self {
         Self {
             name: OVERLAPPING.to_owned(),
             row: OVERLAPPING.to_owned(),
@@ -253,11 +253,6 @@ impl Combination {
         if let Source::Generated { fault, .. } = self.source { Some(fault) } else { None }
     }
 
-    /// Whether it belongs to every search, and not to the user or a description.
-    pub(crate) fn is_built_in(&self) -> bool {
-        self.named().is_none_or(|own| scenario::SCENARIOS.iter().any(|known| Arc::ptr_eq(known, own)))
-    }
-
     /// The scenario, unless it is generated.
     pub(crate) fn named(&self) -> Option<&Arc<Scenario>> {
         if let Source::Named(scenario) = &self.source { Some(scenario) } else { None }
@@ -277,6 +272,9 @@ impl Combination {
         match &self.source {
             Source::Named(scenario) => &scenario.nodes,
             Source::Random(_) => &[],
+            Source::Generated { phase, fault, .. } if phase.nodes.is_empty() && fault.nodes_min > 3 => {
+                std::slice::from_ref(&fault.nodes_min)
+            }
             Source::Generated { phase, .. } => &phase.nodes,
         }
     }
@@ -331,6 +329,28 @@ impl Combination {
         }
     }
 
+    /// Returns every set of options that the scenario of a visit may prefer.
+    pub(super) fn preferences(&self) -> Vec<RunSpec> {
+        let Some(phase) = self.phase() else {
+            return vec![self.named().map(|own| own.prefers.clone()).unwrap_or_default()];
+        };
+        let mut all = Vec::new();
+        for nth in 0..phase.prefers.len().max(1) {
+            all.extend(SPACE.load_levels.iter().map(|level| self.with_load(phase.prefers.get(nth), level)));
+        }
+        all.dedup();
+        all
+    }
+
+    /// Adds the options of a load level to a preference of its phase, if that takes a load.
+    fn with_load(&self, preference: Option<&Preference>, level: &LoadLevel) -> RunSpec {
+        let prefers = preference.map_or_else(RunSpec::default, |own| own.0.clone());
+        if self.load_counter().is_some() && level.prefers != RunSpec::default() {
+            return level.prefers.over(&prefers);
+        }
+        prefers
+    }
+
     /// Returns the scenario of a visit; `None` for random faults. Without a seed, it has the first element of each list in
     /// `space.toml`. `load_level` is an index into `load_levels`, and matters only for a phase with a `LOAD` line.
     pub(crate) fn scenario(&self, seed: Option<u64>, load_level: usize) -> Option<Arc<Scenario>> {
@@ -368,14 +388,8 @@ impl Combination {
             "victim".to_owned(),
             RoleChoice(vec![victim.parse().expect("a test generates every script")]),
         );
-        let mut prefers = draw(&phase.prefers, rng).map_or_else(RunSpec::default, |own| own.0.clone());
-        if self.load_counter().is_some() && load_level.prefers != RunSpec::default() {
-            prefers = load_level.prefers.over(&prefers);
-        }
-        let mut nodes = phase.nodes.clone();
-        if nodes.is_empty() && fault.nodes_min > 3 {
-            nodes.push(fault.nodes_min);
-        }
+        let prefers = self.with_load(draw(&phase.prefers, rng), load_level);
+        let nodes = self.sizes().to_vec();
         let scenario = Scenario::generate(&self.name, roles, nodes, prefers, &steps);
         Some(Arc::new(scenario.expect("a test generates every script")))
     }

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use nemesis::faults::FAULTS;
 use serde_json::json;
 
-use super::{Combination, Coverage, CoverageGoal, Queue, RunRequirements, Visit, select, space};
+use super::{Combination, Coverage, Queue, RunRequirements, Visit, select, space};
+use crate::plan::CoverageGoal;
 use crate::spec::scenario::{REPRODUCTIONS, SCENARIOS};
 
 fn all() -> Vec<Combination> {
@@ -61,8 +62,7 @@ fn every_fault_is_in_the_space_and_every_script_can_be_generated() {
         // Generating every visit of every combination would be slow, so vary the visit and the load level across combinations.
         combination.scenario(Some(nth as u64), nth % space::load_levels());
     }
-    // A restoration begins a new cluster, so it cannot share a run with other scripts.
-    for fault in FAULTS.iter().filter(|fault| fault.name != "lose-majority") {
+    for fault in FAULTS {
         assert!(
             all.iter().any(|own| own.fault() == Some(fault)),
             "add {} to a family in space.toml",
@@ -154,7 +154,7 @@ fn a_phase_that_does_not_occur_gets_more_load_and_is_postponed_in_the_end() {
     };
     for tried in 0..space::load_levels() {
         assert_eq!(load_level(&search), Some(tried));
-        search.finish(&json!({ "efforts": { "installed_snapshots": { tried.to_string(): [1, 0] } } }));
+        search.finish(&json!({ "by_load_level": { "installed_snapshots": { tried.to_string(): [1, 0] } } }));
     }
     assert_eq!(load_level(&search), None);
     assert!(search.run(20).iter().all(|(name, _)| !name.starts_with("installing")));

@@ -1,8 +1,8 @@
 //! Prepares a case for its runs: checks that the user permits its programs to run, calibrates it, and draws the plan of each
 //! seed.
 //!
-//! To *calibrate* is to learn from short runs without faults ([`Trial`]) what the system supports, such as faster clocks or
-//! stepped (virtual) time.
+//! To *calibrate* is to learn from short runs without faults ([`Trial`]) what the system supports, such as stepped time,
+//! and how much CPU and memory it needs.
 //!
 //! All cases are prepared before the first run, so that a mistake in a suite shows at once and not hours later. The programs
 //! under test are hashed at that time, so that the series notices if one is rebuilt while it runs.
@@ -11,28 +11,37 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
+use nemesis::os::resources::free_memory;
 use systems::program::sha256;
 
 use super::rules::why_inapplicable;
 use super::suite::{SuiteCase, SuiteEntry, cases};
 use super::{SeriesOptions, digest};
 use crate::error::{self, Error, Result};
+use crate::os::pool::cores;
 use crate::plan::consent::Admitted;
 use crate::plan::{FaultSource, Plan, Planner, Trial};
-use crate::run::calibrate::{Calibrated, Calibrator};
+use crate::report::print_labelled;
+use crate::run::calibrate::{Calibrated, Calibrator, Demand};
 use crate::run::child::RunResult;
-use crate::search::Queue;
+use crate::search::{self, Queue, Search};
+use crate::spec::faults::this_machine;
 use crate::spec::left_out::Omitted;
 use crate::spec::{Mode, RunSpec};
 
-/// A run reserves at least this fraction of a CPU. Runs that mostly wait need almost none, and without this minimum so many
-/// would start that memory could run out.
-const PROCESSORS_MIN: f64 = 0.2;
+/// The most runs per CPU, however little they need: their boots and checks may coincide.
+const RUNS_PER_CORE_MAX: usize = 8;
+/// The same if their memory has not been measured.
+const UNMEASURED_RUNS_PER_CORE_MAX: usize = 3;
 
 /// A case with its planner, and with the state of its programs at the time of the preparation.
 pub(super) struct PreparedCase {
-    /// See [`Calibrated::processors_per_node`].
-    processors_per_node: Option<f64>,
+    /// What each node needs in real time, if that was measured.
+    demand: Demand,
+    /// The bytes of memory that were free before the first run.
+    free_memory: u64,
+    /// The search, once it has been calibrated.
+    pub search: Option<Search>,
     pub case: SuiteCase,
     /// The error says why this machine cannot run the case.
     pub planner: Result<Planner>,
@@ -71,19 +80,13 @@ impl PreparedCase {
         for ((case, spec), inapplicable) in cases.into_iter().zip(specs).zip(reasons) {
             if let Some(reason) = &inapplicable {
                 let planner = Err(Error::usage(format!("{} does not apply: {reason}", case.name)));
-                all.push(Self { processors_per_node: None, case, planner, inapplicable, files: Vec::new() });
+                all.push(Self::new(case, planner, inapplicable));
                 continue;
             }
             let seed = entries[case.entry].seed.unwrap_or_default();
-            // `is_guided` asks for a search. `is_search` says that the planner really takes its scripts from a queue.
-            let planner = Planner::new(&spec, case.is_guided).and_then(|planner| {
-                // Check that the machine can run the case. A search has no plan before its calibration, and chooses only faults
-                // that the machine supports, so it is enough to check `base`, the resolved options without a schedule.
-                if planner.is_search() {
-                    planner.base.check_machine()
-                } else {
-                    planner.plan(seed)?.check_machine()
-                }?;
+            let planner = search::planner(&spec, &case.kind, this_machine).and_then(|planner| {
+                // For a search, this checks only the options. It chooses no fault that the machine lacks.
+                planner.plan(seed)?.check_machine()?;
                 Ok(planner)
             });
             // A usage error in the user's own suite ends the series, because the user can correct it. Any other error, and any
@@ -94,8 +97,7 @@ impl PreparedCase {
                 }
                 planner => planner,
             };
-            let files = planner.as_ref().map(|planner| files(&planner.base)).unwrap_or_default();
-            all.push(Self { processors_per_node: None, case, planner, inapplicable, files });
+            all.push(Self::new(case, planner, inapplicable));
         }
         if all.iter().all(|prepared| prepared.planner.is_err()) {
             let Self { case, planner, .. } = all.remove(0);
@@ -104,28 +106,40 @@ impl PreparedCase {
         Ok(all)
     }
 
+    fn new(case: SuiteCase, planner: Result<Planner>, inapplicable: Option<String>) -> Self {
+        let files = planner.as_ref().map(|planner| files(&planner.base)).unwrap_or_default();
+        Self {
+            demand: Demand::default(),
+            free_memory: free_memory(),
+            search: None,
+            case,
+            planner,
+            inapplicable,
+            files,
+        }
+    }
+
     /// The name of the case and the reason, if it does not apply to its system.
     pub(super) fn inapplicable(&self) -> Option<(String, String)> {
         Some((self.case.name.clone(), self.inapplicable.clone()?))
     }
 
-    /// Calibrates the planner. With `measures_cpu`, also measures how many CPUs a run needs. Returns the calibration runs that
+    /// Calibrates the planner. With `measures_demand`, also measures what a run needs. Returns the calibration runs that
     /// failed.
     pub(super) fn calibrate(
         &mut self,
         entry: &SuiteEntry,
         calibrator: &Calibrator<'_>,
-        measures_cpu: bool,
+        measures_demand: bool,
     ) -> Result<Vec<Result<RunResult>>> {
         let Ok(planner) = &mut self.planner else { return Ok(Vec::new()) };
         // The calibration runs that are needed to choose the options that the user has not set.
-        let mut trials = planner.open_trials();
+        let mut trials = if self.case.is_search() { search::open_trials(planner)? } else { Vec::new() };
         let may_step = entry.prefers_stepping && self.case.spec.mode.is_none();
         if may_step && !trials.contains(&Trial::Stepping) {
             trials.push(Trial::Stepping);
         }
-        let Calibrated { calibration, mut processors_per_node, mut failures } =
-            calibrator.calibrate(planner, &trials)?;
+        let Calibrated { calibration, mut failures, .. } = calibrator.calibrate(planner, &trials)?;
         if !trials.is_empty() {
             planner.calibrate(calibration)?;
         }
@@ -135,12 +149,21 @@ impl PreparedCase {
         }
         // This calibration run is made only to schedule parallel runs. The planner does not see its result: otherwise, the same
         // seed would give different plans with and without `--jobs`.
-        if measures_cpu && !planner.base.stepped && !trials.contains(&Trial::Speed) {
-            let measured = calibrator.calibrate(planner, &[Trial::Speed])?;
-            processors_per_node = measured.processors_per_node;
+        if measures_demand && !planner.base.stepped {
+            let measured = calibrator.calibrate(planner, &[Trial::RealTime])?;
+            self.demand = measured.demand;
             failures.extend(measured.failures);
         }
-        self.processors_per_node = processors_per_node;
+        if self.case.is_search() {
+            if let Some(reason) = planner.base.calibration.obstacle(Trial::Stepping) {
+                let system = planner.base.system_label();
+                print_labelled(
+                    "mode",
+                    &format!("real time only, because {system} cannot be stepped: {reason}"),
+                );
+            }
+            self.search = Some(Search::new(planner.clone())?);
+        }
         // The calibration may have ruled out what the scenario of a rule needs, such as stepping. The rule is then not checked.
         if !entry.rules.is_empty()
             && let Err(error) = planner.plan(entry.seed.unwrap_or_default())
@@ -150,7 +173,7 @@ impl PreparedCase {
         Ok(failures)
     }
 
-    /// Gives the two cases of a comparison (its sides) the same mode, clock speed and request rate. The defaults of these
+    /// Gives the two cases of a comparison (its sides) the same mode and request rate. The defaults of these
     /// depend on other options, such as the election timeout, so the comparison would otherwise measure their effect too.
     pub(super) fn align(sides: &mut [Self]) -> Result<()> {
         if sides.iter().all(|side| side.planner.is_err()) {
@@ -160,30 +183,34 @@ impl PreparedCase {
         // The options that the user has set for either side. If both set one, the first side wins.
         let given = sides.iter().fold(RunSpec::default(), |all, side| all.over(&side.case.spec));
         let own = bases(sides);
-        // Unless the user has chosen, take what both sides can do: stepped time only if both have it, and the lower speed and
-        // rate.
+        // Unless the user has chosen, take what both sides can do: stepped time only if both have it, and the lower rate.
         let is_stepped = own.iter().all(|plan| plan.stepped);
         let mode = given.mode.unwrap_or(if is_stepped { Mode::Stepped } else { Mode::RealTime });
-        let slowest = own.iter().map(|plan| plan.speed()).min();
         let shared = RunSpec::with(|spec| {
             spec.mode = Some(mode);
-            spec.speed = given.speed.or(slowest);
             spec.rate = own.iter().map(|plan| plan.rate).min().filter(|_| given.rate.is_none());
         });
         for planner in sides.iter_mut().flat_map(|side| &mut side.planner) {
             planner.prefer(&shared)?;
         }
-        if bases(sides).iter().all(|plan| (plan.mode(), Some(plan.speed())) == (mode, shared.speed)) {
+        if bases(sides).iter().all(|plan| plan.mode() == mode) {
             return Ok(());
         }
-        Err(Error::usage("the sides of a comparison must have one mode and one speed")
-            .help("set --mode and --speed for both"))
+        Err(Error::usage("the sides of a comparison must have one mode").help("set --mode for both"))
     }
 
     /// The number of CPUs to reserve for a run of this case. A stepped run skips all idle time, and so keeps one CPU busy.
     pub(super) fn processors(&self, plan: &Plan) -> f64 {
-        let per_node = self.processors_per_node.filter(|_| !plan.stepped);
-        per_node.map_or(1.0, |per_node| (per_node * plan.node_ids().len() as f64).max(PROCESSORS_MIN))
+        let per_node = self.demand.processors.filter(|_| !plan.stepped);
+        per_node.map_or(1.0, |per_node| per_node * plan.node_ids().len() as f64)
+    }
+
+    /// The number of such runs that the machine can hold at once, even if its CPUs are idle.
+    pub(super) fn runs_max(&self, plan: &Plan) -> usize {
+        match self.free_memory.checked_div(self.demand.bytes * plan.node_ids().len() as u64) {
+            Some(runs) => (runs as usize).min(RUNS_PER_CORE_MAX * cores()),
+            None => UNMEASURED_RUNS_PER_CORE_MAX * cores(),
+        }
     }
 
     /// Fails if this machine cannot run the case.
@@ -203,10 +230,12 @@ impl PreparedCase {
         let planner = self.planner.as_ref().ok()?;
         let mut scenarios = Vec::new();
         match &planner.source {
-            FaultSource::Named(all) => scenarios.extend(all.iter().map(|scenario| &scenario.digest)),
-            FaultSource::Drawn(all) => {
-                scenarios.extend(all.iter().filter_map(|own| Some(&own.named()?.digest)));
+            FaultSource::Named(all) => scenarios.extend(all.iter().map(|scenario| scenario.digest.clone())),
+            FaultSource::Supplied => {
+                let all = search::combinations(planner).ok()?;
+                scenarios.extend(all.iter().filter_map(|own| Some(own.named()?.digest.clone())));
             }
+            FaultSource::Tour | FaultSource::Random(_) => {}
         }
         let mut digests = BTreeMap::from([
             ("a scenario".to_owned(), digest(&scenarios)),
@@ -239,15 +268,15 @@ impl PreparedCase {
         omitted: Vec<&'static str>,
     ) -> Result<Plan> {
         let planner = self.planner()?;
-        if let Some(queue) = queue {
+        if let Some((search, queue)) = self.search.as_ref().zip(queue) {
             if !omitted.is_empty() {
-                let planner = planner.omitting(omitted)?;
-                let batch = planner.next_batch(queue);
+                let search = search.omitting(omitted);
+                let batch = search.next_batch(queue);
                 if !batch.visits.is_empty() {
-                    return planner.plan_batch(&batch, seed);
+                    return search.plan_batch(&batch, seed);
                 }
             }
-            return planner.plan_batch(&planner.next_batch(queue), seed);
+            return search.plan_batch(&search.next_batch(queue), seed);
         }
         let mut sides = Vec::new();
         for other in all {

@@ -16,7 +16,7 @@ pub(super) enum Dimension {
     Faults,
     /// The sum of each event counter, such as `leader_changes`, including those that stayed 0.
     Counters,
-    /// The runs with each violation, by the name of the known bug that it resembles, or else by its signature.
+    /// The runs with each violation, by its symptom.
     Violations,
     /// The runs of each system, by its name and version.
     Systems,
@@ -24,8 +24,8 @@ pub(super) enum Dimension {
     Sizes,
     /// The runs of each workload.
     Workloads,
-    /// The runs at each speed, and the stepped ones.
-    Speeds,
+    /// The runs in each mode.
+    Modes,
     /// The uses of each exception.
     Exceptions,
 }

@@ -6,12 +6,12 @@
 use std::path::{Path, PathBuf};
 
 use crate::error::Result;
-use crate::failures::{Failure, Key};
+use crate::failures::{Failure, SavedSymptom};
 use crate::os::record;
 use crate::reproduce::{named, saved, scenario};
 use crate::results::findings::{EXAMPLE_OF, read_findings};
 use crate::results::run_dir::RunDir;
-use crate::results::signature::signatures;
+use crate::results::symptom::symptoms;
 
 /// The directory of an example, relative to that of its series.
 pub(super) fn path(name: &str) -> PathBuf {
@@ -36,14 +36,14 @@ pub(super) fn write(shards: &[PathBuf], failure: &Failure, series: &Path) -> Res
     for occurrence in failure.occurrences() {
         // Prefer the original run. A shard that was copied from another machine may have only its examples.
         for source in occurrence.run.iter().chain([&path(&occurrence.name())]) {
-            gather(shards, source, &occurrence.lead().key, &place)?;
+            gather(shards, source, &occurrence.lead().symptom, &place)?;
         }
     }
     Ok(())
 }
 
 /// Copies the run at `source` from the first shard that has it, unless `place` has a run already.
-pub(super) fn gather(shards: &[PathBuf], source: &Path, key: &Key, place: &Path) -> Result<()> {
+pub(super) fn gather(shards: &[PathBuf], source: &Path, sought: &SavedSymptom, place: &Path) -> Result<()> {
     let Some(shard) = shards.iter().find(|shard| !has_run(place) && has_run(&shard.join(source))) else {
         return Ok(());
     };
@@ -51,18 +51,19 @@ pub(super) fn gather(shards: &[PathBuf], source: &Path, key: &Key, place: &Path)
     // which would copy private files into the report.
     let run = shard.join(source);
     record::open(shard, &run.join("findings.json")).map_err(|error| record::unreadable(&run, &error))?;
-    copy(&RunDir::open(&run)?, key, place)
+    copy(&RunDir::open(&run)?, sought, place)
 }
 
-/// Copies the files that are needed to judge a run, its logs, and its packet capture if the key is that of a violation or an
-/// unexpected exit. The file [`EXAMPLE_OF`] says which signature the run is an example of.
-pub(super) fn copy(run: &RunDir, key: &Key, place: &Path) -> Result<()> {
+/// Copies the files that are needed to judge a run, its logs, and its packet capture if the symptom is a violation or an
+/// unexpected exit. The file [`EXAMPLE_OF`] says which symptom the run is an example of.
+pub(super) fn copy(run: &RunDir, sought: &SavedSymptom, place: &Path) -> Result<()> {
     let mut files = run.diagnostics(&run.read_plan()?);
-    let signatures = signatures(&read_findings(run.path())?.findings);
-    if let Some((signature, _)) = signatures.iter().find(|(signature, text)| Key::of(signature, text) == *key)
+    let symptoms = symptoms(&read_findings(run.path())?.findings);
+    if let Some((symptom, _)) =
+        symptoms.iter().find(|(symptom, text)| SavedSymptom::of(symptom, text) == *sought)
     {
-        crate::os::write(&place.join(EXAMPLE_OF), &super::encode::json(signature))?;
-        files.extend(signature.is_of_system().then(|| run.pcap()));
+        crate::os::write(&place.join(EXAMPLE_OF), &super::encode::json(symptom))?;
+        files.extend(symptom.is_of_system().then(|| run.pcap()));
     }
     run.share(files, place)?;
     // This copies the plan, history and traces without compression (`false`), runs the checkers on the copy, and writes its

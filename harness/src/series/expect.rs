@@ -14,12 +14,12 @@ use systems::names;
 
 use crate::error::{Error, Result};
 use crate::os::record;
-use crate::results::{run_dir::RunDir, signature::Signature};
+use crate::results::{run_dir::RunDir, symptom::Symptom};
 use crate::spec::refuse_unused;
 
 /// What the runs of a case must show. By default, all must be valid.
 ///
-/// A *kind* of violation is written as `any`, `CHECKER`, `CHECKER: KIND` or `CHECKER: KIND: TEXT`; see [`Signature::is_of_kind`].
+/// A *kind* of violation is written as `any`, `CHECKER`, `CHECKER: KIND` or `CHECKER: KIND: TEXT`; see [`Symptom::is_of_kind`].
 /// A suite may also write `"valid"` for the default, and `"invalid"` for `violations = ["any"]`. `suite::entry` expands these
 /// two into tables before they are deserialized.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -42,10 +42,6 @@ pub(crate) struct Expect {
     pub nodes: Option<usize>,
     /// Further kinds of violations that are no failure of the case.
     pub allowed: Vec<String>,
-    /// The known bugs to look for, by their names in the suite `finds`. The report says how long it took to find each; missing
-    /// one is no failure. If this field is set, `Tally::of_run` also allows every violation that resembles any bug of that
-    /// suite which this version may have, whether or not it is listed here.
-    pub finds: Option<Vec<String>>,
 
     /// One of the counters in the entry's `compare` must be significantly higher than in the *control*, the other case of the
     /// entry, which its `controls` names. This can stand in for a violation.
@@ -57,7 +53,7 @@ pub(crate) struct Expect {
 impl Expect {
     /// Orders expectations from the one that allows no violation to the one that allows all.
     pub(super) fn leniency(&self) -> (bool, usize) {
-        (self.allows_all(), self.allowed.len() + self.violations.len() + usize::from(self.finds.is_some()))
+        (self.allows_all(), self.allowed.len() + self.violations.len())
     }
 
     /// Says what makes a case pass.
@@ -105,10 +101,10 @@ impl Expect {
         !self.violations.is_empty() || self.higher
     }
 
-    /// Whether a signature does not count against the case. An expected kind of violation is allowed only in a run that
+    /// Whether a symptom does not count against the case. An expected kind of violation is allowed only in a run that
     /// [`fits`](Self::fits) the conditions; otherwise, it is another bug.
-    pub(super) fn allows(&self, signature: &Signature, fits: bool) -> bool {
-        (fits && signature.is_of_kind(&self.violations)) || signature.is_of_kind(&self.allowed)
+    pub(super) fn allows(&self, symptom: &Symptom, fits: bool) -> bool {
+        (fits && symptom.is_of_kind(&self.violations)) || symptom.is_of_kind(&self.allowed)
     }
 
     /// Whether every violation is allowed, so that a run may stop at its first one.
@@ -119,22 +115,11 @@ impl Expect {
     /// Whether a run meets the conditions of the expected violation. `findings` has the result of each checker, and `evidence`
     /// is what the run has recorded.
     pub(super) fn fits(&self, findings: &[Finding], evidence: &Evidence, run: &RunDir) -> bool {
-        self.fits_before(&|signature| signature.is_of_kind(&self.violations), findings, evidence, run)
-    }
-
-    /// Whether a run meets the conditions, counting only the faults before the first violation for which `is_meant` holds.
-    pub(super) fn fits_before(
-        &self,
-        is_meant: &dyn Fn(&Signature) -> bool,
-        findings: &[Finding],
-        evidence: &Evidence,
-        run: &RunDir,
-    ) -> bool {
         // A fault after the violation has not caused it. For example, a run of a search may end with a crash of all nodes.
         let mut shown_at = Time::MAX;
         for finding in findings {
             for violation in finding.proven_violations() {
-                if is_meant(&Signature::of(finding, violation))
+                if Symptom::of(finding, violation).is_of_kind(&self.violations)
                     && let Some(time) = checkers::completed_at(evidence, violation)
                 {
                     shown_at = shown_at.min(time);
@@ -183,7 +168,7 @@ pub(crate) struct ProtocolRule {
     /// The kinds of violations that break it. The first kind names the checker that can confirm the rule: the rule holds only
     /// if that checker has reached a verdict in some run.
     pub broken_by: Vec<String>,
-    /// The situations that must have occurred. Each is the name of a counter, or else a key of `checked`, in which a checker
+    /// The events that must have occurred. Each is the name of a counter, or else a key of `checked`, in which a checker
     /// counts what it has examined (such as `late grants`).
     #[serde(default)]
     pub needs: Vec<String>,

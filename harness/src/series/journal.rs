@@ -28,12 +28,15 @@ use super::suite::{SuiteEntry, cases};
 use super::tally::Tally;
 use crate::error::{Error, Result};
 use crate::failures::Occurrence;
-use crate::os::record;
+use crate::os::record::{self, Versioned};
 use crate::report::print_progress;
 use crate::results::run_dir::{fresh_directory, start_of_day};
 use crate::search::Grid;
 
 pub(crate) const FILE: &str = "journal.jsonl";
+
+/// The version of the format of journals and of `summary.json`.
+pub(super) const FORMAT: u32 = 3;
 
 /// The reports beside a journal whose series has ended. `report::write` produces their texts in this order.
 pub(super) const REPORTS: [&str; 4] = ["summary.md", "junit.xml", "index.html", "summary.json"];
@@ -54,14 +57,21 @@ pub(super) enum JournalLine {
     /// What the machine of an attempt lacks.
     MissingFaults(MissingFaults),
     /// A finished run.
-    Work(Box<Record>),
+    Run(Box<Record>),
     Failures(Observation),
     End(SeriesEnd),
+}
+
+/// The part of a journal's first line that is the same in every format.
+#[derive(Deserialize)]
+struct FirstLine {
+    header: Versioned,
 }
 
 /// All that the results depend on. A journal is resumed only if its header is unchanged.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct SeriesHeader {
+    pub format: u32,
     pub suite: String,
     /// The date of a night, such as `2026-12-22`, or a digest of the entries.
     pub label: String,
@@ -103,7 +113,7 @@ pub(super) struct SeriesEnd {
     /// The cases that have not got all their runs, by index, each with the reason.
     pub unfinished: BTreeMap<usize, String>,
     /// Errors of the series as a whole, such as a saved run for which other checkers fail now.
-    pub problems: Vec<String>,
+    pub errors: Vec<String>,
 }
 
 /// An open journal. A file lock keeps other processes from writing to it.
@@ -194,7 +204,7 @@ impl SeriesJournal {
         let mut done = Vec::new();
         for line in lines {
             match line {
-                JournalLine::Work(record) => done.push(*record),
+                JournalLine::Run(record) => done.push(*record),
                 JournalLine::Failures(observation) => self.observations().add(observation),
                 JournalLine::Header(_)
                 | JournalLine::Grid(..)
@@ -259,7 +269,7 @@ impl SeriesJournal {
                 format!("found by an earlier attempt, whose results are in {}", replaced.display());
             let place = self.directory.join(inherited(id));
             if let Err(error) =
-                super::examples::gather(&[replaced.to_owned()], run, &failure.example.lead().key, &place)
+                super::examples::gather(&[replaced.to_owned()], run, &failure.example.lead().symptom, &place)
             {
                 text += &format!("; no example: {}", error.message);
             }
@@ -330,6 +340,11 @@ pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, 
         if !text.ends_with(b"\n") {
             break;
         }
+        if lines.is_empty()
+            && let Ok(FirstLine { header }) = serde_json::from_slice(text)
+        {
+            header.require(FORMAT, &path)?;
+        }
         match serde_json::from_slice(text) {
             Ok(line) => lines.push(line),
             Err(error) => return Err(refuse(format!("line {} is damaged: {error}", lines.len() + 1))),
@@ -357,7 +372,7 @@ pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, 
 fn is_forged(line: &JournalLine, case_count: usize) -> bool {
     let is_inside = |path: &PathBuf| path.components().all(|part| matches!(part, Component::Normal(_)));
     match line {
-        JournalLine::Work(record) => {
+        JournalLine::Run(record) => {
             record.case >= case_count
                 || !record.tally.samples.values().flat_map(|sample| &sample.run).all(is_inside)
         }

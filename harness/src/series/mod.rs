@@ -47,7 +47,6 @@ mod covered;
 mod encode;
 mod examples;
 mod expect;
-mod finds;
 mod journal;
 mod log_sample;
 mod missing_faults;
@@ -130,6 +129,7 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
         let saved = suite.saved.clone().unwrap_or(options.results.join(failures::DIRECTORY));
         let committed = night.as_ref().map(|_| Saved::read(&saved)).transpose()?;
         let header = SeriesHeader {
+            format: journal::FORMAT,
             suite: suite.name.clone(),
             label: label.clone(),
             shard,
@@ -204,7 +204,7 @@ fn finish_attempt(
     worker.collect_interrupted(is_interrupted())?;
     end.is_interrupted |= is_interrupted();
     if let Some(saved) = &suite.saved {
-        end.problems.extend(saved::check_all(saved).unwrap_or_else(|error| vec![error.message]));
+        end.errors.extend(saved::check_all(saved).unwrap_or_else(|error| vec![error.message]));
     }
     Ok(())
 }
@@ -235,23 +235,23 @@ fn queues(
     let shard = journal.header.shard;
     let mut queues = Vec::new();
     for (position, prepared) in cases.iter().enumerate() {
-        let Some(planner) = prepared.planner.as_ref().ok().filter(|planner| planner.is_search()) else {
+        let Some(search) = &prepared.search else {
             queues.push(None);
             continue;
         };
-        journal.append(&JournalLine::Grid(position, planner.grid()?))?;
-        queues.push(Some(planner.queue(
+        journal.append(&JournalLine::Grid(position, search.grid()))?;
+        queues.push(Some(search.queue(
             &nightly_state.coverage(&prepared.case.name),
             shard.number as usize - 1,
             shard.of as usize,
             journal.header.entries[prepared.case.entry].seed.unwrap_or_default(),
-        )?));
+        )));
     }
     Ok(queues)
 }
 
 /// Returns the time limit for shrinking one failure. By default, a series shrinks only if it looks for new bugs: if it has a
-/// budget, is a night, or has a guided search without a budget of its own.
+/// budget, is a night, or has a search without a budget of its own.
 fn shrink_time(
     suite: &Suite,
     cases: &[PreparedCase],
@@ -259,7 +259,7 @@ fn shrink_time(
     budget: Option<Duration>,
 ) -> Duration {
     let searches = |prepared: &PreparedCase| {
-        prepared.case.is_guided && suite.entries[prepared.case.entry].budget.is_none()
+        prepared.case.is_search() && suite.entries[prepared.case.entry].budget.is_none()
     };
     options.shrink_budget.unwrap_or(match budget {
         Some(budget) => (budget / 2).clamp(Duration::from_mins(1), Duration::from_mins(10)),
@@ -286,7 +286,7 @@ fn calibrate(
     calibrator: &Calibrator<'_>,
     options: &SeriesOptions,
 ) -> Result<Vec<(RunJob, Result<RunResult>)>> {
-    // The CPU demand of a run only decides how many run in parallel, so it is not measured for a single run or with `--jobs`.
+    // The demand of a run only decides how many run in parallel, so it is not measured for a single run or with `--jobs`.
     let is_single = cases.len() == 1 && entries[0].runs == Some(1);
     let mut failed = Vec::new();
     for (case, prepared) in cases.iter_mut().enumerate() {

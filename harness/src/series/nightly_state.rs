@@ -22,7 +22,7 @@ use crate::os::record;
 use crate::reproduce::named;
 use crate::search::Coverage;
 
-/// A night stores this many occurrences of a failure, and beyond them only those that a rule could tell apart by their keys or
+/// A night stores this many occurrences of a failure, and beyond them only those that a rule could tell apart by their symptoms or
 /// faults. A broken build can fail thousands of runs.
 const OCCURRENCES_MAX: usize = 30;
 
@@ -131,6 +131,6 @@ pub(super) fn implies(one: &Occurrence, other: &Occurrence) -> bool {
         && one.night >= other.night
         && one.despite.is_superset(&other.despite)
         && other.violations.iter().all(|its| {
-            one.violations.iter().any(|own| own.key == its.key && own.faults.is_subset(&its.faults))
+            one.violations.iter().any(|own| own.symptom == its.symptom && own.faults.is_subset(&its.faults))
         })
 }

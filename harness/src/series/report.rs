@@ -70,9 +70,9 @@ fn write_examples(summary: &SeriesSummary, shards: &[PathBuf], directory: &Path)
     for failure in summary.failures.iter().filter(|failure| failure.state != State::Closed) {
         written.push(examples::write(shards, failure, directory));
     }
-    for group in summary.cases.iter().flat_map(|case| case.tally.doubts().chain(&case.tally.tolerated)) {
+    for group in summary.cases.iter().flat_map(|case| case.tally.doubts().chain(&case.tally.allowed)) {
         let path = examples::path(&group.id.directory_name());
-        written.push(examples::gather(shards, &path, &group.key(), &directory.join(&path)));
+        written.push(examples::gather(shards, &path, &group.saved_symptom(), &directory.join(&path)));
     }
     for error in written.into_iter().filter_map(Result::err) {
         crate::report::print_progress(&format!("warning  no example: {}", error.message));

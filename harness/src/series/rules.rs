@@ -4,7 +4,7 @@
 //! A *protocol rule* is a statement that the entry names, and is judged separately for each case. A *promise*, in contrast, is
 //! the property that a checker tests in any run.
 //!
-//! A valid run does not show that a rule holds. The situation of the rule must have occurred, and its checker must have had the
+//! A valid run does not show that a rule holds. The events that test it must have occurred, and its checker must have had the
 //! evidence to judge it. And no violation goes without a broken row: one that no rule of the entry names gets a row of its own.
 
 use checkers::timeline::Counter;
@@ -109,16 +109,16 @@ pub(super) fn judge(entry: &SuiteEntry, tally: &Tally, inapplicable: Option<&Str
 pub(super) fn broken_promises(entry: &SuiteEntry, tally: &Tally) -> Vec<RuleResult> {
     let mut rows = Vec::<RuleResult>::new();
     for group in tally.failures.iter().filter(|group| group.is_violation()) {
-        let signature = &group.id.signature;
-        let checker = CHECKERS.iter().find(|checker| checker.name == signature.checker);
-        let about = checker.map_or(&*signature.checker, |checker| checker.promise());
-        let is_named = entry.rules.iter().any(|rule| signature.is_of_kind(&rule.broken_by));
+        let symptom = &group.id.symptom;
+        let checker = CHECKERS.iter().find(|checker| checker.name == symptom.checker);
+        let about = checker.map_or(&*symptom.checker, |checker| checker.promise());
+        let is_named = entry.rules.iter().any(|rule| symptom.is_of_kind(&rule.broken_by));
         if !is_named && rows.iter().all(|row| row.about != about) {
             rows.push(RuleResult {
                 about: about.to_owned(),
-                source: format!("the checker {}", signature.checker),
+                source: format!("the checker {}", symptom.checker),
                 state: RuleState::Broken,
-                evidence: format!("{signature}, in {}", entry.name),
+                evidence: format!("{symptom}, in {}", entry.name),
             });
         }
     }
@@ -137,15 +137,15 @@ impl ProtocolRule {
 
     /// Judges the rule by the runs of one case, whose sum is `tally`.
     fn judge(&self, tally: &Tally) -> RuleResult {
-        // A violation breaks the rule even if the case expects or allows it (`tolerated`).
-        let mut groups = tally.failures.iter().chain(&tally.tolerated);
-        if let Some(group) = groups.find(|group| group.id.signature.is_of_kind(&self.broken_by)) {
-            return self.result(RuleState::Broken, group.id.signature.to_string());
+        // A violation breaks the rule even if the case expects or allows it.
+        let mut groups = tally.failures.iter().chain(&tally.allowed);
+        if let Some(group) = groups.find(|group| group.id.symptom.is_of_kind(&self.broken_by)) {
+            return self.result(RuleState::Broken, group.id.symptom.to_string());
         }
         // A kind has the form `CHECKER` or `CHECKER: KIND`. The checker of the first one must supply the evidence that the rule
         // holds; the other kinds can only break it.
         let checker = self.broken_by[0].split(':').next().unwrap_or_default();
-        // How often a needed situation has occurred: by the counter with that name, or else as a checker has counted it.
+        // How often a needed event has occurred: by the counter with that name, or else as a checker has counted it.
         let times = |what: &String| {
             if Counter::find(what).is_some() {
                 return tally.covered.times(Dimension::Counters, what);
@@ -180,7 +180,7 @@ mod tests {
     use checkers::finding::ViolationKind;
 
     use super::*;
-    use crate::results::signature::{Signature, SignatureKind, SystemSignature};
+    use crate::results::symptom::{Symptom, SymptomKind, SystemSymptom};
     use crate::series::suite::Suite;
 
     fn entries() -> Vec<SuiteEntry> {
@@ -197,13 +197,13 @@ mod tests {
     #[test]
     fn every_violation_has_a_broken_row() {
         for checker in CHECKERS {
-            let signature = Signature {
+            let symptom = Symptom {
                 checker: checker.name.to_owned(),
-                kind: SignatureKind::Violation(ViolationKind::TermWithoutACandidate),
+                kind: SymptomKind::Violation(ViolationKind::TermWithoutACandidate),
                 identity: String::new(),
             };
             let group = FailureGroup {
-                id: SystemSignature { system: "mykv".to_owned(), signature, like: None },
+                id: SystemSymptom { system: "mykv".to_owned(), symptom },
                 verdict: Verdict::Invalid,
                 cases: [].into(),
                 seeds: [].into(),

@@ -3,8 +3,8 @@
 //! The budget should go where it is useful, and the load of the machine must not favor one case. So cases take turns, and a
 //! suite entry ends as soon as it has its answer: the expected violation, a result for each rule, or a significant difference.
 //!
-//! One thread selects runs and spawns a thread for each, as soon as there is *room*: a free slot of `--jobs`, or else as many
-//! free CPUs as the calibration says that the run needs. After a failure, that thread shrinks it before it starts further runs.
+//! One thread selects runs and spawns a thread for each, as soon as there is *room*: a free slot of `--jobs`, or else as much
+//! CPU and memory as the calibration says that the run needs. After a failure, that thread shrinks it before it starts further runs.
 //! The end of the budget stops the runs in progress. A search also has a [`Queue`], which chooses the scripts of each run.
 //!
 //! The replays of a night go through the same loop, before the ordinary runs.
@@ -19,28 +19,26 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::case::PreparedCase;
 use super::compare;
-use super::covered::Dimension;
 use super::journal::{JournalLine, Record, SeriesEnd};
 use super::tally::Tally;
 use super::triage::Triage;
 use super::work::{RunJob, Worker};
 use crate::error::{Error, Result};
 use crate::os::pool::{cores, measure_idle_cores};
-use crate::plan::Plan;
 use crate::plan::consent::Admitted;
+use crate::plan::{CoverageGoal, Plan};
 use crate::report::{Task, print_labelled};
 use crate::run::child::is_interrupted;
-use crate::search::{CoverageGoal, Queue};
+use crate::search::Queue;
 
 /// A case is abandoned after this many successive runs that ended with an error. If it has had a conclusive run, its
 /// errors are intermittent, and it takes the second number.
 const ERRORS_MAX: [u32; 2] = [3, 20];
 
 /// A run often uses less than it has reserved: one in real time reserves its peak, and a stepped one sleeps through a long outage.
-/// So a search also starts a run if this many CPUs have been idle for this time, up to this number of runs per CPU.
+/// So a search also starts a run if this many CPUs have been idle for this time.
 const IDLE_CORES_MIN: f64 = 0.6;
 const IDLE_PERIOD: Duration = Duration::from_secs(1);
-const RUNS_PER_CORE_MAX: usize = 3;
 
 pub(super) struct SeriesRunner<'a> {
     worker: &'a Worker<'a>,
@@ -238,7 +236,6 @@ impl<'a> SeriesRunner<'a> {
     fn may_fill_idle_cores(&self, state: &RunnerState) -> bool {
         self.worker.options.jobs.is_none()
             && state.queues.iter().any(Option::is_some)
-            && state.running.len() < RUNS_PER_CORE_MAX * cores()
             && state.running.iter().all(|(job, _)| !self.worker.entry(job.case).is_measured())
     }
 
@@ -264,7 +261,7 @@ impl<'a> SeriesRunner<'a> {
         let (label, remark) = result(&record.tally);
         let remark = remark.map(|text| format!(": {text}")).unwrap_or_default();
         print_labelled(label, &format!("{}, seed {}{remark}", case.name, record.seed));
-        self.worker.journal.append(&JournalLine::Work(record.clone().into()))?;
+        self.worker.journal.append(&JournalLine::Run(record.clone().into()))?;
         if let (Some(number), None) = (job.number, record.unit) {
             // The run had a number but its record has none: it was stopped early, so its number is free again.
             let progress = &mut state.cases[job.case];
@@ -322,7 +319,10 @@ impl<'a> SeriesRunner<'a> {
         let fills_idle_core = state.has_idle_core
             && !self.worker.entry(job.case).is_measured()
             && !state.running.iter().any(|(other, _)| is_alone(other));
-        (state.running.is_empty() || fills_idle_core || occupied + needed <= capacity).then_some(needed)
+        let has_memory = self.worker.options.jobs.is_some()
+            || plan.is_none_or(|plan| state.running.len() < self.cases[job.case].runs_max(plan));
+        let has_cpu = fills_idle_core || occupied + needed <= capacity;
+        (state.running.is_empty() || (has_memory && has_cpu)).then_some(needed)
     }
 
     /// Marks the number of a run as started, and reserves its `room`.
@@ -402,14 +402,10 @@ impl<'a> SeriesRunner<'a> {
             .then(|| first + progress.next)
     }
 
-    /// Whether a case can stop because it has shown its expected violation, or all its known bugs. One that reports counters
-    /// cannot, because its medians need all runs.
+    /// Whether a case can stop because it has shown its expected violation. One that reports counters cannot,
+    /// because its medians need all runs.
     fn has_shown_expected_violation(&self, state: &RunnerState, case: usize) -> bool {
-        let tally = &state.tallies[case];
-        let finds = self.cases[case].case.expect.finds.as_deref().unwrap_or_default();
-        let has_all_known_bugs = !finds.is_empty()
-            && finds.iter().all(|find| tally.covered.times(Dimension::Violations, find) > 0);
-        (tally.hits > 0 || has_all_known_bugs) && self.worker.entry(case).counters.is_empty()
+        state.tallies[case].hits > 0 && self.worker.entry(case).counters.is_empty()
     }
 
     /// Moves `next` past the numbers that have been started or belong to other shards.
@@ -488,10 +484,10 @@ fn result(tally: &Tally) -> (&'static str, Option<String>) {
     if tally.cut_short > 0 {
         return ("stopped", Some("no failure until then".to_owned()));
     }
-    let groups = if tally.failures.is_empty() { &tally.tolerated } else { &tally.failures };
+    let groups = if tally.failures.is_empty() { &tally.allowed } else { &tally.failures };
     // Show the worst verdict, and among equal ones the kind that is declared first.
     let Some(worst) =
-        groups.iter().max_by_key(|group| (group.verdict, std::cmp::Reverse(group.id.signature.kind)))
+        groups.iter().max_by_key(|group| (group.verdict, std::cmp::Reverse(group.id.symptom.kind)))
     else {
         return ("valid", None);
     };
@@ -502,5 +498,5 @@ fn result(tally: &Tally) -> (&'static str, Option<String>) {
         (true, true) => "allowed",
     };
     let more = if groups.len() > 1 { format!(", and {} more", groups.len() - 1) } else { String::new() };
-    (label, Some(worst.id.signature.phrase() + &more))
+    (label, Some(worst.id.symptom.phrase() + &more))
 }

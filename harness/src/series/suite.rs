@@ -4,7 +4,6 @@
 //! `docs/suites.md` describes the format.
 
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
@@ -13,24 +12,13 @@ use systems::{file, names};
 use super::expect::{Expect, ProtocolRule};
 use crate::error::{Error, Result};
 use crate::spec::syntax::merge;
-use crate::spec::{RunSpec, Span};
+use crate::spec::{RunKind, RunSpec, Searching, Span};
 
 /// The built-in suites, each with its text. The first is the default.
-pub(crate) const FILES: [(&str, &str); 7] = [
-    ("nightly", include_str!("suites/nightly.toml")),
-    ("pre-vote", include_str!("suites/pre-vote.toml")),
-    ("conformance", include_str!("suites/conformance.toml")),
-    ("finds", include_str!("suites/finds.toml")),
-    ("history", include_str!("suites/history.toml")),
-    ("replication", include_str!("suites/replication.toml")),
-    ("elections", include_str!("suites/elections.toml")),
-];
+pub(crate) const FILES: [(&str, &str); 2] =
+    [("nightly", include_str!("suites/nightly.toml")), ("pre-vote", include_str!("suites/pre-vote.toml"))];
 /// The counter that is not computed from the history: packets per second between nodes.
 pub(crate) const PACKETS: &str = "packets_per_s";
-
-/// The known bugs of released systems: the entries of the suite `finds`.
-pub(super) static FINDS: LazyLock<Vec<SuiteEntry>> =
-    LazyLock::new(|| Suite::find("finds").expect("a test parses the built-in suites").entries);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Suite {
@@ -69,8 +57,8 @@ pub(crate) struct SuiteEntry {
     pub seed: Option<u64>,
     /// The share of the runs, relative to other entries.
     pub weight: Option<u32>,
-    /// How its plans are drawn. `None`: guided if its runs draw their scenarios and it records no counters, otherwise random.
-    pub search: Option<SearchKind>,
+    /// Whether it is a search although it names scenarios or counters.
+    pub search: bool,
     /// The counters that the report shows.
     pub counters: Vec<String>,
     /// The counters in which the two cases are tested for a significant difference.
@@ -85,16 +73,6 @@ pub(crate) struct SuiteEntry {
     pub rules: Vec<ProtocolRule>,
 }
 
-/// How the plans of an entry are drawn.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum SearchKind {
-    /// Each seed has the plan of a single run
-    Random,
-    /// A queue chooses the scripts of each run, and each seed also draws the nodes, settings and clients
-    Guided,
-}
-
 /// A suite entry with one of its variations or controls applied.
 #[derive(Clone, Debug)]
 pub(crate) struct SuiteCase {
@@ -105,14 +83,17 @@ pub(crate) struct SuiteCase {
     pub variation: String,
     pub spec: RunSpec,
     pub expect: Expect,
-    /// Whether it is a search, in which a queue chooses the scripts of each run.
-    pub is_guided: bool,
-    /// Whether some runs may fail to reach the situation that their scenario tests (`not-exercised`) without counting against
+    pub kind: RunKind,
+    /// Whether some runs may fail to reach what their scenario tests (`not-exercised`) without counting against
     /// the case. That is normal in a search, in a comparison, in a test of rules, and where a bug is expected.
     pub may_be_unexercised: bool,
 }
 
 impl SuiteCase {
+    pub(crate) fn is_search(&self) -> bool {
+        self.kind == RunKind::Search
+    }
+
     /// Its variation, such as `pre-vote=off`, or its name if it has none.
     pub(super) fn label(&self) -> &str {
         if self.variation.is_empty() { &self.name } else { &self.variation }
@@ -137,18 +118,9 @@ struct SuiteFile {
 impl Suite {
     /// A suite whose one entry comes from the command line. Its runs must be valid, and have the seeds from 1 on.
     pub(crate) fn single(name: &str, entry: SuiteEntry) -> Self {
-        // Without a scenario, a built-in system gets random faults. Otherwise `SuiteEntry::case` decides: a system from a
-        // description file gets the guided search, unless the user has chosen its faults or wants counters.
-        let is_described = entry.run.cluster.system().is_ok_and(|(system, _)| !system.is_built_in);
         let name = name.to_owned();
-        let search = (!is_described && entry.run.scenario.is_none()).then_some(SearchKind::Random);
-        let entry = SuiteEntry {
-            name: name.clone(),
-            expect: Some(Expect::default()),
-            seed: Some(1),
-            search,
-            ..entry
-        };
+        let entry =
+            SuiteEntry { name: name.clone(), expect: Some(Expect::default()), seed: Some(1), ..entry };
         Self { name, entries: vec![entry], ..Self::default() }
     }
 
@@ -280,16 +252,6 @@ impl SuiteEntry {
         }
         self.expect.iter().try_for_each(Expect::check)?;
         self.rules.iter().try_for_each(ProtocolRule::check)?;
-        for name in self.expect.iter().flat_map(|expect| expect.finds.iter().flatten()) {
-            if FINDS.iter().all(|find| find.name != *name) {
-                return Err(names::unknown(
-                    "find",
-                    name,
-                    FINDS.iter().map(|find| &*find.name),
-                    "harness suite finds --list",
-                ));
-            }
-        }
         let is_higher = self.expect.as_ref().is_some_and(|expect| expect.higher);
         let require = |holds: bool, rule: &str| if holds { Ok(()) } else { Err(Error::usage(rule)) };
         require(self.weight != Some(0) && self.runs != Some(0), "weight and runs must be at least 1")?;
@@ -298,8 +260,8 @@ impl SuiteEntry {
             "compare needs exactly two cases",
         )?;
         require(
-            self.compare.is_empty() || self.search != Some(SearchKind::Guided),
-            "the cases of a guided search get different faults, so they cannot be compared",
+            self.compare.is_empty() || !self.search,
+            "the cases of a search get different faults, so they cannot be compared",
         )?;
         let has_control = !self.compare.is_empty() && self.controls.len() == 1;
         require(has_control || !is_higher, "expect.higher needs compare and one control")?;
@@ -312,18 +274,18 @@ impl SuiteEntry {
         let spec = RunSpec::from_settings(variation)
             .map_err(|error| error.within(format!("`{variation}`")))?
             .over(&self.run);
-        let draws_scenarios = spec.draws_scenarios();
         crate::spec::refuse_unused(
             "without a scenario",
             &[("faults-only", self.faults_only && spec.scenario.is_none())],
         )?;
-        let is_guided =
-            self.search.map_or(draws_scenarios && !self.is_measured(), |search| search == SearchKind::Guided);
-        if is_guided && spec.faults.is_some() {
-            return Err(
-                Error::usage("a guided search chooses its faults itself").help("remove `faults` or `search`")
-            );
-        }
+        let searching = if self.search {
+            Searching::Always
+        } else if self.is_measured() {
+            Searching::Never
+        } else {
+            Searching::ByDefault
+        };
+        let kind = spec.kind(searching)?;
         let bug = spec.cluster.bug.as_deref().and_then(raft_kv::bugs::find);
         let expect = if is_control {
             Expect::default()
@@ -332,9 +294,8 @@ impl SuiteEntry {
         };
         let name =
             if variation.is_empty() { self.name.clone() } else { format!("{}, {variation}", self.name) };
-        let may_be_unexercised = is_guided
+        let may_be_unexercised = kind == RunKind::Search
             || !self.rules.is_empty()
-            || expect.finds.is_some()
             || expect.is_violation_expected()
             || !self.compare.is_empty()
             || self.run.cluster.bug.is_some();
@@ -345,7 +306,7 @@ impl SuiteEntry {
             variation: variation.to_owned(),
             spec,
             expect,
-            is_guided,
+            kind,
         })
     }
 
@@ -400,36 +361,23 @@ mod tests {
     }
 
     #[test]
-    fn only_an_entry_without_faults_is_guided() {
-        let is_guided = |run: &str| {
+    fn only_an_entry_without_faults_is_a_search() {
+        let is_search = |run: &str| {
             let suite = Suite::parse("n", &format!("[[entries]]\nname = 'a'\nrun = {{ {run} }}")).expect(run);
-            cases(&suite.entries).expect(run)[0].is_guided
+            cases(&suite.entries).expect(run)[0].is_search()
         };
-        assert_eq!(["nodes = 3", "faults = 'all'"].map(is_guided), [true, false]);
+        assert_eq!(["nodes = 3", "faults = 'all'"].map(is_search), [true, false]);
     }
 
     #[test]
-    fn an_unlisted_version_of_a_find_must_be_valid() {
-        let mut suite = Suite::find("finds").expect("it is built in");
-        suite.select(&["etcd-lost-write".to_owned()]).expect("it exists");
+    fn an_unlisted_variation_must_be_valid() {
+        let text = "[[entries]]\nname = 'a'\nvary = ['system=etcd@3.5.1']\nexpect = 'invalid'";
+        let mut suite = Suite::parse("n", text).expect("it is valid");
         suite.vary(&["system=etcd@3.4.23".to_owned(), "system=etcd@3.5.1".to_owned()]);
         let cases = cases(&suite.entries).expect("they are valid");
         assert_eq!(
             cases.iter().map(|case| case.expect.is_violation_expected()).collect::<Vec<_>>(),
             [false, true]
         );
-    }
-
-    #[test]
-    fn every_find_has_a_page_with_links_to_it() {
-        for SuiteEntry { name, .. } in Suite::find("finds").expect("it is built in").entries {
-            let read = |path: &str| {
-                std::fs::read_to_string(format!("{}/../{path}", env!("CARGO_MANIFEST_DIR"))).expect(path)
-            };
-            assert!(read(&format!("docs/finds/{name}.md")).contains(&format!("harness suite finds {name}")));
-            for index in ["docs/finds.md", "docs/SUMMARY.md"] {
-                assert!(read(index).contains(&format!("finds/{name}.md")), "{index} lacks {name}");
-            }
-        }
     }
 }

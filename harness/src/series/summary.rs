@@ -3,11 +3,10 @@
 //!
 //! Some words are easily confused:
 //!
-//! - A violation is *allowed* (`tolerated`) if the suite permits it. A failure is *accepted* if a person has decided so.
-//! - The `problems` of a series are errors of the harness. The `problem` of a signature is what a checker has reported.
+//! - A violation is *allowed* if the suite permits it. A failure is *accepted* if a person has decided so.
 //! - A run is *inconclusive* if it could not have shown every violation. The *doubts* are the reasons for unknown verdicts.
 //! - A case is *unfinished* if it has not got all its runs, *untested* if too few have a result, and *missed* if none has shown
-//!   the expected violation. The last two make it *incomplete*. A headline calls a series incomplete if it has `problems`.
+//!   the expected violation. The last two make it *incomplete*. A headline calls a series incomplete if it has `errors`.
 //!
 //! The tallies of each case are added up and compared with its expectation. [`failures::status`] then gives the verdict.
 //!
@@ -114,13 +113,12 @@ pub(super) struct CaseResult {
 
 #[derive(Debug, Serialize)]
 pub(super) struct SeriesSummary {
-    pub format: u32,
     pub verdict: SeriesVerdict,
     pub status: u8,
     #[serde(flatten)]
     pub header: SeriesHeader,
     /// What the harness could not do, and the shards that are missing.
-    pub problems: Vec<String>,
+    pub errors: Vec<String>,
     pub is_interrupted: bool,
     pub cases: Vec<CaseResult>,
     #[serde(serialize_with = "without_logs")]
@@ -151,7 +149,7 @@ pub(super) struct SeriesSummary {
 struct Journals {
     headers: Vec<SeriesHeader>,
     is_interrupted: bool,
-    problems: Vec<String>,
+    errors: Vec<String>,
     observations: Observations,
     missing_faults: BTreeSet<MissingFaults>,
     /// This map and the following ones are keyed by the index of the case.
@@ -163,7 +161,7 @@ struct Journals {
 impl Journals {
     fn add(&mut self, directory: &Path, is_merged: bool) -> Result<()> {
         if !directory.join(journal::FILE).metadata().is_ok_and(|file| file.len() > 0) {
-            self.problems.push(format!("{} contains no journal", directory.display()));
+            self.errors.push(format!("{} contains no journal", directory.display()));
             return Ok(());
         }
         let (header, lines, _) = journal::read(directory)?;
@@ -172,11 +170,11 @@ impl Journals {
         }
         match lines.last() {
             Some(JournalLine::End(end)) if !end.is_interrupted => {
-                self.problems.extend(end.problems.clone());
+                self.errors.extend(end.errors.clone());
                 self.unfinished.extend(end.unfinished.clone());
             }
             _ if header.shard == Shard::WHOLE || !is_merged => self.is_interrupted = true,
-            _ => self.problems.push(format!(
+            _ => self.errors.push(format!(
                 "shard {} has not ended: it was interrupted or killed, or still runs",
                 header.shard
             )),
@@ -184,7 +182,7 @@ impl Journals {
         let saved_by_others = self.observations.saved.clone();
         for line in lines {
             match line {
-                JournalLine::Work(mut record) => {
+                JournalLine::Run(mut record) => {
                     for run in record.tally.samples.values_mut().flat_map(|sample| &mut sample.run) {
                         *run = directory.join(&run);
                     }
@@ -206,7 +204,7 @@ impl Journals {
             }
         }
         if !self.headers.is_empty() && self.observations.saved != saved_by_others {
-            self.problems.push(format!(
+            self.errors.push(format!(
                 "shard {} has other rules or regression scenarios; run all shards on one commit",
                 header.shard
             ));
@@ -231,7 +229,7 @@ impl SeriesSummary {
         }
         let Journals {
             headers,
-            mut problems,
+            mut errors,
             observations,
             unfinished,
             mut tallies,
@@ -240,12 +238,12 @@ impl SeriesSummary {
             missing_faults,
         } = journals;
         let Some(mut header) = headers.first().cloned() else {
-            return Err(Error::usage(problems.join("\n")).help("name the directories of the shards"));
+            return Err(Error::usage(errors.join("\n")).help("name the directories of the shards"));
         };
         if is_merged {
             for number in 1..=header.shard.of {
                 if headers.iter().all(|known| known.shard.number != number) {
-                    problems.push(format!("shard {} is missing", Shard { number, ..header.shard }));
+                    errors.push(format!("shard {} is missing", Shard { number, ..header.shard }));
                 }
             }
             header.shard = Shard::WHOLE;
@@ -259,17 +257,16 @@ impl SeriesSummary {
         if header.night().is_some() {
             nightly_state = nightly.read_state(results, &header.suite, &header.label);
             // Among hundreds of runs, some are noise. A night limits only their share.
-            for Tally { failures, tolerated, .. } in &mut tallies {
-                tolerated.extend(failures.extract_if(.., |group| group.id.signature.is_noise()));
+            for Tally { failures, allowed, .. } in &mut tallies {
+                allowed.extend(failures.extract_if(.., |group| group.id.symptom.is_noise()));
             }
         }
         let mut summary = Self {
-            format: 2,
             night: Night { night: header.label.clone(), ..Night::default() },
             verdict: SeriesVerdict::Valid,
             status: 0,
             header,
-            problems,
+            errors,
             is_interrupted,
             cases: Vec::new(),
             failures: Vec::new(),
@@ -337,7 +334,7 @@ impl SeriesSummary {
             // In a night, the error of a run is a failure or noise. Elsewhere it is an error of the series, unless a planted bug
             // explains it.
             if self.header.night().is_none() && (!case.expects_planted_bug() || tally.runs == 0) {
-                self.problems.extend(tally.errors.iter().map(|error| format!("{}: {error}", case.name)));
+                self.errors.extend(tally.errors.iter().map(|error| format!("{}: {error}", case.name)));
             }
             self.night.runs.insert(case.name.clone(), tally.runs.saturating_sub(tally.inconclusive));
             self.cases.push(CaseResult {
@@ -441,7 +438,7 @@ impl SeriesSummary {
                 .count(),
             untested_cases,
             noise: self.noise,
-            is_incomplete: self.is_interrupted || !self.problems.is_empty(),
+            is_incomplete: self.is_interrupted || !self.errors.is_empty(),
         });
     }
 
@@ -507,14 +504,14 @@ fn outcome(
 ) -> CaseOutcome {
     let is_whole = header.shard == Shard::WHOLE;
     let expect = &case.expect;
-    // Normally, most runs must have a result. One is enough if the runs of the case may miss the situation that their scenario
+    // Normally, most runs must have a result. One is enough if the runs of the case may miss what their scenario
     // tests. An example is the control of a planted bug (the same case without the bug): it gets only as many runs as the bug
-    // needs to show, which may be very few. A search may miss situations too, but still needs a majority.
+    // needs to show, which may be very few. A search may miss phases too, but still needs a majority.
     let is_enough = match pairs {
         Some(pairs) => pairs.are_enough(),
         // A night limits the share of its inconclusive runs as a whole, when all shards are merged.
         None if header.night().is_some() => tally.inconclusive < tally.runs || !is_whole,
-        None if case.may_be_unexercised && !case.is_guided => tally.inconclusive < tally.runs,
+        None if case.may_be_unexercised && !case.is_search() => tally.inconclusive < tally.runs,
         None => 2 * tally.inconclusive < tally.runs,
     };
     if tally.hits > 0 || (expect.higher && is_higher) {

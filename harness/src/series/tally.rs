@@ -1,7 +1,7 @@
-//! The sum of the results of some runs of one case: verdicts, signatures, and what was exercised.
+//! The sum of the results of some runs of one case: verdicts, symptoms, and what was exercised.
 //!
-//! A *signature* is a violation, an unexpected exit of a node, or a reason for an unknown verdict. Its [`SystemSignature`] is the key
-//! by which equal signatures of different runs are grouped.
+//! A *symptom* is a violation, an unexpected exit of a node, or a reason for an unknown verdict. Runs are
+//! grouped by their [`SystemSymptom`]s.
 //!
 //! Each run yields one [`Tally`], and tallies can be added in any order. So the result of a series does not depend on how its
 //! runs were divided among threads, shards and attempts.
@@ -15,13 +15,13 @@ use serde::{Deserialize, Serialize};
 
 use super::covered::{CoverageCounts, Dimension};
 use super::suite::SuiteCase;
-use crate::failures::Key;
+use crate::failures::SavedSymptom;
 use crate::results::findings::SavedFindings;
-use crate::results::signature::{Signature, SystemSignature, signatures};
+use crate::results::symptom::{SystemSymptom, symptoms};
 use crate::search::Coverage;
 use crate::spec::left_out::LeftOut;
 
-/// Maximum number of seeds that are listed for each signature.
+/// Maximum number of seeds that are listed for each symptom.
 const SEEDS_MAX: usize = 3;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -49,10 +49,10 @@ pub(super) struct Tally {
     pub checkers: BTreeMap<String, CheckerTally>,
     /// What was requested but left out of every one of the runs. `None` if there is no run.
     pub left_out: Option<LeftOut>,
-    /// The signatures that count against the case, sorted by signature.
+    /// The symptoms that count against the case, in sorted order.
     pub failures: Vec<FailureGroup>,
-    /// The signatures that the case expects or allows, sorted by signature.
-    pub tolerated: Vec<FailureGroup>,
+    /// The symptoms that the case expects or allows, in sorted order.
+    pub allowed: Vec<FailureGroup>,
     /// The counters of each run, by seed, if the entry is measured.
     pub samples: BTreeMap<u64, Sample>,
     /// The number of runs that were stopped early without a failure. They are not among `runs`, and cover nothing.
@@ -88,12 +88,11 @@ pub(super) struct Sample {
     pub story: Vec<String>,
 }
 
-/// The signatures of several runs that have the same signature. Unlike a failure, a group has exactly one signature,
-/// which may also be an allowed one or a reason for an unknown verdict.
+/// The runs that have one symptom in common. That can also be an allowed violation or a doubt.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct FailureGroup {
-    #[serde(rename = "signature")]
-    pub id: SystemSignature,
+    #[serde(rename = "symptom")]
+    pub id: SystemSymptom,
     pub verdict: Verdict,
     /// The number of runs in each case.
     pub cases: BTreeMap<String, u64>,
@@ -104,8 +103,8 @@ pub(super) struct FailureGroup {
 }
 
 impl FailureGroup {
-    pub(super) fn key(&self) -> Key {
-        Key::of(&self.id.signature, &self.summary)
+    pub(super) fn saved_symptom(&self) -> SavedSymptom {
+        SavedSymptom::of(&self.id.symptom, &self.summary)
     }
 
     pub(super) fn is_violation(&self) -> bool {
@@ -114,56 +113,48 @@ impl FailureGroup {
 }
 
 impl Tally {
-    /// Returns the tally of one run, in which each signature either counts against the case or is allowed.
+    /// Returns the tally of one run, in which each symptom either counts against the case or is allowed.
     ///
-    /// `fits` says whether the run meets the conditions of the expected violation, and `sign` returns the signature of a
-    /// signature.
+    /// `fits` says whether the run meets the conditions of the expected violation.
     pub(super) fn of_run(
         case: &SuiteCase,
         seed: u64,
         found: &SavedFindings,
         fits: bool,
-        sign: &dyn Fn(Signature) -> SystemSignature,
+        system: &str,
     ) -> Self {
         let verdict = checkers::verdict(&found.findings);
-        let signatures = signatures(&found.findings);
+        let symptoms = symptoms(&found.findings);
         let mut tally = Self {
             runs: 1,
             invalid: (verdict == Verdict::Invalid).into(),
             unknown: (verdict == Verdict::Unknown).into(),
             ..Self::default()
         };
-        for (signature, summary) in signatures {
+        for (symptom, summary) in symptoms {
             // A planted bug may also make nodes exit, which `any` does not match because it is no violation.
             let is_planted =
-                case.spec.cluster.bug.is_some() && case.expect.allows_all() && signature.is_of_system();
+                case.spec.cluster.bug.is_some() && case.expect.allows_all() && symptom.is_of_system();
             // Where any violation is allowed, it does not matter that another checker of an invalid run could not decide.
-            let is_moot =
-                verdict == Verdict::Invalid && case.expect.allows_all() && !signature.always_counts();
-            let is_tolerated = case.expect.allows(&signature, fits)
+            let is_moot = verdict == Verdict::Invalid && case.expect.allows_all() && !symptom.always_counts();
+            let is_allowed = case.expect.allows(&symptom, fits)
                 || is_planted
                 || is_moot
-                || (signature.is_not_exercised() && case.may_be_unexercised);
-            if signature.verdict() == Verdict::Unknown && !is_planted && !is_moot {
+                || (symptom.is_not_exercised() && case.may_be_unexercised);
+            if symptom.verdict() == Verdict::Unknown && !is_planted && !is_moot {
                 tally.inconclusive = 1;
             }
             let group = FailureGroup {
-                verdict: signature.verdict(),
-                id: sign(signature),
+                verdict: symptom.verdict(),
+                id: SystemSymptom { system: system.to_owned(), symptom },
                 cases: [(case.name.clone(), 1)].into(),
                 seeds: [(case.name.clone(), seed)].into(),
                 summary,
             };
             if group.is_violation() {
-                let name = group.id.like.clone().unwrap_or_else(|| group.id.to_string());
-                tally.covered.add(Dimension::Violations, &name, 1);
+                tally.covered.add(Dimension::Violations, &group.id.to_string(), 1);
             }
-            // A case that lists known bugs allows whatever resembles one.
-            let is_known = case.expect.finds.is_some() && group.id.like.is_some();
-            add_group(
-                if is_tolerated || is_known { &mut tally.tolerated } else { &mut tally.failures },
-                group,
-            );
+            add_group(if is_allowed { &mut tally.allowed } else { &mut tally.failures }, group);
         }
         for finding in &found.findings {
             let own = tally.checkers.entry(finding.checker.clone()).or_default();
@@ -188,9 +179,9 @@ impl Tally {
         tally
     }
 
-    /// The noise that counts against the case. All other signatures are reported as failures.
+    /// The noise that counts against the case. All other symptoms are reported as failures.
     pub(super) fn doubts(&self) -> impl Iterator<Item = &FailureGroup> {
-        self.failures.iter().filter(|group| group.id.signature.is_noise())
+        self.failures.iter().filter(|group| group.id.symptom.is_noise())
     }
 
     /// Returns the promises that none of the runs has checked.
@@ -223,8 +214,8 @@ impl Tally {
         for group in other.failures {
             add_group(&mut self.failures, group);
         }
-        for group in other.tolerated {
-            add_group(&mut self.tolerated, group);
+        for group in other.allowed {
+            add_group(&mut self.allowed, group);
         }
         self.samples.extend(other.samples);
         self.cut_short += other.cut_short;
@@ -242,7 +233,7 @@ impl Tally {
     }
 }
 
-/// Merges a group into the one with the same signature, or inserts it in order.
+/// Merges a group into the one with the same symptom, or inserts it in order.
 pub(super) fn add_group(groups: &mut Vec<FailureGroup>, group: FailureGroup) {
     let known = match groups.binary_search_by(|known| known.id.cmp(&group.id)) {
         Ok(position) => &mut groups[position],

@@ -15,19 +15,19 @@ use super::encode::digest;
 use super::observations::{Observation, regression_name};
 use super::work::{TRIAGE_RUNS, Worker};
 use crate::error::{Error, Result};
-use crate::failures::{Key, Occurrence, Reproduction, State};
+use crate::failures::{Occurrence, Reproduction, SavedSymptom, State};
 use crate::os::pool::cores;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::print_progress;
 use crate::reproduce::failure::RunFailure;
 use crate::reproduce::replay::{
-    REPLAYS, Replay, ReplayOutcome, Sought, in_normal_time, neighbours, nth_replay,
+    REPLAYS, Replay, ReplayOutcome, Sought, neighbours, nth_replay, real_time_control,
 };
 use crate::reproduce::scenario::{self, programs_of};
 use crate::reproduce::shrink::ShrinkOptions;
 use crate::results::run_dir::RunDir;
-use crate::results::signature::system_of;
+use crate::results::symptom::system_of;
 use crate::run::child::{RunResult, is_interrupted};
 
 /// The budget of a series that has none.
@@ -106,7 +106,7 @@ impl<'a> Triage<'a> {
         {
             let example = &failure.example;
             let planned = triage.plan(&example.system, &example.reproduction);
-            triage.add(failure.name(), example.title(), false, example.keys(), planned)?;
+            triage.add(failure.name(), example.title(), false, example.symptoms(), planned)?;
         }
         // If the time does not suffice for all, each night begins with others.
         triage
@@ -153,7 +153,7 @@ impl<'a> Triage<'a> {
         name: String,
         title: String,
         is_regression: bool,
-        keys: BTreeSet<Key>,
+        symptoms: BTreeSet<SavedSymptom>,
         planned: Result<(usize, Admitted<Plan>)>,
     ) -> Result<()> {
         // A hash of the name assigns each subject to one shard, without any coordination.
@@ -162,7 +162,7 @@ impl<'a> Triage<'a> {
         }
         match planned {
             Ok((case, plan)) => {
-                let sought = Sought::in_scenario(keys, &plan);
+                let sought = Sought::in_scenario(symptoms, &plan);
                 self.subjects.push(Subject { name, title, is_regression, case, plan, sought });
                 Ok(())
             }
@@ -282,10 +282,10 @@ impl<'a> Triage<'a> {
     fn shrink(&self, open: &Occurrence) -> Result<Option<String>> {
         let Worker { cases, journal, options, .. } = self.worker;
         let case = cases.iter().position(|prepared| prepared.case.name == open.case).unwrap_or(0);
-        let key = &open.lead().key;
+        let symptom = &open.lead().symptom;
         let run = RunDir::open(&journal.directory.join(open.run.clone().unwrap_or_default()))?;
         // A doubt, such as a failed boot, cannot be shrunk.
-        let Some(failure) = RunFailure::find(&run, key)? else { return Ok(None) };
+        let Some(failure) = RunFailure::find(&run, symptom)? else { return Ok(None) };
         let plan = cases[case].planner()?.base.admit(failure.plan.clone())?;
         let fitting = cores() as f64 / cases[case].processors(&plan).max(1.0);
         let observe = |ran: &RunResult| self.worker.observe(case, ran, &Sought::default());
@@ -313,13 +313,13 @@ impl<'a> Triage<'a> {
 
         // Fast or stepped clocks may have caused the failure. One run in real time shows whether it recurs without them.
         let plan = scenario::plan(&whole.reproduction, &plan)?;
-        let Some(normal) = in_normal_time(key, &plan).filter(|_| !self.left().is_zero()) else {
+        let Some(control) = real_time_control(symptom, &plan).filter(|_| !self.left().is_zero()) else {
             return Ok(None);
         };
-        let ran = self.worker.runner().run_until(&plan.admit(normal)?, &|| self.left().is_zero());
+        let ran = self.worker.runner().run_until(&plan.admit(control)?, &|| self.left().is_zero());
         let Some(ran) = ran.transpose() else { return Ok(None) };
         ran.iter().try_for_each(observe)?;
-        let replay = Sought::in_scenario(open.keys(), &plan).replay(&plan, false, &ran);
-        Ok(Some(format!("in real time at normal speed, {}", replay.to_text())))
+        let replay = Sought::in_scenario(open.symptoms(), &plan).replay(&plan, false, &ran);
+        Ok(Some(format!("in real time, {}", replay.to_text())))
     }
 }

@@ -1,6 +1,6 @@
 //! Performs one run of a case, and turns its findings into lines of the journal.
 //!
-//! Each signature of the run is compared with the expectation of the case. The counts go into a [`Tally`], and whatever is
+//! Each symptom of the run is compared with the expectation of the case. The counts go into a [`Tally`], and whatever is
 //! neither allowed nor noise becomes an [`Occurrence`].
 //!
 //! The invariant: a violation that a run has recorded is never lost, because a rare bug may not recur. Occurrences are
@@ -22,7 +22,6 @@ use rand::RngExt;
 use rand::seq::IteratorRandom;
 
 use super::covered::{CoverageCounts, Dimension};
-use super::finds::known_find;
 use super::journal::{self, JournalLine, Record};
 use super::nightly_state::{NightlyState, implies};
 use super::observations::Observation;
@@ -40,7 +39,7 @@ use crate::reproduce::shrink::includes;
 use crate::results::evidence::{read_evidence, read_plan_and_history};
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
-use crate::results::signature::{Signature, SystemSignature, signatures, system_of};
+use crate::results::symptom::{Symptom, SystemSymptom, symptoms, system_of};
 use crate::run::{child, own_checker, warn};
 use crate::search::{Coverage, Queue};
 use crate::series::SeriesOptions;
@@ -66,8 +65,8 @@ pub(super) struct Worker<'a> {
     pub cases: &'a [PreparedCase],
     pub journal: &'a SeriesJournal,
     pub options: &'a SeriesOptions,
-    /// The signatures for which some thread has begun to save an example.
-    examples: Mutex<BTreeSet<SystemSignature>>,
+    /// The symptoms for which some thread has begun to save an example.
+    examples: Mutex<BTreeSet<SystemSymptom>>,
     /// The directories of the interrupted runs that have been checked already.
     collected: Mutex<BTreeSet<PathBuf>>,
 }
@@ -129,13 +128,13 @@ impl<'a> Worker<'a> {
     pub(super) fn observe(&self, case: usize, ran: &child::RunResult, sought: &Sought) -> Result<()> {
         let child::RunResult { run, found, is_cut_short, .. } = ran;
         let judged = FinishedRun { plan: &run.read_plan()?, evidence: &read_evidence(run)?.0, found, run };
-        let Tally { mut failures, tolerated, .. } = self.tally(case, &judged);
-        failures.extend(tolerated.into_iter().filter(|group| sought.has(&group.key())));
+        let Tally { mut failures, allowed, .. } = self.tally(case, &judged);
+        failures.extend(allowed.into_iter().filter(|group| sought.has(&group.saved_symptom())));
         failures.retain(|group| !is_cut_short || survives_early_end(group));
         self.observe_groups(case, &failures, &judged, Source::Other)
     }
 
-    /// Journals these signatures of a run, except for noise.
+    /// Journals these symptoms of a run, except for noise.
     fn observe_groups(
         &self,
         case: usize,
@@ -143,15 +142,9 @@ impl<'a> Worker<'a> {
         judged: &FinishedRun<'_>,
         source: Source,
     ) -> Result<()> {
-        let counts = |signature: &Signature| groups.iter().any(|group| group.id.signature == *signature);
-        let mut occurrences = Vec::new();
-        for RunFailure { mut occurrence, signature, .. } in
-            RunFailure::all(judged.run, &judged.found.findings, &counts)?
-        {
-            let group = groups.iter().find(|group| group.id.signature == signature);
-            occurrence.violations[0].like = group.and_then(|group| group.id.like.clone());
-            occurrences.push(occurrence);
-        }
+        let counts = |symptom: &Symptom| groups.iter().any(|group| group.id.symptom == *symptom);
+        let found = RunFailure::all(judged.run, &judged.found.findings, &counts)?;
+        let occurrences = found.into_iter().map(|failure| failure.occurrence).collect();
         self.write(case, occurrences, Some(judged.run), source)
     }
 
@@ -191,7 +184,7 @@ impl<'a> Worker<'a> {
             // A run of a replaced attempt is outside the directory of the series, where no report looks.
             if let (Some(run), None) = (run, &place) {
                 let copy = self.journal.directory.join(place.insert(journal::inherited(&found.id)));
-                warn(examples::copy(run, &found.lead().key, &copy));
+                warn(examples::copy(run, &found.lead().symptom, &copy));
             }
             let (night, case) = (self.options.night.clone(), self.cases[case].case.name.clone());
             let occurrence = Occurrence { night, case, source, run: place, log: log.clone(), ..found };
@@ -306,14 +299,14 @@ impl<'a> Worker<'a> {
         // Read the plan back from the run, which has added what it had to leave out.
         let plan = &run.read_plan()?;
         let directory = &self.journal.directory;
-        // Of the allowed signatures of a run, only one gets an example: the expected violation, or else the first in causal
+        // Of the allowed symptoms of a run, only one gets an example: the expected violation, or else the first in causal
         // order.
         let expected = &self.cases[record.case].case.expect.violations;
         // `false` sorts first, so `min_by_key` prefers an expected violation.
-        let typical = signatures(&found.findings)
+        let typical = symptoms(&found.findings)
             .into_iter()
-            .map(|(signature, _)| signature)
-            .min_by_key(|signature| !signature.is_of_kind(expected));
+            .map(|(symptom, _)| symptom)
+            .min_by_key(|symptom| !symptom.is_of_kind(expected));
         let evidence = &read_evidence(&run)?.0;
         let judged = FinishedRun { plan, evidence, found: &found, run: &run };
         let mut tally = self.tally(record.case, &judged);
@@ -336,11 +329,11 @@ impl<'a> Worker<'a> {
             || !tally.failures.is_empty()
             || self.options.keeps_runs
             || !self.entry(record.case).counters.is_empty();
-        let tolerated = tally.tolerated.iter().filter(|group| typical.as_ref() == Some(&group.id.signature));
-        for group in tally.doubts().chain(tolerated) {
+        let allowed = tally.allowed.iter().filter(|group| typical.as_ref() == Some(&group.id.symptom));
+        for group in tally.doubts().chain(allowed) {
             let place = directory.join(examples::path(&group.id.directory_name()));
             if self.examples.lock().insert(group.id.clone()) && !examples::has_run(&place) {
-                warn(examples::copy(&run, &group.key(), &place));
+                warn(examples::copy(&run, &group.saved_symptom(), &place));
             }
         }
         if !is_kept {
@@ -365,7 +358,7 @@ impl<'a> Worker<'a> {
         for attempt in self.journal.replaced.iter().chain([directory]) {
             let lines = journal::read(attempt).map(|(_, lines, _)| lines).unwrap_or_default();
             let kept = |line| match line {
-                JournalLine::Work(record) => record.run,
+                JournalLine::Run(record) => record.run,
                 JournalLine::Failures(Observation::Occurred(occurrence)) => occurrence.run,
                 _ => None,
             };
@@ -381,9 +374,8 @@ impl<'a> Worker<'a> {
             let Some((case, run, found, plan, evidence)) = self.judge_interrupted(&path) else { continue };
             let judged = FinishedRun { plan: &plan, evidence: &evidence, found: &found, run: &run };
             let mut failures = self.tally(case, &judged).failures;
-            failures.retain(|group| {
-                group.is_violation() || (!was_signalled && group.id.signature.always_counts())
-            });
+            failures
+                .retain(|group| group.is_violation() || (!was_signalled && group.id.symptom.always_counts()));
             self.observe_groups(case, &failures, &judged, Source::Other)?;
         }
         Ok(())
@@ -426,10 +418,6 @@ impl<'a> Worker<'a> {
         let values = counters(judged);
         let FinishedRun { plan, evidence, found, run } = *judged;
 
-        let sign = |signature: Signature| SystemSignature {
-            like: known_find(plan, &signature, &found.findings, evidence, run).map(str::to_owned),
-            ..SystemSignature::of(plan, signature)
-        };
         let summary = Summary::of(evidence);
         let is_hit = found.shows(&expect.violations) && expect.fits(&found.findings, evidence, run);
         let mut tally = Tally {
@@ -439,7 +427,7 @@ impl<'a> Worker<'a> {
             left_out: Some(plan.left_out.clone()),
             ..Tally::default()
         };
-        tally.add(Tally::of_run(known, plan.seed, found, is_hit, &sign));
+        tally.add(Tally::of_run(known, plan.seed, found, is_hit, &system_of(plan)));
         // A violation explains why the rest of its run was not exercised. If it is accepted, that run has still tested nothing.
         let has_faults = summary.faults.iter().any(|fault| fault.installed > 0)
             || plan.schedule.injections().next().is_none();
@@ -472,9 +460,9 @@ fn folders(path: PathBuf) -> impl Iterator<Item = PathBuf> {
     entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path())
 }
 
-/// Whether a signature counts in a run that was stopped early, which by itself causes most doubts.
+/// Whether a symptom counts in a run that was stopped early, which by itself causes most doubts.
 fn survives_early_end(group: &FailureGroup) -> bool {
-    group.is_violation() || group.id.signature.always_counts()
+    group.is_violation() || group.id.symptom.always_counts()
 }
 
 /// Returns the faults that the run of a search with this seed does without. In a drawn half of the runs, these are one fault of
@@ -518,15 +506,11 @@ fn covered(plan: &Plan, summary: &Summary, values: &BTreeMap<String, f64>) -> Co
     for workload in plan.workloads() {
         covered.add(Dimension::Workloads, workload.name, 1);
     }
-    if plan.stepped {
-        covered.add(Dimension::Speeds, "stepped", 1);
-    } else {
-        covered.add(Dimension::Speeds, &plan.speed().to_string(), 1);
-    }
+    covered.add(Dimension::Modes, if plan.stepped { "stepped" } else { "real-time" }, 1);
     covered
 }
 
-/// The counters of a run. Durations and rates are on the clocks of the nodes, which may run faster than real time.
+/// The counters of a run.
 fn counters(&FinishedRun { evidence, run, .. }: &FinishedRun<'_>) -> BTreeMap<String, f64> {
     let stage = |stage| evidence.history.stage_start(stage).unwrap_or_else(|| evidence.history.last_time());
     let driven_ns = stage(RunStage::Recovery).saturating_sub(stage(RunStage::Drive)).max(1);

@@ -66,7 +66,7 @@ pub(crate) fn check_support(fault: &Fault, system: &System) -> Result<()> {
         Needs::Membership => (Action::Transfer, "has no leadership transfer that the harness can request"),
         Needs::Compaction => (Action::Compact, "has no compaction that the harness can request"),
         Needs::Defragmentation => (Action::Defragment, "has no defragmentation that the harness can request"),
-        Needs::Backups | Needs::Copies => (Action::Backup, "has no backup procedure that the harness knows"),
+        Needs::Backups => (Action::Backup, "has no backup procedure that the harness knows"),
         _ => return Ok(()),
     };
     if system.file.has(action) {

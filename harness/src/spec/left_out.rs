@@ -94,7 +94,7 @@ impl LeftOut {
         self.0.is_empty()
     }
 
-    /// One line per reason, such as `compact, lose-majority: the reason`.
+    /// One line per reason, such as `compact, defragment: the reason`.
     pub(crate) fn lines(&self) -> Vec<String> {
         let mut names = BTreeMap::<_, Vec<&str>>::new();
         for item in &self.0 {

@@ -7,6 +7,7 @@
 use checkers::text::ParseError;
 use clap::ValueEnum;
 use clap::builder::NonEmptyStringValueParser;
+pub use kind::{RunKind, Searching};
 use serde::{Deserialize, Serialize};
 pub(crate) use span::Timeout;
 pub use span::{ClientTimeouts, Span};
@@ -16,6 +17,7 @@ use systems::{Reads, Settings, System};
 use crate::error::{Error, Result};
 
 pub(crate) mod faults;
+mod kind;
 pub mod left_out;
 pub mod scenario;
 mod span;
@@ -116,23 +118,17 @@ pub struct RunSpec {
     pub cluster: ClusterSpec,
     /// Faults or groups, at random times
     ///
-    /// For example `kill,pause:leader` or `all`; see `harness list faults` and `harness list groups`. The default for raft-kv
-    /// is `kill,pause,partition`, but plain `harness test` runs the scenario `tour`
+    /// For example `kill,pause:leader` or `all`; see `harness list faults` and `harness list groups`. Without
+    /// --faults and --scenario, a single run is a short tour of the basic faults, and --budget or --runs
+    /// starts a search
     #[arg(long, value_name = "LIST", value_parser = list)]
     pub faults: Option<String>,
-    /// Scenarios of faults and waits, or `all`
+    /// Scenarios of faults and waits
     ///
-    /// Names from `harness list scenarios`, or files, which run in this order. With `all`, the seed chooses them, and
-    /// --budget or --runs starts a search.
-    /// `all` is the default, except for single runs of built-in systems such as raft-kv: these get
-    /// random --faults, and plain `harness test` runs `tour`
+    /// Names from `harness list scenarios`, or files, which run in this order. With --budget or --runs,
+    /// `all,FILE` adds your scenarios to the search
     #[arg(long, value_name = "LIST", conflicts_with = "faults", value_parser = list)]
     pub scenario: Option<String>,
-    /// Run the clocks of all nodes N times faster [default: 1; with --scenario all, so that an election timeout takes 200ms]
-    ///
-    /// All other times are those of the nodes, so the run is N times shorter; --rate stays per real second
-    #[arg(long, value_name = "N", help_heading = CLUSTER)]
-    pub speed: Option<u32>,
     /// Requests that clients send [default: register]
     ///
     /// `harness list workloads` shows all. Several, as in `register+watch+lease`, run together on separate keys: --concurrency and
@@ -141,7 +137,8 @@ pub struct RunSpec {
     pub workload: Option<String>,
     /// Duration of faults and requests [default: 30s]
     ///
-    /// The default is at least 30 election timeouts. Named scenarios take the time that they need, and repeat within this limit
+    /// With --faults, the default is at least 30 election timeouts. The tour and named scenarios take the
+    /// time that they need, and repeat within this limit
     #[arg(long, value_name = "TIME")]
     pub time_limit: Option<Span>,
     /// real-time (the default) or stepped
@@ -156,7 +153,7 @@ pub struct RunSpec {
     /// TCP parameters of nodes and clients [default: congestion=cubic,rto_min_ms=200,initial_window=10,slow_start_after_idle=true]
     #[arg(long, value_name = "LIST", help_heading = CLUSTER)]
     pub tcp: Option<Assignments>,
-    /// Requests per second, of all clients together [default: as in the scenario, or else 100, more with --speed; if stepped, 20 per
+    /// Requests per second, of all clients together [default: as in the scenario, or else 100; if stepped, 20 per
     /// election timeout]
     #[arg(long, value_name = "N", help_heading = CLIENT)]
     pub rate: Option<u32>,

@@ -25,12 +25,11 @@ pub static SCENARIOS: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
     read("scenarios.toml", include_str!("scenarios.toml")).expect("a test parses the built-in scenarios")
 });
 
-/// The scenarios that reproduce one known bug, or test one rule. Each file lies beside what uses it.
+/// The scenarios that reproduce one planted bug, or test one rule. Each file lies beside what uses it.
 pub static REPRODUCTIONS: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
     let files = [
         ("bugs/scenarios.toml", raft_kv::bugs::SCENARIOS),
-        ("scenarios/finds.toml", include_str!("../series/suites/scenarios/finds.toml")),
-        ("scenarios/rules.toml", include_str!("../series/suites/scenarios/rules.toml")),
+        ("suites/scenarios.toml", include_str!("../series/suites/scenarios.toml")),
     ];
     files
         .into_iter()
@@ -153,12 +152,8 @@ pub(crate) fn read(file: &str, text: &str) -> Result<Vec<Arc<Scenario>>> {
         tables.get_mut().remove(REGRESSION);
         BTreeMap::<String, Scenario>::deserialize(toml::Deserializer::from(tables))
     });
-    let tables = tables.map_err(|error| match text.find("[[steps]]").or(text.find("time_limit_s")) {
-            Some(offset) => source
-                .error(offset, &"this is the old notation; a scenario is now a table whose `steps` has one instruction per line")
-                .help(NOTATION),
-            None => source.error(error.span().map_or(0, |span| span.start), &error.message()),
-        })?;
+    let tables =
+        tables.map_err(|error| source.error(error.span().map_or(0, |span| span.start), &error.message()))?;
     let digest = sha256_of(text.as_bytes());
     let mut scenarios = BTreeMap::new();
     for (name, table) in tables {

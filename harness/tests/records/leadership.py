@@ -3,7 +3,7 @@
 
 It shares no code with the checkers: `checkers/tests/suite/leadership.rs` pins the values that `harness` reports, and these must
 be the same. A node leads from its `leader` line to its next change of role or term, or to the end of its process: an `exit`
-line or, in older traces, a death or a `waitid` receipt in the history. A node that a fault has stopped is not one of several
+line or, without one, an unexpected exit or a `waitid` receipt in the history. A node that a fault has stopped is not one of several
 leaders, and the time without a leader counts only while some node is connected with a majority.
 """
 import gzip
@@ -20,25 +20,25 @@ def faults(history, end):
     events = [event for event in history if event["type"] == "fault"]
     periods = []
     for position, event in enumerate(events):
-        if event["phase"] == "inject" and event["receipt"]["outcome"] != "skipped":
+        if event["action"] == "inject" and event["receipt"]["outcome"] != "skipped":
             heals = [later["time"] for later in events[position:]
-                     if later["phase"] == "heal" and later.get("injection") == event.get("injection")]
+                     if later["action"] == "heal" and later.get("injection") == event.get("injection")]
             periods.append((event["began"], min(heals + [end]), event["effect"]))
     return periods
 
 
 def without_and_several(run):
     header, *history = lines(run / "history.jsonl.gz")
-    phases = {event["phase"]: event["time"] for event in history if event["type"] == "phase"}
-    start = phases["drive"]
-    end = phases.get("recovery", phases.get("final-reads", history[-1]["time"]))
+    stages = {event["stage"]: event["time"] for event in history if event["type"] == "stage"}
+    start = stages["drive"]
+    end = stages.get("recovery", stages.get("final-reads", history[-1]["time"]))
     led = []
     for path in sorted(run.glob("nodes/*/trace.jsonl.gz")):
         trace = lines(path)
         node, since = path.parent.name, None
-        ended = [event["time"] for event in history if event["type"] == "death" and event["node"] == node]
+        ended = [event["time"] for event in history if event["type"] == "unexpected-exit" and event["node"] == node]
         for event in history:
-            if event["type"] == "fault" and event["phase"] == "inject":
+            if event["type"] == "fault" and event["action"] == "inject":
                 seen = event["receipt"]["evidence"]
                 if any(one["source"] == "waitid" and one["node"] == node for one in seen):
                     ended.append(event["time"])

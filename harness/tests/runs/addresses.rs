@@ -4,8 +4,7 @@ use test_runner::{Needs, require, require_program};
 
 use crate::support::{Checkout, with_bundled};
 
-const TEST: &str =
-    "test --system ./mine.toml --seed 1 --rate 20 --mode real-time --speed 1 --scenario ./steps.toml";
+const TEST: &str = "test --system ./mine.toml --seed 1 --rate 20 --mode real-time --scenario ./steps.toml";
 
 /// Returns a store that resolves a name for each connection, and a scenario that moves n2 and n3. n1 needs one of them for a quorum.
 fn with_moving_replicas() -> Checkout {

@@ -7,13 +7,9 @@ use crate::support::{Checkout, run_command, with_toy};
 #[apply(case)]
 #[ignore = "needs enough CPU within a limit in real time"]
 fn a_slow_first_start_is_calibrated_on_the_faulty_disk_and_outside_of_the_budget() {
-    require(Needs::Clocks);
     require(Needs::Disks);
-    // The start takes real time, which `times` shows. On fast clocks, the alarm would end it.
-    let script = "import signal\nsignal.alarm(10)\nbegan = os.times().elapsed
-while os.times().elapsed - began < 1.5: time.sleep(0.1)\nsignal.alarm(0)";
-    let checkout = with_toy("settings.election_ms = 2000", script);
-    let text = checkout.run(2, "test --system mine.toml --nodes 1 --mode real-time --budget 1s --jobs 1");
+    let checkout = with_toy("settings.election_ms = 2000", "time.sleep(1.5)");
+    let text = checkout.run(2, "test --system mine.toml --nodes 1 --mode real-time --budget 1s");
     assert!(text.contains("stopped") && text.contains("no failure in 0 runs"), "{text}");
     run_command(0, checkout.program("grep", "-rq").args(["\"measures_disks\": true", "results"]));
 }
@@ -24,7 +20,7 @@ fn a_boot_that_hangs_in_a_calibration_is_reported_and_not_stored() {
     require(Needs::Steps);
     let script = "if os.path.exists(sys.path[0] + '/hangs'): time.sleep(100000)";
     let checkout = with_toy("node.boot_limit_s = 4", script);
-    let search = "test --system mine.toml --nodes 1 --speed 1 --budget 1s --jobs 1";
+    let search = "test --system mine.toml --nodes 1 --budget 1s --jobs 1";
     checkout.write("hangs", "");
     let text = checkout.output(search);
     assert!(text.contains("the calibration run with stepped time: n1 did not serve"), "{text}");
@@ -51,14 +47,14 @@ fn doctor_shows_the_line_that_a_preset_almost_matches_and_the_timer_that_cannot_
 }
 
 #[apply(case)]
-fn a_crash_in_a_trial_is_reported_and_its_record_is_kept() {
+fn a_crash_in_a_trial_is_reported_and_not_stored() {
     let checkout = Checkout::new();
     let node = "node.command = ['sh', '-c', 'kill -SEGV $$']";
     checkout
         .write("mine.toml", &format!("name = 'mine'\nabout = 'crashes'\nclient.http-kv.port = 8000\n{node}"));
     for _ in 0..2 {
-        assert!(checkout.run(1, "test --system mine.toml").contains("calibrating"));
-        assert!(!checkout.events("death").is_empty());
+        let text = checkout.run(1, "test --system mine.toml --faults none --runs 2 --budget 0");
+        assert!(text.contains("calibrating") && text.contains("in a calibration run"), "{text}");
     }
 }
 
@@ -72,7 +68,7 @@ fn a_search_skips_a_size_that_a_system_refuses_but_not_one_at_which_it_crashes()
     let run = "{ system = './mine.toml', scenario = './alone.toml', mode = 'real-time' }";
     checkout.write(
         "suite.toml",
-        &format!("entries = [{{ name = 'a', seed = 1, runs = 2, search = 'guided', run = {run} }}]"),
+        &format!("entries = [{{ name = 'a', seed = 1, runs = 2, search = true, run = {run} }}]"),
     );
     let search = || checkout.output("suite suite.toml --allow-programs --verbose");
     for is_first in [true, false] {
@@ -83,4 +79,12 @@ fn a_search_skips_a_size_that_a_system_refuses_but_not_one_at_which_it_crashes()
     checkout.edit("mine.py", "sys.exit('give at least one peer')", "os.abort()");
     let text = search();
     assert!(text.contains("INVALID") && text.contains("in a calibration run"), "{text}");
+}
+
+#[apply(case)]
+fn a_search_that_cannot_step_says_so_before_its_first_run() {
+    require(Needs::Steps);
+    let checkout = with_toy("defaults.not_stepped = 'it polls'", "");
+    let text = checkout.run(2, "test --system mine.toml --nodes 3 --budget 0 --jobs 1");
+    assert!(text.contains("real time only") && text.contains("cannot be stepped: it polls"), "{text}");
 }

@@ -53,14 +53,14 @@ fn nothing_unrelated_is_suggested() {
 fn impossible_settings_and_options_without_effect_are_refused() {
     let cases = [
         ("test --election-timeout 100ms", "too short for --heartbeat"),
-        ("test --time-limit 1", "time limit"),
-        ("test --nodes 1", "at least 2 nodes"),
+        ("test --time-limit 1", "--time-limit"),
+        ("test --nodes 1 --faults partition", "at least 2 nodes"),
         ("test --workload set --consistency stale-ms=100", "only for registers"),
         ("test --plan plan.json --nodes 3", "has no effect"),
         ("test --jobs 3", "has no effect"),
-        ("test --mode stepped --speed 2", "has no effect"),
+        ("test --scenario all", "needs a search"),
         ("test --param lease_margin=50", "has no effect"),
-        ("suite finds --night 2026-12-05", "has no effect"),
+        ("suite pre-vote --night 2026-12-05", "has no effect"),
     ];
     assert_refused(&Checkout::new(), &cases);
 }
@@ -101,7 +101,7 @@ fn the_lists_have_all_kinds_the_scenarios_of_all_files_and_every_counter() {
     for name in ["kill", "partition-ring", "leader", "linearizable", "raft-kv", "register", "forget-vote"] {
         assert_contains(&all, &[&format!("  {name} ")]);
     }
-    let scenarios = ["old leaders:\n  tour ", "lease-outlives-pause", "slow-rejoin", "leader-hands-over"];
+    let scenarios = ["old leaders:\n  returning-leader ", "lease-outlives-pause", "leader-hands-over"];
     assert_contains(&checkout.run(0, "list scenarios"), &scenarios);
     let counters = Vec::from_iter(COUNTERS.iter().map(|counter| counter.name));
     assert_contains(&checkout.run(0, "list counters"), &counters);
@@ -141,11 +141,14 @@ fn list_and_doctor_agree_on_the_supported_faults() {
 
 #[apply(case)]
 fn test_suite_and_compare_print_the_same_specification() {
-    let checkout = Checkout::new();
+    let checkout = Checkout::new().with_file("suites/conformance.toml");
     let spec = |command: &str| checkout.run(0, &format!("{command} --print-spec"));
     let scenario = spec("test --scenario half-split");
     assert!(scenario.contains("nodes = 4\n"), "{scenario}");
-    assert_eq!(spec("suite conformance raft-kv-half-split"), format!("# raft-kv-half-split\n{scenario}"));
+    assert_eq!(
+        spec("suite suites/conformance.toml raft-kv-half-split"),
+        format!("# raft-kv-half-split\n{scenario}")
+    );
     let sides = spec("compare --scenario half-split --a nodes=4 --b nodes=5");
     assert!(sides.starts_with(&format!("# compare, nodes=4\n{scenario}\n# compare, nodes=5\n")), "{sides}");
 }

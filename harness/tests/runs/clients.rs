@@ -64,7 +64,7 @@ fn a_run_begins_when_its_clients_are_ready() {
         .run(0, "test --seed 1 --system slow-client.toml --mode stepped --nodes 1 --faults none --time-limit 2 --rate 20");
     // The program needs 3 s to start.
     let first = |kind| checkout.events(kind)[0]["time"].as_u64().expect("a time");
-    assert!(first("ok") - first("phase") < 3_000_000_000);
+    assert!(first("ok") - first("stage") < 3_000_000_000);
 }
 
 /// The nodes only sleep. The client acknowledges each write, reports a second response, and logs the write twice.

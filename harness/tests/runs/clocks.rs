@@ -1,9 +1,9 @@
-//! Clusters under clock faults and with `--speed`.
+//! Clusters under clock faults.
 
 use serde_json::Value as Json;
 use test_runner::{Needs, require};
 
-use crate::support::{Checkout, QUICK, assert_contains, with_toy};
+use crate::support::{Checkout, QUICK};
 
 #[apply(case)]
 fn correct_raft_is_valid_under_clock_faults() {
@@ -45,44 +45,4 @@ fn first_campaign_ms(checkout: &Checkout) -> u64 {
         }
     }
     delays_ns.iter().min().expect("a campaign") / 1_000_000
-}
-
-#[apply(case)]
-fn clocks_become_fast_only_after_the_boot() {
-    require(Needs::Clocks);
-    // `times` shows the real time, and load can only make a sleep longer.
-    let script = "began = os.times().elapsed\ntime.sleep(0.5)\nassert os.times().elapsed - began > 0.4
-threading.Timer(30, lambda: open(sys.argv[1] + '/later', 'w')).start()";
-    let checkout = with_toy("", script);
-    checkout.run(0, "test --system mine.toml --nodes 1 --faults none --speed 20 --time-limit 60 --rate 50");
-    assert!(checkout.path("results/latest/nodes/shared/later").exists());
-}
-
-#[apply(case)]
-fn a_fault_on_the_leader_waits_for_its_successor_on_fast_clocks() {
-    require(Needs::Clocks);
-    let checkout = Checkout::new();
-    checkout.write_steps(3, "partition leader; until successor within 200; until 20 answers within 200");
-    let report = checkout.json(
-        0,
-        "test --system black-box --speed 3 --seed 1 --workload set --rate 30 --scenario ./steps.toml",
-    );
-    assert!(report["leader_changes"].as_u64() >= Some(1), "{report}");
-    assert_contains(&checkout.read("results/latest/history.jsonl"), &["successor, after"]);
-    assert_eq!(checkout.plans("results")[0].speed(), 3);
-}
-
-/// A node with fast clocks ends a lease early by the clock of the history, for example, which would look like a violation.
-#[apply(case)]
-fn fast_clocks_never_loosen_a_limit_in_real_time() {
-    require(Needs::Clocks);
-    let checkout = Checkout::new();
-    for (options, error) in [
-        ("--consistency stale-ms=100", "real time"),
-        ("--unavailable-max 2s", "real time"),
-        ("--system black-box --workload lease", "renew leases in real time"),
-        ("--system black-box --workload leased-lock", "renew leases in real time"),
-    ] {
-        assert_contains(&checkout.run(254, &format!("test --speed 2 {options}")), &[error]);
-    }
 }

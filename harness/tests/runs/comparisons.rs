@@ -9,21 +9,19 @@ use crate::support::{Checkout, assert_contains, column};
 #[apply(case)]
 fn sides_in_different_modes_are_refused() {
     let command = "compare --a mode=stepped --b mode=real-time --faults kill --jobs 1";
-    assert!(Checkout::new().run(254, command).contains("one mode and one speed"));
+    assert!(Checkout::new().run(254, command).contains("one mode"));
 }
 
 #[apply(case)]
 #[ignore = "many runs"]
-fn sides_with_different_timeouts_get_one_speed_and_rate() {
+fn sides_with_different_timeouts_get_one_rate() {
     let checkout = Checkout::new();
-    let sides = "--a election-timeout=500ms --b election-timeout=2s";
+    let sides = "--a election-timeout=300ms --b election-timeout=2s";
     checkout.output(&format!(
-        "compare --system black-box --nodes 3 {sides} --scenario all --time-limit 3 --runs 1"
+        "compare --system black-box --nodes 3 {sides} --faults none --time-limit 3 --runs 1"
     ));
     let all = checkout.plans("results");
-    assert!(
-        all.len() >= 2 && all.iter().all(|plan| (plan.speed(), plan.rate) == (all[0].speed(), all[0].rate))
-    );
+    assert!(all.len() >= 2 && all.iter().all(|plan| plan.rate == all[0].rate));
 }
 
 #[apply(case)]
@@ -32,7 +30,7 @@ fn both_sides_of_a_comparison_get_the_same_faults() {
     require(Needs::Steps);
     let checkout = Checkout::new();
     let summary = checkout.json(0,
-        "compare --a pre-vote=off --b pre-vote=on --system black-box --mode stepped --nodes 3 --election-timeout 300ms --time-limit 2s --runs 2",
+        "compare --a pre-vote=off --b pre-vote=on --system black-box --mode stepped --nodes 3 --election-timeout 300ms --faults kill --time-limit 2s --runs 2",
     );
     let pairs = &summary["cases"][0]["pairs"];
     assert!(pairs["unequal"] == 0 && pairs["used"] == 2, "{pairs}");
@@ -94,9 +92,8 @@ fn a_comparison_ends_when_it_has_its_answer_and_its_report_fits_the_terminal() {
 #[apply(case)]
 #[ignore = "needs enough CPU within a limit in real time"]
 fn only_bully_has_two_leaders_at_once() {
-    let checkout = Checkout::new();
-    let command =
-        "suite elections isolated-follower-returns --vary system=raft-kv --vary system=bully --runs 1";
+    let checkout = Checkout::new().with_file("suites/elections.toml");
+    let command = "suite suites/elections.toml isolated-follower-returns --vary system=raft-kv --vary system=bully --runs 1";
     let summary = checkout.json(0, command);
     let value = |case: usize, name: &str| {
         summary["cases"][case]["samples"]["1"]["values"][name].as_f64().expect(name)

@@ -10,13 +10,18 @@ const RESTART: &str = "test --system store.toml --scenario one-kill.toml --seed 
 fn a_panic_without_a_newline_is_found() {
     let checkout = with_store(2, r#"log("thread 'raft' panicked at src/log.rs:7:1: index out of range")"#);
     checkout.run(1, &format!("{RESTART} --mode stepped"));
-    assert_eq!(checkout.finding("crashes")["anomalies"][0]["identity"], "index out of range at src/log.rs:N");
+    assert_eq!(
+        checkout.finding("crashes")["violations"][0]["identity"],
+        "index out of range at src/log.rs:N"
+    );
 }
 
 #[apply(case)]
 fn a_child_that_dies_of_sigsegv_is_a_crash_but_one_that_is_terminated_is_not() {
     let checkout = with_store(1, "os.fork() or ctypes.string_at(0); os.fork() or os.kill(os.getpid(), 15)");
-    for mode in ["--mode stepped", "--speed 5"] {
+    // In real time, only a run with clock faults traces its nodes.
+    checkout.edit("one-kill.toml", "wait 1.8s", "clock-rate:clock=both:rate_percent=200 n1\nwait 0.5s");
+    for mode in ["--mode stepped", "--mode real-time"] {
         checkout.run(1, &format!("{RESTART} {mode}"));
         assert_eq!(checkout.violations("crashes"), ["node-crashed"]);
         assert_eq!(checkout.events("child-crash").len(), 1);
@@ -27,8 +32,8 @@ fn a_child_that_dies_of_sigsegv_is_a_crash_but_one_that_is_terminated_is_not() {
 fn nothing_waits_for_a_node_that_has_exited() {
     let checkout = with_store(2, "open(data + '/starts', 'w').write('x'); os.abort()");
     checkout.run(1, &format!("{RESTART} --mode stepped --recovery-limit 60"));
-    let end = checkout.events("phase").pop().expect("a phase");
-    assert!(end["phase"] == "end" && end["time"].as_u64() < Some(10_000_000_000), "{end}");
+    let end = checkout.events("stage").pop().expect("a stage");
+    assert!(end["stage"] == "end" && end["time"].as_u64() < Some(10_000_000_000), "{end}");
     assert!(checkout.events("child-crash").is_empty());
 }
 
@@ -52,7 +57,7 @@ fn retries_are_counted_and_limited() {
         text.contains("expected exit of a node ×1") && text.contains("after the limit of 10 retries"),
         "{text}"
     );
-    assert_eq!(checkout.events("death").len(), 12);
+    assert_eq!(checkout.events("unexpected-exit").len(), 12);
 }
 
 #[apply(case)]
@@ -69,7 +74,7 @@ fn a_race_and_a_signal_below_a_script_count_although_the_node_keeps_running() {
         text.contains("DATA RACE at main.apply and main.step") && text.contains("Segmentation fault"),
         "{text}"
     );
-    assert!(checkout.events("death").is_empty());
+    assert!(checkout.events("unexpected-exit").is_empty());
 }
 
 #[apply(case)]

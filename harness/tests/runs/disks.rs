@@ -65,7 +65,7 @@ fn overlapping_faults_on_one_disk_are_healed_without_a_doubt() {
         pause n3; disk-eio:operation=write:nth=1:percent=100 n3; wait 1; heal";
     checkout.write_steps(5, steps);
     checkout.run(0, QUICK);
-    assert!(checkout.events("death").iter().all(|exit| exit["node"] != "n1"));
+    assert!(checkout.events("unexpected-exit").iter().all(|exit| exit["node"] != "n1"));
 }
 
 #[apply(case)]
@@ -138,7 +138,7 @@ fn a_node_of_another_user_owns_its_disk_and_has_fast_clocks() {
     let script = "open('state', 'wb', 0).write(b'x')\nassert 0 != os.getuid() == os.stat('state').st_uid";
     let checkout = with_toy("node.user = 'nobody'", script);
     checkout.write_steps(1, POWER_LOSS);
-    checkout.run(0, "test --system mine.toml --seed 1 --rate 50 --speed 2 --scenario ./steps.toml");
+    checkout.run(0, "test --system mine.toml --seed 1 --rate 50 --scenario ./steps.toml");
 }
 
 /// Cuts the power of a node in real time. It runs the shell command `first` at its first start, and `again` at its second.

@@ -21,12 +21,11 @@ fn etcd_survives_the_loss_of_its_leader() {
 
 #[apply(case)]
 #[ignore = "downloads a system"]
-fn etcd_survives_compactions_changes_of_version_and_a_restoration() {
+fn etcd_survives_compactions_and_changes_of_version() {
     let checkout = Checkout::new();
     for (options, checker) in [
         ("--workload watch --faults compact,kill", "watch"),
         ("--scenario rolling-downgrade --other-version 3.5.16", "same-configuration"),
-        ("--faults lose-majority --workload set", "restoration"),
     ] {
         checkout.run(0, &format!("test --system etcd@3.5.30 --nodes 3 --rate 80 --seed 1 {options}"));
         checkout.assert_verdicts("valid", &[checker]);
@@ -49,10 +48,7 @@ fn etcd_with_host_names_survives_new_addresses() {
         steps.extend(["wait 1", fault, "heal", "until healed", "until caught-up within 30"]);
     }
     checkout.write_steps(3, &steps.join("; "));
-    checkout.run(
-        0,
-        "test --system ./etcd.toml --mode real-time --speed 1 --seed 1 --rate 20 --scenario ./steps.toml",
-    );
+    checkout.run(0, "test --system ./etcd.toml --mode real-time --seed 1 --rate 20 --scenario ./steps.toml");
     checkout.proven_effects();
 }
 
@@ -60,8 +56,9 @@ fn etcd_with_host_names_survives_new_addresses() {
 #[ignore = "downloads a system"]
 fn the_stale_read_of_etcd_is_found_through_grpc() {
     let text = with_bundled("etcd")
-        .output("test --system ./grpc.toml --scenario late-responses-to-old-leader --runs 5");
-    assert_contains(&text, &["like the known bug etcd-stale-read"]);
+        .with_file("docs/finds/etcd-stale-read.toml")
+        .output("test --system ./grpc.toml --scenario docs/finds/etcd-stale-read.toml --runs 5");
+    assert_contains(&text, &["INVALID", "stale read"]);
 }
 
 /// Runs the commands of the page in one shell. Each must succeed, unless its comment names other exit statuses.

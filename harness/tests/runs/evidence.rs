@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use checkers::history::NodeId;
 use checkers::trace::{Role, TraceEvent, TraceLine};
 use checkers::{Budget, CHECKERS, Evidence, History, MajorityService, Trace, Verdict};
+use harness::plan::Plan;
 use harness::plan::consent::Admitted;
-use harness::plan::{Plan, Planner};
 use harness::spec::RunSpec;
 use self_test::Simulator;
 use serde_json::{Value as Json, json};
@@ -43,7 +43,7 @@ fn kinds(checkout: &Checkout) -> [Kind; 3] {
         let spec =
             RunSpec::from_words(&format!("--system {} --faults none", file.display())).expect("options");
         let planner = Admitted::spec(spec, true)
-            .and_then(|spec| Planner::new(&spec, false))
+            .and_then(|spec| harness::search::single_run_planner(&spec))
             .expect("a valid description");
         Kind(name, Some(planner.plan(1).expect("a plan")))
     };
@@ -123,9 +123,9 @@ fn every_checker_that_can_hold_can_fail_on_the_same_kind_of_evidence() {
 
 /// Plants a violation of the checker's promise in the events of a history or in the traces.
 fn plant(checker: &str, events: &mut Vec<Json>, traces: &mut [Trace]) {
-    let phase = |events: &[Json], name| events.iter().position(|event| event["phase"] == name).expect(name);
+    let stage = |events: &[Json], name| events.iter().position(|event| event["stage"] == name).expect(name);
     let (drive, recovery, last) =
-        (phase(events, "drive"), phase(events, "recovery"), phase(events, "final-reads"));
+        (stage(events, "drive"), stage(events, "recovery"), stage(events, "final-reads"));
     let time_out = |events: &mut [Json]| {
         for event in events.iter_mut().filter(|event| event["type"] == "ok") {
             *event =
@@ -152,7 +152,7 @@ fn plant(checker: &str, events: &mut Vec<Json>, traces: &mut [Trace]) {
         }
         "availability" => time_out(&mut events[drive..recovery]),
         "recovery" => time_out(&mut events[recovery..]),
-        "coverage" => events.retain(|event| event["phase"] != "end"),
+        "coverage" => events.retain(|event| event["stage"] != "end"),
         _ => panic!("{checker} holds for a described system, so plant a violation for it"),
     }
 }

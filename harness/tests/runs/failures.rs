@@ -93,7 +93,7 @@ fn the_history_alone_has_the_failure_of_a_killed_night_and_never_stops_a_night()
     let mut night =
         checkout.command("nightly --night 2027-01-01 --jobs 1 --allow-programs").spawn().expect("it starts");
     let journal = "results/nightly/2027-01-01-1of1/journal.jsonl";
-    checkout.wait_for_text(journal, "{\"work\"");
+    checkout.wait_for_text(journal, "{\"run\"");
     night.kill().and_then(|()| night.wait()).expect("it is our child");
     checkout.remove(journal);
     checkout.nightly(2, "", "--budget 0", 1, &["open"]);

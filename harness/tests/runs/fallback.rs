@@ -55,7 +55,7 @@ fn the_first_run_does_the_whole_job_with_few_descriptors_and_fits_the_terminal()
     }
     assert!(text.lines().all(|line| line.chars().count() <= 80 || line.ends_with("report.html")), "{text}");
     assert!(text.contains("report.html") && checkout.path("results/latest/report.html").is_file());
-    assert!(checkout.read("results/latest/plan.json").contains("two_leaders"));
+    assert!(checkout.read("results/latest/plan.json").contains("leader-returns"));
 }
 
 #[apply(case)]
@@ -95,7 +95,7 @@ fn without_seccomp_and_ptrace_a_stale_read_is_found_and_other_systems_get_one_er
     refuse(&[libc::SYS_unshare, libc::SYS_seccomp, libc::SYS_ptrace]);
     let checkout = Checkout::new();
     let text = checkout.run(1, "test --seed 1 --bug stale-read --check-quorum off --keep-going");
-    assert!(text.contains("stale read") && text.contains("left out clock-rate"), "{text}");
+    assert!(text.contains("stale read") && text.contains("left out clock-skew"), "{text}");
     assert_eq!(faults(&checkout, "installed"), "kill,partition,pause");
     let text = checkout.run(255, "test --system black-box --runs 4");
     assert_eq!(text.matches("cannot run black-box").count(), 1, "{text}");

@@ -46,7 +46,7 @@ fn partitions_treat_gateways_as_clients() {
     assert!(text.contains("no client uses these nodes"), "{text}");
 
     let mut injections = checkout.events("fault");
-    injections.retain(|event| event["phase"] == "inject");
+    injections.retain(|event| event["action"] == "inject");
     let cut = |nth: usize| injections[nth]["effect"]["cut"].to_string().replace(['"', '[', ']', 'n'], "");
     assert_eq!([0, 1, 2].map(cut), ["1,2,1,3,2,1,3,1", "1,4,1,5,4,1,5,1", "1,2,1,3,2,1,2,3,3,1,3,2"]);
 }

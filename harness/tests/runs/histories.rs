@@ -94,9 +94,9 @@ fn a_history_without_a_usable_plan_is_judged_but_not_run() {
     let checkout = Checkout::new();
     checkout.simulate(0, "--rate 10 --faults none --time-limit 2");
     let later =
-        checkout.edited("results/latest/history.jsonl", r#""plan":{"format":3"#, r#""plan":{"format":99"#);
+        checkout.edited("results/latest/history.jsonl", r#""plan":{"format":4"#, r#""plan":{"format":99"#);
     checkout.write("history.jsonl", &later);
-    assert_contains(&checkout.run(0, "check history.jsonl"), &["unknown format 99", "judged without a plan"]);
+    assert_contains(&checkout.run(0, "check history.jsonl"), &["in format 99", "judged without a plan"]);
     assert_contains(&checkout.run(254, "replay history.jsonl"), &["has no plan", "plan.json"]);
 }
 
@@ -122,7 +122,7 @@ fn a_set_may_show_an_element_late_unless_the_user_says_otherwise() {
 }
 
 const HEADER: &str =
-    r#"{"format":1,"kind":"history","origin_ns":0,"system":"raft-kv","workload":"register","seed":1}"#;
+    r#"{"format":2,"kind":"history","origin_ns":0,"system":"raft-kv","workload":"register","seed":1}"#;
 
 #[apply(case)]
 fn a_damaged_line_is_an_error_and_an_incomplete_last_one_makes_the_verdict_unknown() {

@@ -53,8 +53,8 @@ const CALLS: &[Call] = &[
     (&["check"], USAGE, "results/latest"),
     (&["compare", "--a", "", "--b", ""], USAGE, "--a"),
     (&["suite", ""], USAGE, "FILE|NAME"),
-    (&["suite", "finds", ""], USAGE, "ENTRY"),
-    (&["suite", "finds", "--vary", ""], USAGE, "--vary"),
+    (&["suite", "pre-vote", ""], USAGE, "ENTRY"),
+    (&["suite", "pre-vote", "--vary", ""], USAGE, "--vary"),
     (&["replay", ""], USAGE, "RUN"),
     (&["shrink", ""], USAGE, "RUN"),
     (&["explain", ""], USAGE, "RUN"),
@@ -95,13 +95,13 @@ const CALLS: &[Call] = &[
     (&["test", "--seed", MAX, "--runs", "1"], USAGE, "--seed"),
     (&["test", "--runs", MAX], USAGE, "--runs"),
     (&["test", "--mode", "simulated"], USAGE, "--mode"),
-    (&["suite", "finds", "etcd-stale-red"], USAGE, "etcd-stale-read"),
-    (&["suite", "finds", "--runs", "0"], USAGE, "--runs"),
+    (&["suite", "nightly", "self-tset"], USAGE, "self-test"),
+    (&["suite", "pre-vote", "--runs", "0"], USAGE, "--runs"),
     (&["test", "--runs", "0"], USAGE, "--runs"),
     (&["compare", "--a", "nodes=3", "--b", "nodes=5", "--seed", MAX], USAGE, "--seed"),
     (&["compare", "--a", "nodes=3", "--b", "nodes=5", "--jobs", MAX], USAGE, "--jobs"),
     (&["compare", "--a", "nodes=3", "--b", "plan=valid/plan.json"], USAGE, "--plan"),
-    (&["suite", "elections", "--seed", MAX], USAGE, "--seed"),
+    (&["suite", "pre-vote", "--seed", MAX], USAGE, "--seed"),
     (&["suite", "--night", "../up"], USAGE, "--night"),
     (&["suite", "--shard", "3/2"], USAGE, "--shard"),
     (&["test", "--election-timeout", "500"], USAGE, "with a unit"),
@@ -214,10 +214,10 @@ fn write_errors_of_the_output_do_not_hide_a_violation() {
         ("check invalid", INVALID),
         ("check invalid --json", INVALID),
         ("explain invalid", INVALID),
-        ("test --runs 1 --budget 0", UNKNOWN),
+        ("test --faults kill --runs 1 --budget 0", UNKNOWN),
         ("list", VALID),
         ("list scenarios", VALID),
-        ("suite conformance --list", VALID),
+        ("suite pre-vote --list", VALID),
         ("--help", VALID),
     ];
     for (command, status) in commands {
@@ -273,7 +273,7 @@ fn with_hostile_files() -> Checkout {
     fs::create_dir_all(checkout.path("blocked/findings.json/in-the-way")).expect("a scratch directory");
 
     const HEADER: &str =
-        r#"{"format":1,"kind":"history","origin_ns":0,"system":"raft-kv","workload":"register","seed":1}"#;
+        r#"{"format":2,"kind":"history","origin_ns":0,"system":"raft-kv","workload":"register","seed":1}"#;
     checkout.write("torn.jsonl", &format!("{HEADER}\n{{\"time\":1,\"ty"));
     let forged = [
         HEADER,

@@ -70,7 +70,7 @@ fn a_node_that_crashes_is_reported_with_its_signal() {
     let data = checkout.path("results/latest/nodes/n2/data").canonicalize().expect("it exists");
     let [(pid, _)] = processes_of(&data)[..] else { panic!("one process is n2") };
     kill(Pid::from_raw(pid), Signal::SIGABRT).expect("n2 is there");
-    checkout.wait_for_text("results/latest/history.jsonl", r#""type":"death""#);
+    checkout.wait_for_text("results/latest/history.jsonl", r#""type":"unexpected-exit""#);
     send(Signal::SIGINT, &child);
     assert_contains(&finish(1, child), &["n2 died", "SIGABRT"]);
 }

@@ -60,13 +60,13 @@ fn only_a_description_can_have_an_unsynced_id_saved() {
     let checkout = with_disk_fault("power-loss all");
     let test = format!("{ELECTION} --scenario steps.toml --param variant=unsynced-id");
     checkout.run(1, &test);
-    assert_eq!(checkout.events("death")[0]["cause"], "the file id is damaged");
+    assert_eq!(checkout.events("unexpected-exit")[0]["cause"], "the file id is damaged");
     let [failure] = &checkout.symptoms("results/latest")[..] else {
         panic!("the outage follows from the exits")
     };
     assert!(failure[0]["circumstances"][0].to_string().contains("mentions: data/id"), "{failure:?}");
     // The first process has logged its roles into the same file.
-    assert!(!checkout.events("death")[0]["log"].to_string().contains("became"));
+    assert!(!checkout.events("unexpected-exit")[0]["log"].to_string().contains("became"));
 
     checkout.edit("election.toml", "node.command", "node.sync_after_boot = true\nnode.command");
     checkout.run(0, &test);

@@ -67,7 +67,7 @@ fn a_cut_of_one_of_two_ports_leaves_the_other_open() {
               while True: s.sendto(b'alive', ('n1', 7946)); time.sleep(0.1)";
     checkout.append("mine.toml", &format!("[processes.gossip]\ncommand = ['python3', '-c', {gossip:?}]"));
     checkout.write_steps(3, "wait 2; partition:port=7946 all<->all; until 20 answers; wait 4");
-    checkout.run(0, &format!("{TEST} --system mine.toml --mode real-time --speed 1"));
+    checkout.run(0, &format!("{TEST} --system mine.toml --mode real-time"));
     let effects = checkout.proven_effects();
     assert!(effects[0]["cut"].is_null() && effects[0]["impaired_links"].is_array(), "{effects:?}");
 }

@@ -12,7 +12,7 @@ fn time(event: &Json, field: &str) -> u64 {
 #[track_caller]
 fn assert_outage(checkout: &Checkout) {
     let finding = checkout.finding("availability");
-    assert_eq!(finding["anomalies"][0]["kind"], "no-service-by-a-connected-majority", "{finding}");
+    assert_eq!(finding["violations"][0]["kind"], "no-service-by-a-connected-majority", "{finding}");
 }
 
 #[apply(case)]
@@ -88,7 +88,7 @@ fn a_leader_that_reaches_only_a_learner_must_step_down() {
     checkout.simulate(0, test);
     assert!(checkout.finding("check-quorum")["opportunities"].as_u64() > Some(0));
     checkout.simulate(1, &format!("{test} --bug no-check-quorum"));
-    assert_eq!(checkout.finding("check-quorum")["anomalies"][0]["kind"], "leader-without-a-quorum");
+    assert_eq!(checkout.finding("check-quorum")["violations"][0]["kind"], "leader-without-a-quorum");
 }
 
 #[apply(case)]

@@ -28,7 +28,7 @@ fn a_removal_waits_for_the_heal_of_the_previous_one() {
     checkout.run(0, &format!("{QUICK} --system slow-return.toml"));
     checkout.proven_effects();
     assert_eq!(
-        column(&checkout.events_of("remove-member").into(), "phase"),
+        column(&checkout.events_of("remove-member").into(), "action"),
         ["inject", "heal", "inject", "heal"]
     );
 }
@@ -37,6 +37,7 @@ fn a_removal_waits_for_the_heal_of_the_previous_one() {
 fn a_scenario_with_a_learner_is_refused_for_a_system_without_learners() {
     let checkout = with_bundled("black-box");
     checkout.edit("mine.toml", "\npromote =", "\n#");
-    let text = checkout.run(254, "test --system mine.toml --nodes 4 --scenario leader-keeps-a-learner");
+    checkout.write_steps(4, "remove-member:stay=learner follower; until injected");
+    let text = checkout.run(254, "test --system mine.toml --scenario steps.toml");
     assert_contains(&text, &["cannot promote a learner"]);
 }

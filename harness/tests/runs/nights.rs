@@ -65,7 +65,7 @@ fn the_failure_of_a_killed_night_survives_another_build_and_another_date() {
         checkout.write("flaws", "lose-data");
         let mut command = checkout.command("nightly --night 2027-01-01 --runs 9 --jobs 1 --allow-programs");
         let mut night = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts");
-        checkout.wait_for_text("results/nightly/2027-01-01-1of1/journal.jsonl", "{\"work\"");
+        checkout.wait_for_text("results/nightly/2027-01-01-1of1/journal.jsonl", "{\"run\"");
         night.kill().and_then(|()| night.wait()).expect("it is our child");
 
         checkout.append("store.py", "# another build\n");

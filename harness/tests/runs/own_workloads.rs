@@ -93,6 +93,6 @@ fn a_run_that_is_killed_before_its_verdict_is_checked_by_the_series() {
     let kill =
         "if not os.path.exists('once'): open('once', 'w'); os.kill(os.getppid(), 9); return\n    first = {}";
     checkout.edit("tickets.py", "first = {}", kill);
-    let text = checkout.run(1, &format!("{TICKETS} --param variant=bug --runs 1 --mode real-time --speed 1"));
+    let text = checkout.run(1, &format!("{TICKETS} --param variant=bug --runs 1 --mode real-time"));
     assert!(text.contains("ticket given twice"), "{text}");
 }

@@ -63,8 +63,8 @@ fn a_missing_fsync_is_one_failure_of_which_each_symptom_can_be_shown() {
     assert!(number > 1 && selected.contains("Evidence (lost-writes"), "{selected}");
     checkout.run(254, "explain results/latest --symptom 99");
 
-    let signature = r#"{"system":"black-box","checker":"lost-writes","kind":"lost-write","identity":""}"#;
-    checkout.write("results/latest/signature.json", signature);
+    let symptom = r#"{"system":"black-box","checker":"lost-writes","kind":"lost-write","identity":""}"#;
+    checkout.write("results/latest/symptom.json", symptom);
     assert_eq!(checkout.run(1, "explain results/latest"), selected);
     checkout.command("report results/latest").output().expect("the harness starts");
     let page = checkout.read("results/latest/report.html");

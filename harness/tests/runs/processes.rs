@@ -80,5 +80,5 @@ fn a_stop_sends_sigterm_to_all_processes() {
     checkout.run(0, "test --system store.toml --mode stepped --seed 1 --rate 20 --scenario ./steps.toml");
     assert_contains(&checkout.read("results/latest/nodes/n1/stdout.log"), &["terminated"]);
     assert_contains(&checkout.events_of("stop")[0].to_string(), &["ms after SIGTERM"]);
-    assert!(checkout.events("death").is_empty());
+    assert!(checkout.events("unexpected-exit").is_empty());
 }

@@ -166,3 +166,19 @@ fn clean_keeps_the_newest_runs_and_those_without_a_verdict() {
     assert_contains(&checkout.run(0, "clean --keep 1"), &["1 run deleted"]);
     assert_eq!(runs.map(|run| checkout.path(&run).exists()), [false, true, true]);
 }
+
+#[apply(case)]
+fn files_in_an_older_format_are_refused() {
+    let checkout = Checkout::new();
+    checkout.copy_record("half-a-quorum", "run");
+    checkout.write("run/findings.json", r#"{"format":1}"#);
+    checkout.write("plan.json", r#"{"format":3}"#);
+    checkout.write("history.jsonl", "{\"format\":1,\"kind\":\"history\",\"origin_ns\":0}\n");
+    checkout.write("series/journal.jsonl", "{\"header\":{}}\n");
+    checkout.write("failure.toml", "[[violations]]\nkey = 'lost-write'");
+    for command in
+        ["replay run", "test --plan plan.json", "check history.jsonl", "report series", "replay failure.toml"]
+    {
+        assert_contains(&checkout.run(254, command), &["an older version of harness"]);
+    }
+}

@@ -4,7 +4,9 @@ use crate::support::Checkout;
 
 /// Checks that the mode `lossy` loses writes, and that the mode `safe` does not.
 fn check_losses(lossy: &str, safe: &str) {
-    let summary = Checkout::new().json(0, &format!("suite replication {lossy} {safe} --runs 1 --seed 1"));
+    let summary = Checkout::new()
+        .with_file("suites/replication.toml")
+        .json(0, &format!("suite suites/replication.toml {lossy} {safe} --runs 1 --seed 1"));
     let lost = |name: &str| {
         let mut cases = summary["cases"].as_array()?.iter();
         cases.find(|case| case["name"].as_str().and_then(|text| text.split(',').next()) == Some(name))?["samples"]["1"]["values"]["lost_writes"].as_f64()

@@ -94,5 +94,5 @@ fn the_replay_of_a_stepped_outage_tries_real_time_too() {
     let checkout = with_store(2, "time.sleep(9999)");
     checkout.run(1, "test --system store.toml --scenario one-kill.toml --seed 1 --rate 20 --mode stepped --recovery-limit 2");
     let text = checkout.run(1, "replay results/latest --allow-programs");
-    assert!(text.contains("once more, in real time") && text.contains("speed 1  in real time"), "{text}");
+    assert!(text.contains("once more, in real time") && text.contains("control  in real time"), "{text}");
 }

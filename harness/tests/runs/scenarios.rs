@@ -13,10 +13,9 @@ use test_runner::{Needs, require};
 use crate::support::{Checkout, assert_contains};
 
 /// For each scenario that runs only by name: the options of a control run, the further options with which it fails, and the
-/// checker that must report this. The kill matrix covers the scenarios of the search, and the suite `finds` those for other systems.
+/// checker that must report this. The kill matrix covers the scenarios of the search.
 #[rustfmt::skip]
 const FAILURES: &[(&str, &str, &str, &str)] = &[
-    ("tour", "", "--bug stale-read", "linearizable"),
     ("returning-leader", "", "--bug stale-read", "linearizable"),
     ("paused-leader-returns", "", "--bug stale-read", "linearizable"),
     ("killed-leader-returns", "--workload set", "--bug ack-before-commit", "linearizable"),
@@ -33,10 +32,6 @@ const FAILURES: &[(&str, &str, &str, &str)] = &[
     ("lagging-node-survives", "--workload set", "--bug ack-before-commit", "linearizable"),
     ("all-lose-power", "--workload set", "--bug no-fsync", "linearizable"),
     ("rolling-restart", "--rate 2000 --concurrency 60", "--bug stop-means-failure", "linearizable"),
-    ("deaf-leader-returns", "--param retry_writes=on --operation-timeout 12s", "--bug retry-without-sessions", "at-most-once"),
-    ("old-leader-receives-requests", "--param request_timeout_ms=500", "--bug timeout-means-failure", "linearizable"),
-    ("snapshot-to-old-leader", "", "--bug commit-past-match", "state-machine-safety"),
-    ("crash-while-catching-up", "", "--bug short-log-vote", "leader-completeness"),
     ("elections-on-slow-links", "", "--bug double-count-votes", "elections"),
     ("changes-during-election", "", "--bug two-changes-at-once", "membership"),
     ("leader-leads-again", "", "--bug accept-old-ack", "durable-commit"),
@@ -45,8 +40,6 @@ const FAILURES: &[(&str, &str, &str, &str)] = &[
     ("learner-during-elections", "", "--bug learner-counts", "durable-commit"),
     ("deposed-leader-restarts", "", "--bug clear-vote-on-step-down", "durable-votes"),
     ("change-at-isolated-leader", "", "--bug members-not-rolled-back", "membership"),
-    ("slow-leader-hears-late", "--rate 50", "--reads lease", "linearizable"),
-    ("lease-outlives-partition", "--rate 50", "--bug stale-read", "linearizable"),
 ];
 
 /// Scenarios that need a stepped run: a parameter of raft-kv, the bug, and the checker that must report it without a trace.
@@ -59,16 +52,12 @@ const STEPPED_FAILURES: &[(&str, &str, &str, &str)] = &[
     ("rounds-with-a-learner", "retry_writes=off", "learner-votes", "elections"),
     ("message-outlives-its-connection", "retry_writes=off", "truncate-always", "leader-completeness"),
     ("minority-removes-the-others", "retry_writes=off", "two-changes-at-once", "leader-completeness"),
-    ("former-member-takes-a-side", "retry_writes=off", "removed-leader-counts-itself", "linearizable"),
 ];
 
 /// These need two versions of a system, which raft-kv does not have. `redis.rs` shows that they can fail.
 pub(crate) const WITH_TWO_VERSIONS: [&str; 2] = ["rolling-upgrade", "rolling-downgrade"];
 
-/// No test shows that these can fail. They reproduce bugs of hashicorp/raft, whose example must be built by hand.
-const UNTESTED: [&str; 3] = ["repeat-while-installing", "transfer-is-repeated", "heartbeat-overtakes-append"];
-
-/// The scenarios of those entries of a built-in suite that expect a violation or test a rule.
+/// The scenarios of those entries of a suite that expect a violation or test a rule.
 fn failing_scenarios(suite: &str) -> Vec<String> {
     let suite: Json = toml::from_str(suite).expect("TOML");
     let mut names = Vec::new();
@@ -87,9 +76,8 @@ fn failing_scenarios(suite: &str) -> Vec<String> {
 fn every_named_scenario_is_in_the_search_or_has_a_known_failure() {
     let space: Json = toml::from_str(include_str!("../../src/search/space.toml")).expect("TOML");
     let mut known: Vec<String> = serde_json::from_value(space["scenarios"].clone()).expect("names");
-    known.extend(failing_scenarios(include_str!("../../src/series/suites/finds.toml")));
     known.extend(failing_scenarios(include_str!("../../src/series/suites/pre-vote.toml")));
-    known.extend(failing_scenarios(include_str!("../../src/series/suites/conformance.toml")));
+    known.extend(failing_scenarios(include_str!("../../../suites/conformance.toml")));
     known.extend(FAILURES.iter().map(|(name, ..)| name.to_string()));
     known.extend(STEPPED_FAILURES.iter().map(|(name, ..)| name.to_string()));
     known.extend(WITH_TWO_VERSIONS.map(str::to_owned));
@@ -102,7 +90,7 @@ fn every_named_scenario_is_in_the_search_or_has_a_known_failure() {
             unknown.insert(scenario.name.as_str());
         }
     }
-    assert_eq!(unknown, UNTESTED.into(), "add a new scenario to FAILURES");
+    assert!(unknown.is_empty(), "add {unknown:?} to FAILURES");
 }
 
 #[apply(case)]
@@ -170,11 +158,6 @@ fn a_mistake_is_refused_with_its_file_line_and_column() {
         let output = refusal(&checkout, &format!("[mine]\nsteps = '''\npause one\n{line}\n'''"));
         assert!(output.contains(&format!("mine.toml:4:{message}")), "{output}");
     }
-    let output = refusal(&checkout, "nodes = 3\n[[steps]]\nat_ms = 500");
-    assert!(
-        output.contains("mine.toml:2:1: this is the old notation") && output.contains("docs/scenarios.md"),
-        "{output}"
-    );
 }
 
 /// Runs the scenario file with this text, requires a usage error, and returns the output.

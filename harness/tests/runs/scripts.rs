@@ -32,11 +32,13 @@ fn a_scenario_whose_expectations_the_system_cannot_show_is_not_valid() {
 #[apply(case)]
 fn a_sweep_crashes_at_successive_operations_and_then_needs_the_crashed_node() {
     let checkout = Checkout::new();
-    checkout.simulate(0, "--scenario crash-while-appending --rate 50");
+    checkout.write_steps(3, "wait 0.3; crash-point leader; optional until injected within 1; bare-majority");
+    checkout.append("steps.toml", "repeat = 4");
+    checkout.simulate(0, "--scenario steps.toml --rate 50 --concurrency 10 --operation-timeout 2s");
     let history = checkout.read("results/latest/history.jsonl");
     let events = checkout.events("fault").into_iter();
     let injected = Vec::from_iter(
-        events.filter(|event| event["phase"] == "inject" && event["receipt"]["outcome"] == "installed"),
+        events.filter(|event| event["action"] == "inject" && event["receipt"]["outcome"] == "installed"),
     );
     assert_eq!(injected.len(), 8, "{injected:?}");
     for (pair, nth) in injected.chunks(2).zip(2..) {
@@ -50,7 +52,7 @@ fn a_sweep_crashes_at_successive_operations_and_then_needs_the_crashed_node() {
 fn the_rest_are_the_nodes_without_a_role_even_after_a_heal() {
     let checkout = Checkout::new();
     checkout.simulate(0, "--scenario rest.toml --rate 20");
-    let injected = checkout.events("fault").into_iter().filter(|event| event["phase"] == "inject");
+    let injected = checkout.events("fault").into_iter().filter(|event| event["action"] == "inject");
     let mut nodes = Vec::from_iter(injected.map(|event| event["nodes"].to_string()));
     nodes.sort();
     assert_eq!(nodes, [r#"["n1"]"#, r#"["n2"]"#, r#"["n3"]"#]);

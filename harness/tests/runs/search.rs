@@ -18,7 +18,7 @@ fn write_search(checkout: &Checkout, system: &str, combinations: &str, options: 
     let run = format!(
         "{{ system = '{system}', scenario = '{combinations}', mode = 'stepped', rate = 20, {options} }}"
     );
-    checkout.write("search.toml", &format!("entries = [{{ name = 'a', search = 'guided', run = {run} }}]"));
+    checkout.write("search.toml", &format!("entries = [{{ name = 'a', search = true, run = {run} }}]"));
 }
 
 fn night(checkout: &Checkout, status: i32, day: u8, options: &str) -> Json {
@@ -58,7 +58,7 @@ fn a_combination_is_covered_only_if_its_phase_and_its_fault_have_occurred() {
     for report in ["summary.md", "junit.xml", "index.html"] {
         let text = checkout.read(&format!("results/search/2027-01-01-1of1/{report}"));
         assert!(
-            text.contains("1 of 3 combinations") && text.contains("to show 1 situation: truncating"),
+            text.contains("1 of 3 combinations") && text.contains("to show 1 phase: truncating"),
             "{text}"
         );
     }
@@ -87,7 +87,7 @@ fn a_phase_that_no_log_shows_does_not_raise_the_load() {
     checkout.edit("mine.toml", "leader.snapshot_taken", "# ");
     write_search(&checkout, "./mine.toml", "snapshotting+kill", SHORT);
     let summary = night(&checkout, 0, 1, "--runs 1");
-    assert_eq!(summary["cases"][0]["search"]["efforts"], Json::Null, "{summary}");
+    assert_eq!(summary["cases"][0]["search"]["by_load_level"], Json::Null, "{summary}");
     assert!(checkout.read("results/search/2027-01-01-1of1/summary.md").contains("leader.snapshot_taken"));
 }
 
@@ -124,7 +124,10 @@ fn a_search_tolerates_no_exit() {
     let checkout = Checkout::with_python();
     checkout.edit("dies-in-search.toml", "sleep 8", "sleep 3");
     checkout.write("short.toml", "[short]\nsteps = \"partition follower\\nwait 3\"");
-    let text = checkout.run(1, "test --system dies-in-search.toml --scenario short.toml --nodes 3 --speed 1 --time-limit 4s --runs 3 --jobs 3");
+    let text = checkout.run(
+        1,
+        "test --system dies-in-search.toml --scenario short.toml --nodes 3 --time-limit 4s --runs 3 --jobs 3",
+    );
     assert_contains(&text, &["node crashed (FATAL: a committed entry is missing from the log)", "in 1 of"]);
 }
 
@@ -134,7 +137,7 @@ fn the_plans_of_a_search_do_not_depend_on_the_number_of_jobs() {
     let checkout = Checkout::new();
     checkout.write("short.toml", "[short]\nnodes = [3]\nsteps = '{kill|pause|partition} follower'");
     let run = "{ system = 'black-box', scenario = './short.toml', rate = 10 }";
-    checkout.write("suite.toml", &format!("entries = [{{ name = 'a', search = 'guided', run = {run} }}]"));
+    checkout.write("suite.toml", &format!("entries = [{{ name = 'a', search = true, run = {run} }}]"));
     let mut all = Vec::new();
     for jobs in [1, 3] {
         checkout.output(&format!(
@@ -145,7 +148,7 @@ fn the_plans_of_a_search_do_not_depend_on_the_number_of_jobs() {
     assert_eq!(all.len(), 6);
     let mut by_seed = BTreeMap::new();
     for plan in all {
-        assert!(plan.calibration.speed_max.is_some() && plan.date > 0);
+        assert!(plan.date > 0);
         let plan = Plan { date: 0, ..plan };
         // A trial on a busy machine is not stored, so the next command may get another calibration, which is an input.
         let inputs = (plan.seed, format!("{:?}", plan.calibration));
@@ -168,7 +171,7 @@ fn a_stepped_run_asks_an_old_leader_before_it_steps_down() {
 #[ignore = "needs enough CPU within a limit in real time"]
 fn the_end_of_a_search_abandons_a_slow_boot() {
     let checkout = with_toy("node.boot_limit_s = 3600", "time.sleep(100000)");
-    let text = checkout.run(2, "test --system mine.toml --budget 5s --jobs 1 --speed 1 --mode real-time");
+    let text = checkout.run(2, "test --system mine.toml --budget 5s --jobs 1 --mode real-time");
     assert!(text.contains("the budget ended too early"), "{text}");
 }
 

@@ -22,7 +22,7 @@ fn interrupt_resume_shard_and_merge(checkout: &Checkout, command: &str, cases: u
     assert_contains(&checkout.run(255, &merge), &["shard 1of2 has not ended"]);
 
     // A killed process can leave an incomplete last line.
-    checkout.write(&journals[0], &(checkout.read(&journals[0]) + "{\"work\":{\"ca"));
+    checkout.write(&journals[0], &(checkout.read(&journals[0]) + "{\"run\":{\"ca"));
     assert_contains(&checkout.run(0, &shard(1)), &["continuing after"]);
     assert!(checkout.finished_runs().starts_with(&done), "finished runs are not repeated");
     let summary = checkout.json(0, &merge);
@@ -101,7 +101,9 @@ fn shards_have_the_result_of_the_whole_night_and_the_next_night_knows_its_failur
         let failures = summary["failures"].as_array().expect("a list").iter();
         (
             column(&summary["cases"], "invalid"),
-            Vec::from_iter(failures.map(|failure| json!([failure["violations"][0]["key"], failure["hits"]]))),
+            Vec::from_iter(
+                failures.map(|failure| json!([failure["violations"][0]["symptom"], failure["hits"]])),
+            ),
         )
     };
     let whole = result(checkout.json(1, &format!("{NIGHT} --results whole")));

@@ -26,7 +26,7 @@ fn a_thread_that_spins_beside_the_service_hides_no_lost_write() {
 #[ignore = "waits for a node that keeps a CPU busy"]
 fn a_spin_in_real_time_is_not_blamed_on_the_machine() {
     let checkout = with_store(2, "[os.fork() for _ in range(3)]; spin()");
-    checkout.run(1, &format!("{RESTART} --speed 5 --recovery-limit 10"));
+    checkout.run(1, &format!("{RESTART} --recovery-limit 5"));
     assert_eq!(checkout.violations("crashes"), ["node-spins"]);
 }
 
@@ -66,7 +66,7 @@ fn a_kill_hides_no_spin() {
         ("spin()", "wait 0.5s", "--mode stepped --recovery-limit 2"),
         ("threading.Timer(0.2, spin).start()", "wait 0.5s", "--mode stepped --recovery-limit 2"),
         // While another fault is in force, the limit of a spin does not run.
-        ("spin()", "clock-rate n1\nwait 15s", "--speed 1 --recovery-limit 5"),
+        ("spin()", "clock-rate n1\nwait 15s", "--recovery-limit 5"),
     ] {
         let checkout = killed_again(line, steps);
         checkout.run(1, &format!("{RESTART} {options}"));

@@ -46,7 +46,9 @@ fn no_crate_has_an_import_cycle() {
     for member in CRATES {
         refuse_cycles(member, imports(&source(member), "crate"));
     }
-    assert!(!imports(&source("harness"), "crate")["run"].contains("report"), "a run only emits events");
+    let of_harness = imports(&source("harness"), "crate");
+    assert!(!of_harness["run"].contains("report"), "a run only emits events");
+    assert!(!of_harness["plan"].contains("search"), "the search passes its scripts to the planner");
     // The rule also holds among the files of these large modules.
     for (member, module) in [("harness", "series"), ("cluster-under-test/systems", "description")] {
         refuse_cycles(module, imports(&source(member).join(module), &format!("(?:super|crate::{module})")));

@@ -1,25 +1,25 @@
-//! Programs and timers follow `--speed` and clock faults, or the result says that they do not.
+//! Programs and timers follow clock faults, or the result says that they do not.
 
 use test_runner::{Needs, require, require_program};
 
 use crate::support::{Checkout, run_command, with_script};
 
-const FAST: &str = "--nodes 1 --faults none --speed 10 --time-limit 10 --rate 50";
+const FAST: &str = "--scenario fast-clock.toml --rate 50";
 
 #[apply(case)]
-fn select_and_alarms_follow_the_speed() {
+fn select_and_alarms_work_under_the_tracer() {
     require(Needs::Clocks);
     let script = "
 if os.fork() == 0:
     while True: os.kill(os.getppid(), signal.SIGCHLD); time.sleep(0.2)
-select.select([], [], [], 2)
+select.select([], [], [], 0.5)
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGALRM])
 signal.alarm(1000)
-assert 900 < signal.alarm(2) <= 1000
-time.sleep(3)
+assert 900 < signal.alarm(1) <= 1000
+time.sleep(1.1)
 print(signal.SIGALRM in signal.sigpending())";
     let checkout = with_script(script);
-    checkout.run(0, &format!("test --system mine.toml {FAST}"));
+    assert!(checkout.run(2, &format!("test --system mine.toml {FAST}")).contains("` uses "));
     assert_eq!(checkout.read("results/latest/nodes/n1/stdout.log"), "True\n");
 }
 
@@ -38,7 +38,7 @@ fn a_fault_that_misses_a_timer_is_not_installed() {
 }
 
 #[apply(case)]
-fn a_speed_that_misses_a_program_is_unknown() {
+fn a_fault_that_misses_a_program_is_unknown() {
     require(Needs::Clocks);
     // Without a free descriptor, the program cannot get the page that controls its clocks.
     let script = "
@@ -50,7 +50,7 @@ if os.fork() == 0:
 os.wait()";
     let checkout = with_script(script);
     let text = checkout.run(2, &format!("test --system mine.toml {FAST}"));
-    assert!(text.contains("speed 10 did not reach n1"), "{text}");
+    assert!(text.contains("`true`"), "{text}");
 }
 
 #[apply(case)]
@@ -62,7 +62,5 @@ fn a_program_of_another_user_has_fast_clocks() {
     }
     let checkout = Checkout::with_python();
     checkout.run(0, &format!("test --system other-user.toml {FAST}"));
-    let log = checkout.read("results/latest/nodes/n1/stderr.log");
-    let seconds: Vec<u64> = log.lines().filter_map(|line| line.parse().ok()).collect();
-    assert!(seconds.len() > 1 && seconds.is_sorted_by(|one, next| one < next), "{seconds:?}");
+    assert_eq!(checkout.proven_effects().len(), 1);
 }

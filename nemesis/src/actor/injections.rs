@@ -64,7 +64,7 @@ pub(super) struct Injections<'a, I: Injector> {
 struct OpenFault<'a, I: Injector> {
     number: usize,
     injection: &'a Injection,
-    /// The complete settings, with durations on the clocks of the nodes.
+    /// The complete settings.
     params: Params,
     nodes: Vec<NodeId>,
     /// The leader at the start of the current attempt.
@@ -243,7 +243,6 @@ impl<'a, I: Injector> Injections<'a, I> {
             self.resolver().resolve(target, &mut rng)
         };
         open.params = params.complete(fault.params, &mut rng);
-        let real_params = open.params.clone().at_speed(self.time_source.speed());
         open.leader = self.injector.leader();
         open.began = self.time_source.now();
         let skip = |reason| TaskState::Ended(Box::new((Ok(skipped(reason)), I::Changes::default())));
@@ -252,7 +251,7 @@ impl<'a, I: Injector> Injections<'a, I> {
             Ok((nodes, links)) => {
                 open.nodes = nodes;
                 let injection =
-                    InjectionParams { targets: &open.nodes, links: links.as_ref(), params: &real_params };
+                    InjectionParams { targets: &open.nodes, links: links.as_ref(), params: &open.params };
                 match self.conflict(fault, &open.nodes) {
                     Some(reason) => skip(reason),
                     None => self.injector.inject(fault, injection, rng),
@@ -351,7 +350,7 @@ impl<'a, I: Injector> Injections<'a, I> {
 
     /// The period of a periodic fault counts from the end of its last action, so that there is a pause even on a slow machine.
     fn keep_in_force(&mut self, open: OpenFault<'a, I>) {
-        let period = open.injection.fault.period(&open.params.clone().at_speed(self.time_source.speed()));
+        let period = open.injection.fault.period(&open.params);
         self.keep(
             open,
             Stage::InForce(period.map_or(Duration::MAX, |period| self.time_source.now() + period)),

@@ -45,15 +45,14 @@ use task::TaskRunner;
 
 /// A fault follows the write that it should interrupt by up to this time, about what a commit takes in a stepped run.
 const WRITE_LEAD_MAX_MS: u64 = 8;
-/// The interval at which a condition is evaluated if no event reports it, on the clocks of the nodes.
+/// The interval at which a condition is evaluated if no event reports it.
 const POLL_MS: u64 = 20;
 
 /// How long an injection waits for a leader if its target needs one, in minimum election timeouts. A randomized timeout is up
 /// to twice the minimum, so this allows two elections.
 const LEADER_TIMEOUTS: u64 = 4;
 
-/// A schedule with the settings of its run. Times in milliseconds are on the clocks of the nodes, which may run faster than real
-/// time.
+/// A schedule with the settings of its run.
 #[derive(Clone, Copy, Debug)]
 pub struct Execution<'a> {
     /// The scripts, each of whose instructions has passed [`Script::check`].
@@ -223,7 +222,10 @@ impl<'a, I: Injector> Nemesis<'a, I> {
             }
             // Waits that the nemesis has added for the checkers do not count towards the deadline.
             let elapsed = self.time_source.now() - began - self.failover_watch.waited - between_scripts;
-            if self.execution.deadline_ms.is_some_and(|deadline_ms| elapsed > self.real_duration(deadline_ms))
+            if self
+                .execution
+                .deadline_ms
+                .is_some_and(|deadline_ms| elapsed > Duration::from_millis(deadline_ms))
             {
                 return Err(ScheduleAbort::Late);
             }
@@ -389,7 +391,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         limit_ms: u64,
         examine: &dyn Fn(&mut Injections<'a, I>) -> Awaited,
     ) -> Result<bool, ScheduleAbort> {
-        let end = self.time_source.now() + self.real_duration(limit_ms);
+        let end = self.time_source.now() + Duration::from_millis(limit_ms);
         loop {
             match examine(&mut self.faults) {
                 Awaited::Nothing => return Ok(true),
@@ -402,7 +404,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
 
     /// Sleeps, and meanwhile resumes the tasks that become due.
     fn sleep(&mut self, time_ms: u64) -> Result<(), ScheduleAbort> {
-        let end = self.time_source.now() + self.real_duration(time_ms);
+        let end = self.time_source.now() + Duration::from_millis(time_ms);
         loop {
             self.await_next(Awaited::Task, end)?;
             if self.time_source.now() >= end {
@@ -415,7 +417,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
     /// waits of a script go through this function.
     fn await_next(&mut self, awaited: Awaited, end: Duration) -> Result<(), ScheduleAbort> {
         let due = self.faults.next_due().min(end);
-        let within = |time_ms| due.min(self.time_source.now() + self.real_duration(time_ms));
+        let within = |time_ms| due.min(self.time_source.now() + Duration::from_millis(time_ms));
         let ended = match awaited {
             Awaited::Nothing => WaitEnd::Due,
             Awaited::Task => self.time_source.wait_until(due),
@@ -432,10 +434,5 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         self.faults.continue_due()?;
         self.note_leader_loss();
         Ok(())
-    }
-
-    /// Converts a time on the clocks of the nodes, which `--speed` accelerates, to a duration of the time source.
-    fn real_duration(&self, time_ms: u64) -> Duration {
-        Duration::from_millis(time_ms) / self.time_source.speed()
     }
 }

@@ -29,10 +29,6 @@ pub trait TimeSource {
     fn is_abandoned(&self) -> bool {
         false
     }
-    /// The factor by which the clocks of the nodes, and so the times of a schedule, run faster than this time source.
-    fn speed(&self) -> u32 {
-        1
-    }
 }
 
 /// Why a wait ended.
@@ -85,19 +81,12 @@ impl NemesisWaker {
 pub struct RealTime<'a> {
     began: Instant,
     waker: &'a NemesisWaker,
-    speed: u32,
 }
 
 impl<'a> RealTime<'a> {
     /// Returns a time source whose current time is zero.
     pub fn new(waker: &'a NemesisWaker) -> Self {
-        Self { began: Instant::now(), waker, speed: 1 }
-    }
-
-    /// Returns the time source for nodes whose clocks run `speed` times faster.
-    #[must_use]
-    pub fn at_speed(self, speed: u32) -> Self {
-        Self { speed, ..self }
+        Self { began: Instant::now(), waker }
     }
 }
 
@@ -140,9 +129,5 @@ impl TimeSource for RealTime<'_> {
 
     fn is_abandoned(&self) -> bool {
         self.waker.is_abandoned.load(Ordering::Relaxed)
-    }
-
-    fn speed(&self) -> u32 {
-        self.speed
     }
 }

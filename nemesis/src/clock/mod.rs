@@ -214,36 +214,6 @@ pub enum Notice {
     NotSteppable(String),
 }
 
-/// At a higher speed, the usual timers of nodes are shorter than the kernel can wait.
-pub const SPEED_MAX: u32 = 50;
-
-/// The correct time in a cluster whose clocks all run faster than those of the machine. Faults skew a clock against this
-/// time, and their heals return to it.
-#[derive(Clone, Copy, Debug)]
-pub struct ClusterTime {
-    speed: u32,
-    /// The readings of the machine's clocks, by id, at which they equal those of the cluster.
-    origins_ns: [i64; 16],
-    /// In a stepped run, the unskewed clocks of the nodes differ slightly. This is the index of the control page with these clocks.
-    machine: usize,
-}
-
-impl ClusterTime {
-    /// Returns the time that runs `speed` times faster from now on.
-    pub fn new(speed: u32) -> Self {
-        Self { speed, machine: 0, origins_ns: std::array::from_fn(|id| now_ns(id as i32).unwrap_or(0)) }
-    }
-
-    /// Returns what a clock shows now without a fault.
-    fn now_ns(&self, clock: Clock) -> io::Result<i64> {
-        if let Some(ns) = stepped::reading_ns(self.machine, clock.id()) {
-            return Ok(ns);
-        }
-        let origin_ns = self.origins_ns[clock.id() as usize];
-        Ok(origin_ns + (clock.now_ns()? - origin_ns) * i64::from(self.speed))
-    }
-}
-
 /// Returns the time of the clock with this kernel id, in nanoseconds.
 fn now_ns(id: i32) -> io::Result<i64> {
     if let Some(ns) = stepped::now_ns(id) {

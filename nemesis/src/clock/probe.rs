@@ -19,7 +19,7 @@ use std::process::{ChildStdin, ChildStdout, Command, ExitCode, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{Child, Clock, ClockChange, ClockLevel, ClusterTime, NodeClock};
+use super::{Child, Clock, ClockChange, ClockLevel, NodeClock, stepped};
 use crate::os::{Defect, MissingCapability, ProbeError};
 
 /// The first command-line argument that makes the binary of the harness run as a probe.
@@ -85,8 +85,8 @@ pub struct ProbeProcess {
     child: Child,
     requests: ChildStdin,
     responses: BufReader<ChildStdout>,
-    /// The time with which the readings are compared, and by which the waits are lengthened.
-    time: ClusterTime,
+    /// In a stepped run, the machine with whose unskewed clocks the readings are compared.
+    machine: usize,
 }
 
 /// A clock reading of the probe, with readings of the machine's clock before and after it.
@@ -111,7 +111,8 @@ impl ProbeProcess {
         let (Some(requests), Some(responses)) = (child.stdin.take(), child.stdout.take()) else {
             unreachable!("both are pipes")
         };
-        let mut probe = Self { child, requests, responses: BufReader::new(responses), time: clock.time() };
+        let mut probe =
+            Self { child, requests, responses: BufReader::new(responses), machine: clock.machine() };
         // Otherwise the bounds of the first reading would include the start of the program, which can be longer than a step.
         probe.query("ping")?;
         Ok(probe)
@@ -132,13 +133,17 @@ impl ProbeProcess {
     ///
     /// The probe has ended.
     pub fn read(&mut self, clock: Clock) -> io::Result<ClockReading> {
-        let after_ns = self.time.now_ns(clock)?;
+        let after_ns = self.unskewed_ns(clock)?;
         let response = self.query(&clock.to_string())?;
-        let before_ns = self.time.now_ns(clock)?;
+        let before_ns = self.unskewed_ns(clock)?;
         let fake_ns = response.parse();
         let fake_ns = fake_ns
             .map_err(|_| io::Error::other(format!("unexpected response of the clock probe: `{response}`")))?;
         Ok(ClockReading { fake_ns, after_ns, before_ns })
+    }
+
+    fn unskewed_ns(&self, clock: Clock) -> io::Result<i64> {
+        stepped::reading_ns(self.machine, clock.id()).map_or_else(|| clock.now_ns(), Ok)
     }
 
     /// Makes the probe wait for this duration on its clock. Returns the real duration.
@@ -148,7 +153,7 @@ impl ProbeProcess {
     /// The probe has ended.
     pub fn wait(&mut self, length: Duration) -> io::Result<Duration> {
         let began = Instant::now();
-        match self.query(&format!("wait {}", (length * self.time.speed).as_nanos()))?.as_str() {
+        match self.query(&format!("wait {}", length.as_nanos()))?.as_str() {
             "done" => Ok(began.elapsed()),
             other => Err(io::Error::other(format!("unexpected response of the clock probe: `{other}`"))),
         }
@@ -165,7 +170,7 @@ impl ProbeProcess {
 
         use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-        writeln!(self.requests, "wait {}", (length * self.time.speed).as_nanos())?;
+        writeln!(self.requests, "wait {}", length.as_nanos())?;
         let timeout = PollTimeout::try_from(after).map_err(io::Error::other)?;
         let mut responses = [PollFd::new(self.responses.get_ref().as_fd(), PollFlags::POLLIN)];
         Ok(poll(&mut responses, timeout)? == 0)

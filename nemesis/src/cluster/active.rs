@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use evidence::history::{Backup, FaultEffect, NodeId};
+use evidence::history::{FaultEffect, NodeId};
 
 use crate::clock::probe::ClockReading;
 use crate::clock::{Clock, ClockChange, rate_percent, step_ms};
 use crate::cluster::{Answer, VersionChange};
 use crate::disk::{FileId, Pattern, ProbeResults, RuleId};
-use crate::net::{Endpoint, Link, LinkCounters, Rule, Tcp};
+use crate::net::{Endpoint, Link, LinkCounters, Rule};
 use crate::os::Throttle;
 use crate::os::proc::Identity;
 use parking_lot::Mutex;
@@ -78,8 +78,6 @@ pub struct ActiveFault {
     /// Links that are impaired, each with the rule that this injection has added. After a [`union`](Self::union), each
     /// link has the rules of all combined injections.
     pub impairment: BTreeMap<Link, Vec<Rule>>,
-    /// Nodes whose TCP parameters were replaced, each with its new parameters.
-    pub(crate) tcp: BTreeMap<NodeId, Tcp>,
     /// Clocks that are skewed.
     pub(crate) skewed: BTreeMap<(NodeId, Clock), SkewedClock>,
     /// Nodes that lost data that they had written but not synced.
@@ -92,8 +90,6 @@ pub struct ActiveFault {
     pub(crate) compacting: BTreeSet<NodeId>,
     /// Killed nodes that will start as another version.
     pub(crate) versions: BTreeMap<NodeId, VersionChange>,
-    /// The backup from which the cluster must be restored.
-    pub(crate) backup: Option<Backup>,
     /// The time at which the fault began to act; `None` if this was the start of the injection.
     pub(crate) acts_from: Option<Duration>,
 }
@@ -171,12 +167,10 @@ impl ActiveFault {
             && self.stalled.is_empty()
             && self.reset.is_empty()
             && self.impairment.is_empty()
-            && self.tcp.is_empty()
             && self.skewed.is_empty()
             && self.disk_rules.is_empty()
             && self.flips.is_empty()
             && self.compacting.is_empty()
-            && self.backup.is_none()
     }
 
     /// The effect of the fault on the cluster, as recorded in the history.
@@ -196,7 +190,6 @@ impl ActiveFault {
             lost_by_strict_mode: self.lost_by_strict_mode.clone(),
             wiped: self.wiped.clone(),
             compacting: self.compacting.clone(),
-            backup: self.backup,
             removed: self.removed.clone(),
             learners: &self.learners & &self.removed,
             abandoned: self.abandoned && !self.removed.is_empty(),
@@ -207,7 +200,7 @@ impl ActiveFault {
             ..FaultEffect::default()
         };
         effect.faulty_disk.extend(&effect.corrupted);
-        effect.impaired.extend(self.tcp.keys().chain(self.processes.iter().map(|(node, _)| node)));
+        effect.impaired.extend(self.processes.iter().map(|(node, _)| node));
         effect.skewed.extend(&self.controlled);
         effect.impaired.extend(self.controlled.iter().chain(&self.paused_threads));
         self.add_links_to(&mut effect);
@@ -255,7 +248,6 @@ impl ActiveFault {
             union.held.extend(&active.held);
             union.stalled.extend(&active.stalled);
             union.refused.extend(&active.refused);
-            union.tcp.extend(active.tcp.clone());
             union.disk_rules.extend(active.disk_rules.clone());
             union.flips.extend(active.flips.iter().cloned());
             for (&link, rules) in &active.impairment {

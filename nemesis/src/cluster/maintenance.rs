@@ -1,9 +1,8 @@
-//! The interface through which faults perform the procedures of an operator: compaction, change of version, backup and
-//! restoration.
+//! The interface through which faults perform an operator's procedures, such as a compaction or a backup.
 
 use std::path::PathBuf;
 
-use evidence::history::{Backup, NodeId};
+use evidence::history::NodeId;
 
 use crate::cluster::{Answer, ClusterError};
 
@@ -16,17 +15,10 @@ pub trait Maintenance {
     fn defragment(&mut self, asked: NodeId) -> Answer<()>;
 
     /// Takes a backup through this node, and deletes it.
-    fn copy(&mut self, asked: NodeId) -> Answer<()>;
+    fn back_up(&mut self, asked: NodeId) -> Answer<()>;
 
     /// Selects the version of the run that the node does not run now, for all later starts of the node.
     fn change_version(&mut self, node: NodeId) -> Result<VersionChange, ClusterError>;
-    /// Takes a backup of the cluster through this node.
-    fn back_up(&mut self, asked: NodeId) -> Answer<Backup>;
-    /// Deletes the data of a node that is down, and returns the deleted directory. The node cannot be started before it
-    /// is restored.
-    fn destroy(&mut self, node: NodeId) -> Result<PathBuf, ClusterError>;
-    /// Creates the data of a destroyed node from a backup. All nodes with the same backup form a new cluster.
-    fn restore(&mut self, node: NodeId, backup: Backup) -> Answer<()>;
 }
 
 /// The change of a node from one program to another.

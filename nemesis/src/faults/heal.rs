@@ -40,7 +40,6 @@ pub fn changes(
         connections::restore,
         partitions::restore,
         packets::restore,
-        packets::slow_tcp::restore,
         clock::restore,
         disk::restore,
         process::pause_clients::restore,
@@ -58,9 +57,8 @@ pub fn changes(
     if cx.active.is_empty() {
         cx.proof.note(Nemesis.saw("there is nothing to heal"));
     }
-    match cx.active.backup.take() {
-        Some(backup) => maintenance::restore_backup(&mut cx, backup)?,
-        None => PARTS.iter().try_for_each(|restore| restore(&mut cx, others))?,
+    for restore in PARTS {
+        restore(&mut cx, others)?;
     }
     Ok(cx.proof.receipt(Outcome::Installed))
 }

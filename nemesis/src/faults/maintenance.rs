@@ -1,17 +1,17 @@
-//! The faults that perform the procedures of an operator: compaction, defragmentation, backup, change of version, and restoration.
+//! Faults that perform an operator's procedures: compaction, defragmentation, backup and change of version.
 
 use std::fs;
 use std::mem::take;
 use std::path::Path;
 use std::time::Duration;
 
+use evidence::history::NodeId;
 use evidence::history::Source::{File, Nemesis, Response};
-use evidence::history::{Backup, NodeId};
 use nix::unistd::Pid;
 
 use super::context::FaultContext;
 use super::error::FaultResult;
-use super::process::kill::{kill, start};
+use super::process::kill::kill;
 use super::process::running_target;
 use super::{Fault, InjectionParams, Mechanism, Needs, Param};
 use crate::Rng;
@@ -46,16 +46,16 @@ pub(super) const DEFRAGMENT: Fault = Fault {
     ..Fault::on(Needs::Defragmentation)
 };
 
-/// Reads the whole state of nodes while they serve. `lose-majority` also tests whether such a backup can be restored.
+/// Reads the whole state of nodes while they serve.
 pub(super) const BACKUP: Fault = Fault {
     name: "backup",
     about: "take a backup through the target nodes",
     targets: &[Target::Leader, Target::One],
     mechanism: Mechanism::Custom(
-        |cx, injection, _| ask_each(cx, injection, |system, node| system.copy(node)),
+        |cx, injection, _| ask_each(cx, injection, |system, node| system.back_up(node)),
         None,
     ),
-    ..Fault::on(Needs::Copies)
+    ..Fault::on(Needs::Backups)
 };
 
 /// Kills nodes and restarts them as another version of the system, with their data.
@@ -70,28 +70,6 @@ pub(super) const CHANGE_VERSION: Fault = Fault {
     takes_down: true,
     mechanism: Mechanism::Custom(replace, None),
     ..Fault::on(Needs::Versions)
-};
-
-/// Destroys a majority of the nodes with their data, and restores the cluster from a backup.
-///
-/// ```text
-/// inject   take a backup · clients continue for `backup_age_ms` · kill the targets and delete their data
-/// heal     kill the other nodes and delete their data · restore all nodes from the backup · start them
-/// ```
-///
-/// The remaining nodes can neither commit nor add members, so only a new cluster can serve again. The history records the
-/// period of the backup, from which the checkers derive the updates that must survive.
-pub(super) const LOSE_MAJORITY: Fault = Fault {
-    name: "lose-majority",
-    about: "take a backup, destroy a majority of the nodes with their data, then restore all nodes from the backup",
-    opt_in_reason: Some("the updates that were acknowledged after the backup are lost"),
-    targets: &[Target::Majority, Target::All],
-    params: &[Param::number("backup_age_ms", [0, 600_000], &[200, 500, 1000])
-        .about("the time between the backup and the loss; at most the remaining duration of the fault")],
-    affected_nodes: |size, _| size,
-    takes_down: true,
-    mechanism: Mechanism::Custom(lose, None),
-    ..Fault::on(Needs::Backups)
 };
 
 /// The time between a refused request and the request to the next node.
@@ -218,65 +196,4 @@ fn uses(pid: Pid, location: &Path) -> Option<(String, String)> {
         let mut paths = text.split(['\0', ':', '=']).chain(text.split('\0'));
         paths.find(|path| Path::new(path).starts_with(location)).map(|path| (source, path.to_owned()))
     })
-}
-
-fn lose(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
-    if 2 * injection.targets.len() <= cx.cluster.topology().members().len() {
-        cx.proof.note(Nemesis.saw("the targets are not a majority; use the target `majority` or `all`"));
-        return Ok(());
-    }
-    let asked = injection.targets[0];
-    let request = maintenance(cx.cluster)?.back_up(asked);
-    let backup = match cx.answered(request) {
-        Ok(backup) => backup,
-        Err(reason) => {
-            cx.proof.note(Response.saw(reason.to_string()).of("to the backup").on(asked));
-            return Ok(());
-        }
-    };
-    let took_ms = (backup.ended_ns - backup.began_ns) / 1_000_000;
-    cx.proof.note(Response.saw(format!("taken in {took_ms} ms")).of("to the backup").on(asked));
-    // If the heal is due during this wait, the nodes are lost earlier. The rest of the injection does not wait.
-    cx.wait(injection.params.millis("backup_age_ms"));
-    cx.acts_now();
-    cx.active.backup = Some(backup);
-    destroy(cx, injection.targets)?;
-    Ok(())
-}
-
-/// Destroys the remaining nodes, and starts all nodes as a new cluster from the backup.
-pub(super) fn restore_backup(cx: &mut FaultContext<'_>, backup: Backup) -> FaultResult {
-    let nodes = cx.cluster.topology().members();
-    let survivors = nodes.iter().copied().filter(|node| !cx.active.wiped.contains(node)).collect::<Vec<_>>();
-    destroy(cx, &survivors)?;
-    let procedures = maintenance(cx.cluster)?;
-    let requests = nodes.iter().map(|&node| (node, procedures.restore(node, backup))).collect::<Vec<_>>();
-    for (node, request) in requests {
-        let failure = cx.answered(request).err().map(|error| error.to_string());
-        let observation =
-            Response.saw(failure.as_deref().unwrap_or("complete")).of("to the restoration").on(node);
-        cx.proof.require(failure.is_none(), observation);
-    }
-    if cx.proof.is_missing() {
-        return Ok(());
-    }
-    // The restored nodes are new machines, so they start even if another fault has killed their predecessors.
-    for node in nodes {
-        let before = cx.active.killed.remove(&node);
-        start(cx, node, before)?;
-    }
-    Ok(())
-}
-
-/// Kills the nodes, deletes their data, and verifies that the data is gone.
-fn destroy(cx: &mut FaultContext<'_>, nodes: &[NodeId]) -> FaultResult {
-    nodes.iter().try_for_each(|&node| kill(cx, node))?;
-    for &node in nodes {
-        let exists = maintenance(cx.cluster)?.destroy(node)?.exists();
-        cx.active.wiped.insert(node);
-        let observation =
-            File.saw(if exists { "still exists" } else { "does not exist" }).of("data directory").on(node);
-        cx.proof.require(!exists, observation);
-    }
-    Ok(())
 }

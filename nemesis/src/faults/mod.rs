@@ -82,7 +82,6 @@ pub const FAULTS: &[&Fault] = &[
     &packets::impairments::CORRUPT_DATA,
     &packets::impairments::BANDWIDTH,
     &packets::impairments::FLAP,
-    &packets::slow_tcp::SLOW_TCP,
     &hold::HOLD,
     &clock::skews::CLOCK_STEP,
     &clock::skews::CLOCK_RATE,
@@ -104,7 +103,6 @@ pub const FAULTS: &[&Fault] = &[
     &maintenance::DEFRAGMENT,
     &maintenance::BACKUP,
     &maintenance::CHANGE_VERSION,
-    &maintenance::LOSE_MAJORITY,
 ];
 
 /// The faults that expose most bugs.
@@ -376,11 +374,9 @@ pub enum Needs {
     /// The files of a node, which the system must be able to rewrite on request.
     Defragmentation,
     /// The state of a node, which the system must be able to copy while it serves.
-    Copies,
+    Backups,
     /// The programs of the nodes. The run must have a second version of the system.
     Versions,
-    /// The data of all nodes, which the system must be able to restore from a backup.
-    Backups,
     /// The messages and clocks of a stepped run.
     Steps,
     /// The single threads of the nodes, which the tracer of a stepped run can stop.
@@ -402,9 +398,7 @@ impl Needs {
             Self::Clocks => "clock",
             Self::Membership => "members",
             Self::Disks => "disk",
-            Self::Compaction | Self::Defragmentation | Self::Copies | Self::Versions | Self::Backups => {
-                "maintenance"
-            }
+            Self::Compaction | Self::Defragmentation | Self::Versions | Self::Backups => "maintenance",
         }
     }
 }

@@ -185,19 +185,6 @@ impl Params {
         });
         Self(all.collect())
     }
-
-    /// Returns the settings for nodes whose clocks run `speed` times faster: their real durations are shorter.
-    #[must_use]
-    pub(crate) fn at_speed(mut self, speed: u32) -> Self {
-        // An offset is measured by the clocks of the nodes.
-        for (_, value) in self.0.iter_mut().filter(|(name, _)| name.ends_with("_ms") && *name != "offset_ms")
-        {
-            if let ParamValue::Number(time_ms @ 1..) = value {
-                *time_ms = (*time_ms / i64::from(speed)).max(1);
-            }
-        }
-        self
-    }
 }
 
 impl fmt::Display for Params {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use evidence::history::NodeId;
 
-use super::{Link, Network, TcpStacks, interface, network, packet};
+use super::{Link, Network, interface, network, packet};
 
 /// The third byte of the address of each endpoint, by its last byte. A process has only one network at a time.
 static CHANGES: [AtomicU8; 256] = [const { AtomicU8::new(0) }; 256];
@@ -42,7 +42,7 @@ impl Network {
             interface::set_address(self.address(node))
         })??;
         // The kernel has deleted the routes together with the old address.
-        self.configure(node, &self.configured())
+        self.add_routes(node)
     }
 
     /// Whether the kernel lets the node bind this address.

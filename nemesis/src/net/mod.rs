@@ -47,4 +47,4 @@ pub use rules::{Endpoint, Link, LinkCounters, UnroutedPackets};
 pub use sandbox::{Request, Sandbox, SandboxError, SandboxKind, enter, prepare};
 pub use setup::SetupError;
 pub use supervise::become_ordinary_process;
-pub use tcp::{Resets, Tcp, TcpStacks, TcpState};
+pub use tcp::{Resets, Tcp, TcpStacks};

@@ -28,7 +28,7 @@ use super::rules::{Endpoint, Link, LinkCounters, Table, UnroutedPackets};
 use super::sandbox::{Sandbox, SandboxKind};
 use super::setup::{InStage, SetupError, SetupStage};
 use super::switched::SwitchedNetwork;
-use super::tcp::{self, Resets, Tcp, TcpStacks, TcpState};
+use super::tcp::{self, Resets, Tcp, TcpStacks};
 use super::{current_address, interface, namespace, packet};
 use crate::os::seccomp::CallListener;
 use crate::os::{NodeProcesses, ProcessMark};
@@ -461,26 +461,14 @@ impl Network {
         assert!(table.lanes.contains(&port), "the options of the network list each port that a fault names");
         table.lane(table.link(self.number(from), self.number(to)), port.as_slice())
     }
+
+    /// Adds the routes of a node, which carry its TCP parameters.
+    pub(super) fn add_routes(&self, node: NodeId) -> io::Result<()> {
+        self.inside(node, || self.inner.tcp.apply(self.address(node)))?
+    }
 }
 
 impl TcpStacks for Network {
-    fn configured(&self) -> Tcp {
-        self.inner.tcp.clone()
-    }
-
-    fn configure(&self, node: NodeId, tcp: &Tcp) -> io::Result<()> {
-        self.inside(node, || tcp.apply(self.address(node)))?
-    }
-
-    fn connect(&self, node: NodeId) -> io::Result<TcpState> {
-        const WITHIN: Duration = Duration::from_secs(10);
-        let listener =
-            self.inside(Endpoint::Harness, || TcpListener::bind((self.address(Endpoint::Harness), 0)))??;
-        let address = listener.local_addr()?;
-        self.inner.table.probe_port.store(address.port(), Ordering::Relaxed);
-        TcpState::of(&self.inside(node, || TcpStream::connect_timeout(&address, WITHIN))??)
-    }
-
     fn is_refused(&self, link: Link) -> io::Result<bool> {
         if let Forwarder::Relay(relay) = &self.inner.forwarder {
             return relay.is_refused(self.number(link.from), self.number(link.to), link.port, RESETS_WITHIN);

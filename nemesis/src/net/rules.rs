@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU16};
+use std::sync::atomic::AtomicBool;
 
 use evidence::history::NodeId;
 use nix::sys::eventfd::{EfdFlags, EventFd};
@@ -149,8 +149,6 @@ pub(super) struct Table {
     unrouted: Mutex<UnroutedPackets>,
     /// Whether the node at each port has lost its power.
     pub(super) is_off: Vec<AtomicBool>,
-    /// The TCP port of the harness that a node can reach even without power, so that its TCP parameters can be verified.
-    pub(super) probe_port: AtomicU16,
     /// The segments that wait in a stepped run.
     pub(super) held: super::held::HeldSegments,
 }
@@ -169,7 +167,6 @@ impl Table {
             counted: (0..links).map(|_| Mutex::default()).collect(),
             unrouted: Mutex::default(),
             is_off: (0..ports).map(|_| AtomicBool::default()).collect(),
-            probe_port: AtomicU16::default(),
             held: super::held::HeldSegments::new(links),
         })
     }

@@ -186,15 +186,9 @@ impl Switch {
         let counted = &mut *table.counted(number);
         counted.seen += 1;
         counted.with_data += u64::from(packet::has_data(packet));
-        // After a simulated power loss, the node's network stack still runs, but no peer may get a response from it. UDP and
-        // the probe port still pass, because other faults use them to verify their effect.
-        let is_silenced = |port: usize| {
-            let probe = table.probe_port.load(Ordering::Relaxed);
-            let is_probe = |segment: packet::Segment| segment.ports.0 == probe || segment.ports.1 == probe;
-            table.is_off[port].load(Ordering::SeqCst)
-                && !packet::is_udp(packet)
-                && !packet::segment(packet).is_some_and(is_probe)
-        };
+        // After a simulated power loss, the node's network stack still runs, but no peer may get a response
+        // from it. UDP still passes, because other faults use it to verify their effect.
+        let is_silenced = |port: usize| table.is_off[port].load(Ordering::SeqCst) && !packet::is_udp(packet);
         if is_silenced(from) || (rules[number].refuse && !packet::is_udp(packet)) {
             counted.blocked += 1;
             let reset = packet::reset_for(packet).and_then(|reset| write(&self.ports[from].tun, &reset).ok());

@@ -1,4 +1,4 @@
-//! Sets the TCP parameters of a network namespace, and reads the parameters of a connection.
+//! Sets the TCP parameters of a network namespace, and lists its connections.
 //!
 //! A new namespace inherits the congestion control of the host, so the same delay would stall a connection on one host
 //! and not on another. Most parameters are set as metrics of the route to the other endpoints, and not as sysctls: the
@@ -6,15 +6,11 @@
 
 use std::fs;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpStream};
-use std::os::fd::AsRawFd;
-use std::time::Duration;
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use crate::clock::stepped;
 use evidence::history::NodeId;
-use nix::errno::Errno;
 use nix::net::if_::if_nametoindex;
-use nix::sys::socket::{getsockopt, sockopt};
 use procfs_core::net::TcpNetEntries;
 use procfs_core::{ExplicitSystemInfo, FromReadSI};
 use serde::{Deserialize, Serialize};
@@ -141,50 +137,8 @@ impl Tcp {
     }
 }
 
-/// What the kernel reports about a connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TcpState {
-    /// The name of the congestion control algorithm.
-    pub congestion: String,
-    /// The retransmission timeout, which is at least the minimum plus the round-trip time.
-    pub rto: Duration,
-    /// The congestion window, in segments.
-    pub window: u32,
-}
-
-impl TcpState {
-    /// Reads the state of a connection.
-    pub(super) fn of(stream: &TcpStream) -> io::Result<Self> {
-        // SAFETY: `tcp_info` consists of plain numbers, so all bytes may be zero.
-        let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
-        let mut length = size_of_val(&info) as libc::socklen_t;
-        // SAFETY: the kernel writes at most `length` bytes to `info`. Both variables outlive the call.
-        Errno::result(unsafe {
-            libc::getsockopt(
-                stream.as_raw_fd(),
-                libc::IPPROTO_TCP,
-                libc::TCP_INFO,
-                (&raw mut info).cast(),
-                &raw mut length,
-            )
-        })?;
-        let congestion = getsockopt(stream, sockopt::TcpCongestion)?;
-        Ok(Self {
-            congestion: congestion.to_string_lossy().trim_end_matches('\0').to_owned(),
-            rto: Duration::from_micros(info.tcpi_rto.into()),
-            window: info.tcpi_snd_cwnd,
-        })
-    }
-}
-
-/// Changes and reads the TCP parameters of the nodes.
+/// Probes and resets the nodes' TCP connections.
 pub trait TcpStacks {
-    /// The parameters of every node while no fault is in force.
-    fn configured(&self) -> Tcp;
-    /// Replaces the parameters of a node.
-    fn configure(&self, node: NodeId, tcp: &Tcp) -> io::Result<()>;
-    /// Opens a connection from the node to the harness, and returns its state after the handshake.
-    fn connect(&self, node: NodeId) -> io::Result<TcpState>;
     /// Whether a connection over the link is refused, although its destination listens.
     fn is_refused(&self, link: Link) -> io::Result<bool>;
     /// Resets the connections over each link at its source, including idle ones.

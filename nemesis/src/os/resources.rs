@@ -8,10 +8,12 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::statvfs::statvfs;
 use nix::unistd::{Pid, getuid};
+use procfs_core::process::Stat;
 
 use crate::os::proc;
 
@@ -95,6 +97,25 @@ pub fn used_memory(pid: Pid) -> u64 {
 /// The number of threads in a process; 0 if it has ended.
 pub fn used_threads(pid: Pid) -> u64 {
     status_field(pid, "Threads:")
+}
+
+/// The CPU time and the resident bytes of all running descendants of this process. The time includes the
+/// children that they have reaped.
+pub fn used_by_descendants() -> (Duration, u64) {
+    let stat = |name: &str| proc::parse::<Stat>(format!("/proc/{name}/stat")).ok().flatten();
+    let numbers = proc::numbers().unwrap_or_default();
+    let mut others = Vec::from_iter(numbers.iter().filter_map(|number| stat(&number.to_string())));
+    let mut parents = Vec::from_iter(stat("self").map(|own| own.pid));
+    let mut ticks = 0;
+    let mut kib = 0;
+    while let Some(parent) = parents.pop() {
+        for child in others.extract_if(.., |other| other.ppid == parent) {
+            ticks += child.utime + child.stime + (child.cutime + child.cstime).cast_unsigned();
+            kib += field(&read(format!("/proc/{}/status", child.pid)), "VmRSS:").unwrap_or(0);
+            parents.push(child.pid);
+        }
+    }
+    (Duration::from_millis(10 * ticks), kib << 10)
 }
 
 static MEMORY_LIMITS: LazyLock<Vec<(PathBuf, u64)>> =

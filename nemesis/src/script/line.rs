@@ -12,7 +12,7 @@ use crate::Rng;
 use crate::faults::{Fault, Params};
 use crate::target::Target;
 
-/// One line of a script. Its times are in milliseconds on the clocks of the nodes.
+/// One line of a script. Its times are in milliseconds.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Instruction {
     /// Starts a fault. The script continues while the injection waits for evidence that it took effect.

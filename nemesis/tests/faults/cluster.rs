@@ -69,7 +69,7 @@ pub(crate) enum Flaw {
     ClientsNotPaused,
     /// Compactions, changes of version and deletions of data are confirmed, but have no effect.
     MaintenanceIgnored,
-    /// Compactions, changes of version, backups and restorations are refused.
+    /// Compactions, changes of version and backups are refused.
     MaintenanceRefused,
 }
 

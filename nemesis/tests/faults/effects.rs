@@ -8,7 +8,6 @@ use nemesis::os::proc;
 
 use crate::cluster::TestCluster;
 use crate::common::{healed, in_parallel, injected};
-use crate::maintenance::BACKUP;
 
 /// The effect that is visible in the processes, links, disks and members of the cluster.
 fn shown(cluster: &TestCluster) -> FaultEffect {
@@ -50,19 +49,17 @@ fn shown(cluster: &TestCluster) -> FaultEffect {
 #[test]
 fn every_fault_records_the_effect_that_the_cluster_shows() {
     // Skip the clock faults, because they need processes with a clock hook. `tests/sandbox/clock` tests the clock
-    // faults. `slow-tcp` and `reset-connections` need network namespaces, so `tests/sandbox/net` tests them. `hold` and
+    // faults. `reset-connections` needs network namespaces, so `tests/sandbox/net` tests it. `hold` and
     // `pause-thread` need a stepped run, and `new-address` a whole one.
     in_parallel(
         FAULTS.iter().filter(|fault| {
             fault.needs != Needs::Clocks
-                && !["slow-tcp", "reset-connections", "hold", "pause-thread", "new-address"]
-                    .contains(&fault.name)
+                && !["reset-connections", "hold", "pause-thread", "new-address"].contains(&fault.name)
         }),
         |fault| {
             let mut cluster = TestCluster::new(5).with_disks();
             let name = fault.name;
-            let targets: &[u16] = if fault.needs == Needs::Backups { &[1, 2, 3] } else { &[2] };
-            let (receipt, mut active) = injected(&mut cluster, name, targets);
+            let (receipt, mut active) = injected(&mut cluster, name, &[2]);
             let effect = active.effect();
             let impaired = FaultEffect { impaired: [NodeId(2)].into(), ..FaultEffect::default() };
             match name {
@@ -71,9 +68,6 @@ fn every_fault_records_the_effect_that_the_cluster_shows() {
                 "compact" => assert_eq!(effect.compacting, [NodeId(2)].into()),
                 "bit-flip" => {
                     assert_eq!(effect, FaultEffect { corrupted: [NodeId(2)].into(), ..shown(&cluster) });
-                }
-                "lose-majority" => {
-                    assert_eq!(effect, FaultEffect { backup: Some(BACKUP), ..shown(&cluster) });
                 }
                 "slow-fsync" | "disk-hang" => {
                     assert!(effect.sync_delay_ms >= Some(10));

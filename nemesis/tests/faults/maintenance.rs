@@ -1,15 +1,12 @@
-//! Tests of compaction, changes of version, and the loss of a majority.
+//! Tests of compactions and changes of version.
 
-use std::path::PathBuf;
-
-use evidence::history::{Backup, NodeId, Outcome};
-use nemesis::cluster::{Answer, ClusterError, Compacted, Maintenance, Processes, VersionChange};
+use evidence::history::{NodeId, Outcome};
+use nemesis::cluster::{Answer, ClusterError, Compacted, Maintenance, VersionChange};
 
 use crate::cluster::{Flaw, TestCluster};
 use crate::common::{assert_outcome, healed, injected};
 
 pub(crate) const OTHER_PROGRAM: &str = "/store-2.0/program";
-pub(crate) const BACKUP: Backup = Backup { began_ns: 1, ended_ns: 2 };
 
 impl TestCluster {
     fn unless_refused<T>(&self, node: NodeId, answer: T) -> Result<T, ClusterError> {
@@ -32,7 +29,7 @@ impl Maintenance for TestCluster {
         Answer::known(self.unless_refused(asked, ()))
     }
 
-    fn copy(&mut self, asked: NodeId) -> Answer<()> {
+    fn back_up(&mut self, asked: NodeId) -> Answer<()> {
         Answer::known(self.unless_refused(asked, ()))
     }
 
@@ -42,20 +39,6 @@ impl Maintenance for TestCluster {
             node,
             VersionChange { from: "1.0".into(), to: "2.0".into(), location: "/store-2.0".into() },
         )
-    }
-
-    fn back_up(&mut self, asked: NodeId) -> Answer<Backup> {
-        Answer::known(self.unless_refused(asked, BACKUP))
-    }
-
-    fn destroy(&mut self, node: NodeId) -> Result<PathBuf, ClusterError> {
-        self.wipe(node)?;
-        Ok(if self.flaw == Flaw::MaintenanceIgnored { "/proc" } else { "/proc/deleted" }.into())
-    }
-
-    fn restore(&mut self, node: NodeId, _backup: Backup) -> Answer<()> {
-        assert!(!self.states().contains("up") && self.wiped.contains(&node), "the old cluster still exists");
-        Answer::known(self.unless_refused(node, ()))
     }
 }
 
@@ -85,36 +68,9 @@ fn a_change_of_version_is_proven_by_the_new_process() {
 #[test]
 fn a_refused_procedure_changes_nothing() {
     let mut cluster = TestCluster::new(1).with(Flaw::MaintenanceRefused);
-    for fault in ["compact", "change-version", "lose-majority"] {
+    for fault in ["compact", "change-version"] {
         let (receipt, active) = injected(&mut cluster, fault, &[1]);
         assert_outcome(&receipt, Outcome::Skipped, "not supported");
         assert!(active.is_empty() && cluster.states() == "n1 up", "{fault}");
     }
-}
-
-#[test]
-fn all_nodes_start_again_only_if_the_restoration_succeeds() {
-    let cases = [
-        (Flaw::None, Outcome::Installed, "n1 up, n2 up, n3 up"),
-        (Flaw::MaintenanceRefused, Outcome::Indeterminate, "n1 down, n2 down, n3 down"),
-    ];
-    for (flaw, outcome, states) in cases {
-        let mut cluster = TestCluster::new(3);
-        let (_, mut active) = injected(&mut cluster, "lose-majority", &[1, 3]);
-        assert_eq!(cluster.states(), "n1 down, n2 up, n3 down");
-        cluster.flaw = flaw;
-        assert_outcome(&healed(&mut cluster, &mut active), outcome, "n2 response to the restoration");
-        assert_eq!(cluster.states(), states);
-    }
-}
-
-#[test]
-fn a_loss_needs_a_majority_whose_data_is_gone() {
-    let mut cluster = TestCluster::new(3).with(Flaw::MaintenanceIgnored);
-    assert_outcome(&injected(&mut cluster, "lose-majority", &[1]).0, Outcome::Skipped, "not a majority");
-    assert_outcome(
-        &injected(&mut cluster, "lose-majority", &[1, 2]).0,
-        Outcome::Indeterminate,
-        "still exists",
-    );
 }

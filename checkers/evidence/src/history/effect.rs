@@ -87,19 +87,6 @@ pub struct FaultEffect {
     /// Nodes that receive requests to discard the old revisions of the whole cluster.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub compacting: BTreeSet<NodeId>,
-    /// The backup from which the heal restores all nodes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub backup: Option<Backup>,
-}
-
-/// The period in which a backup was taken, in nanoseconds of `CLOCK_MONOTONIC`, like the times of traces.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Backup {
-    /// The backup must contain every update that was acknowledged before this time.
-    pub began_ns: u64,
-    /// The backup cannot contain an update that was invoked after this time.
-    pub ended_ns: u64,
 }
 
 impl FaultEffect {

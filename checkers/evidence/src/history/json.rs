@@ -236,14 +236,29 @@ impl Line<'_> {
 
     /// Returns an error if the line has a format version other than `known`.
     pub(crate) fn expect_format(&self, known: u32) -> Result<(), Malformed> {
-        let found: u32 = self.field("format")?;
-        if found == known {
-            Ok(())
-        } else {
-            Err(self
-                .malformed("format", format!("unknown version {found}; this program reads version {known}")))
-        }
+        check_format(self.field("format")?, known)
+            .map_err(|error| self.malformed("format", error.to_string()))
     }
+}
+
+/// A recorded file has a format that this version cannot read.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{} version of harness wrote this file, in format {found}; this version reads only format {known}",
+    if found < known { "an older" } else { "a newer" }
+)]
+pub struct OtherFormat {
+    found: u32,
+    known: u32,
+}
+
+/// Compares the format of a recorded file with the one that this version writes.
+///
+/// # Errors
+///
+/// Fails if they differ.
+pub fn check_format(found: u32, known: u32) -> Result<(), OtherFormat> {
+    if found == known { Ok(()) } else { Err(OtherFormat { found, known }) }
 }
 
 #[cfg(test)]

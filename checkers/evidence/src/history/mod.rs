@@ -1,7 +1,6 @@
 //! The history of a run: the operations of logical clients with their results, and the faults that were injected during
 //! the run.
 
-mod clock;
 mod edn;
 mod effect;
 pub mod event_ref;
@@ -24,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use crate::text::ParseError;
 
 pub use edn::Edn;
-pub use effect::{Backup, FaultEffect};
+pub use effect::FaultEffect;
 pub use event_ref::EventRef;
 pub use keys::{ONLY_KEY, by_key};
 pub use object::Object;
@@ -38,13 +37,13 @@ pub(crate) use watch_event::revisions;
 pub use watch_event::{Revision, WatchEvent};
 
 /// The version of the history format.
-pub(crate) const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 2;
 
 /// What an [`Event::Fault`] has in place of the name of a fault if it is the final heal.
 pub const FINAL_HEAL: &str = "heal";
 
 /// Nanoseconds since the start of the run ([`Header::origin_ns`]). All times come from the same clock, which no fault
-/// changes. In [evidence](crate::Evidence::of_run), it runs at the speed of the clocks of the nodes.
+/// changes.
 pub type Time = u64;
 
 /// A logical client that invokes one operation at a time. After an operation with an unknown outcome (`info`), the

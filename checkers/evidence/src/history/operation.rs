@@ -4,9 +4,6 @@
 //! operations. All other events are stored as they were recorded. [`History::recorded`] returns all events in the order
 //! of recording.
 
-use std::time::Duration;
-
-use super::clock::HistoryClock;
 use super::{
     Completion, Edn, Event, FailureReason, Header, MicroOp, NodeId, Object, Op, ProcessId, Reply, RunStage,
     Time, Value, Values,
@@ -36,7 +33,6 @@ pub struct History {
     values: Values,
     /// The value of every register or counter, or the elements of every set, at the beginning.
     initial: Vec<Value>,
-    clock: HistoryClock,
 }
 
 /// The events of a history. Each event is consistent with the events before it.
@@ -141,41 +137,9 @@ impl History {
         };
     }
 
-    /// Replaces each completion for which `replacement` returns a `fail` or an `info`. A process may then have operations
-    /// after an `info`, so only checkers that ignore the order within a process can judge the history.
-    pub(crate) fn replace_completions(&mut self, replacement: impl Fn(&Operation) -> Option<Completion>) {
-        for operation in self.events.operations.iter_mut().filter(|operation| operation.completion.is_some())
-        {
-            if let Some(completion) = replacement(operation) {
-                operation.completion = Some(completion);
-            }
-        }
-    }
-
-    /// Converts the recorded times to clocks that ran `speed` times faster than real time after the boot.
-    pub(crate) fn convert_to_speed(&mut self, speed: u32) {
-        assert_eq!(self.clock, HistoryClock::REAL, "a history is converted only once");
-        let Some(booted_at) = self.stage_start(RunStage::Drive) else { return };
-        let clock = HistoryClock { speed: speed.max(1), booted_at };
-        for operation in &mut self.events.operations {
-            operation.invoked_at = clock.time(operation.invoked_at);
-            operation.completed_at = operation.completed_at.map(|real| clock.time(real));
-        }
-        for (_, event) in &mut self.events.incidents {
-            clock.convert(event);
-        }
-        self.events.last_time = clock.time(self.events.last_time);
-        self.clock = clock;
-    }
-
     /// Converts a value of `CLOCK_MONOTONIC`, as in a trace, to a time of the history.
     pub fn time_of(&self, at_ns: u64) -> Time {
-        self.clock.time(at_ns.saturating_sub(self.header.origin_ns))
-    }
-
-    /// Returns how much time of the history passes while the machine works for this long, for example to write a log line.
-    pub fn machine_time(&self, real: Duration) -> Time {
-        self.clock.duration(real.as_nanos().try_into().unwrap_or(Time::MAX))
+        at_ns.saturating_sub(self.header.origin_ns)
     }
 
     /// Returns the history of each workload, with all faults and stages. Events keep their indexes, and so their lines.
@@ -406,16 +370,7 @@ impl HistoryBuilder {
         let HistoryBuilder { name, events, lines, .. } = self;
         let object = Object::of(&header.workload, &events.operations);
         let lines = Some(lines).filter(|lines| !lines.is_empty());
-        History {
-            name,
-            header,
-            events,
-            lines,
-            object,
-            values,
-            initial: Vec::new(),
-            clock: HistoryClock::REAL,
-        }
+        History { name, header, events, lines, object, values, initial: Vec::new() }
     }
 
     /// Adds the next event of a file in the format of harness.

@@ -72,7 +72,7 @@ pub fn write_line(event: &Event) -> String {
                 (optional("injection", injection), to_json(fault), to_json(action));
             let (nodes, effect, receipt) = (to_json(nodes), to_json(effect), to_json(receipt));
             format!(
-                r#""began":{began},"type":"fault"{injection},"fault":{fault},"phase":{action},"nodes":{nodes},"effect":{effect},"receipt":{receipt}"#
+                r#""began":{began},"type":"fault"{injection},"fault":{fault},"action":{action},"nodes":{nodes},"effect":{effect},"receipt":{receipt}"#
             )
         }
         Event::UnexpectedExit { node, status, crash, cause, intent, log, .. } => {
@@ -80,7 +80,7 @@ pub fn write_line(event: &Event) -> String {
             let intent = to_json(intent);
             let (status, log) = (to_json(status), to_json(log));
             format!(
-                r#""type":"death","node":"{node}","status":{status},"crash":{crash},"cause":{cause},"intent":{intent},"log":{log}"#
+                r#""type":"unexpected-exit","node":"{node}","status":{status},"crash":{crash},"cause":{cause},"intent":{intent},"log":{log}"#
             )
         }
         Event::NodeError { node, panic, text, .. } => {
@@ -100,7 +100,7 @@ pub fn write_line(event: &Event) -> String {
             let (resource, nodes) = (to_json(resource), to_json(nodes));
             format!(r#""type":"shortage","resource":{resource},"free":{free},"nodes":{nodes}"#)
         }
-        Event::Stage { stage, .. } => format!(r#""type":"phase","phase":{}"#, to_json(stage)),
+        Event::Stage { stage, .. } => format!(r#""type":"stage","stage":{}"#, to_json(stage)),
     };
     format!(r#"{{"time":{},{fields}}}"#, event.time())
 }
@@ -234,7 +234,7 @@ fn read_event(line: &Line<'_>) -> Result<Event, Malformed> {
         "fail" => complete(Completion::Fail { reason: read_reason(line)? }),
         "info" => complete(Completion::Info { reason: read_reason(line)? }),
         "fault" => read_fault(line, time),
-        "death" => Ok(Event::UnexpectedExit {
+        "unexpected-exit" => Ok(Event::UnexpectedExit {
             time,
             node: line.field("node")?,
             status: line.field("status")?,
@@ -264,30 +264,24 @@ fn read_event(line: &Line<'_>) -> Result<Event, Malformed> {
             free: line.field("free")?,
             nodes: line.field("nodes")?,
         }),
-        "phase" => Ok(Event::Stage { time, stage: line.field("phase")? }),
+        "stage" => Ok(Event::Stage { time, stage: line.field("stage")? }),
         unknown => Err(line.malformed(
             "type",
             format!(
-                "`{unknown}` is not a type; expected invoke, ok, fail, info, fault, death, node-error, child-crash, spin, not-steppable, overload, shortage or phase"
+                "`{unknown}` is not a type; expected invoke, ok, fail, info, fault, unexpected-exit, node-error, child-crash, spin, not-steppable, overload, shortage or stage"
             ),
         )),
     }
 }
 
 fn read_fault(line: &Line<'_>, time: Time) -> Result<Event, Malformed> {
-    let (fault, action, nodes) = (line.field("fault")?, line.field("phase")?, line.field("nodes")?);
+    let (fault, action, nodes) = (line.field("fault")?, line.field("action")?, line.field("nodes")?);
     let (receipt, began) = (line.field("receipt")?, line.field("began")?);
     if began > time {
         return Err(line.malformed("began", format!("{began} is after the event's own time, {time}")));
     }
     let injection = line.optional("injection")?;
-    let mut effect: Box<super::FaultEffect> = line.field("effect")?;
-    // Earlier records imply these two effects by the name of the fault.
-    match String::as_str(&fault) {
-        "hold" if effect.driven.is_empty() => effect.driven.clone_from(&effect.skewed),
-        "bit-flip" if effect.corrupted.is_empty() => effect.corrupted.clone_from(&effect.faulty_disk),
-        _ => {}
-    }
+    let effect = line.field("effect")?;
     Ok(Event::Fault { time, began, injection, fault, action, nodes, receipt, effect })
 }
 

@@ -13,7 +13,7 @@ use crate::history::json::{self, Line, Malformed, Warning};
 use crate::history::{Completion, EventRef, NodeId, Op};
 
 /// The version of the trace format.
-pub(crate) const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 2;
 
 /// A Raft term, counted from 1; 0 means "before the first election".
 pub type Term = u64;
@@ -308,7 +308,6 @@ pub enum TraceEvent {
         /// The target.
         to: NodeId,
         /// The progress of the transfer.
-        #[serde(rename = "phase")]
         progress: TransferProgress,
     },
     /// The storage has reported that a vote is durable.
@@ -414,11 +413,6 @@ pub enum TraceEvent {
         /// The index and the further values that each node reported.
         positions: String,
     },
-    /// The harness has noticed that a program or a timer of the node did not follow the speed of the run.
-    RealTime {
-        /// The program, and what it does.
-        what: String,
-    },
     /// The processes of the node have ended, for any reason. The harness records this event, because a node cannot
     /// record its own end.
     Exit,
@@ -471,7 +465,6 @@ pub enum PreVoteAnswer {
 #[serde(rename_all = "snake_case")]
 pub enum TransferProgress {
     /// The leadership transfer was requested.
-    #[serde(rename = "asked")]
     Requested,
     /// The leader has sent the target a request to campaign (TimeoutNow).
     Sent,
@@ -735,7 +728,7 @@ fn read_event(line: &Line<'_>) -> Result<TraceEvent, Malformed> {
         "transfer" => TraceEvent::Transfer {
             term: number(line, "term")?,
             to: line.field("to")?,
-            progress: line.field("phase")?,
+            progress: line.field("progress")?,
         },
         "vote_stored" => TraceEvent::VoteStored { term: number(line, "term")? },
         "state" => TraceEvent::State { index: number(line, "index")?, state: line.field("state")? },
@@ -781,7 +774,6 @@ fn read_event(line: &Line<'_>) -> Result<TraceEvent, Malformed> {
             applied: line.optional("applied")?,
         }),
         "incomparable_states" => TraceEvent::IncomparableStates { positions: line.field("positions")? },
-        "real_time" => TraceEvent::RealTime { what: line.field("what")? },
         "exit" => TraceEvent::Exit,
         event => return Err(line.malformed("event", format!("`{event}` is not an event of format {FORMAT}"))),
     })

@@ -13,7 +13,7 @@ use crate::text::joined;
 /// A fault or the unexpected exit of a node, with its start and its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Disturbance {
-    /// The name of the fault; `death` for a node that exited on its own.
+    /// The name of the fault; `exit` for a node that exited on its own.
     pub fault: String,
     /// The targets of the fault.
     pub nodes: Vec<NodeId>,
@@ -64,7 +64,7 @@ impl Disturbance {
     }
 }
 
-const EXIT: &str = "death";
+const EXIT: &str = "exit";
 
 /// Returns all faults that were or may have been in force, and all unexpected exits of nodes, ordered by their start.
 pub fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {

@@ -91,7 +91,6 @@ pub enum Quirk {
     LateFounder,
     TermAfterResignation,
     ResumedLeader,
-    RestoredVote,
     LateStepDown,
     SampledLog,
 }
@@ -114,9 +113,6 @@ impl Quirk {
                 "a leader that has stepped down enters the next term without a campaign"
             }
             Self::ResumedLeader => "a restarted leader leads its own term again without a campaign",
-            Self::RestoredVote => {
-                "a node shows a vote without a campaign, before the first election of a cluster that was restored from a backup"
-            }
             Self::LateStepDown => {
                 "the log of a leader shows a truncation before its step-down, and another log shows a newer leader within 2 s"
             }

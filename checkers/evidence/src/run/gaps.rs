@@ -1,10 +1,8 @@
-//! Notices logs that are late or silent, and timers that did not follow the speed of a run.
+//! Notices logs that are late or silent.
 //!
 //! An event of a log has the time at which the harness read it, and a missing line looks like a node that did nothing.
 //! So a buffer or a rotation can both invent and hide a violation. The history shows what a log must contain: a write
 //! needs a leader, an isolated follower seeks election, and a replaced leader steps down.
-
-use std::time::Duration;
 
 use super::disturbance::disturbances;
 use super::overload::counted_between;
@@ -17,25 +15,9 @@ use crate::timeline::{Health, LeadershipInterval, leadership_intervals};
 
 const MILLISECOND: Time = 1_000_000;
 /// The time within which a logger without a buffer passes on a line.
-const WRITTEN_WITHIN: Duration = Duration::from_millis(250);
+const WRITTEN_WITHIN: Time = 250 * MILLISECOND;
 /// Raft needs two election timeouts, but some libraries wait for a lease first, or check their timers only now and then.
 const REACTS_WITHIN_TIMEOUTS: u64 = 6;
-
-/// Describes the first program or timer that has not followed the speed of the run.
-pub fn real_time(evidence: &Evidence) -> Option<String> {
-    let speed = evidence.expectations.speed?;
-    evidence.events().find_map(|(place, event)| match event {
-        TraceEvent::RealTime { what } => {
-            Some(format!("speed {speed} did not reach {}, where {what}; use --speed 1", place.node()))
-        }
-        _ => None,
-    })
-}
-
-/// Returns whether there may be such a timer, although [`real_time`] finds none because the traces are missing.
-pub fn may_hide_real_time(evidence: &Evidence) -> bool {
-    evidence.expectations.lacks_logs && evidence.expectations.speed.is_some()
-}
 
 /// Describes the first sign that a log is late or silent.
 pub fn in_logs(evidence: &Evidence) -> Option<String> {
@@ -104,7 +86,7 @@ impl LogsInPeriod<'_> {
         let with_majority: Vec<NodeId> = self.period.possible_leaders().collect();
         let (node, _, completed) = self.writes().find(|&(node, invoked, completed)| {
             !self.leaders.iter().any(|leader| {
-                leader.until.saturating_add(self.written_within()) >= invoked
+                leader.until.saturating_add(WRITTEN_WITHIN) >= invoked
                     && (with_majority.contains(&leader.node) || self.period.connected(node, leader.node))
                     && (leader.from <= completed || !self.exceeds(completed, self.absent_at(leader), 0))
             })
@@ -130,8 +112,7 @@ impl LogsInPeriod<'_> {
         let StablePeriod { from, until, running, .. } = self.period;
         let is_overdue = if !expected.bounds.is_empty() && (shows_rounds || shows_campaigns) {
             // A scenario counts on the timers of Raft. Even if the node is only slow or overloaded, the bounds hold for no reason.
-            (until - from).saturating_sub(self.written_within())
-                > raft.election_ms.saturating_mul(2 * MILLISECOND)
+            (until - from).saturating_sub(WRITTEN_WITHIN) > raft.election_ms.saturating_mul(2 * MILLISECOND)
         } else {
             // If no log has reacted to any fault of the run, a slow timer is the less likely explanation.
             let limit = self.reaction_limit()?;
@@ -202,12 +183,8 @@ impl LogsInPeriod<'_> {
             && self.evidence.history.operations().iter().any(has_served)
     }
 
-    fn written_within(&self) -> Time {
-        self.evidence.history.machine_time(WRITTEN_WITHIN)
-    }
-
     fn exceeds(&self, from: Time, until: Time, limit: Time) -> bool {
-        counted_between(&self.evidence.history, from, until) > limit.saturating_add(self.written_within())
+        counted_between(&self.evidence.history, from, until) > limit.saturating_add(WRITTEN_WITHIN)
     }
 
     /// Returns the last time at which the log lacked this election. It is not the fault of a log if the harness reads it late.

@@ -9,7 +9,6 @@ mod limit;
 mod observable;
 pub mod overload;
 pub mod receipts;
-pub mod restorations;
 pub mod summary;
 mod tolerance;
 mod topology;
@@ -59,12 +58,9 @@ pub struct CheckerOutput {
 }
 
 impl Evidence {
-    /// Combines the records of a run with the expectations of its plan. From here on, all times are on the clocks of the nodes.
-    pub fn of_run(mut history: History, traces: Vec<Trace>, planned: Expectations) -> Evidence {
-        if let Some(speed) = planned.speed {
-            history.convert_to_speed(speed);
-        }
-        Evidence { history, traces, expectations: planned.allowing_for_speed(), checker_output: None }
+    /// Combines the records of a run with the expectations of its plan.
+    pub fn of_run(history: History, traces: Vec<Trace>, expectations: Expectations) -> Evidence {
+        Evidence { history, traces, expectations, checker_output: None }
     }
 
     /// Returns the evidence of each workload, the main one first.
@@ -221,10 +217,6 @@ pub struct Expectations {
     /// The Raft settings of the nodes; `None` if they are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft: Option<RaftSettings>,
-    /// How many times faster than real time the clocks of the nodes run; `None` at normal speed. The times above are
-    /// those of the nodes, to which [`Evidence::of_run`] also converts the history. So checkers have no use for this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub speed: Option<u32>,
     /// Whether the history was separated from the logs and traces of its run: see [`without_logs`](Self::without_logs).
     #[serde(skip)]
     pub lacks_logs: bool,
@@ -232,11 +224,6 @@ pub struct Expectations {
 
 /// Why a promise is not checked if the run [lacks its logs](Expectations::lacks_logs).
 pub const NO_LOGS: &str = "the history came without the logs of its run";
-
-/// A faster clock does not make a program start sooner. So it shortens no limit on service below these real times.
-const RECOVERY_MIN_MS: u64 = 10_000;
-const FAILOVER_MIN_MS: u64 = 5000;
-const OPERATION_TIMEOUT_MIN_MS: u64 = 1000;
 
 impl Expectations {
     /// Returns all nodes with their jobs.
@@ -254,25 +241,6 @@ impl Expectations {
     #[must_use]
     pub fn without_logs(self) -> Self {
         Self { shown: Observables::NONE, lacks_logs: true, ..self }
-    }
-
-    /// Relaxes the expectations that fast clocks would make unfair, because the machine does not become faster with them.
-    #[must_use]
-    pub fn allowing_for_speed(mut self) -> Self {
-        let speed = u64::from(self.speed.unwrap_or(1).max(1));
-        let extended = |limit_ms: u64, real_min_ms: u64| limit_ms.max(limit_ms.min(real_min_ms) * speed);
-        self.recovery_limit_ms = extended(self.recovery_limit_ms, RECOVERY_MIN_MS);
-        if let MajorityService::Required(times) = &mut self.majority_service {
-            let planned_ms = times.limit.total() / 1_000_000;
-            let added_ms = extended(planned_ms, FAILOVER_MIN_MS) - planned_ms;
-            times.limit.add("work that fast clocks do not speed up", added_ms.saturating_mul(1_000_000));
-            times.operation_timeout_ms = extended(times.operation_timeout_ms, OPERATION_TIMEOUT_MIN_MS);
-        }
-        // Clients keep their rate in real time.
-        if self.ok_operations_min > 0 {
-            self.ok_operations_min = (self.ok_operations_min / speed).max(1);
-        }
-        self
     }
 }
 

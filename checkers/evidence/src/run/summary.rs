@@ -20,10 +20,6 @@ pub struct Summary {
     pub terms: Term,
     /// The number of injections of each fault, sorted by the name of the fault.
     pub faults: Vec<FaultCounts>,
-
-    /// How many times faster than real time the clocks of the nodes ran; `None` at normal speed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub speed: Option<u32>,
 }
 
 /// Operations by outcome.
@@ -61,7 +57,6 @@ impl Summary {
             leader_changes: timeline.counts().get("leader_changes", None),
             terms: if evidence.shows(Observable::Term) { timeline.state.highest_term } else { 0 },
             faults: count_faults(&evidence.history),
-            speed: evidence.expectations.speed,
         }
     }
 }

@@ -251,7 +251,7 @@ fn export_has_the_same_verdict(history: &History) {
 
 #[test]
 fn an_election_is_exported_with_its_tokens_and_ends() {
-    let text = r#"{"format":1,"kind":"history","origin_ns":0,"system":"zookeeper","workload":"election","seed":7}
+    let text = r#"{"format":2,"kind":"history","origin_ns":0,"system":"zookeeper","workload":"election","seed":7}
 {"time":1,"type":"invoke","process":0,"f":"campaign","key":"e"}
 {"time":2,"type":"ok","process":0,"reply":"elected","token":7}
 {"time":3,"type":"invoke","process":0,"f":"resign","key":"e"}

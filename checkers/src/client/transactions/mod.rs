@@ -34,7 +34,7 @@ use evidence::text::count;
 use evidence::{Consistency, Evidence};
 use rustc_hash::FxHashSet;
 
-use crate::finding::{Budget, Checker, Clusters, Finding, Opportunities, UnknownReason, Verdict, Workloads};
+use crate::finding::{Budget, Checker, Finding, Opportunities, UnknownReason, Verdict, Workloads};
 
 pub use boundary::Boundary;
 pub use evidence::level::Level;
@@ -49,7 +49,6 @@ pub const CHECKER: Checker = Checker {
             || evidence.history.operations().iter().any(|operation| matches!(operation.op, Op::Txn { .. }))
             || has_unique_appends(&evidence.history)
     },
-    clusters: Clusters::Each,
     needs_plan: false,
     needs_reads: true,
     workloads: Workloads::Each,

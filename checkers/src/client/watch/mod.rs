@@ -20,8 +20,7 @@ use evidence::history::{History, Op, OpKind, Operation, Reply, Revision, Time, W
 use evidence::text::{count, seconds};
 
 use crate::finding::{
-    Budget, Checker, Clusters, Finding, Opportunities, UnknownReason, Violation, ViolationKind, Workloads,
-    listed,
+    Budget, Checker, Finding, Opportunities, UnknownReason, Violation, ViolationKind, Workloads, listed,
 };
 
 mod updates;
@@ -36,7 +35,6 @@ pub(crate) const CHECKER: Checker = Checker {
     applies: |evidence| {
         evidence.history.operations().iter().any(|operation| operation.op.kind() == OpKind::Watch)
     },
-    clusters: Clusters::Each,
     needs_plan: false,
     workloads: Workloads::Each,
     ..Checker::new(check)

@@ -216,7 +216,7 @@ impl<'a> Nodes<'a> {
         let others =
             self.leaders.iter().filter(|other| other.node != leader.node && other.from <= leader.from);
         // A line of a log may be read late, so a short overlap shows nothing there.
-        let delay = if self.evidence.is_traced() { 0 } else { self.evidence.history.machine_time(LOG_DELAY) };
+        let delay = if self.evidence.is_traced() { 0 } else { LOG_DELAY };
         let rivals = others.filter(|other| other.until > leader.from.saturating_add(delay));
         if let Some(rival) = rivals.max_by_key(|rival| rival.term) {
             let what = if rival.has_term && rival.term == leader.term {
@@ -238,9 +238,7 @@ impl<'a> Nodes<'a> {
         let has_successor = self.leaders.iter().any(|other| other.term > leader.term && other.from <= until);
         if !has_successor && self.known(next.term).is_some_and(|term| term > leader.term) {
             let mut candidates = BTreeSet::new();
-            for &(_, by, event) in
-                self.between(leader.from, until.saturating_add(self.evidence.history.machine_time(LOG_DELAY)))
-            {
+            for &(_, by, event) in self.between(leader.from, until.saturating_add(LOG_DELAY)) {
                 if *event == (TraceEvent::Vote { term: next.term, candidate: by }) && by != node {
                     candidates.insert(by);
                 }

@@ -4,7 +4,6 @@
 //! logged as *received* are known, and the links over which it cannot have received any.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use evidence::history::Time;
 use evidence::history::trace::{PreVoteAnswer, Role, Term, TraceEvent};
@@ -25,8 +24,6 @@ use crate::raft::voters::booted_at;
 /// The time within which a node handles a PreVote that had arrived before its links were cut. A longer stall of the machine
 /// is [noticed](Conditions::is_steady).
 const HANDLED_WITHIN: Time = 3 * SECOND;
-/// The least time that the machine gets for this.
-const HANDLING_MIN: Duration = Duration::from_millis(1500);
 
 /// Judges all campaigns, and returns their number.
 pub(super) fn judge_by_sent_grants(run: &Conditions<'_>, violations: &mut Violations<'_>) -> usize {
@@ -77,8 +74,7 @@ pub(super) fn judge_by_received_grants(run: &Conditions<'_>, violations: &mut Vi
 /// Returns the period in which the message that began a campaign must have arrived.
 fn arrival(run: &Conditions<'_>, campaign: &NodeEvent<'_>) -> Window {
     let history = &run.evidence.history;
-    let limit = HANDLED_WITHIN.max(history.machine_time(HANDLING_MIN));
-    Window { from: overload::before(history, campaign.at, limit), until: campaign.at }
+    Window { from: overload::before(history, campaign.at, HANDLED_WITHIN), until: campaign.at }
 }
 
 /// Only a single voter may campaign without a round, or the target of a transfer that the logs do not show.

@@ -37,7 +37,6 @@ pub enum Action {
     Compacted,
     Defragment,
     Backup,
-    Restore,
     Status,
     Digest,
     Settings,
@@ -58,7 +57,7 @@ impl Action {
             Self::Promote | Self::Remove | Self::Transfer => {
                 &["target_id", "target_node", "target_address", "target_member"]
             }
-            Self::Backup | Self::Restore => &["backup"],
+            Self::Backup => &["backup"],
             Self::Digest => &["index"],
             Self::Stacks => &["pid"],
             _ => &[],
@@ -151,7 +150,7 @@ impl DescriptionFile {
             let values = Placeholders { file: self, node, own: &all.saved };
             if spec.r#if.as_ref().is_none_or(|condition| values.holds(condition)) {
                 let limit_s = match action {
-                    Action::Defragment | Action::Backup | Action::Restore => 60,
+                    Action::Defragment | Action::Backup => 60,
                     _ if spec.command.is_some() => 10,
                     _ => 3,
                 };
@@ -232,7 +231,7 @@ impl DescriptionFile {
         })
     }
 
-    /// Performs an action that has no result: a defragmentation, a backup to `file`, a restoration from it, or what precedes a change of version.
+    /// Performs an action that has no result: a defragmentation, a backup to `file`, or what precedes a change of version.
     pub fn maintain(&self, action: Action, node: &NodeSpec, file: Option<&Path>) -> Result<(), ActionError> {
         self.perform(action, node, Vec::from_iter(file.map(|file| ("backup".to_owned(), absolute(file)))))
             .map(drop)

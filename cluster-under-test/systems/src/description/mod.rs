@@ -270,8 +270,9 @@ pub struct RunDefaults {
     /// The default of `--recovery-limit`.
     pub recovery_limit_s: Option<u64>,
 
-    /// The default of `--speed` for `--scenario all`, and the highest speed that a search tries.
-    pub speed: Option<u32>,
+    /// A shorter election timeout that the system tolerates. A search uses it for its runs in real time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub short_election_ms: Option<u64>,
     /// Why the harness must not choose stepped runs for this system.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_stepped: Option<String>,

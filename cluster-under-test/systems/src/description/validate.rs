@@ -1,6 +1,5 @@
 //! Checks what the types of a description do not: placeholders, ranges, and fields that depend on each other.
 
-use nemesis::clock::SPEED_MAX;
 use std::fmt;
 use std::path::Path;
 
@@ -310,7 +309,7 @@ impl Description {
         self.check_leader()
     }
 
-    /// Checks what the description says about the faults, speeds and behaviours that are normal for its system.
+    /// Checks what the description says about the faults and behaviours that are normal for its system.
     fn check_tolerances(&self) -> Checked {
         for (table, faults) in
             [("excluded_faults", &self.excluded_faults), ("opt_in_faults", &self.opt_in_faults)]
@@ -326,11 +325,6 @@ impl Description {
             }
         }
         let defaults = &self.defaults;
-        require(
-            defaults.speed.is_none_or(|speed| (1..=SPEED_MAX).contains(&speed)),
-            "defaults.speed",
-            format!("use 1 to {SPEED_MAX}"),
-        )?;
         for fault in &defaults.tolerates {
             nemesis::faults::find(fault).map_err(FieldError::at("defaults.tolerates"))?;
         }
@@ -550,17 +544,10 @@ impl Description {
     }
 
     fn check_actions(&self) -> Checked {
-        use Action::{Add, Backup, Compact, Compacted, Members, Promote, Remove, Restore, Settings, Status};
+        use Action::{Add, Compact, Compacted, Members, Promote, Remove, Settings, Status};
         let has = |action| self.actions.contains_key(&action);
-        let pairs = [
-            (Remove, Members),
-            (Add, Remove),
-            (Promote, Remove),
-            (Settings, Members),
-            (Compacted, Compact),
-            (Backup, Restore),
-            (Restore, Backup),
-        ];
+        let pairs =
+            [(Remove, Members), (Add, Remove), (Promote, Remove), (Settings, Members), (Compacted, Compact)];
         for (action, needed) in pairs {
             require(
                 !has(action) || has(needed),

@@ -31,9 +31,9 @@ use harness::plan::{Plan, RandomStream};
 use harness::workload::{self, ClientSlot, Generator};
 
 /// The interval at which the end of a stage is checked.
-const PHASE_POLL: Time = 50 * MILLISECOND;
+const STAGE_POLL: Time = 50 * MILLISECOND;
 
-/// The interval between the requests for the status of the black box. It is about that of a real run at its default speed.
+/// The interval between the requests for the status of the black box.
 const STATUS_PERIOD: Time = SECOND;
 
 pub(super) struct World {
@@ -91,7 +91,7 @@ pub(super) fn run(
 ) -> Result<SimulatedRun> {
     plan.check_system()?;
     let mut world = World::new(plan, environment)?;
-    let (nodes, limit) = (world.nodes(), plan.recovery_limit_ms * MILLISECOND + PHASE_POLL);
+    let (nodes, limit) = (world.nodes(), plan.recovery_limit_ms * MILLISECOND + STAGE_POLL);
     world.machines.iter_mut().for_each(|machine| machine.start(&mut world.shared));
     let knows_leader = |machine: &SimMachine| machine.raft().is_some_and(|raft| raft.leader().is_some());
     world.run_while(limit, |world| !world.machines.iter().all(knows_leader));
@@ -212,7 +212,7 @@ impl World {
     fn run_while(&mut self, limit: Time, goes_on: impl Fn(&Self) -> bool) {
         let end = self.shared.agenda.now + limit;
         while self.shared.agenda.now < end && !self.shared.network.is_flooded && goes_on(self) {
-            self.run_until(self.shared.agenda.now + PHASE_POLL);
+            self.run_until(self.shared.agenda.now + STAGE_POLL);
         }
     }
 

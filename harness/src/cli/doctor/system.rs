@@ -17,7 +17,7 @@ use crate::plan::{FaultSource, Plan, Planner, Trial};
 use crate::results::evidence::read_evidence;
 use crate::run::calibrate::Calibrator;
 use crate::run::child::{RunResult, Runner};
-use crate::search;
+use crate::search::Search;
 use crate::spec::faults::{check_machine, check_support, machine};
 use crate::spec::left_out::Omitted;
 use crate::spec::scenario;
@@ -37,7 +37,7 @@ const EXAMPLE_CHARS: usize = 72;
 pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
     let cluster = ClusterSpec { system: Some(name.to_owned()), nodes: Some(3), ..ClusterSpec::default() };
     let spec = RunSpec { cluster, faults: Some("none".to_owned()), rate: Some(50), ..RunSpec::default() };
-    let mut config = Plan::clone(&Planner::new(&Admitted::spec(spec.clone(), true)?, false)?.base);
+    let mut config = Plan::clone(&Planner::faultless(&Admitted::spec(spec.clone(), true)?)?.base);
     // The probe forks, so it must precede the threads of the trial.
     machine()?;
     let runner =
@@ -230,19 +230,14 @@ fn trial(base: &Plan, spec: &RunSpec, runner: &Runner) -> Result<(Admitted<Plan>
 
 /// Repeats all trials of the calibration, and shows their results. Returns their worst verdict.
 fn calibrate(programs: &Admitted<Plan>, spec: &RunSpec, locations: &Locations) -> Result<Verdict> {
-    let planner = Planner::with_programs(
-        programs,
-        spec,
-        FaultSource::Drawn(search::select("all", programs.system())?),
-    )?;
+    let planner = Planner::with_programs(programs, spec, FaultSource::Supplied)?;
     let calibrator = Calibrator { results: &locations.results, is_anew: true, is_over: &|| false };
     let calibrated = calibrator.calibrate(&planner, &Trial::ALL)?;
     let mut label = "calibrated";
     for (&trial, obstacle) in &calibrated.calibration.obstacles {
-        let result = match (obstacle, calibrated.calibration.speed_max) {
-            (Some(reason), _) => format!("NO: {}", printable(reason, usize::MAX)),
-            (None, Some(speed)) if trial == Trial::Speed => format!("up to {speed}× faster"),
-            (None, _) => "works".to_owned(),
+        let result = match obstacle {
+            Some(reason) => format!("NO: {}", printable(reason, usize::MAX)),
+            None => "works".to_owned(),
         };
         line(std::mem::take(&mut label), &format!("{trial}: {result}"))?;
     }
@@ -339,19 +334,15 @@ fn availability(label: &str, items: impl Iterator<Item = (String, Option<String>
 
 /// Shows the phases and scenarios that a search can run and prove, and what the others need.
 fn phases(plan: &Admitted<Plan>) -> Result<()> {
-    let planner = Planner::with_programs(
-        plan,
-        &RunSpec::default(),
-        FaultSource::Drawn(search::select("all", plan.system())?),
-    )?;
-    let grid = planner.grid()?;
+    let planner = Planner::with_programs(plan, &RunSpec::default(), FaultSource::Supplied)?;
+    let search = Search::new(planner)?;
+    let grid = search.grid();
     let rows = grid
         .rows
         .iter()
         .map(|row| (row.name.clone(), row.lacks.as_ref().map(|fields| format!("needs {fields}"))));
-    let left_out = planner
-        .space()?
-        .left_out
+    let left_out = search
+        .left_out()
         .of_kind(Omitted::Scenario)
         .map(|(name, reason)| (name.to_owned(), Some(reason.to_owned())));
     availability("phases", rows.chain(left_out))

@@ -173,7 +173,7 @@ impl Chart {
         Self {
             title: short(title),
             origin: chart.focus.0,
-            note: "Times are on the clocks of the nodes, from the start of the clients.".to_owned(),
+            note: "Times count from the start of the clients.".to_owned(),
             traces: Vec::new(),
             commits: BTreeMap::new(),
             ..chart

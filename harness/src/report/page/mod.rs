@@ -149,7 +149,6 @@ impl<'a> RunPage<'a> {
                         @if verdict == Verdict::Valid && !not_checked.is_empty() {
                             p { "Not checked: " (Vec::from_iter(not_checked.iter().map(|item| &*item.promise)).join(", ")) "." }
                         }
-                        @if let Some(speed) = self.evidence.expectations.speed { p { (super::fast_clocks(speed)) } }
                         @if self.evidence.expectations.lacks_logs { p { "Logs: " (super::WITHOUT_LOGS) } }
                     }
                     (frame::commands(&self.commands(verdict)))

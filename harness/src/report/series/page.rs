@@ -11,7 +11,7 @@ use crate::search::{Row, RowKind};
 /// The states of a cell of the grid, each with its class.
 const COVERED: (&str, &str) = ("covered", "tested, with or without a failure");
 const EARLIER: (&str, &str) = ("earlier", "tested in an earlier night");
-const MISSED: (&str, &str) = ("missed", "tried, but the fault or the situation did not occur");
+const MISSED: (&str, &str) = ("missed", "tried, but the fault or the phase did not occur");
 const WAITING: (&str, &str) = ("waiting", "not tried yet");
 
 impl SeriesReport<'_> {
@@ -92,7 +92,7 @@ impl SearchGrid<'_> {
             self.grid.rows.iter().partition(|row| row.kind == RowKind::Scenario);
         html! { section.grid {
             h2 { (one_line(&self.title)) }
-            p.note { "Each square is one fault (column) in one situation (row). Where there is none, the search has no such test." }
+            p.note { "Each square is one fault (column) in one phase (row). Where there is none, the search has no such test." }
             ul.legend { @for (class, state) in [COVERED, EARLIER, MISSED, WAITING] { li { i class=(class) {} (state) } } }
             div.wide { table {
                 (table_head(&[&[""], &columns[..]].concat()))

@@ -82,9 +82,9 @@ impl ShrinkResult {
         occurrence.faults.clone_from(&self.faults);
         occurrence.shrunk = Some(self.shrunk.clone());
         // Take the description from the smallest run, in which irrelevant faults no longer distract.
-        let key = &self.shrunk.key;
-        if let Ok(Some(smallest)) = RunDir::open(&self.run).and_then(|run| RunFailure::find(&run, key))
-            && let Some(own) = occurrence.violations.iter_mut().find(|own| own.key == *key)
+        let symptom = &self.shrunk.symptom;
+        if let Ok(Some(smallest)) = RunDir::open(&self.run).and_then(|run| RunFailure::find(&run, symptom))
+            && let Some(own) = occurrence.violations.iter_mut().find(|own| own.symptom == *symptom)
         {
             let SavedViolation { summary, story, nodes, .. } = smallest.occurrence.lead().clone();
             *own = SavedViolation { summary, story, nodes, ..own.clone() };
@@ -461,8 +461,8 @@ impl Shrinker<'_> {
         };
         let end = format!("{}; {end}", self.candidates());
         let untested = &faults - &self.needed();
-        let key = self.task.failure.occurrence.lead().key.clone();
-        let shrunk = Shrunk { key, is_finished: is_minimal || untested.is_empty(), untested };
+        let symptom = self.task.failure.occurrence.lead().symptom.clone();
+        let shrunk = Shrunk { symptom, is_finished: is_minimal || untested.is_empty(), untested };
         ShrinkResult { reproduction, faults, run, end, shrunk }
     }
 }

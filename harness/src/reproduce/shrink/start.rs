@@ -77,7 +77,7 @@ impl ShrinkOptions<'_> {
 
     /// Returns a plan as a candidate. Fails if a scenario file cannot give a run on this machine the same options.
     fn candidate(&self, plan: &Plan) -> Result<Candidate> {
-        let candidate = Candidate::of(plan, self.failure.signature.is_assertion());
+        let candidate = Candidate::of(plan, self.failure.symptom.is_assertion());
         let idle = Script { name: "no-faults".to_owned(), ..Script::default() };
         if self.plan_of(&Candidate { schedule: Schedule(vec![idle]), ..candidate.clone() })?.options()
             != plan.options()

@@ -17,7 +17,7 @@ use crate::os::pool;
 use crate::report::{Task, print_progress};
 use crate::reproduce::failure::RunFailure;
 use crate::reproduce::replay::varied;
-use crate::results::signature::signatures;
+use crate::results::symptom::symptoms;
 use crate::run::child::{RunResult, Runner, is_interrupted};
 
 /// A candidate, with the results of its runs.
@@ -29,7 +29,7 @@ pub(super) struct Trial {
     pub rate: Rate,
     /// The number of its runs that have ended, conclusive or not.
     pub attempts: u32,
-    /// The latest time at which one of its runs has shown the failure, on the clocks of the nodes.
+    /// The latest time at which one of its runs has shown the failure.
     pub shown_ms: Option<u64>,
     pub last_hit: Option<Hit>,
 }
@@ -167,7 +167,7 @@ impl Round<'_> {
 
     fn runner(&self) -> Runner {
         let failure = self.task.failure;
-        let sought = &failure.signature;
+        let sought = &failure.symptom;
         // An `assert` is about the whole run, and may seem violated before its end.
         let is_watched = !failure.ends_early && !sought.is_assertion();
         Runner {
@@ -202,7 +202,7 @@ impl Round<'_> {
         if ran.found.has_failure() {
             (self.task.on_failure)(&ran)?;
         }
-        if let Some(same) = RunFailure::find(&ran.run, &sought.occurrence.lead().key)? {
+        if let Some(same) = RunFailure::find(&ran.run, &sought.occurrence.lead().symptom)? {
             trial.rate.count(true);
             trial.shown_ms = trial.shown_ms.max(same.shown_ms);
             let (run, faults) =
@@ -212,9 +212,9 @@ impl Round<'_> {
         }
         // If the edit tests a cause, a run counts as a pass only if it could have shown the failure. Another violation of the
         // same promise may be the same damage, under other concurrent operations.
-        let is_similar = signatures(&ran.found.findings)
+        let is_similar = symptoms(&ran.found.findings)
             .iter()
-            .any(|(other, _)| other.is_of_system() && other.checker == sought.signature.checker);
+            .any(|(other, _)| other.is_of_system() && other.checker == sought.symptom.checker);
         let is_clear = ran.found.is_judged() && !is_similar;
         if !ran.is_cut_short && (is_clear || trial.edit.removes.is_none()) {
             trial.rate.count(false);

@@ -1,12 +1,11 @@
 //! Adds evidence to the traces at the end of a run: further responses that clients received to requests which were already
-//! answered, the operations in the system's own log, and the timers that the accelerated clocks did not affect.
+//! answered, and the operations in the system's own log.
 
 use std::fs::File;
 use std::io::Write;
 
 use checkers::history::NodeId;
 use checkers::trace::{SecondResponse, TraceEvent, TraceLine};
-use nemesis::cluster::Processes;
 
 use super::RunningCluster;
 use crate::error::{Error, Result};
@@ -37,18 +36,6 @@ impl RunningCluster {
                     event::warn(format!("the log of {node} is not checked: {reason}"));
                 }
             }
-        }
-        Ok(())
-    }
-
-    /// Writes to the traces which programs and timers have not followed the speed of the run.
-    pub(crate) fn record_real_time(&self) -> Result<()> {
-        if self.shared.plan.speed() == 1 {
-            return Ok(());
-        }
-        for (&node, clock) in &self.shared.clocks {
-            let unreached = clock.unreached_by_speed(&self.pids(node).map_err(Error::harness)?);
-            self.append_to_trace(node, unreached.into_iter().map(|what| TraceEvent::RealTime { what }))?;
         }
         Ok(())
     }

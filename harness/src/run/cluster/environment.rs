@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use checkers::history::NodeId;
 use nemesis::clock::probe::ProbeProcess;
-use nemesis::clock::{Clock, ClockChange, ClockLevel, ClusterTime, NodeClock};
+use nemesis::clock::{Clock, ClockChange, ClockLevel, NodeClock};
 use nemesis::cluster::{Clocks, ClusterError, Disks, Links, Processes};
 use nemesis::disk::{self, Disk, FaultyDisk};
 use nemesis::mutant;
@@ -186,28 +186,18 @@ impl RunningCluster {
         Ok(())
     }
 
-    /// Sets the speed of all clocks, in a run with fast ones.
-    pub(crate) fn set_speed(&self, speed: u32) -> Result<()> {
-        let time = ClusterTime::new(speed);
-        for (&node, clock) in self.shared.clocks.iter().filter(|_| self.shared.plan.speed() > 1) {
-            clock.show(time).map_err(|error| Error::harness(os("set the speed of", node, error)))?;
-        }
-        Ok(())
-    }
-
     pub(super) fn clock(&self, node: NodeId) -> &NodeClock {
         self.shared.clocks.get(&node).expect("either all nodes have a clock or none")
     }
 }
 
-/// Creates one clock per node if the plan contains clock faults or has a speed. Otherwise returns an empty map, so that
+/// Creates one clock per node if the plan contains clock faults or is stepped. Otherwise returns an empty map, so that
 /// the run has no overhead from the hooks that skew clocks.
 pub(super) fn clocks(plan: &Plan, nodes: &[NodeId]) -> Result<BTreeMap<NodeId, NodeClock>> {
-    let is_traced = plan.speed() > 1 || plan.stepped;
-    let Some(mut level) = plan.schedule.clock_level().max(is_traced.then_some(ClockLevel::Waits)) else {
+    let Some(mut level) = plan.schedule.clock_level().max(plan.stepped.then_some(ClockLevel::Waits)) else {
         return Ok(BTreeMap::new());
     };
-    if !is_traced && plan.described.is_some() && nemesis::clock::test(ClockLevel::Waits).is_ok() {
+    if !plan.stepped && plan.described.is_some() && nemesis::clock::test(ClockLevel::Waits).is_ok() {
         // The command of a system description may be a script, which executes other programs. A newly executed program
         // gets the clock hook only if the harness traces its process, as it does with `Level::Waits`.
         level = ClockLevel::Waits;
@@ -215,8 +205,7 @@ pub(super) fn clocks(plan: &Plan, nodes: &[NodeId]) -> Result<BTreeMap<NodeId, N
     if !plan.stepped {
         nemesis::clock::test(level).map_err(|reason| Error::harness(&reason).help(reason.help()))?;
     }
-    let time = ClusterTime::new(plan.speed());
-    let clock = |&node| NodeClock::with_time(level, time).map(|clock| (node, clock));
+    let clock = |&node| NodeClock::new(level).map(|clock| (node, clock));
     nodes.iter().map(clock).collect::<std::io::Result<_>>().map_err(|error| {
         Error::harness(format!("failed to create the shared memory of the clock hook: {error}"))
     })
@@ -242,7 +231,7 @@ pub(super) fn disks(plan: &Plan, run: &RunDir) -> Result<BTreeMap<NodeId, Arc<Di
             SYNC_US[plan.seed_of(RandomStream::Nodes) as usize % SYNC_US.len()]
         };
         disk.set_sync_time(
-            Duration::from_micros(mean_us) / plan.speed(),
+            Duration::from_micros(mean_us),
             nemesis::Rng::new(plan.seed_of(RandomStream::Nodes), node.0.into()),
         );
         Ok((node, Arc::new(disk)))

@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use checkers::STOP_LIMIT;
 use checkers::history::Resource;
 use checkers::log_lines::{is_logged_error, printable};
 use checkers::text::identity;
@@ -19,6 +18,7 @@ use super::shortages::refusals_in;
 use crate::run::observer::Tail;
 use crate::run::overload::elapsed;
 
+const STOP_LIMIT: Duration = Duration::from_nanos(checkers::STOP_LIMIT);
 /// The minimum time between two reported errors of a node. Of the errors in between, the last one is reported.
 const ERROR_PERIOD: Duration = Duration::from_secs(1);
 /// How often the same panic of a node is reported.

@@ -180,12 +180,10 @@ impl RunningCluster {
             if !crash {
                 return;
             }
-        } else if intent == Some(ExitIntent::Retry) {
-            // The node waits for other nodes to finish some work, which faster clocks do not speed up. So this delay is not
-            // scaled.
+        } else if intent == Some(ExitIntent::Retry)
+            || (system.node.restart && intent != Some(ExitIntent::Removed))
+        {
             self.states().restarts.insert(node, Instant::now() + RESTART_DELAY);
-        } else if system.node.restart && intent != Some(ExitIntent::Removed) {
-            self.states().restarts.insert(node, Instant::now() + RESTART_DELAY / self.shared.plan.speed());
         }
         let at_point = system.failpoints.as_ref().map(|points| points.exit_status);
         if at_point.is_some() && status.code() == at_point && self.states().armed.contains(&node) {

@@ -1,13 +1,12 @@
 //! Implements [`Maintenance`] for the nemesis, with the actions of the system's description. Also records the members and
 //! settings that the nodes report after these procedures.
 
-use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use checkers::history::{Backup, NodeId};
+use checkers::history::NodeId;
 use checkers::trace::{Members, ReportedSettings, TraceEvent};
-use nemesis::cluster::{Answer, ClusterError, Compacted, Maintenance, Processes, Suffrage, VersionChange};
+use nemesis::cluster::{Answer, ClusterError, Compacted, Maintenance, Suffrage, VersionChange};
 use systems::program::Program;
 use systems::{Action, ActionError, DescriptionFile, NodeSpec};
 
@@ -27,8 +26,8 @@ impl Maintenance for RunningCluster {
         self.request("defragment", asked, |api, spec| api.maintain(Action::Defragment, spec, None))
     }
 
-    fn copy(&mut self, asked: NodeId) -> Answer<()> {
-        let path = self.backup_file(monotonic_ns());
+    fn back_up(&mut self, asked: NodeId) -> Answer<()> {
+        let path = self.shared.run.path().join(format!("backup-{}", monotonic_ns()));
         self.request("take a backup through", asked, move |api, spec| {
             let taken = api.maintain(Action::Backup, spec, Some(&path));
             // A failed backup may have left nothing to remove.
@@ -56,35 +55,6 @@ impl Maintenance for RunningCluster {
         });
         let location = own.last().unwrap_or(&to.path).to_owned();
         Ok(VersionChange { from: from.version.clone(), to: to.version.clone(), location })
-    }
-
-    fn back_up(&mut self, asked: NodeId) -> Answer<Backup> {
-        let began_ns = monotonic_ns();
-        let file = self.backup_file(began_ns);
-        self.request("take a backup through", asked, move |api, spec| {
-            api.maintain(Action::Backup, spec, Some(&file))
-                .map(|()| Backup { began_ns, ended_ns: monotonic_ns() })
-        })
-    }
-
-    fn destroy(&mut self, node: NodeId) -> Result<PathBuf, ClusterError> {
-        self.states().destroyed.insert(node);
-        // The node may have ended by itself since the last check.
-        self.reap();
-        self.wipe(node)?;
-        // A restored node is an initial member of a new cluster, and does not join an existing one.
-        self.states().wiped.remove(&node);
-        Ok(self.spec(node).data_dir.clone())
-    }
-
-    fn restore(&mut self, node: NodeId, backup: Backup) -> Answer<()> {
-        self.observer().forget_cluster();
-        let (cluster, file) = (self.clone(), self.backup_file(backup.began_ns));
-        self.request("restore", node, move |api, spec| {
-            api.maintain(Action::Restore, spec, Some(&file))?;
-            cluster.states().destroyed.remove(&node);
-            Ok(())
-        })
     }
 }
 
@@ -141,12 +111,7 @@ impl RunningCluster {
         if self.states().changed.contains(&node) { [other, first] } else { [first, other] }
     }
 
-    fn backup_file(&self, began_ns: u64) -> PathBuf {
-        self.shared.run.path().join(format!("backup-{began_ns}"))
-    }
-
-    /// Performs an action in its own thread. It always uses the tools of the first version, so that all nodes are restored
-    /// in the same way.
+    /// Performs an action in its own thread. It always uses the tools of the first version.
     fn request<T: Send + 'static>(
         &self,
         action: &'static str,

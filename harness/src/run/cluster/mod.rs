@@ -130,8 +130,6 @@ struct NodeStates {
     emptied: BTreeSet<NodeId>,
     /// The nodes that run the other program of the plan.
     changed: BTreeSet<NodeId>,
-    /// The nodes whose data a fault has destroyed. They cannot start until they are restored from a backup.
-    destroyed: BTreeSet<NodeId>,
     /// Whether different states were recorded between two scripts.
     have_diverged: bool,
     /// Whether the clients wait for a comparison of the states.

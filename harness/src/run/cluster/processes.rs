@@ -83,11 +83,6 @@ impl Processes for RunningCluster {
     }
 
     fn start(&mut self, node: NodeId) -> Result<Pid, ClusterError> {
-        if self.states().destroyed.contains(&node) {
-            let reason =
-                "its data was destroyed and not restored; the history contains the reason".to_owned();
-            return Err(ClusterError::Refused { action: "start", node, reason });
-        }
         if self.shared.plan.stepped {
             std::thread::sleep(STEPPED_START_GAP);
         }

@@ -45,7 +45,7 @@ impl RunningCluster {
     pub(in crate::run) fn watch_outages(&self) -> Result<Periodic> {
         let (cluster, plan) = (self.clone(), &self.shared.plan);
         let mut limit = match &plan.expectations.majority_service {
-            MajorityService::Required(times) => Duration::from_nanos(times.limit.total()) / plan.speed(),
+            MajorityService::Required(times) => Duration::from_nanos(times.limit.total()),
             MajorityService::NotJudged(_) => Duration::from_millis(plan.recovery_limit_ms),
         };
         // A signal could wake a stuck node and end the outage before the checker has enough evidence. So the first dump only

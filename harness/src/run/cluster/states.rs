@@ -50,7 +50,7 @@ impl RunningCluster {
             return;
         }
         // Followers learn of the last commit from the next heartbeat.
-        let within = Duration::from_millis(self.shared.plan.settings.election_ms) / self.shared.plan.speed();
+        let within = Duration::from_millis(self.shared.plan.settings.election_ms);
         self.states().are_being_compared = true;
         let comparison = self.system().file.compare_states(&self.member_specs(), within, overload::elapsed);
         self.states().are_being_compared = false;
@@ -72,11 +72,9 @@ impl RunningCluster {
     fn compares_between_scripts(&self) -> bool {
         let plan = &self.shared.plan;
         let file = &self.system().file;
-        // Without an index, a different digest may only mean that a node lags. And across versions or a restoration, equal
+        // Without an index, a different digest may only mean that a node lags. And across versions, equal
         // indexes need not have equal digests.
-        let is_proof = file.saves(Action::Digest, "index")
-            && !plan.schedule.needs(Needs::Versions)
-            && !plan.schedule.needs(Needs::Backups);
+        let is_proof = file.saves(Action::Digest, "index") && !plan.schedule.needs(Needs::Versions);
         // The pause of the clients counts in `write_gap_ms`. It is short in stepped time, and a search measures nothing.
         let is_harmless = (plan.stepped || !plan.search.is_empty())
             && !plan.expectations.bounds.iter().any(|bound| bound.is_upper);

@@ -235,13 +235,6 @@ impl Observer {
         Some((serde_json::json!(state.role?).as_str()?.to_owned(), state.term))
     }
 
-    /// Forgets the observed terms and indexes, because a restored cluster counts them from the beginning. All nodes must be down.
-    pub(crate) fn forget_cluster(&self) {
-        let mut view = self.traces.view.lock();
-        view.timeline.state.newest = view.timeline.state.newest.map(|(_, leader)| (0, leader));
-        view.nodes.values_mut().for_each(|seen| seen.status = None);
-    }
-
     /// Adds what a client or the nemesis has just done to the timeline, and returns its time.
     pub(crate) fn follow(&self, event: TimelineEvent<'_>) -> Time {
         let mut view = self.traces.view.lock();

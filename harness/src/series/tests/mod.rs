@@ -1,6 +1,6 @@
 //! A generated test of the path from the findings of runs to the exit status and the reports of their series.
 //!
-//! It draws a series that is green (exit status 0), adds one signature to one of its runs, and requires that the series is no
+//! It draws a series that is green (exit status 0), adds one symptom to one of its runs, and requires that the series is no
 //! longer green and that every format names the addition. Only the runs themselves are made up.
 
 mod nights;
@@ -18,20 +18,20 @@ use rand_pcg::Pcg64Mcg;
 use super::expect::Expect;
 use super::journal::{JournalLine, REPORTS, Record, SeriesEnd, Shard};
 use super::observations::Observation;
-use super::suite::{SearchKind, SuiteEntry, cases};
+use super::suite::{SuiteEntry, cases};
 use super::tally::{Sample, Tally};
 use super::work::omitted_faults;
 use super::{NightlyOptions, SeriesOutput, write_report};
 use crate::failures::{self, Saved};
-use crate::plan::Planner;
 use crate::plan::consent::Admitted;
 use crate::results::findings::SavedFindings;
-use crate::results::signature::{Signature, SignatureKind, SystemSignature};
+use crate::results::symptom::{Symptom, SymptomKind};
+use crate::search::{self, Search};
 use crate::spec::RunSpec;
 
 const RUNS: u64 = 6;
 const CHECKERS: [&str; 3] = ["linearizable", "crashes", "coverage"];
-const ADDITION: &str = "the added problem";
+const ADDITION: &str = "the added symptom";
 
 /// What happens to each shard before its last run.
 #[derive(Clone, Copy, Debug)]
@@ -47,27 +47,26 @@ enum Interruption {
 struct GreenSeries {
     entry: SuiteEntry,
     /// A failure of the second run, which is allowed, expected, or accepted after the first night.
-    usual: Option<Signature>,
+    usual: Option<Symptom>,
     shards: u64,
     interruption: Interruption,
 }
 
-fn draw(added: &Signature, rng: &mut Pcg64Mcg) -> GreenSeries {
+fn draw(added: &Symptom, rng: &mut Pcg64Mcg) -> GreenSeries {
     // The usual failure is as similar to the addition as it can be, or anything else.
-    let mut usual = Signature { identity: "usual".to_owned(), ..added.clone() };
+    let mut usual = Symptom { identity: "usual".to_owned(), ..added.clone() };
     if !usual.is_of_system() || rng.random() {
         let kinds = Vec::from_iter(violations().filter(|kind| *kind != added.kind));
-        usual = Signature {
+        usual = Symptom {
             checker: CHECKERS.choose(rng).expect("a checker").to_string(),
             kind: *kinds.choose(rng).expect("a kind"),
             identity: added.identity.clone(),
         };
     }
-    let mut entry =
-        SuiteEntry { name: "a".to_owned(), search: Some(SearchKind::Random), ..SuiteEntry::default() };
+    let mut entry = SuiteEntry { name: "a".to_owned(), ..SuiteEntry::default() };
     let kinds = Vec::from_iter(
         (usual.verdict() == Verdict::Invalid)
-            .then(|| format!("{}: {}", usual.checker, failures::Key::of(&usual, ""))),
+            .then(|| format!("{}: {}", usual.checker, failures::SavedSymptom::of(&usual, ""))),
     );
     let mut has_usual = true;
     match rng.random_range(0..5) {
@@ -77,7 +76,7 @@ fn draw(added: &Signature, rng: &mut Pcg64Mcg) -> GreenSeries {
         _ => {}
     }
     match rng.random_range(0..3) {
-        0 => entry.search = Some(SearchKind::Guided),
+        0 => entry.search = true,
         1 if usual.verdict() == Verdict::Invalid => {
             entry.vary = vec!["pre-vote=off".to_owned(), "pre-vote=on".to_owned()];
             entry.compare = vec!["term_rise".to_owned()];
@@ -89,24 +88,24 @@ fn draw(added: &Signature, rng: &mut Pcg64Mcg) -> GreenSeries {
     GreenSeries { entry, usual: has_usual.then_some(usual), shards: rng.random_range(1..=2), interruption }
 }
 
-fn violations() -> impl Iterator<Item = SignatureKind> {
-    ViolationKind::ALL.iter().copied().filter(|kind| kind.is_violation()).map(SignatureKind::Violation)
+fn violations() -> impl Iterator<Item = SymptomKind> {
+    ViolationKind::ALL.iter().copied().filter(|kind| kind.is_violation()).map(SymptomKind::Violation)
 }
 
-/// Returns the findings of a run with these signatures, as a series reads them from `findings.json`.
-fn findings(signatures: &[(&Signature, &str)]) -> SavedFindings {
+/// Returns the findings of a run with these symptoms, as a series reads them from `findings.json`.
+fn findings(symptoms: &[(&Symptom, &str)]) -> SavedFindings {
     let findings = CHECKERS.map(|checker| {
         let mut violations = Vec::new();
         let mut doubts = Vec::new();
-        for (signature, text) in signatures.iter().filter(|(signature, _)| signature.checker == checker) {
-            let identity = signature.identity.clone();
-            match signature.kind {
-                SignatureKind::Violation(kind) => {
+        for (symptom, text) in symptoms.iter().filter(|(symptom, _)| symptom.checker == checker) {
+            let identity = symptom.identity.clone();
+            match symptom.kind {
+                SymptomKind::Violation(kind) => {
                     let mut violation = Violation::new(kind, vec![text.to_string()], Vec::new());
                     violation.identity = identity;
                     violations.push(violation);
                 }
-                SignatureKind::Unknown(reason) => {
+                SymptomKind::Unknown(reason) => {
                     doubts.push(Doubt { reason, identity, text: text.to_string() });
                 }
             }
@@ -121,10 +120,10 @@ fn findings(signatures: &[(&Signature, &str)]) -> SavedFindings {
 impl GreenSeries {
     /// Returns the journal lines of one seed in all cases. Seed 0 does not exercise its scenario, and the last case gets the
     /// addition.
-    fn work(&self, date: &str, seed: u64, addition: Option<(u64, &Signature)>) -> Vec<JournalLine> {
-        let missed = Signature {
+    fn work(&self, date: &str, seed: u64, addition: Option<(u64, &Symptom)>) -> Vec<JournalLine> {
+        let missed = Symptom {
             checker: "coverage".to_owned(),
-            kind: SignatureKind::Unknown(UnknownReason::NotExercised),
+            kind: SymptomKind::Unknown(UnknownReason::NotExercised),
             identity: String::new(),
         };
         let cases = cases(std::slice::from_ref(&self.entry)).expect("a valid entry");
@@ -132,22 +131,18 @@ impl GreenSeries {
         for (position, case) in cases.iter().enumerate() {
             let usual = if seed == 0 { Some(&missed) } else { self.usual.as_ref().filter(|_| seed == 1) };
             // A finding lists only ten violations of a kind.
-            let mut signatures = Vec::from_iter(usual.map(|usual| (usual, "as usual"))).repeat(11);
+            let mut symptoms = Vec::from_iter(usual.map(|usual| (usual, "as usual"))).repeat(11);
             if let Some((at, added)) = addition
                 && at == seed
                 && position + 1 == cases.len()
             {
-                signatures.push((added, ADDITION));
+                symptoms.push((added, ADDITION));
             }
-            let found = findings(&signatures);
-            let mut tally = Tally::of_run(case, seed, &found, true, &|signature| SystemSignature {
-                system: "mykv".to_owned(),
-                signature,
-                like: None,
-            });
-            for group in tally.failures.iter().filter(|group| !group.id.signature.is_noise()) {
+            let found = findings(&symptoms);
+            let mut tally = Tally::of_run(case, seed, &found, true, "mykv");
+            for group in tally.failures.iter().filter(|group| !group.id.symptom.is_noise()) {
                 let mut occurrence =
-                    failures::tests::occurrence(date, &[&group.key().to_string()], &["kill"]);
+                    failures::tests::occurrence(date, &[&group.saved_symptom().to_string()], &["kill"]);
                 occurrence.id += &case.name;
                 occurrence.case.clone_from(&case.name);
                 occurrence.violations[0].summary.clone_from(&group.summary);
@@ -166,7 +161,7 @@ impl GreenSeries {
                     schedule: String::new(),
                 },
             );
-            lines.push(JournalLine::Work(
+            lines.push(JournalLine::Run(
                 Record { case: position, unit: Some(seed), seed, run: None, ended_s: 0.0, tally }.into(),
             ));
         }
@@ -178,7 +173,7 @@ impl GreenSeries {
         &self,
         results: &Path,
         date: &str,
-        addition: Option<(u64, &Signature)>,
+        addition: Option<(u64, &Symptom)>,
     ) -> (SeriesOutput, PathBuf) {
         let mut directories = Vec::new();
         for number in 1..=self.shards {
@@ -245,8 +240,8 @@ fn no_series_stays_green_after_one_more_violation_or_exit() {
     let reasons = reasons.chain([UnknownReason::UnexpectedExit; 10]);
     // A series treats all kinds of violations alike, so the gate takes a sample.
     let stride = if std::env::var_os("THOROUGH").is_some() { 1 } else { 8 };
-    for kind in violations().step_by(stride).chain(reasons.map(SignatureKind::Unknown)) {
-        let added = Signature {
+    for kind in violations().step_by(stride).chain(reasons.map(SymptomKind::Unknown)) {
+        let added = Symptom {
             checker: CHECKERS.choose(rng).expect("a checker").to_string(),
             kind,
             identity: "added".to_owned(),
@@ -280,40 +275,13 @@ fn no_series_stays_green_after_one_more_violation_or_exit() {
 }
 
 #[test]
-fn only_a_case_with_finds_tolerates_what_resembles_one() {
-    let kind = violations().next().expect("a kind");
-    let [known, other] = ["linearizable", "crashes"].map(|checker| Signature {
-        checker: checker.to_owned(),
-        kind,
-        identity: String::new(),
-    });
-    let found = findings(&[(&known, "known"), (&other, "other")]);
-    let sign = |signature| SystemSignature {
-        system: "mykv".to_owned(),
-        like: (signature == known).then(|| "etcd-lost-write".to_owned()),
-        signature,
-    };
-    for (finds, tolerated) in [(None, 0), (Some(vec!["etcd-lost-write".to_owned()]), 1)] {
-        let entry = SuiteEntry {
-            name: "a".to_owned(),
-            expect: Some(Expect { finds, ..Expect::default() }),
-            ..SuiteEntry::default()
-        };
-        let tally = Tally::of_run(&cases(&[entry]).expect("a valid entry")[0], 1, &found, false, &sign);
-        assert_eq!((tally.tolerated.len(), tally.failures.len()), (tolerated, 2 - tolerated));
-        assert!(tally.failures.iter().any(|group| group.id.signature == other));
-        assert_eq!(tally.covered.times(super::covered::Dimension::Violations, "etcd-lost-write"), 1);
-    }
-}
-
-#[test]
 fn a_night_says_that_the_record_of_an_open_failure_is_lost() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let kind = violations().next().expect("a kind");
-    let signature = Signature { checker: "linearizable".to_owned(), kind, identity: String::new() };
+    let symptom = Symptom { checker: "linearizable".to_owned(), kind, identity: String::new() };
     let entry = SuiteEntry { name: "a".to_owned(), ..SuiteEntry::default() };
     let series = GreenSeries { entry, usual: None, shards: 1, interruption: Interruption::None };
-    series.night(scratch.path(), "2027-01-01", Some((1, &signature)));
+    series.night(scratch.path(), "2027-01-01", Some((1, &symptom)));
     fs::remove_dir_all(scratch.path().join("suite/history/failures")).expect("the directory is ours");
     let (SeriesOutput { text, .. }, _) = series.night(scratch.path(), "2027-01-02", None);
     assert!(text.contains("part of the history is lost: a failure that was open on 2027-01-01"), "{text}");
@@ -324,9 +292,9 @@ fn noise_is_counted_and_fails_a_night_only_above_its_share() {
     use UnknownReason::{Incomplete, NotExercised, Overload, Undecided};
     for reason in [Incomplete, NotExercised, Overload, Undecided] {
         let scratch = tempfile::tempdir().expect("a temporary directory");
-        let noise = Signature {
+        let noise = Symptom {
             checker: "coverage".to_owned(),
-            kind: SignatureKind::Unknown(reason),
+            kind: SymptomKind::Unknown(reason),
             identity: String::new(),
         };
         let entry = SuiteEntry { name: "a".to_owned(), ..SuiteEntry::default() };
@@ -356,15 +324,17 @@ fn half_of_the_runs_of_a_search_omit_a_fault_of_each_rule() {
     assert!((80..120).contains(&omissions.len()), "{}", omissions.len());
 
     let spec = Admitted::spec(RunSpec::default(), false).expect("it is built in");
-    let planner = Planner::with_support(&spec, true, |_, _| Ok(())).expect("a planner");
-    let mut queue = planner.queue(&Default::default(), 0, 1, 1).expect("a queue");
+    let search = search::planner(&spec, &crate::spec::RunKind::Search, |_, _| Ok(()))
+        .and_then(Search::new)
+        .expect("a search");
+    let mut queue = search.queue(&Default::default(), 0, 1, 1);
     for (seed, omitted) in (0..8).zip(omissions) {
         assert!(
             omitted.contains(&"partition-halves")
                 && omitted.contains(&"pause") != omitted.contains(&"power-loss")
         );
-        let planner = planner.omitting(omitted.clone()).expect("a planner");
-        let plan = planner.plan_batch(&planner.next_batch(&queue), seed).expect("a plan");
+        let search = search.omitting(omitted.clone());
+        let plan = search.plan_batch(&search.next_batch(&queue), seed).expect("a plan");
         assert!(
             plan.schedule.injections().all(|injection| !omitted.contains(&injection.fault.name)),
             "{}",

@@ -29,7 +29,7 @@ const FAULTS: [&str; 2] = ["pause", "power-loss"];
 /// The runs of each shard.
 const RUNS: u64 = 3;
 
-/// A key and the fault that it needs, so two bugs can share either.
+/// A symptom and the fault that it needs, so two bugs can share either.
 type Bug = (&'static str, &'static str);
 
 /// Opens the journal of a shard, and begins its night.
@@ -41,6 +41,7 @@ pub(super) fn open(
     entry: SuiteEntry,
 ) -> SeriesJournal {
     let header = SeriesHeader {
+        format: crate::series::journal::FORMAT,
         suite: "suite".to_owned(),
         label: date.to_owned(),
         shard,
@@ -68,9 +69,9 @@ pub(super) fn example(place: &Path) -> Occurrence {
 }
 
 enum Commit {
-    /// The key and the fault of a rule.
+    /// The symptom and the fault of a rule.
     Accepted(String, String),
-    /// The key and the night of a regression scenario.
+    /// The symptom and the night of a regression scenario.
     Closed(String, String),
 }
 
@@ -92,10 +93,10 @@ struct Witnessed {
 }
 
 impl World {
-    fn is_open(&self, (key, fault): Bug, night: &str) -> bool {
+    fn is_open(&self, (symptom, fault): Bug, night: &str) -> bool {
         !self.commits.values().any(|commit| match commit {
-            Commit::Accepted(own, needed) => own == key && (needed == fault || key.contains("panic")),
-            Commit::Closed(own, closed) => own == key && *night <= **closed,
+            Commit::Accepted(own, needed) => own == symptom && (needed == fault || symptom.contains("panic")),
+            Commit::Closed(own, closed) => own == symptom && *night <= **closed,
         })
     }
 
@@ -121,17 +122,17 @@ impl World {
                 _ => replayed(name, ReplayOutcome::Passed),
             }
         }
-        for &(key, fault) in self.bugs.iter().filter(|_| self.rng.random()) {
-            seen.bugs.insert((key, fault));
+        for &(symptom, fault) in self.bugs.iter().filter(|_| self.rng.random()) {
+            seen.bugs.insert((symptom, fault));
             observe(Observation::Occurred(
-                Occurrence { case: date.to_owned(), ..occurrence(date, &[key], &[fault]) }.into(),
+                Occurrence { case: date.to_owned(), ..occurrence(date, &[symptom], &[fault]) }.into(),
             ));
         }
         let inconclusive = *[0, 0, 0, 1, 1, RUNS].choose(&mut self.rng).expect("a number");
         seen.inconclusive += inconclusive;
         let tally = Tally { runs: RUNS, inconclusive, ..Tally::default() };
         let work = Record { case: 0, unit: Some(0), seed: 0, run: None, ended_s: 0.0, tally };
-        for line in [JournalLine::Work(work.into()), JournalLine::End(SeriesEnd::default())] {
+        for line in [JournalLine::Run(work.into()), JournalLine::End(SeriesEnd::default())] {
             journal.append(&line).expect("a line");
         }
         journal.directory.clone()
@@ -206,16 +207,16 @@ impl World {
     fn commit(&mut self, date: &str, name: &str) {
         let failure = example(&self.results.join(format!("suite/{date}/examples/{name}")));
         let file = self.results.join(format!("saved/{date}-{name}.toml"));
-        let key = failure.lead().key.to_string();
+        let symptom = failure.lead().symptom.to_string();
         if self.rng.random() {
             failures::accept(&file, &failure, "a reason", false).expect("it is saved");
             self.commits
-                .insert(file, Commit::Accepted(key, failure.faults.first().cloned().expect("a fault")));
+                .insert(file, Commit::Accepted(symptom, failure.faults.first().cloned().expect("a fault")));
         } else {
             failures::close(&file, &failure, "a reason").expect("it is saved");
-            self.commits.insert(file, Commit::Closed(key.clone(), failure.night));
+            self.commits.insert(file, Commit::Closed(symptom.clone(), failure.night));
             assert!(
-                self.happened.iter().all(|(bug, night)| bug.0 != key || !self.is_open(*bug, night)),
+                self.happened.iter().all(|(bug, night)| bug.0 != symptom || !self.is_open(*bug, night)),
                 "one commit closes it"
             );
         }

@@ -17,7 +17,7 @@ use crate::series::summary::{AcceptanceResult, CaseOutcome, CaseResult, SeriesSu
 use crate::series::tally::{FailureGroup, Sample, Tally};
 
 /// With more cases than this, allowed violations appear only in the table of cases and in `summary.json`.
-const TOLERATED_CASES_MAX: usize = 100;
+const ALLOWED_CASES_MAX: usize = 100;
 const NIGHTS_MAX: usize = 30;
 /// The page has the timeline of the cases that measure this counter. Its median makes a run typical.
 const TIMELINE_COUNTER: &str = "leaderless_ms";
@@ -27,11 +27,7 @@ impl SeriesSummary {
     pub(super) fn details(&self, directory: &Path) -> Vec<Section> {
         let table = |title: &str, table| Section { title: title.to_owned(), table, items: Vec::new() };
         let list = |title: &str, items| Section { title: title.to_owned(), table: None, items };
-        let mut sections = vec![
-            table("Rules", self.rule_table()),
-            table("Known bugs", self.find_table()),
-            table("Cases", self.case_table()),
-        ];
+        let mut sections = vec![table("Rules", self.rule_table()), table("Cases", self.case_table())];
         for (position, entry) in self.header.entries.iter().enumerate() {
             let Some(answer) = self.answer(position) else { continue };
             let story = |case: &CaseResult| {
@@ -47,7 +43,7 @@ impl SeriesSummary {
         let groups = self.cases.iter().flat_map(|case| {
             case.tally
                 .doubts()
-                .chain(case.tally.tolerated.iter().filter(|_| self.cases.len() <= TOLERATED_CASES_MAX))
+                .chain(case.tally.allowed.iter().filter(|_| self.cases.len() <= ALLOWED_CASES_MAX))
         });
         let (allowed, doubts): (Vec<_>, Vec<_>) = groups.partition(|group| group.is_violation());
         for (title, groups) in
@@ -135,14 +131,14 @@ impl SeriesSummary {
         items
     }
 
-    /// Describes a signature that is no failure: an allowed one, or noise.
+    /// Describes a symptom that is no failure: an allowed one, or noise.
     fn group_item(&self, directory: &Path, group: &FailureGroup) -> Item {
         let mut item = Item::new(group.id.to_string(), vec![group.summary.clone()]);
         item.example = examples::linked(directory, &group.id.directory_name());
         if let Some((name, seed)) = group.seeds.first() {
             let runs = count(group.cases.values().sum::<u64>() as usize, "run");
             item.lines.push(format!("in {runs} of {name}, such as seed {seed}"));
-            let case = self.cases.iter().find(|result| result.name == *name && !result.case.is_guided);
+            let case = self.cases.iter().find(|result| result.name == *name && !result.case.is_search());
             item.commands
                 .extend(case.map(|case| ("run", format!("harness test {} --seed {seed}", case.options))));
         }
@@ -164,19 +160,6 @@ impl SeriesSummary {
         Table::new(&["rule", "result", "evidence", "source"], rows)
     }
 
-    fn find_table(&self) -> Option<Table> {
-        let mut rows = Vec::new();
-        for case in &self.cases {
-            for (find, runs) in case.finds() {
-                rows.push((
-                    None,
-                    vec![find.clone(), format!("{runs} of {}", case.tally.runs), case.name.clone()],
-                ));
-            }
-        }
-        Table::new(&["known bug", "runs with it", "case"], rows)
-    }
-
     /// One row per case, with the medians of the counters that no comparison shows.
     fn case_table(&self) -> Option<Table> {
         let mut counters = Vec::<&str>::new();
@@ -187,7 +170,7 @@ impl SeriesSummary {
             }
         }
         let row = |case: &CaseResult| {
-            let Tally { runs, invalid, unknown, samples, failures, tolerated, .. } = &case.tally;
+            let Tally { runs, invalid, unknown, samples, failures, allowed, .. } = &case.tally;
             let mut cells = vec![case.name.clone(), result(case)];
             cells.extend(
                 [runs, &runs.saturating_sub(invalid + unknown), invalid, unknown].map(u64::to_string),
@@ -196,8 +179,8 @@ impl SeriesSummary {
                 let values = samples.values().filter_map(|sample| sample.values.get(counter).copied());
                 cells.push(median(&values.collect::<Vec<_>>()).map_or("–".to_owned(), interval));
             }
-            let violations = failures.iter().chain(tolerated).filter(|group| group.is_violation());
-            let checkers = BTreeSet::from_iter(violations.map(|group| &*group.id.signature.checker));
+            let violations = failures.iter().chain(allowed).filter(|group| group.is_violation());
+            let checkers = BTreeSet::from_iter(violations.map(|group| &*group.id.symptom.checker));
             cells.push(Vec::from_iter(checkers).join(", "));
             (case.has_verdict().then(|| case.outcome.verdict()), cells)
         };

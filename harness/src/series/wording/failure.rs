@@ -46,7 +46,6 @@ impl SeriesSummary {
         let (example, lead) = (&failure.example, failure.example.lead());
         let on =
             if lead.nodes.is_empty() { String::new() } else { format!(" on {}", joined(&lead.nodes, ", ")) };
-        let like = lead.like.as_ref().map(|find| format!(", like the known bug {find}")).unwrap_or_default();
         let seen = match hits(failure) {
             0 if failure.new.is_empty() => format!("last seen on {}", example.night),
             0 if example.source == Source::Calibration => "seen in a calibration run".to_owned(),
@@ -59,13 +58,13 @@ impl SeriesSummary {
             "not shrunk".to_owned()
         };
         let mut others = example.harms();
-        others.retain(|title| *title != lead.key.title());
+        others.retain(|title| *title != lead.symptom.title());
         let also = match &others[..] {
             [] => String::new(),
             [only] => format!(", and {only}"),
             [worst, rest @ ..] => format!(", {worst}, and {}", count(rest.len(), "more violation")),
         };
-        let title = format!("{}{on}{like}{also} · {cause} · {seen}", lead.key.title());
+        let title = format!("{}{on}{also} · {cause} · {seen}", lead.symptom.title());
         if self.systems() == example.system { title } else { format!("{}: {title}", example.system) }
     }
 
@@ -75,7 +74,7 @@ impl SeriesSummary {
         for violation in &example.violations[1..] {
             lines.push(format!("also: {}", violation.title));
         }
-        lines.push(format!("key: {}", lead.key));
+        lines.push(format!("symptom: {}", lead.symptom));
         lines.push(format!("seed {} of {}", example.seed, example.case));
         if let Some(calibration) = failure.new.iter().find(|own| own.source == Source::Calibration) {
             lines.push(format!("it has occurred in a calibration run of {}", calibration.case));
@@ -171,7 +170,7 @@ impl SeriesSummary {
         let mut lines = BTreeSet::new();
         for occurrence in failure.occurrences() {
             for violation in &occurrence.violations {
-                let key = &violation.key;
+                let symptom = &violation.symptom;
                 for (file, regression) in saved.regressions_of(occurrence, violation) {
                     lines.insert(format!(
                         "{file} has closed it up to {}, and it has occurred again",
@@ -181,10 +180,10 @@ impl SeriesSummary {
                 for (file, rule) in &saved.rules {
                     let reason = match &rule.mismatches(occurrence, violation, &self.night.night)[..] {
                         [Mismatch::System] => format!("it names the system {}", rule.system),
-                        [Mismatch::Kind] => format!("it does not list the kind {}", key.kind),
+                        [Mismatch::Kind] => format!("it does not list the kind {}", symptom.kind),
                         [] | [Mismatch::System | Mismatch::Kind, ..] => continue,
                         [Mismatch::Message, ..] => {
-                            format!("the message of {} is `{}`", key.kind, key.message)
+                            format!("the message of {} is `{}`", symptom.kind, symptom.message)
                         }
                         [Mismatch::Log, ..] => "no kept line of the logs has its pattern".to_owned(),
                         [Mismatch::Faults(missing), ..] => format!(

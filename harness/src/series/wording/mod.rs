@@ -94,7 +94,7 @@ impl SeriesSummary {
         let runs = self.runs();
         let answer = self.answer(0).filter(|_| self.header.entries.len() == 1);
         let has_allowed =
-            |case: &&CaseResult| case.tally.tolerated.iter().any(super::tally::FailureGroup::is_violation);
+            |case: &&CaseResult| case.tally.allowed.iter().any(super::tally::FailureGroup::is_violation);
         let found = match (&self.with_state(State::Open)[..], self.with_state(State::Accepted).len()) {
             ([only], _) => only.example.harms().swap_remove(0),
             ([first, others @ ..], _) => {
@@ -106,7 +106,7 @@ impl SeriesSummary {
         };
         match self.verdict {
             _ if self.is_interrupted => format!("interrupted; so far {found}"),
-            _ if !self.problems.is_empty() => format!("incomplete; so far {found}"),
+            _ if !self.errors.is_empty() => format!("incomplete; so far {found}"),
             SeriesVerdict::Unknown if self.with_state(State::Open).is_empty() => {
                 format!("{found}, but too little evidence to pass")
             }
@@ -141,9 +141,9 @@ impl SeriesSummary {
             notices.push(("broken", format!("{} ({})", rule.about, rule.evidence)));
         }
         notices.extend(self.warnings().into_iter().map(|line| ("warning", line)));
-        for problem in &self.problems {
+        for error in &self.errors {
             let labels = std::iter::once("error").chain(std::iter::repeat(""));
-            notices.extend(labels.zip(problem.lines().map(str::to_owned)));
+            notices.extend(labels.zip(error.lines().map(str::to_owned)));
         }
         if self.is_interrupted {
             notices.push(("next", "the same command continues where it has stopped".to_owned()));
@@ -229,7 +229,7 @@ impl SeriesSummary {
         }
         let interruption = self.is_interrupted.then(|| "the series was interrupted".to_owned());
         for (nth, error) in
-            interruption.into_iter().chain(self.problems.clone()).chain(self.untested()).enumerate()
+            interruption.into_iter().chain(self.errors.clone()).chain(self.untested()).enumerate()
         {
             tests.push(TestCase {
                 name: format!("error {}", nth + 1),
@@ -254,7 +254,7 @@ impl CaseResult {
     fn reasons(&self) -> Vec<String> {
         let tally = &self.tally;
         let mut lines = Vec::from_iter(
-            tally.doubts().map(|group| format!("{}: {}", group.id.signature.phrase(), group.summary)),
+            tally.doubts().map(|group| format!("{}: {}", group.id.symptom.phrase(), group.summary)),
         );
         for line in tally.search.broken_actions() {
             lines.push(format!("{line}; either the system or this action in its description is broken"));
@@ -276,7 +276,7 @@ impl CaseResult {
             lines.push(format!("{sought} did not show in {runs}; more --runs or --budget may find it"));
         }
         if lines.is_empty() {
-            let doubt = tally.tolerated.iter().find(|group| !group.is_violation());
+            let doubt = tally.allowed.iter().find(|group| !group.is_violation());
             let reason = doubt.map(|group| format!(" ({})", group.summary)).unwrap_or_default();
             lines.push(format!("too few results: {} of {runs} inconclusive{reason}", tally.inconclusive));
         }

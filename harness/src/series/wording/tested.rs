@@ -92,15 +92,10 @@ impl SeriesSummary {
                 lines.push(format!("{found} of {} that the suite expects", count(all, "violation")));
             }
         }
-        let finds = Vec::from_iter(self.cases.iter().flat_map(CaseResult::finds));
-        if !finds.is_empty() {
-            let shown = finds.iter().filter(|(_, runs)| *runs > 0).count();
-            lines.push(format!("{shown} of {}", count(finds.len(), "known bug")));
-        }
         let allowed =
-            self.cases.iter().filter(|case| !is_expecting(case)).flat_map(|case| &case.tally.tolerated);
+            self.cases.iter().filter(|case| !is_expecting(case)).flat_map(|case| &case.tally.allowed);
         let allowed = BTreeSet::from_iter(
-            allowed.filter(|group| group.is_violation()).map(|group| group.id.signature.phrase()),
+            allowed.filter(|group| group.is_violation()).map(|group| group.id.symptom.phrase()),
         );
         lines.extend(allowed.first().map(|first| {
             format!("{} of violation that the suite allows, such as {first}", count(allowed.len(), "kind"))
@@ -179,32 +174,21 @@ fn coverage(cases: &[&CaseResult]) -> Option<String> {
         ever += grid.count(&with_earlier).0;
     }
     let earlier = if ever > covered { format!(" ({ever} in all nights)") } else { String::new() };
-    (all > 0).then(|| {
-        format!("{covered} of {} of fault and situation{earlier}", count(all as usize, "combination"))
-    })
+    (all > 0)
+        .then(|| format!("{covered} of {} of phase and fault{earlier}", count(all as usize, "combination")))
 }
 
 impl CaseResult {
-    /// The known bugs that the case lists, each with the number of runs that have shown it.
-    pub(super) fn finds(&self) -> impl Iterator<Item = (&String, u64)> {
-        self.case
-            .expect
-            .finds
-            .iter()
-            .flatten()
-            .map(|find| (find, self.tally.covered.times(Dimension::Violations, find)))
-    }
-
     /// Names the rows of its grid that are empty: all of them, or one example for each reason.
     ///
-    /// These sentences speak of the scripts of the search. The same situation may well have occurred by chance during another.
+    /// These sentences speak of the scripts of the search. The same phase may well have occurred by chance during another.
     fn search_gaps(&self, names_all: bool) -> Vec<String> {
         let mut gaps = Vec::new();
         for (reason, rows) in self.grid.iter().flat_map(|(grid, _)| grid.gaps(&self.tally.search)) {
-            let number = count(rows.len(), "situation");
+            let number = count(rows.len(), "phase");
             let sentence = match reason {
                 Gap::Untried => {
-                    format!("a higher --budget would test {}", count(rows.len(), "more situation"))
+                    format!("a higher --budget would test {}", count(rows.len(), "more phase"))
                 }
                 Gap::Missed => format!("the search has no proof that its faults hit {number}"),
                 Gap::Invisible(fields) => format!("the description needs {fields} to show {number}"),
@@ -247,7 +231,7 @@ impl CaseResult {
             ("observed", counts(Dimension::Counters, &event)),
             ("never observed", Vec::from_iter(never).join(" · ")),
             ("runs by number of nodes", named(Dimension::Sizes)),
-            ("runs by speed of the clocks", named(Dimension::Speeds)),
+            ("runs by mode", named(Dimension::Modes)),
             ("runs by workload", named(Dimension::Workloads)),
             (
                 "runs by checker",

@@ -57,6 +57,12 @@ impl Checkout {
         self.env("HARNESS_CACHE", cache)
     }
 
+    /// Adds a file of the repository, under the same path.
+    pub(crate) fn with_file(self, path: &str) -> Self {
+        self.write(path, &fs::read_to_string(repository().join(path)).expect(path));
+        self
+    }
+
     pub(crate) fn root(&self) -> &Path {
         self.directory.path()
     }
@@ -235,7 +241,7 @@ impl Checkout {
         let mut effects = Vec::new();
         for event in self.events("fault") {
             assert_eq!(event["receipt"]["outcome"], "installed", "{event}");
-            if event["phase"] == "inject" {
+            if event["action"] == "inject" {
                 effects.push(event["effect"].clone());
             }
         }
@@ -251,7 +257,7 @@ impl Checkout {
 
     /// The kinds of the violations that a checker has found in the latest run.
     pub(crate) fn violations(&self, checker: &str) -> Vec<Json> {
-        column(&self.finding(checker)["anomalies"], "kind")
+        column(&self.finding(checker)["violations"], "kind")
     }
 
     /// Requires this verdict of each of these checkers in the latest run.
@@ -283,7 +289,7 @@ impl Checkout {
             for line in self.read(&journal).lines() {
                 // The last line may be incomplete.
                 let line: Json = serde_json::from_str(line).unwrap_or_default();
-                runs.extend(line.get("work").cloned());
+                runs.extend(line.get("run").cloned());
             }
         }
         runs

@@ -1,21 +1,20 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <testsuites name="harness"><testsuite name="nightly" tests="5" failures="0" errors="0" skipped="0">
 <testcase name="guided" classname="nightly" time="27.188"><system-out>options: --system raft-kv
-search: 7 of 445 combinations of fault and situation
+search: 7 of 445 combinations of phase and fault
 faults that took effect: clock-rate ×1 · hold ×3 · kill ×2 · partition ×4 · power-loss ×3 · stop ×1
 counters: answers ×335 · appends ×440 · campaigns ×14 · challenges ×2 · commits ×426 · deposed_reads ×1 · exits ×16 · leader_changes ×11 · leader_losses ×3 · member_changes ×16 · quorum_losses ×6 · quorumless_campaigns ×6 · restores ×9 · snapshots ×15 · step_downs ×5 · successor_writes ×2 · successors ×1 · timeouts ×33 · truncations ×2 · two_leaders ×1 · votes ×37
 observed: PreVote or campaign against a healthy leader ×2 · failover with a request to the old leader ×1 · log truncation ×2 · overlap of an old and a new leader ×1
 never observed: snapshot installation · term with several candidates
 runs by number of nodes: 3 ×2
-runs by speed of the clocks: stepped ×2
+runs by mode: stepped ×2
 runs by workload: fresh-register ×1 · unguarded-append ×1
 runs by checker: at-most-once ×2 · availability ×1 · coverage ×2 · crashes ×2 · durable-commit ×2 · durable-votes ×2 · election-safety ×2 · elections ×2 · leader-append-only ×2 · leader-completeness ×2 · linearizable ×2 · log-matching ×2 · monotone ×2 · pre-vote ×2 · read-quorum ×1 · reads ×2 · recovery ×2 · replication ×2 · same-configuration ×2 · snapshot-matches-log ×2 · stable-leader ×2 · state-machine-safety ×2 · transactions ×1
 runs stopped early, without a failure until then: 1
-a higher --budget would test 39 more situations: deposed, installing, following, voting, ahead, truncating, restarting, quiet, founding, campaigning, resuming, absent, transferring, removing, joining, learning, idle, outage, single, bursting, large, paired, figure-8, rounds, all-crash, rounds-among-snapshots, rounds-with-a-learner, answer-outlives-its-term, rival-changes, snapshot-before-a-lost-change, delay-while-installing, message-outlives-its-connection, voter-restarts-between-candidates, long-tail-campaigns, minority-removes-the-others, leader-restarts-at-once, pre-votes-one-by-one, old-term-meets-new-term, minority-keeps-asking
+a higher --budget would test 39 more phases: deposed, installing, following, voting, ahead, truncating, restarting, quiet, founding, campaigning, resuming, absent, transferring, removing, joining, learning, idle, outage, single, bursting, large, paired, figure-8, rounds, all-crash, rounds-among-snapshots, rounds-with-a-learner, answer-outlives-its-term, rival-changes, snapshot-before-a-lost-change, delay-while-installing, message-outlives-its-connection, voter-restarts-between-candidates, long-tail-campaigns, minority-removes-the-others, leader-restarts-at-once, pre-votes-one-by-one, old-term-meets-new-term, minority-keeps-asking
 no run had the evidence to check “a leader without a quorum steps down”
 no run had the evidence to check “safe membership changes”
 left out pause-clients: a client that is paused does not notice that its lease has expired; to inject it anyway, name it with --faults
-left out slow-tcp: a connection that has lost packets can stall until long after the heal; to inject it anyway, name it with --faults
 left out bit-flip: a flipped bit in the last record of a log makes a node lose synced data; to inject it anyway, name it with --faults
 left out wipe: a node that loses its votes but keeps its id may vote twice in a term; to inject it anyway, name it with --faults
 left out lost-write: a node that loses synced data may lose a vote or an acknowledged entry; to inject it anyway, name it with --faults
@@ -35,7 +34,7 @@ counters: answers ×2830 · appends ×3980 · campaigns ×3 · commits ×3965 ·
 observed: failover with a request to the old leader ×3 · log truncation ×2 · overlap of an old and a new leader ×2
 never observed: PreVote or campaign against a healthy leader · snapshot installation · term with several candidates
 runs by number of nodes: 5 ×1
-runs by speed of the clocks: 1 ×1
+runs by mode: real-time ×1
 runs by workload: register ×1
 runs by checker: at-most-once ×1 · availability ×1 · coverage ×1 · crashes ×1 · durable-commit ×1 · durable-votes ×1 · election-safety ×1 · elections ×1 · leader-append-only ×1 · leader-completeness ×1 · linearizable ×1 · log-matching ×1 · monotone ×1 · pre-vote ×1 · reads ×1 · recovery ×1 · same-configuration ×1 · state-machine-safety ×1
 no run had the evidence to check “a leader without a quorum steps down”
@@ -50,7 +49,7 @@ counters: answers ×2379 · appends ×2446 · campaigns ×2 · commits ×2411 ·
 observed: failover with a request to the old leader ×2 · log truncation ×2 · overlap of an old and a new leader ×1
 never observed: PreVote or campaign against a healthy leader · snapshot installation · term with several candidates
 runs by number of nodes: 3 ×1
-runs by speed of the clocks: 1 ×1
+runs by mode: real-time ×1
 runs by workload: register ×1
 runs by checker: at-most-once ×1 · availability ×1 · bounds ×1 · coverage ×1 · crashes ×1 · durable-commit ×1 · durable-votes ×1 · election-safety ×1 · elections ×1 · leader-append-only ×1 · leader-completeness ×1 · linearizable ×1 · log-matching ×1 · monotone ×1 · pre-vote ×1 · reads ×1 · recovery ×1 · same-configuration ×1 · state-machine-safety ×1
 no run had the evidence to check “a leader without a quorum steps down”
@@ -66,7 +65,7 @@ counters: answers ×2324 · appends ×2335 · campaigns ×2 · commits ×2289 ·
 observed: failover with a request to the old leader ×2 · log truncation ×2 · overlap of an old and a new leader ×2
 never observed: PreVote or campaign against a healthy leader · snapshot installation · term with several candidates
 runs by number of nodes: 3 ×1
-runs by speed of the clocks: 1 ×1
+runs by mode: real-time ×1
 runs by workload: register ×1
 runs by checker: at-most-once ×1 · availability ×1 · bounds ×1 · coverage ×1 · crashes ×1 · durable-commit ×1 · durable-votes ×1 · election-safety ×1 · elections ×1 · leader-append-only ×1 · leader-completeness ×1 · linearizable ×1 · log-matching ×1 · monotone ×1 · reads ×1 · recovery ×1 · same-configuration ×1 · state-machine-safety ×1
 no run had the evidence to check “a leader without a quorum steps down”
@@ -82,7 +81,7 @@ counters: answers ×2117 · appends ×3065 · campaigns ×3 · commits ×3036 ·
 observed: failover with a request to the old leader ×2 · log truncation ×1
 never observed: PreVote or campaign against a healthy leader · snapshot installation · term with several candidates · overlap of an old and a new leader
 runs by number of nodes: 5 ×1
-runs by speed of the clocks: 1 ×1
+runs by mode: real-time ×1
 runs by workload: register ×1
 runs by checker: at-most-once ×1 · availability ×1 · coverage ×1 · crashes ×1 · durable-commit ×1 · durable-votes ×1 · election-safety ×1 · elections ×1 · leader-append-only ×1 · leader-completeness ×1 · linearizable ×1 · log-matching ×1 · monotone ×1 · pre-vote ×1 · reads ×1 · recovery ×1 · same-configuration ×1 · state-machine-safety ×1
 no run had the evidence to check “a leader without a quorum steps down”

@@ -96,7 +96,7 @@ mod tests {
     use super::super::page::Page;
     use super::super::tracer::{Tracer, pending_events};
     use super::*;
-    use crate::clock::{ClockLevel, ClusterTime};
+    use crate::clock::ClockLevel;
 
     /// Long enough even on a busy machine.
     const LIMIT: Duration = Duration::from_secs(30);
@@ -166,7 +166,7 @@ mod tests {
         assert!(built.expect("the second tier needs Go").success());
 
         // The program sleeps for an hour. This thread is its tracer, so the kernel kills the program when the test ends.
-        let page = Arc::new(Page::new(ClusterTime::new(1)).expect("a memfd can be made"));
+        let page = Arc::new(Page::new(0).expect("a memfd can be made"));
         launch::start(Command::new(&program).stdout(Stdio::null()), ClockLevel::Waits, &page)
             .map(drop)
             .expect("the program can be traced");

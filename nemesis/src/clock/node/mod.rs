@@ -34,7 +34,7 @@ use std::time::Duration;
 use nix::unistd::Pid;
 
 use super::child::{Child, WaitRestarter};
-use super::{Clock, ClockChange, ClockLevel, ClusterTime, Notice, stepped};
+use super::{Clock, ClockChange, ClockLevel, Notice, stepped};
 use crate::os::proc;
 use launch::launch;
 use mapping::{RATE_ONE, rate_of_percent};
@@ -61,37 +61,16 @@ impl NodeClock {
     ///
     /// The control page cannot be created.
     pub fn new(level: ClockLevel) -> io::Result<Self> {
-        Self::with_time(level, ClusterTime::new(1))
-    }
-
-    /// Like [`new`](Self::new), for clocks that show the time of a cluster. A speed above 1 needs [`ClockLevel::Waits`].
-    ///
-    /// # Errors
-    ///
-    /// As for [`new`](Self::new).
-    pub fn with_time(level: ClockLevel, time: ClusterTime) -> io::Result<Self> {
         Ok(Self {
             level,
-            page: stepped::next_page().map_or_else(|| Page::new(time).map(Arc::new), Ok)?,
+            page: stepped::next_page().map_or_else(|| Page::new(0).map(Arc::new), Ok)?,
             active: Mutex::default(),
             restarters: Mutex::default(),
         })
     }
 
-    pub(super) fn time(&self) -> ClusterTime {
-        *self.page.shown.lock()
-    }
-
-    /// Lets the clocks show another time from now on, so that a cluster can boot at the normal speed. Once a process runs, the
-    /// clocks must not have been fast or skewed, or they would go back.
-    ///
-    /// # Errors
-    ///
-    /// The current waits could not be adjusted.
-    pub fn show(&self, time: ClusterTime) -> io::Result<()> {
-        *self.page.shown.lock() = time;
-        Clock::ALL.into_iter().for_each(|clock| self.page.clear(clock));
-        self.restart_waits()
+    pub(super) fn machine(&self) -> usize {
+        self.page.machine
     }
 
     /// Starts the node's program. If a clock is skewed at this time, the process starts with the skewed clock.
@@ -211,11 +190,6 @@ impl NodeClock {
     pub fn is_mapped_by(&self, pid: Pid) -> io::Result<bool> {
         let inode = self.page.inode()?;
         Ok(proc::mappings(pid, "/memfd:clock")?.iter().any(|map| map.inode == inode))
-    }
-
-    /// Describes the programs and timers that have not followed the speed of the cluster. `processes` are those of the node.
-    pub fn unreached_by_speed(&self, processes: &[Pid]) -> BTreeSet<String> {
-        self.page.unhooked.by_speed(processes)
     }
 
     /// Describes the programs and timers that do not follow a skew of MONOTONIC.

@@ -36,7 +36,7 @@ use nix::sys::mman::{MapFlags, ProtFlags, mmap};
 use super::arch;
 use super::mapping::{RATE_ONE, TimeMapping};
 use super::unhooked::UnhookedClocks;
-use crate::clock::{Clock, ClusterTime, Notice, now_ns};
+use crate::clock::{Clock, Notice, now_ns};
 
 const CLOCKS: usize = 16;
 /// The size of the control page in bytes: the smallest memory page.
@@ -85,9 +85,8 @@ pub(crate) struct Page {
     file: File,
     layout: NonNull<Layout>,
     writing: Mutex<()>,
-    pub(crate) time: ClusterTime,
-    /// The time that the clocks show. It is slower than `time` while the cluster boots.
-    pub(crate) shown: parking_lot::Mutex<ClusterTime>,
+    /// Its index among the pages of a stepped run, whose unskewed clocks differ slightly. Otherwise 0.
+    pub(crate) machine: usize,
     pub(crate) unhooked: UnhookedClocks,
     /// The sender and the receiver of notices. They are sockets, because the tracer of a stepped run is another process.
     notices: (UnixDatagram, UnixDatagram),
@@ -100,7 +99,7 @@ unsafe impl Sync for Page {}
 
 impl Page {
     /// Creates a page on which no clock is skewed.
-    pub(crate) fn new(time: ClusterTime) -> io::Result<Self> {
+    pub(crate) fn new(machine: usize) -> io::Result<Self> {
         let file = File::from(memfd_create("clock", MFdFlags::MFD_CLOEXEC)?);
         file.set_len(PAGE_BYTES as u64)?;
         let length = NonZeroUsize::new(PAGE_BYTES).expect("a page is not empty");
@@ -110,17 +109,14 @@ impl Page {
         let notices = UnixDatagram::pair()?;
         notices.0.set_nonblocking(true)?;
         notices.1.set_nonblocking(true)?;
-        let page = Self {
+        Ok(Self {
             file,
             layout,
             writing: Mutex::default(),
-            time,
-            shown: time.into(),
+            machine,
             unhooked: UnhookedClocks::default(),
             notices,
-        };
-        Clock::ALL.into_iter().for_each(|clock| page.clear(clock));
-        Ok(page)
+        })
     }
 
     /// The file descriptor of the shared memory, which other processes inherit.
@@ -233,7 +229,7 @@ impl Page {
     /// has passed ends its wait at once, and the kernel never ends any other wait: the stepper does that.
     pub(crate) fn mapping_of_timers(&self, id: i32) -> Option<TimeMapping> {
         // The harness reads only whole ticks. Its client programs share its page, and their readings must not lengthen its waits.
-        let now = if self.time.machine == 0 { self.stepped_ns(id) } else { self.reading_ns(id) };
+        let now = if self.machine == 0 { self.stepped_ns(id) } else { self.reading_ns(id) };
         let Some(stepped_ns) = now else { return self.mapping(id) };
         let base_fake_ns = self.mapping(id).map_or(stepped_ns, |mapping| mapping.fake_ns(stepped_ns));
         Some(TimeMapping { base_real_ns: now_ns(id).ok()? - 1_000_000_000, base_fake_ns, rate: 0 })
@@ -257,7 +253,7 @@ impl Page {
                 let entry = &layout.entries[id as usize];
                 let before =
                     if mask >> id & 1 == 1 { entry.mapping() } else { TimeMapping::identity(real_ns) };
-                entry.set(before.changed(real_ns, step_ns, rate * i64::from(self.shown.lock().speed)));
+                entry.set(before.changed(real_ns, step_ns, rate));
                 mask |= 1 << id;
             }
             layout.mask.store(mask, Ordering::Relaxed);
@@ -268,17 +264,7 @@ impl Page {
     pub(crate) fn clear(&self, clock: Clock) {
         self.write(|layout| {
             let bits = clock.ids().iter().fold(0, |bits, id| bits | 1 << id);
-            let time = *self.shown.lock();
-            if time.speed == 1 {
-                layout.mask.fetch_and(!bits, Ordering::Relaxed);
-                return;
-            }
-            for &id in clock.ids() {
-                let origin = TimeMapping::identity(time.origins_ns[id as usize]);
-                layout.entries[id as usize]
-                    .set(TimeMapping { rate: RATE_ONE * i64::from(time.speed), ..origin });
-            }
-            layout.mask.fetch_or(bits, Ordering::Relaxed);
+            layout.mask.fetch_and(!bits, Ordering::Relaxed);
         });
     }
 
@@ -336,7 +322,7 @@ mod tests {
 
     #[test]
     fn each_clock_is_skewed_and_restored_independently() {
-        let page = Page::new(ClusterTime::new(1)).expect("a memfd can be made");
+        let page = Page::new(0).expect("a memfd can be made");
         assert_eq!(page.mapping(libc::CLOCK_REALTIME), None);
         page.change(Clock::Realtime, 5, RATE_ONE);
         let mapping = page.mapping(libc::CLOCK_REALTIME).expect("it is skewed");
@@ -351,7 +337,7 @@ mod tests {
 
     #[test]
     fn a_clock_keeps_its_offset_when_its_rate_is_restored() {
-        let page = Page::new(ClusterTime::new(1)).expect("a memfd can be made");
+        let page = Page::new(0).expect("a memfd can be made");
         page.change(Clock::Monotonic, 1_000, 2 * RATE_ONE);
         page.keep_offset(Clock::Monotonic);
         let mapping = page.mapping(libc::CLOCK_MONOTONIC).expect("it is still skewed");

@@ -42,20 +42,16 @@ impl UnhookedClocks {
         self.fixed_timers.lock().unwrap_or_else(PoisonError::into_inner).insert((process, call));
     }
 
-    /// Describes what does not follow the speed of the cluster. `processes` are those of the node.
-    pub(crate) fn by_speed(&self, processes: &[Pid]) -> BTreeSet<String> {
+    /// Describes what does not follow a clock fault or stepped time. `processes` are those of the node.
+    pub(crate) fn by_faults(&self, processes: &[Pid]) -> BTreeSet<String> {
         let mut found = self.real_time.lock().unwrap_or_else(PoisonError::into_inner);
         for &process in processes {
             if has_ring_timeouts(process) {
                 found.insert(format!("{} submits timeouts to io_uring", name(process)));
             }
         }
-        found.clone()
-    }
-
-    /// Describes what does not follow a clock fault or stepped time: the same, and the fixed timers of running processes.
-    pub(crate) fn by_faults(&self, processes: &[Pid]) -> BTreeSet<String> {
-        let mut found = self.by_speed(processes);
+        // A fixed timer matters only while its process runs.
+        let mut found = found.clone();
         for (process, call) in self.fixed_timers.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             if processes.contains(process) {
                 found.insert(format!("{} uses {call}", name(*process)));

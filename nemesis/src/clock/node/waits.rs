@@ -196,7 +196,6 @@ impl Wait {
             self.time_out(&mut registers);
         }
         self.restart(&mut registers);
-        fixed_timers::end(tracee, page, &self.original, &mut registers);
         // Like the kernel, ignore a timeout in memory that cannot be written.
         let _ = self.write_remaining_time(tracee, page);
         tracee.set_registers(registers)

@@ -55,7 +55,7 @@ use crate::clock::node::filter::{self, Timed};
 use crate::clock::node::inject::read_vdso;
 use crate::clock::node::page::{Page, TICK_NS};
 use crate::clock::node::tracee::Tracee;
-use crate::clock::{Child, Clock, ClusterTime};
+use crate::clock::{Child, Clock};
 use crate::os::{MissingCapability, thread_count};
 pub use breakpoints::{ThreadCommand, ThreadReport};
 use request::StepperRequest;
@@ -112,7 +112,7 @@ pub fn enter(nodes: usize, seed: u64, date: u64, has_disks: bool) -> io::Result<
         )));
     }
     check_architecture().map_err(|missing| io::Error::other(missing.reason))?;
-    let page = |machine| Page::new(ClusterTime { machine, ..ClusterTime::new(1) }).map(Arc::new);
+    let page = |machine| Page::new(machine).map(Arc::new);
     let pages = (0..=nodes).map(page).collect::<io::Result<Vec<_>>>()?;
     let stepper = Stepper::new(&pages, seed, date);
     let parent = Pid::this();
@@ -213,7 +213,7 @@ pub fn runs(node: usize) -> u64 {
 
 /// Lets this time pass on the MONOTONIC clock of one node only, from timeout to timeout. Returns when the run is idle again.
 pub(super) fn advance(page: &Page, time: Duration) {
-    StepperRequest::Advance { machine: page.time.machine, ticks: time.as_millis() as i64 }.send();
+    StepperRequest::Advance { machine: page.machine, ticks: time.as_millis() as i64 }.send();
 }
 
 /// Sets whether stepped time passes at most as fast as real time. That gives timers that the stepper cannot see a chance to expire.
@@ -246,7 +246,7 @@ pub(super) fn command_thread(page: &Page, command: &ThreadCommand) -> ThreadRepo
     if postcard::to_slice(command, &mut message).is_err() {
         return ThreadReport::Refused("the name of the function is too long".to_owned());
     }
-    StepperRequest::CommandThread { machine: page.time.machine, address: message.as_mut_ptr() as u64 }.send();
+    StepperRequest::CommandThread { machine: page.machine, address: message.as_mut_ptr() as u64 }.send();
     postcard::from_bytes(&message).expect("the stepper has written its report")
 }
 
@@ -258,7 +258,7 @@ pub(super) fn next_page() -> Option<Arc<Page>> {
 
 /// Starts a program whose clocks are those of a node.
 pub(super) fn spawn(command: &mut Command, page: &Page) -> io::Result<Child> {
-    let machine = page.time.machine;
+    let machine = page.machine;
     // Only nodes get this second filter. The harness examines log files at every step, and would be slowed down by it.
     let mut calls = Vec::from(file_times::CALLS.map(|number| (number, Timed::Always)));
     if SKIPS_SYNCS.load(Ordering::Relaxed) {

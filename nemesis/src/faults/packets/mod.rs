@@ -21,7 +21,6 @@ use counters::{require_clear, require_impaired};
 
 mod counters;
 pub(super) mod impairments;
-pub(super) mod slow_tcp;
 
 /// The maximum number of affected links that are measured. If more links are affected, only an evenly spaced sample of
 /// them is measured.

@@ -12,12 +12,11 @@ use std::time::Duration;
 use evidence::history::{NodeId, Outcome};
 use nemesis::cluster::{ActiveFault, Cluster, ClusterError, Links, Processes};
 use nemesis::faults::FAULTS;
-use nemesis::net::{
-    Endpoint, Link, LinkCounters, Network, NetworkOptions, Rule, Sandbox, Tcp, TcpStacks, TcpState,
-};
+use nemesis::net::{Endpoint, Link, LinkCounters, Network, NetworkOptions, Rule, Sandbox, Tcp, TcpStacks};
 
 use crate::common::{assert_outcome, eventually, healed, healed_with_others, injected};
 use nemesis::net::Resets;
+use nix::sys::socket::{getsockopt, sockopt};
 use std::net::UdpSocket;
 use test_runner::{again, tests};
 
@@ -44,7 +43,6 @@ tests!(
     multicasts_and_broadcasts_reach_other_nodes,
     every_impairment_is_tested,
     connections_have_the_tcp_parameters_of_the_network,
-    slow_tcp_is_installed_only_if_the_kernel_shows_it,
     the_heal_of_a_delay_leaves_a_partition_in_force,
     a_partition_heals_over_a_link_with_a_ramped_delay,
     two_impairments_on_a_link_take_effect_together,
@@ -181,18 +179,6 @@ impl Cluster for Nodes {
 }
 
 impl TcpStacks for Nodes {
-    fn configured(&self) -> Tcp {
-        self.network.configured()
-    }
-
-    fn configure(&self, node: NodeId, tcp: &Tcp) -> io::Result<()> {
-        if self.flaw == Flaw::Ignored { Ok(()) } else { self.network.configure(node, tcp) }
-    }
-
-    fn connect(&self, node: NodeId) -> io::Result<TcpState> {
-        self.network.connect(node)
-    }
-
     fn is_refused(&self, link: Link) -> io::Result<bool> {
         self.network.is_refused(link)
     }
@@ -349,8 +335,20 @@ fn connections_have_the_tcp_parameters_of_the_network(sandbox: &Sandbox) {
     let network = sandbox
         .network(&[N1], NetworkOptions { tcp, ..NetworkOptions::default() })
         .expect("every kernel has reno");
-    let state = network.connect(N1).expect("the link is open");
-    assert_eq!((state.congestion.as_str(), state.window, state.rto.as_secs()), ("reno", 77, 5));
+    let address = (network.address(Endpoint::Harness), 0);
+    let listener =
+        network.inside(Endpoint::Harness, || TcpListener::bind(address)).flatten().expect("a free port");
+    let connect = || TcpStream::connect(listener.local_addr()?);
+    let stream = network.inside(N1, connect).flatten().expect("the link is open");
+    let congestion = getsockopt(&stream, sockopt::TcpCongestion).expect("a TCP socket");
+    assert!(congestion.to_string_lossy().starts_with("reno"), "{}", congestion.display());
+
+    // The line of a socket has its retransmission timeout in hundredths of a second, and its window.
+    let read = || fs::read_to_string("/proc/thread-self/net/tcp");
+    let sockets = network.inside(N1, read).flatten().expect("Linux provides it");
+    let fields = Vec::from_iter(sockets.lines().nth(1).expect("one socket").split_whitespace());
+    assert!(fields[12].parse::<u32>().is_ok_and(|timeout| timeout >= 500), "{sockets}");
+    assert_eq!(fields[15], "77", "{sockets}");
 }
 
 fn the_heal_of_a_delay_leaves_a_partition_in_force(sandbox: &Sandbox) {
@@ -359,16 +357,6 @@ fn the_heal_of_a_delay_leaves_a_partition_in_force(sandbox: &Sandbox) {
     let (_, partition) = injected(&mut nodes, "partition", &[1]);
     let receipt = healed_with_others(&mut nodes, &mut delay, &partition);
     assert_outcome(&receipt, Outcome::Installed, "stays affected by other faults");
-}
-
-fn slow_tcp_is_installed_only_if_the_kernel_shows_it(sandbox: &Sandbox) {
-    let mut nodes = Nodes::new(sandbox, 1).with(Flaw::Ignored);
-    assert_outcome(&injected(&mut nodes, "slow-tcp", &[1]).0, Outcome::Indeterminate, "window 10");
-    nodes.flaw = Flaw::None;
-    let (receipt, mut active) = injected(&mut nodes, "slow-tcp:initial_window=2", &[1]);
-    assert_outcome(&receipt, Outcome::Installed, "window 2");
-    assert_eq!(active.effect().impaired, [N1].into());
-    assert_outcome(&healed(&mut nodes, &mut active), Outcome::Installed, "window 10");
 }
 
 fn a_partition_heals_over_a_link_with_a_ramped_delay(sandbox: &Sandbox) {

@@ -1,0 +1,99 @@
+//! The form in which a symptom is stored, listed, accepted and closed.
+
+use std::fmt;
+
+use checkers::UnknownReason;
+use checkers::finding::ViolationKind;
+use checkers::text::identity;
+use serde::{Deserialize, Serialize};
+
+use crate::error::Error;
+use crate::results::symptom::{Symptom, SymptomKind};
+
+/// The kinds for a run that has ended with an error: before its cluster served, or later.
+const FAILED_BOOT: &str = "failed-boot";
+const FAILED_RUN: &str = "failed-run";
+
+/// A [`Symptom`] without its checker. Files have it as `KIND` or `KIND: MESSAGE`.
+///
+/// Both parts are text, so that a kind which this build no longer knows can still be read, accepted and closed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub(crate) struct SavedSymptom {
+    /// A kind of violation such as `lost-write`, or a reason for doubt such as `unexpected-exit`.
+    pub kind: String,
+    /// The message and place of a crash, an assertion or a doubt, [without numbers and directories](identity). Otherwise empty.
+    pub message: String,
+}
+
+impl SavedSymptom {
+    /// `text` is the line that describes the symptom.
+    pub(crate) fn of(symptom: &Symptom, text: &str) -> Self {
+        let (kind, message) = match symptom.kind {
+            SymptomKind::Violation(kind) => (kind.to_string(), symptom.identity.clone()),
+            // One reason covers doubts that have nothing in common, such as a silent log and a failed final read.
+            SymptomKind::Unknown(reason) if symptom.identity.is_empty() => {
+                (reason.to_string(), identity(text))
+            }
+            SymptomKind::Unknown(reason) => (reason.to_string(), symptom.identity.clone()),
+        };
+        Self { kind, message }
+    }
+
+    /// The symptom of an error that has ended a run.
+    pub(crate) fn of_error(error: &Error, has_booted: bool) -> Self {
+        // After its first clause, an error has details that depend on the workload and the mode.
+        let text = error.bare_message.as_ref().unwrap_or(&error.message);
+        let clause = text.split([';', '(', '\n']).next().unwrap_or_default();
+        let kind = if has_booted { FAILED_RUN } else { FAILED_BOOT };
+        Self { kind: kind.to_owned(), message: identity(clause) }
+    }
+
+    /// This symptom, and the one that a checker reports for the same event if no later read shows whether an old value came from
+    /// a stale read or from a lost write.
+    pub(crate) fn forms(&self) -> Vec<Self> {
+        let mut forms = vec![self.clone()];
+        if matches!(self.kind.parse(), Ok(ViolationKind::LostWrite | ViolationKind::StaleRead)) {
+            forms.push(Self { kind: ViolationKind::StaleReadOrLostWrite.to_string(), ..self.clone() });
+        }
+        forms
+    }
+
+    /// Whether one of two symptoms is a [form](Self::forms) of the other.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        self.forms().contains(other) || other.forms().contains(self)
+    }
+
+    /// Its kind in words, such as `lost write`.
+    pub(crate) fn title(&self) -> String {
+        self.kind.parse().map_or_else(|_| self.kind.replace('-', " "), ViolationKind::title)
+    }
+
+    /// All kinds that this build can report.
+    pub(super) fn kinds() -> Vec<String> {
+        let mut kinds = vec![FAILED_BOOT.to_owned(), FAILED_RUN.to_owned()];
+        kinds.extend(ViolationKind::ALL.iter().map(ToString::to_string));
+        kinds.extend(UnknownReason::ALL.iter().map(ToString::to_string));
+        kinds
+    }
+}
+
+impl fmt::Display for SavedSymptom {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let separator = if self.message.is_empty() { "" } else { ": " };
+        write!(f, "{}{separator}{}", self.kind, self.message)
+    }
+}
+
+impl From<String> for SavedSymptom {
+    fn from(text: String) -> Self {
+        let (kind, message) = text.split_once(": ").unwrap_or((&text, ""));
+        Self { kind: kind.to_owned(), message: message.to_owned() }
+    }
+}
+
+impl From<SavedSymptom> for String {
+    fn from(symptom: SavedSymptom) -> Self {
+        symptom.to_string()
+    }
+}

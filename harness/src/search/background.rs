@@ -1,0 +1,45 @@
+//! What a search lets happen in the background of a phase.
+//!
+//! In stepped time, computing and syncing take no time, so a procedure such as the installation of a snapshot is over before a
+//! fault can hit it. A second fault that slows the victim opens that window. And a compaction takes away the history from which
+//! watches and followers would otherwise catch up. Both can also hide a bug, so only some scripts have them.
+
+use nemesis::script::{Instruction, Script};
+use rand::RngExt;
+
+use crate::plan::ScheduleContext;
+
+const SLOWED: f64 = 1.0 / 3.0;
+const COMPACTED: f64 = 0.25;
+
+impl ScheduleContext<'_> {
+    /// Adds faults to the beginning of the script of a phase. Only a run that `has_disks` anyway gets slow syncs.
+    pub(super) fn add_background(&mut self, script: &mut Script, has_disks: bool) {
+        let mut lines = Vec::new();
+        if self.rng.random_bool(COMPACTED) {
+            lines.push("compact:period_ms=0.2..1t one");
+        }
+        if self.rng.random_bool(SLOWED) {
+            // A leader with this delay still commits well within an election timeout.
+            lines.push(if has_disks && self.rng.random_ratio(2, 3) {
+                "slow-fsync:delay_ms=0.02..0.12t @victim"
+            } else {
+                "delay:delay_ms=0.02..0.12t:jitter_ms=0:order=fifo:direction={in|out} @victim"
+            });
+        }
+
+        let mut steps = Vec::new();
+        for line in lines {
+            // The script's own injection of the same fault must keep its settings.
+            if let Some(Instruction::Inject(added)) = self.step(line)
+                && script.injections().all(|own| own.fault != added.fault)
+            {
+                steps.push(Instruction::Inject(added));
+            }
+        }
+        if !steps.is_empty() {
+            steps.push(Instruction::Wait(self.timeouts(0.3, 0.3)));
+            script.prepend(steps);
+        }
+    }
+}

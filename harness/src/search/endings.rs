@@ -1,0 +1,108 @@
+//! The lines that a search appends to its scripts and runs, so that damage becomes visible.
+//!
+//! Raft hides a damaged node: a majority works without it, and the leader soon repairs it. A fault could thus break a node
+//! without any client noticing. The endings make the cluster depend on each part of a node:
+//!
+//! - Its vote and its log: after each script, the healthiest nodes are cut off. That leaves a *bare majority*, which can serve
+//!   only if every node in it works, including the victim of the fault.
+//! - Its files: some scripts restart the victim at once, before a snapshot replaces what the fault has damaged.
+//! - Its state machine: at the end of a run, each node becomes the leader and answers clients.
+//! - Its disk: alternatively, all nodes crash at the end of a run, and the final reads see only what was stored.
+//!
+//! The endings are ordinary script lines, so the shrinker removes those that a failure does not need.
+
+use nemesis::script::{Condition, Instruction, Script};
+use nemesis::target::Target;
+use rand::RngExt;
+
+use crate::plan::ScheduleContext;
+
+/// The share of the scripts that restart their victim. A restart also repairs damage in memory, so most do not.
+const RESTARTED: f64 = 0.3;
+
+impl ScheduleContext<'_> {
+    /// Ends a script with a bare majority that includes its victim. Sometimes, the healthy nodes are cut off before the
+    /// fault is healed, so that no leader can repair the victim first. But many phases test the moment of an ordinary heal, so
+    /// only half of the visits do this. A run that `has_disks` restarts a victim by a power loss.
+    pub(super) fn end_with_bare_majority(&mut self, script: &mut Script, has_disks: bool) {
+        let is_restarted = self.rng.random_bool(RESTARTED) && script.roles.contains_key("victim");
+        let is_early = self.rng.random() && !is_restarted;
+        // If the last fault takes down all nodes, none is healthier. If the script ends with `until served`, it has its own
+        // ending.
+        let hits_all = script
+            .injections()
+            .last()
+            .is_some_and(|last| last.target == Target::All && last.fault.takes_down);
+        if hits_all
+            || matches!(
+                script.steps.last().map(Instruction::unmarked),
+                Some(Instruction::Until(Condition::Served, _))
+            )
+        {
+            return;
+        }
+        // A removal with `ask=once` may still be pending, and needs the script's own final heal and wait to be committed or
+        // lost. If it were committed only after its own heal, nothing would add the node again.
+        let is_undecided = script.injections().any(|fault| fault.params.has_word("ask", "once"));
+        if !is_early || is_undecided {
+            script.steps.extend([Instruction::Heal([].into()), Instruction::Wait(self.timeouts(0.3, 1.0))]);
+        } else if script.has_hold()
+            && matches!(script.steps[..], [.., Instruction::Heal(_), Instruction::Wait(_)])
+        {
+            // Drop the script's own final heal and wait, during which the leader would repair the victim.
+            script.steps.truncate(script.steps.len() - 2);
+        }
+        if is_restarted && let Some(crash) = self.crash("@victim", has_disks) {
+            // The bare majority heals the crash, so the victim must serve from what it has stored.
+            script.steps.extend([
+                self.until(Condition::Healed).optional(),
+                crash,
+                self.until(Condition::Injected).optional(),
+            ]);
+        }
+        self.leave_bare_majority(script);
+    }
+
+    /// A power loss needs faulty disks, which slow down the whole run, so it is used only if the run `has_disks` anyway.
+    fn crash(&mut self, target: &str, has_disks: bool) -> Option<Instruction> {
+        self.step(&format!("power-loss {target}"))
+            .filter(|_| has_disks)
+            .or_else(|| self.step(&format!("kill {target}")))
+    }
+
+    /// Makes each node the leader in turn, and waits until it serves. Uses the step command `elect` if possible, or else a
+    /// leadership transfer. Without either, it leaves a bare majority once per node, so that each node is needed for a quorum.
+    pub(super) fn each_node_leads(&mut self) -> Script {
+        let mut script = Script { name: "each-node-leads".to_owned(), ..Script::default() };
+        for node in self.plan.topology().members() {
+            if let Some(hold) = self.step("hold all").filter(|_| !self.plan.relies_on_clocks()) {
+                script.steps.push(hold);
+                script.steps.extend(self.step("deliver all"));
+                script.steps.extend(self.step(&format!("elect {node}")));
+            } else if let Some(transfer) = self
+                .step(&format!("transfer-leadership leader->@next{}", node.0))
+                .filter(|_| self.shows_leader)
+            {
+                // A random target avoids the nodes of other roles, so each transfer goes to another node.
+                script.roles.insert(format!("next{}", node.0), Target::Follower);
+                script.steps.extend([transfer, self.until(Condition::Injected)]);
+            } else {
+                self.leave_bare_majority(&mut script);
+                continue;
+            }
+            script.steps.extend([
+                Instruction::Heal([].into()),
+                self.until(Condition::Served),
+                Instruction::Wait(self.timeouts(0.4, 0.4)),
+            ]);
+        }
+        script
+    }
+
+    /// Crashes all nodes, so that the final reads see only what they have stored.
+    pub(super) fn final_crash(&mut self, has_disks: bool) -> Script {
+        let crash = self.crash("all", has_disks);
+        let steps = crash.into_iter().chain([self.until(Condition::Injected)]).collect();
+        Script { name: "final-crash".to_owned(), steps, ..Script::default() }
+    }
+}
