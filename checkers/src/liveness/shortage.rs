@@ -20,6 +20,7 @@ pub(crate) fn first(history: &History) -> Option<(Time, Doubt)> {
         let Event::Shortage { time, resource, free, .. } = *event else { return None };
         let (name, remedy) = match resource {
             Resource::DiskSpace => ("disk space", "free some space, or choose another disk with --results"),
+            Resource::Inodes => ("inodes", "delete some files, or choose another disk with --results"),
             Resource::Memory => ("memory", "raise the memory limit, or lower --jobs or --nodes"),
             Resource::Threads => ("threads", "raise `ulimit -u` or the container's process limit"),
             Resource::OpenFiles => ("open files", "raise `ulimit -n`"),

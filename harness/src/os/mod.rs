@@ -14,6 +14,7 @@ pub(crate) mod wrap;
 use std::path::Path;
 
 use nemesis::clock::stepped;
+use nemesis::os::resources;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
 
@@ -58,7 +59,7 @@ pub(crate) fn append_to(path: &Path) -> std::io::Result<std::fs::File> {
     std::fs::File::options().append(true).create(true).open(path)
 }
 
-/// Whether the file system of a path has less than a mebibyte left.
+/// Whether the file system of a path has less than a mebibyte, or no inode, left.
 pub(crate) fn is_disk_full(path: &Path) -> bool {
-    nemesis::os::resources::free_disk_space(path) < 1 << 20
+    resources::free_disk_space(path) < 1 << 20 || resources::free_inodes(path) == 0
 }

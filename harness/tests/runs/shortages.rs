@@ -32,7 +32,8 @@ print("this log now has a block of its own", file=sys.stderr)"#
 fn on_small_disk(checkout: &Checkout, status: i32) -> String {
     require(Needs::Packets);
     require_program("unshare");
-    let script = format!("mkdir results && mount -t tmpfs -o size=48m tmpfs results && {TEST}");
+    let script =
+        format!("mkdir results && mount -t tmpfs -o size=48m,nr_inodes=2000 tmpfs results && {TEST}");
     run_command(status, checkout.program("unshare", "--map-root-user --mount sh -c").arg(script))
 }
 
@@ -54,12 +55,15 @@ fn a_disk_that_others_fill_is_named() {
 
 #[apply(case)]
 fn a_node_that_fills_the_disk_itself_has_crashed() {
-    assert_contains(&on_small_disk(&after_boot("fill('leak')"), 1), &["INVALID  node crashed"]);
+    for leak in ["fill('leak')", "[os.mkdir(str(number)) for number in range(3000)]"] {
+        assert_contains(&on_small_disk(&after_boot(leak), 1), &["INVALID  node crashed"]);
+    }
 }
 
 #[apply(case)]
 fn a_log_line_alone_proves_no_shortage() {
-    let text = on_small_disk(&after_boot("raise OSError(28, 'No space left on device')"), 1);
+    let checkout = after_boot("raise OSError(28, 'No space left on device')");
+    let text = run_command(1, checkout.program("sh", "-c").arg(TEST));
     assert_contains(&text, &["INVALID  node crashed"]);
 }
 

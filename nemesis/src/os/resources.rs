@@ -17,14 +17,18 @@ use procfs_core::process::Stat;
 
 use crate::os::proc;
 
-/// The bytes that a new file in this directory could take. Without a free inode, that is 0.
+/// The bytes that a new file in this directory could take.
 pub fn free_disk_space(directory: &Path) -> u64 {
     // Some file systems have no fixed number of blocks or inodes, and report a total of 0.
     match statvfs(directory) {
-        Ok(disk) if disk.files() > 0 && disk.files_available() == 0 => 0,
         Ok(disk) if disk.blocks() > 0 => disk.blocks_available() * disk.fragment_size(),
         _ => u64::MAX,
     }
+}
+
+/// The number of files that can still be created in this directory.
+pub fn free_inodes(directory: &Path) -> u64 {
+    statvfs(directory).ok().filter(|disk| disk.files() > 0).map_or(u64::MAX, |disk| disk.files_available())
 }
 
 /// The bytes of memory that a new process could take, including the page cache that the kernel can drop.
@@ -76,17 +80,37 @@ pub fn free_files() -> u64 {
     }
 }
 
-/// The bytes that the files below a directory occupy, except for those below `skipped`.
-pub fn used_disk_space(directory: &Path, skipped: &Path) -> u64 {
-    let mut used = 0;
+/// The bytes that each file below a directory occupies, except for those below `skipped`.
+pub fn file_sizes(directory: &Path, skipped: &Path) -> Vec<u64> {
+    let mut sizes = Vec::new();
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         if entry.path() != skipped
             && let Ok(file) = entry.metadata()
         {
-            used += if file.is_dir() { used_disk_space(&entry.path(), skipped) } else { file.blocks() * 512 };
+            sizes.push(file.blocks() * 512);
+            if file.is_dir() {
+                sizes.extend(file_sizes(&entry.path(), skipped));
+            }
         }
     }
-    used
+    sizes
+}
+
+/// Like [`file_sizes`], for the deleted files that a process keeps open.
+pub fn deleted_file_sizes(pid: Pid, directory: &Path, skipped: &Path) -> Vec<u64> {
+    let Ok(resolved) = directory.canonicalize() else { return Vec::new() };
+    let skipped = resolved.join(skipped.strip_prefix(directory).unwrap_or(skipped));
+    let descriptors = fs::read_dir(format!("/proc/{}/fd", status_field(pid, "Pid:")));
+    let mut sizes = Vec::new();
+    for link in descriptors.into_iter().flatten().flatten().map(|entry| entry.path()) {
+        if fs::read_link(&link).is_ok_and(|path| path.starts_with(&resolved) && !path.starts_with(&skipped))
+            && let Ok(file) = fs::metadata(&link)
+            && file.nlink() == 0
+        {
+            sizes.push(file.blocks() * 512);
+        }
+    }
+    sizes
 }
 
 /// The resident memory of a process in bytes; 0 if it has ended.
@@ -94,9 +118,13 @@ pub fn used_memory(pid: Pid) -> u64 {
     status_field(pid, "VmRSS:") << 10
 }
 
-/// The number of threads in a process; 0 if it has ended.
+/// The number of threads in a process, plus its children that have ended but still occupy a pid.
 pub fn used_threads(pid: Pid) -> u64 {
-    status_field(pid, "Threads:")
+    let parent = Some(status_field(pid, "Pid:"));
+    let all =
+        proc::numbers().unwrap_or_default().into_iter().map(|number| read(format!("/proc/{number}/status")));
+    let zombies = all.filter(|status| field(status, "PPid:") == parent && status.contains("\nState:\tZ"));
+    status_field(pid, "Threads:") + zombies.count() as u64
 }
 
 /// The CPU time and the resident bytes of all running descendants of this process. The time includes the

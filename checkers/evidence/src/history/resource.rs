@@ -6,8 +6,10 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Resource {
-    /// Blocks or inodes in the file system of the run's directory.
+    /// Bytes in the file system of the run's directory.
     DiskSpace,
+    /// Files that can still be created there.
+    Inodes,
     /// Main memory.
     Memory,
     /// Threads and processes, which share their limits.
@@ -17,6 +19,11 @@ pub enum Resource {
 }
 
 impl Resource {
+    /// Whether it belongs to a file system.
+    pub fn is_on_disk(self) -> bool {
+        matches!(self, Self::DiskSpace | Self::Inodes)
+    }
+
     /// Whether its amounts are in bytes. Otherwise, they are counts.
     pub fn is_in_bytes(self) -> bool {
         matches!(self, Self::DiskSpace | Self::Memory)

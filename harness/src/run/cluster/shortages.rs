@@ -28,6 +28,8 @@ const PERIOD: Duration = Duration::from_millis(500);
 const GROWTH_MAX: u64 = 4;
 /// The bytes that a node may need for one operation, apart from its value: a log entry and a few log lines.
 const OPERATION_BYTES: u64 = 1024;
+/// A node that is within its allowance may ask for this much disk space at once, for a new log segment.
+const SEGMENT_BYTES: u64 = 128 * MIB;
 
 /// The thresholds for one resource, in bytes, threads or files.
 struct Thresholds {
@@ -42,7 +44,14 @@ struct Thresholds {
     allowance_min: u64,
 }
 
-const THRESHOLDS: [Thresholds; 4] = [
+const THRESHOLDS: [Thresholds; 5] = [
+    Thresholds {
+        resource: Resource::Inodes,
+        refusals: &["no space left", "enospc"],
+        exhausted: 1,
+        boot_allowance: 16,
+        allowance_min: 256,
+    },
     Thresholds {
         resource: Resource::DiskSpace,
         refusals: &["no space left", "enospc", "disk full", "disk is full"],
@@ -117,7 +126,7 @@ impl RunningCluster {
             refused.extend(refusals.into_iter().map(|resource| (resource, node)));
         }
         // A faulty disk is in memory, and is full when the nemesis says so.
-        refused.retain(|(resource, _)| *resource != Resource::DiskSpace || self.shared.disks.is_empty());
+        refused.retain(|(resource, _)| !resource.is_on_disk() || self.shared.disks.is_empty());
         let is_due = self.states().shortages.measured_at.is_none_or(|at| at.elapsed() >= PERIOD);
         if !is_due && !has_failed && refused.is_empty() {
             return;
@@ -135,7 +144,7 @@ impl RunningCluster {
                 continue;
             }
             let event = |time| Event::Shortage { time, resource, free, nodes };
-            if is_exhausted && resource == Resource::DiskSpace {
+            if is_exhausted && resource.is_on_disk() {
                 // The logs would have gaps from now on.
                 recorder.record_and_stop(event);
             } else {
@@ -155,12 +164,18 @@ impl RunningCluster {
             normal += operations * (OPERATION_BYTES + u64::from(self.shared.plan.value_bytes.unwrap_or(0)));
         }
         let allowance = limits.allowance_min.max(GROWTH_MAX * normal);
-        offered(booted, now, self.node_ids().len() as u64) < allowance
+        let offered = offered(booted, now, self.node_ids().len() as u64);
+        // A lack of inodes causes the same error.
+        let lacks_segment = limits.resource == Resource::DiskSpace
+            && now.free < SEGMENT_BYTES
+            && self.free(Resource::Inodes) > 0;
+        offered < allowance || (lacks_segment && offered - now.free < allowance)
     }
 
     fn free(&self, resource: Resource) -> u64 {
         match resource {
             Resource::DiskSpace => resources::free_disk_space(self.shared.run.path()),
+            Resource::Inodes => resources::free_inodes(self.shared.run.path()),
             Resource::Memory => resources::free_memory(),
             Resource::Threads => resources::free_threads(),
             Resource::OpenFiles => resources::free_files(),
@@ -173,19 +188,24 @@ impl RunningCluster {
     }
 
     fn used_by(&self, node: NodeId, resource: Resource) -> u64 {
-        let run = &self.shared.run;
-        let of_process = match resource {
-            // Looking into a faulty disk could hang, or trigger its fault.
-            Resource::DiskSpace => {
-                return resources::used_disk_space(&run.node(node), &run.mount_point(node));
-            }
-            // Each process has its own limit, so a leak does not change what is free for a new one.
-            Resource::OpenFiles => return 0,
-            Resource::Memory => resources::used_memory,
-            Resource::Threads => resources::used_threads,
-        };
         let processes = self.shared.machines.lock().get(&node).and_then(|machine| machine.all.list().ok());
-        processes.into_iter().flatten().map(|process| of_process(process.pid)).sum()
+        let pids = || processes.iter().flatten().map(|process| process.pid);
+        let files = || {
+            let directory = self.shared.run.node(node);
+            // Looking into a faulty disk could hang, or trigger its fault.
+            let skipped = self.shared.run.mount_point(node);
+            let mut sizes = resources::file_sizes(&directory, &skipped);
+            sizes.extend(pids().flat_map(|pid| resources::deleted_file_sizes(pid, &directory, &skipped)));
+            sizes
+        };
+        match resource {
+            Resource::DiskSpace => files().iter().sum(),
+            Resource::Inodes => files().len() as u64,
+            Resource::Memory => pids().map(resources::used_memory).sum(),
+            Resource::Threads => pids().map(resources::used_threads).sum(),
+            // Each process has its own limit, so a leak does not change what is free for a new one.
+            Resource::OpenFiles => 0,
+        }
     }
 }
 
