@@ -40,6 +40,12 @@ pub(super) fn elapsed(start: impl Into<Instant>) -> Duration {
     Duration::from_nanos(counted(start.elapsed().as_nanos() as Time, overloaded.as_nanos() as Time))
 }
 
+/// Returns how much of the run so far does not count towards time limits.
+pub(super) fn uncounted() -> Duration {
+    let overloaded: Duration = OVERLOADS.lock().iter().map(|&(from, until)| until - from).sum();
+    overloaded - overloaded / SLOWDOWN
+}
+
 /// Starts a thread that records overloads in the history, which is the file at this path.
 pub(super) fn monitor(recorder: Arc<Recorder>, history: &Path) -> Result<Periodic> {
     let file = File::open(history).map_err(|error| Error::io("open", history, &error))?;

@@ -47,6 +47,10 @@ pub trait Injector: Sized {
     fn has_lost_a_node(&mut self) -> bool {
         false
     }
+    /// See [`Cluster::uncounted_time`](crate::cluster::Cluster::uncounted_time).
+    fn uncounted_time(&mut self) -> Duration {
+        Duration::ZERO
+    }
     /// Whether a node may be in a busy loop. See [`Cluster::may_spin`](crate::cluster::Cluster::may_spin).
     fn may_spin(&mut self, _node: NodeId) -> bool {
         false

@@ -247,7 +247,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         // With fewer clients than nodes, the last nodes get no requests.
         nodes.truncate(clients);
         let before = self.faults.injector.counts();
-        let has_ended = self.wait_for(limit_ms, &|faults| {
+        let has_ended = self.wait_despite_overload(limit_ms, &|faults| {
             // That node will never answer, so end the wait early. The result below is then `false`.
             if faults.injector.has_lost_a_node() {
                 return Awaited::Nothing;
@@ -398,6 +398,26 @@ impl<'a, I: Injector> Nemesis<'a, I> {
                 Awaited::Counters(holds) if holds(&self.faults.injector.counts()) => return Ok(true),
                 _ if self.time_source.now() >= end => return Ok(false),
                 awaited => self.await_next(awaited, end)?,
+            }
+        }
+    }
+
+    /// Like [`wait_for`](Self::wait_for), but an overload extends the limit. The limit of an `until` is not
+    /// extended, because it also bounds how long the script's faults last.
+    fn wait_despite_overload(
+        &mut self,
+        limit_ms: u64,
+        examine: &dyn Fn(&mut Injections<'a, I>) -> Awaited,
+    ) -> Result<bool, ScheduleAbort> {
+        let mut left_ms = limit_ms;
+        loop {
+            let before = self.faults.injector.uncounted_time();
+            if self.wait_for(left_ms, examine)? {
+                return Ok(true);
+            }
+            left_ms = (self.faults.injector.uncounted_time() - before).as_millis() as u64;
+            if left_ms == 0 {
+                return Ok(false);
             }
         }
     }

@@ -133,6 +133,10 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
         self.cluster().counts()
     }
 
+    fn uncounted_time(&mut self) -> Duration {
+        self.cluster().uncounted_time()
+    }
+
     /// Whether a node has exited without a fault and stays down, so that a wait for its service cannot succeed.
     fn has_lost_a_node(&mut self) -> bool {
         self.cluster().has_lost_a_node()

@@ -294,6 +294,10 @@ pub trait Cluster {
     fn between_scripts(&mut self) {}
     /// Makes a client send a write now, because a fault is about to hit. Does not wait for it.
     fn send_write(&mut self) {}
+    /// The time so far that does not count towards limits, because the machine was overloaded.
+    fn uncounted_time(&self) -> Duration {
+        Duration::ZERO
+    }
     /// Whether a node has ended by itself and stays down, so that a wait for the service of all nodes would be in vain.
     fn has_lost_a_node(&self) -> bool {
         false

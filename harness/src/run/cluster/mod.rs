@@ -375,6 +375,10 @@ impl nemesis::cluster::Cluster for RunningCluster {
         self.pid(leader).map(|_| leader)
     }
 
+    fn uncounted_time(&self) -> Duration {
+        crate::run::overload::uncounted()
+    }
+
     fn has_lost_a_node(&self) -> bool {
         !self.exited().is_empty()
     }
