@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use checkers::history::{Event, ExitIntent, FaultAction, Outcome, RunStage, Time};
+use checkers::history::{Event, ExitIntent, FaultAction, NodeId, Outcome, RunStage, Time};
 use checkers::timeline::leadership_intervals;
-use checkers::{Evidence, Finding, LINEARIZABLE, UnknownReason, Verdict};
+use checkers::{Evidence, Finding, LINEARIZABLE, Topology, UnknownReason, Verdict};
 use nemesis::faults::Fault;
 use nemesis::script::{Injection, Instruction, Schedule, Script};
 use nemesis::target::Target;
@@ -277,10 +277,12 @@ fn targeted(recorded: &Plan, evidence: &Evidence, injection: Option<usize>) -> P
     plan
 }
 
-/// Returns the schedule of a run with its random targets narrowed: each includes the leader if and only if it did in that run.
-/// Node names would not do, because the next run may elect other leaders.
+/// Returns the schedule of a run with its random targets narrowed: each hits the same group as in that run,
+/// and includes the leader if and only if it did then. Node names would not do, because the next run may
+/// elect other leaders.
 fn with_recorded_roles(plan: &Plan, evidence: &Evidence) -> Schedule {
-    // First, classify each recorded injection by whether it hit the node that led at the time.
+    // First, classify each recorded injection by the nodes that it hit.
+    let topology = plan.topology();
     let leaders = leadership_intervals(evidence);
     let mut recorded = BTreeMap::new();
     for (_, event) in evidence.history.incidents() {
@@ -288,14 +290,8 @@ fn with_recorded_roles(plan: &Plan, evidence: &Evidence) -> Schedule {
         else {
             continue;
         };
-        let Some(leader) = leaders.iter().rfind(|leader| leader.touches(*began, *began)) else { continue };
-        let target = match (nodes.contains(&leader.node), nodes.len()) {
-            (_, 0) => continue,
-            (true, 1) => Target::Leader,
-            (true, size) => Target::LeaderAnd(size - 1),
-            (false, size) => Target::SomeFollowers(size),
-        };
-        recorded.insert(*number, target);
+        let leader = leaders.iter().rfind(|leader| leader.touches(*began, *began)).map(|leader| leader.node);
+        recorded.extend(target_of(nodes, leader, &topology).map(|target| (*number, target)));
     }
     // Then rewrite the random targets. The history numbers injections in the order of the schedule.
     let mut schedule = plan.schedule.clone();
@@ -315,4 +311,65 @@ fn with_recorded_roles(plan: &Plan, evidence: &Evidence) -> Schedule {
         }
     }
     schedule
+}
+
+/// Returns the target that chooses nodes like these, if there is one.
+fn target_of(nodes: &[NodeId], leader: Option<NodeId>, topology: &Topology) -> Option<Target> {
+    let group = topology.group_of(*nodes.first()?)?;
+    let has_leader = leader.is_some_and(|leader| nodes.contains(&leader));
+    // `followers` would choose among the members of all groups, and never a node that is no member.
+    let is_further = topology.0.first() != Some(group);
+    if is_further && !has_leader && nodes.iter().all(|node| group.nodes.contains(node)) {
+        let parts = [Target::One, Target::Minority, Target::Majority, Target::All];
+        let part = parts.into_iter().find(|part| part.count(group.nodes.len()) == nodes.len())?;
+        return Some(Target::InGroup(part.into(), group.name.clone()));
+    }
+    let members = topology.members();
+    if leader.is_none() || !nodes.iter().all(|node| members.contains(node)) {
+        return None;
+    }
+    Some(match (has_leader, nodes.len()) {
+        (true, 1) => Target::Leader,
+        (true, size) => Target::LeaderAnd(size - 1),
+        (false, size) => Target::SomeFollowers(size),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use checkers::NodeGroup;
+
+    use super::*;
+
+    #[test]
+    fn a_random_target_is_narrowed_to_the_group_and_the_role_that_it_hit() {
+        let nodes = |numbers: &[u16]| Vec::from_iter(numbers.iter().copied().map(NodeId));
+        let group = |name: &str, numbers: &[u16], is_member| NodeGroup {
+            name: name.to_owned(),
+            nodes: nodes(numbers),
+            is_member,
+            votes: true,
+            serves: true,
+            spare: None,
+        };
+        let topology = Topology(vec![
+            group("main", &[1, 2], true),
+            group("witness", &[3], true),
+            group("etcd", &[4, 5, 6], false),
+        ]);
+        for (hit, leader, expected) in [
+            (&[1][..], Some(1), Some("leader")),
+            (&[2], Some(1), Some("followers-1")),
+            (&[1, 3], Some(1), Some("leader+1")),
+            (&[3], Some(1), Some("one-of-witness")),
+            (&[3], Some(3), Some("leader")),
+            (&[4], Some(1), Some("one-of-etcd")),
+            (&[4, 6], None, Some("majority-of-etcd")),
+            (&[1, 4], Some(1), None),
+            (&[2], None, None),
+        ] {
+            let target = target_of(&nodes(hit), leader.map(NodeId), &topology);
+            assert_eq!(target.map(|target| target.to_string()).as_deref(), expected, "{hit:?}");
+        }
+    }
 }
