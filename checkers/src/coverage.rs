@@ -22,7 +22,8 @@ use crate::liveness::shortage;
 /// The number of undeclared replies of a healthy cluster from which a run is unknown.
 const UNDECLARED_MIN: usize = 3;
 
-pub(crate) const CHECKER: Checker = Checker {
+/// The checker of what a run has exercised.
+pub const CHECKER: Checker = Checker {
     name: "coverage",
     about: "the run was complete, operations of each kind succeeded, and the faults took effect",
     ..Checker::new(check)

@@ -75,6 +75,7 @@ pub use check::{CHECKERS, check, completed, survive};
 pub use client::sequential::CHECKER as SEQUENTIAL;
 pub use client::staleness::CHECKER as STALENESS;
 pub use client::transactions::{self, CHECKER as TRANSACTIONS};
+pub use coverage::CHECKER as COVERAGE;
 pub use evidence::summary::Summary;
 pub use evidence::timeline::{self, COUNTERS, Counter, Timeline};
 pub use evidence::{

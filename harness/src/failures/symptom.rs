@@ -14,6 +14,16 @@ use crate::results::symptom::{Symptom, SymptomKind};
 const FAILED_BOOT: &str = "failed-boot";
 const FAILED_RUN: &str = "failed-run";
 
+/// Kinds of violation between which chance decides. A register with an old value is noticed by a read or by a
+/// compare-and-set, and a later read may or may not show that the newer value is lost. A late recovery may or
+/// may not end before the run does.
+const ALIKE: [&[ViolationKind]; 4] = [
+    &[ViolationKind::StaleReadOrLostWrite, ViolationKind::LostWrite, ViolationKind::LostUpdate],
+    &[ViolationKind::StaleReadOrLostWrite, ViolationKind::StaleRead],
+    &[ViolationKind::NodeDidNotRecover, ViolationKind::NodeDidNotRecoverInTime],
+    &[ViolationKind::WritesDidNotRecover, ViolationKind::WritesDidNotRecoverInTime],
+];
+
 /// A [`Symptom`] without its checker. Files have it as `KIND` or `KIND: MESSAGE`.
 ///
 /// Both parts are text, so that a kind which this build no longer knows can still be read, accepted and closed.
@@ -59,9 +69,14 @@ impl SavedSymptom {
         forms
     }
 
-    /// Whether one of two symptoms is a [form](Self::forms) of the other.
+    /// Whether two symptoms can be the same damage, seen in different runs.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
-        self.forms().contains(other) || other.forms().contains(self)
+        let is_in = |symptom: &Self, kinds: &[ViolationKind]| {
+            symptom.kind.parse().is_ok_and(|kind| kinds.contains(&kind))
+        };
+        self.message == other.message
+            && (self.kind == other.kind
+                || ALIKE.iter().any(|kinds| is_in(self, kinds) && is_in(other, kinds)))
     }
 
     /// Its kind in words, such as `lost write`.

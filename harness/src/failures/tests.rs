@@ -154,3 +154,14 @@ fn a_night_allows_a_third_of_inconclusive_runs_and_needs_a_conclusive_one() {
     let of = |noise| status(&Facts { noise: Some(noise), ..Facts::default() }).1;
     assert_eq!([(1, 3000), (1, 3), (2, 5), (1, 1), (0, 0)].map(of), [0, 0, 2, 2, 2]);
 }
+
+#[test]
+fn the_same_damage_recurs_under_another_name() {
+    let are_alike =
+        |one: &str, other: &str| SavedSymptom::from(one.to_owned()).is_like(&other.to_owned().into());
+    assert!(are_alike("stale-read-or-lost-write", "lost-update"));
+    assert!(are_alike("lost-update", "lost-write"));
+    assert!(are_alike("writes-did-not-recover", "writes-did-not-recover-in-time"));
+    assert!(!are_alike("stale-read", "lost-write"));
+    assert!(!are_alike("node-panicked: a", "node-panicked: b"));
+}

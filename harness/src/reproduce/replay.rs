@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use checkers::UnknownReason;
 use checkers::finding::ViolationKind;
-use checkers::history::{RunStage, Time};
+use checkers::history::{OpKind, RunStage, Time};
+use checkers::{Budget, COVERAGE, UnknownReason};
 use nemesis::faults::Needs;
 use nemesis::script::Instruction;
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ pub(crate) const REPLAYS: u32 = 10;
 const NEIGHBOURS: [i64; 7] = [0, 1, -1, 2, -2, 3, -3];
 
 /// What a replay looks for.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Sought {
     pub symptoms: BTreeSet<SavedSymptom>,
     /// The faults that must take effect.
@@ -96,15 +96,31 @@ impl Sought {
         Replay { is_varied, outcome, run: ran.as_ref().ok().map(|ran| ran.run.path().to_owned()) }
     }
 
+    /// Whether a replay needs a successful operation of this kind. Clients mostly read and write, so a short
+    /// run may lack the other updates of a register. Only a lost update cannot show without a
+    /// compare-and-set.
+    fn needs(&self, kind: OpKind) -> bool {
+        match kind {
+            OpKind::Cas => self.symptoms.iter().any(|own| own.kind.parse() == Ok(ViolationKind::LostUpdate)),
+            kind => kind != OpKind::Delete,
+        }
+    }
+
     fn outcome(&self, RunResult { found, run, .. }: &RunResult) -> Result<ReplayOutcome> {
-        let symptoms = symptoms(&found.findings);
-        if symptoms.iter().any(|(symptom, text)| self.has(&SavedSymptom::of(symptom, text))) {
+        if symptoms(&found.findings).iter().any(|(symptom, text)| self.has(&SavedSymptom::of(symptom, text)))
+        {
             return Ok(ReplayOutcome::Recurred);
         }
+        let (mut evidence, _) = read_evidence(run)?;
+        evidence.expectations.operation_kinds.retain(|&kind| self.needs(kind));
+        let mut findings = found.findings.clone();
+        for finding in findings.iter_mut().filter(|finding| finding.checker == COVERAGE.name) {
+            *finding = COVERAGE.check(&evidence, Budget::default());
+        }
+        let symptoms = symptoms(&findings);
         if let Some((doubt, text)) = symptoms.iter().find(|(symptom, _)| !symptom.is_of_system()) {
             return Ok(ReplayOutcome::Inconclusive(format!("{}: {text}", doubt.checker)));
         }
-        let (evidence, _) = read_evidence(run)?;
         let in_effect = faults_before(&evidence, Time::MAX);
         if let Some(name) = self.faults.difference(&in_effect).next() {
             return Ok(ReplayOutcome::Inconclusive(format!("{name} did not take effect")));
@@ -116,7 +132,7 @@ impl Sought {
             .operations()
             .iter()
             .any(|own| own.invoked_at >= final_reads && own.reply().is_some());
-        let mut doubts = found.findings.iter().flat_map(|finding| &finding.doubts);
+        let mut doubts = findings.iter().flat_map(|finding| &finding.doubts);
         let is_judged = was_read && doubts.all(|doubt| doubt.reason == UnknownReason::UnexpectedExit);
         Ok(match symptoms.first() {
             Some((other, _)) if !is_judged => {
