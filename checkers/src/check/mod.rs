@@ -2,8 +2,8 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use evidence::Evidence;
 use evidence::receipts::failed_heal;
-use evidence::{Evidence, NO_LOGS};
 
 use crate::explain::{cause, diagnosis};
 use crate::finding::{
@@ -164,7 +164,6 @@ pub fn survive<T>(checker: &str, check: &dyn Fn() -> T) -> Result<T, Box<Finding
 pub fn completed(evidence: &Evidence, mut findings: Vec<Finding>) -> Vec<Finding> {
     liveness::shortage::discount_delays(evidence, &mut findings);
     discount_outages(evidence, &mut findings);
-    discount_without_logs(evidence, &mut findings);
     for [one, other] in EITHER_FIRST {
         diagnosis::order(evidence, &mut findings, [one.name, other.name]);
     }
@@ -193,22 +192,6 @@ fn discount_outages(evidence: &Evidence, findings: &mut [Finding]) {
         finding.total = finding.violations.len();
         finding.doubts.push(Doubt::new(UnknownReason::UnprovenHeal, format!("not judged, because {failed}")));
         finding.summarize();
-    }
-}
-
-/// Replaces a violation by a doubt if the missing logs could have excused it. Only they show whether the nodes that reached a
-/// majority had outdated entries.
-fn discount_without_logs(evidence: &Evidence, findings: &mut [Finding]) {
-    let expected = &evidence.expectations;
-    for finding in findings {
-        let is_excusable = finding.violation_form == ViolationForm::Outage;
-        if expected.lacks_logs && is_excusable && finding.verdict() == Verdict::Invalid {
-            let text = format!("{}; a log could excuse that, but {NO_LOGS}", finding.summary);
-            finding.violations.clear();
-            finding.total = 0;
-            finding.doubts.push(Doubt::new(UnknownReason::MissingEvidence, text));
-            finding.summarize();
-        }
     }
 }
 

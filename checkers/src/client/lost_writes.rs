@@ -72,10 +72,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         lost.extend(writes.into_iter().filter(|&write| is_lost(write)).map(|(write, _)| (write, read)));
     }
     if checked.writes == 0 {
-        return Finding::unknown(
-            UnknownReason::MissingEvidence,
-            "not checked: no key was read from a majority of the nodes at the end",
-        );
+        let missing = "no key was read from a majority of the nodes at the end";
+        // The run of a lone history may have had traces, and then did not need this checker. Otherwise, it
+        // has recorded the doubt.
+        if evidence.expectations.lacks_logs {
+            return Finding::skipped(missing);
+        }
+        return Finding::unknown(UnknownReason::MissingEvidence, format!("not checked: {missing}"));
     }
     lost.sort_by_key(|(write, _)| write.index);
     let unchecked = all.writes - checked.writes;

@@ -2,7 +2,7 @@
 
 use evidence::{Evidence, Expectations, NO_LOGS, Observable, RaftSettings, gaps};
 
-use super::{Budget, Finding, UnknownReason};
+use super::{Budget, Finding, UnknownReason, Verdict};
 
 /// A checker for one property of a run.
 pub struct Checker {
@@ -19,6 +19,9 @@ pub struct Checker {
     pub needs_plan: bool,
     /// The events that the evidence must show. A complete trace always suffices.
     pub(crate) needs: &'static [Observable],
+    /// Whether the [appendix](evidence::history::Appendix) of a history has every event of the traces that it
+    /// reads.
+    pub(crate) reads_only_elections: bool,
     /// Whether the check of a log relies on the times of its lines, or on the absence of a line.
     pub(crate) needs_times: bool,
     /// Whether it can fail only if a read [could have seen a write](crate::client::unless_unobserved).
@@ -75,6 +78,7 @@ impl Checker {
             applies: |_| true,
             needs_plan: true,
             needs: &[],
+            reads_only_elections: false,
             needs_times: false,
             needs_reads: false,
             setting: None,
@@ -101,6 +105,13 @@ impl Checker {
     /// Checks whether the property holds for a run.
     pub fn check(&self, evidence: &Evidence, budget: Budget) -> Finding {
         let mut finding = self.without_evidence(evidence).unwrap_or_else(|| (self.judge)(evidence, budget));
+        // Only the logs show whether the nodes that reached a majority had outdated entries, which excuses an
+        // outage.
+        let is_excusable = evidence.expectations.lacks_logs && self.violation_form == ViolationForm::Outage;
+        if is_excusable && !finding.is_skipped() && finding.verdict() != Verdict::Valid {
+            finding =
+                Finding::skipped(&format!("{}; a log could excuse that, but {NO_LOGS}", finding.summary));
+        }
         if finding.is_skipped() {
             let missing = finding.summary.clone();
             // The whole promise includes its parts.
@@ -113,6 +124,9 @@ impl Checker {
 
     /// Returns the finding for a run whose evidence does not suffice for this checker; `None` if it does.
     fn without_evidence(&self, evidence: &Evidence) -> Option<Finding> {
+        if evidence.expectations.lacks_logs && !self.needs.is_empty() && !self.reads_only_elections {
+            return Some(Finding::skipped(NO_LOGS));
+        }
         if let Some(fields) = self.lacks(&evidence.expectations) {
             let first_missing = self.needs.iter().find(|&&needed| !evidence.shows(needed));
             return Some(match first_missing {

@@ -51,12 +51,16 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut broken = Vec::new();
     let mut missed = Vec::new();
     let mut kept = Vec::new();
+    let mut uncounted = Vec::new();
     for bound in &evidence.expectations.bounds {
         let name = &bound.counter;
         let Some(&value) = counted.get(name) else {
+            if evidence.expectations.lacks_logs {
+                uncounted.push(name);
+                continue;
+            }
             let lacking = Counter::find(name).and_then(|counter| counter.lacks(&evidence.expectations));
             let reason = match lacking {
-                Some(_) if evidence.expectations.lacks_logs => format!(": {NO_LOGS}"),
                 Some(fields) => format!(": it needs {fields}"),
                 None => "; see `harness list counters`".to_owned(),
             };
@@ -97,15 +101,22 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             missed.push(Doubt::new(UnknownReason::NotExercised, text));
         }
     }
-    let bounds = evidence.expectations.bounds.len();
+    let bounds = evidence.expectations.bounds.len() - uncounted.len();
 
-    Finding::new(
-        Opportunities::new(bounds, "the scenario sets no bounds"),
+    let mut finding = Finding::new(
+        Opportunities::new(
+            bounds,
+            if uncounted.is_empty() { "the scenario sets no bounds" } else { NO_LOGS },
+        ),
         broken,
         format!("within bounds: {}", kept.join(", ")),
     )
     .doubting(missed)
-    .with_checked("bounds", bounds)
+    .with_checked("bounds", bounds);
+    for name in uncounted {
+        finding = finding.without(&format!("the bound on {name}"), NO_LOGS);
+    }
+    finding
 }
 
 /// Returns whether the whole scenario took place: every planned fault was injected, every injection took effect, and the run

@@ -23,6 +23,7 @@ pub const CHECKER: Checker = Checker {
     about: "at most one leader per term (Raft, Figure 3)",
     promise: Some("one leader per term"),
     needs: &[Observable::Leader],
+    reads_only_elections: true,
     ..Checker::new(check)
 };
 
@@ -189,7 +190,7 @@ type RaftGroup<'a> = Option<&'a str>;
 fn pattern_hint(evidence: &Evidence, places: &[Place<'_>]) -> Option<String> {
     let second = places.iter().map(|&place| evidence.time(place)).max()?;
     let after_fault = disturbances(evidence).iter().any(|fault| fault.began <= second);
-    (!evidence.is_traced() && !after_fault).then(|| {
+    (!evidence.is_traced() && !evidence.expectations.lacks_logs && !after_fault).then(|| {
         "likely cause: the log patterns that detect leaders, because no fault was injected before this; \
          if the log contains several Raft groups, set `leader.group` (docs/description.md)"
             .to_owned()

@@ -17,11 +17,13 @@ use crate::cli::limits::{self, CheckLimits};
 use crate::error::{Error, Result};
 use crate::os::output::write_named;
 use crate::os::stop::StopRequest;
+use crate::plan::Plan;
 use crate::report::files::judge_record;
 use crate::report::{self, JudgedRun};
 use crate::reproduce::local::admit_checker;
 use crate::results::judgement::{Judgement, unfinished};
-use crate::results::record::{LATEST, Record, locate};
+use crate::results::locate::locate;
+use crate::results::record::{LATEST, Record};
 use crate::results::recorded::{HistorySource, STDIN};
 use crate::results::run_dir::RunDir;
 use crate::run::own_checker;
@@ -31,8 +33,8 @@ use crate::workload::CUSTOM;
 
 #[derive(clap::Args)]
 pub(super) struct Args {
-    /// Run directories, store directories of Jepsen such as store/etcd/latest, or history files in
-    /// any known format, also as gzip or Zstandard; - is standard input
+    /// Runs, series (for their first failure), store directories of Jepsen such as store/etcd/latest, or
+    /// history files in any known format, also as gzip or Zstandard; - is standard input
     #[arg(default_value = LATEST, value_name = "RUN|STORE|FILE")]
     runs: Vec<PathBuf>,
     /// Read the logs of a run again with the patterns of this description, and check a copy of the run with the new events
@@ -119,7 +121,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     if let Some(name) = &args.system {
         let (system, _) = systems::find_version(name)?;
         for path in &mut runs {
-            *path = reread(&RunDir::open(locate(path))?, system)?.path().to_owned();
+            *path = reread(&RunDir::open(&locate(path)?)?, system)?.path().to_owned();
         }
     }
     let mut worst = Verdict::Valid;
@@ -263,8 +265,9 @@ fn judge_within(path: &Path, args: &Args, budget: Budget) -> Result<Judged> {
         args.refuse_history_options(path)?;
     }
     let evidence = &mut record.evidence;
-    if let Some(plan) = record.plan.as_ref().filter(|plan| plan.workload == CUSTOM.name) {
-        let plan = admit_checker(plan, path, args.allow_programs)?;
+    let has_checker = |plan: &&Plan| plan.workload == CUSTOM.name && plan.system().workload.is_some();
+    if let Some(plan) = record.plan.as_ref().filter(has_checker) {
+        let plan = admit_checker(plan, &record.path, args.allow_programs)?;
         evidence.checker_output = own_checker::check(&plan, record.run.as_ref(), &evidence.history)?;
     }
     if let Some(level) = args.consistency {
@@ -306,8 +309,12 @@ fn watch(path: &Path, args: &Args) -> Result<Judged> {
                     let operations = judged.judgement.summary.operations;
                     let count = operations.ok + operations.fail + operations.info;
                     eprintln!("  {count} operations: {verdict} so far");
-                    // Only the harness records the end.
-                    let is_complete = judged.record.evidence.history.stage_start(RunStage::End).is_some();
+                    // Only the harness records the end. It adds the elections afterwards, also to an
+                    // interrupted run.
+                    let history = &judged.record.evidence.history;
+                    let has_ended =
+                        history.stage_start(RunStage::End).is_some() && !judged.record.lacks_appendix();
+                    let is_complete = has_ended || history.appendix().is_some();
                     latest = Some(judged);
                     if verdict == Verdict::Invalid || is_complete {
                         break;
@@ -329,5 +336,5 @@ fn watch(path: &Path, args: &Args) -> Result<Judged> {
 
 /// Whether the path names a run that has been judged.
 fn is_finished(path: &Path) -> bool {
-    locate(path).join("findings.json").is_file()
+    locate(path).is_ok_and(|run| run.join("findings.json").is_file())
 }

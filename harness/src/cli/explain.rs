@@ -1,21 +1,22 @@
-//! `harness explain`: explains a run in a page of plain text. Starts no nodes.
+//! `harness explain`: explains a run in a page of plain text. Starts no nodes, and writes no file.
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use checkers::Budget;
 use checkers::explain::explain;
+use checkers::plain::one_line;
 use history_import::CheckOptions;
 
 use crate::error::{Error, Result};
 use crate::os::wrap;
 use crate::report::WITHOUT_LOGS;
-use crate::report::files::judge_record;
 use crate::results::record::{LATEST, Record};
 
 #[derive(clap::Args)]
 pub(super) struct ExplainArgs {
-    /// Run directory, or a history in any format that `check` reads
+    /// Run, series (for its first failure), or a history in any format that `check` reads
     #[arg(default_value = LATEST, value_name = "RUN")]
     run: PathBuf,
     /// Explain this symptom, by its number in the list of failures [default: the most harmful, or the one for which a series kept this run]
@@ -25,7 +26,13 @@ pub(super) struct ExplainArgs {
 
 pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
     let record = Record::open(&args.run, &CheckOptions::default())?;
-    let judgement = judge_record(&record, false);
+    let judgement = record.judge(Budget::default());
+    // The explanation of another tool's history begins with the name of its file.
+    let opened = if record.is_imported() {
+        String::new()
+    } else {
+        format!("{}\n", one_line(&super::short_path(&record.path)))
+    };
     let Record { evidence, plan, .. } = record;
     let symptoms = judgement.failures.iter().flatten().count();
     if let Some(number) = args.symptom.filter(|number| number.get() > symptoms) {
@@ -49,5 +56,6 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
     if judgement.lacks_logs {
         text.push_str(&format!("\nLogs\n  {WITHOUT_LOGS}\n"));
     }
-    super::conclude(judgement.verdict, super::print(&wrap::prose_for_stream(&text, std::io::stdout())))
+    let text = wrap::prose_for_stream(&text, std::io::stdout());
+    super::conclude(judgement.verdict, super::print(&(opened + &text)))
 }

@@ -22,9 +22,10 @@ pub(super) struct Locations {
 }
 
 impl Locations {
-    /// Returns the record that the user has named, or else the latest run.
-    pub(super) fn or_latest(&self, named: Option<&PathBuf>) -> PathBuf {
-        named.cloned().unwrap_or_else(|| self.results.join("latest"))
+    /// Returns the record that the user has named, or else that of the last test or series, and says which
+    /// one it is.
+    pub(super) fn or_latest(&self, named: Option<&PathBuf>) -> Result<PathBuf> {
+        super::opened(named.unwrap_or(&self.results.join("latest")))
     }
 
     /// Enters the sandbox and creates the run directory, which also gets the log of the harness.

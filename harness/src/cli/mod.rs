@@ -16,6 +16,7 @@ use crate::os::wrap;
 use crate::plan::Plan;
 use crate::report::{NextSteps, live};
 use crate::results::judgement::Judgement;
+use crate::results::locate::locate;
 use crate::spec::left_out::LeftOut;
 use crate::spec::refuse_unused;
 
@@ -245,6 +246,15 @@ fn short_path(path: &Path) -> String {
         std::env::current_dir().ok().and_then(|dir| path.strip_prefix(dir).ok().map(ToOwned::to_owned));
     let path = relative.as_deref().unwrap_or(path);
     if path.as_os_str().is_empty() { ".".to_owned() } else { path.display().to_string() }
+}
+
+/// Returns the record that a path stands for, and says on standard error which one that is.
+fn opened(path: &Path) -> Result<PathBuf> {
+    let path = locate(path)?;
+    if let Ok(real) = path.canonicalize() {
+        live::print_labelled("record", &short_path(&real));
+    }
+    Ok(path)
 }
 
 /// Parses the path of a directory.

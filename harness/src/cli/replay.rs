@@ -20,12 +20,12 @@ use crate::reproduce::named::Named;
 use crate::reproduce::replay::{
     REPLAYS, Replay, ReplayOutcome, Replays, Sought, neighbours, nth_replay, real_time_control,
 };
-use crate::reproduce::scenario;
+use crate::reproduce::{scenario, settings};
 use crate::results::run_dir::{Purpose, RunDir};
 use crate::results::steps::{self, ReplayMatch, StepRecord};
 use crate::run::RunOptions;
 use crate::run::child::{Runner, cancel_on_signals, is_interrupted};
-use crate::spec::Mode;
+use crate::spec::RunSpec;
 
 /// The exit status if the replays say nothing about the failure. `git bisect run` then skips the commit.
 const INCONCLUSIVE: u8 = 125;
@@ -35,8 +35,10 @@ const CHANCE: f64 = 0.01;
 const PASSES_MIN: u32 = 4;
 
 #[derive(clap::Args)]
+#[command(mut_args = as_recorded)]
 pub(super) struct ReplayArgs {
-    /// Run directory, history.jsonl of a run, the file of a failure, or a regression scenario [default: the latest run]
+    /// Run or its history, a series (for its first failure), the file of a failure, or a regression scenario
+    /// [default: the last test or series]
     #[arg(value_name = "RUN")]
     run: Option<PathBuf>,
     /// Number of runs, of which all but the first have new randomness [default: until the failure recurs, or enough have passed]
@@ -45,17 +47,12 @@ pub(super) struct ReplayArgs {
     /// Number of runs at the same time [default: number of cores]
     #[arg(long, value_name = "N", value_parser = super::jobs())]
     jobs: Option<u32>,
-    /// Run the plan in this mode [default: as recorded]
-    #[arg(long)]
-    mode: Option<Mode>,
     /// Stop the time of a stepped run after this step, and keep the cluster frozen until Ctrl-C
     #[arg(long, value_name = "STEP", conflicts_with_all = ["runs", "jobs", "mode", "json", "keep_going"])]
     until: Option<usize>,
     /// Continue until the time limit when a violation has been found
     #[arg(long)]
     keep_going: bool,
-    #[command(flatten)]
-    replacements: Replacements,
     /// Allow this plan to start programs that you have not run before
     #[arg(long)]
     allow_programs: bool,
@@ -64,26 +61,44 @@ pub(super) struct ReplayArgs {
     /// Print the result as one JSON object on standard output
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    options: RunSpec,
+}
+
+/// Adapts the help for the options of `test`, whose defaults are those of the record here.
+fn as_recorded(argument: clap::Arg) -> clap::Arg {
+    let id = argument.get_id().as_str();
+    if !RunSpec::names().iter().any(|name| *name == id.replace('_', "-")) {
+        return argument;
+    }
+    let is_refused = ["faults", "scenario", "time_limit"].contains(&id);
+    let text = match id {
+        "bug" => "Planted bug of raft-kv, or `none`".to_owned(),
+        "mode" => "real-time or stepped".to_owned(),
+        _ => argument.get_help().map(ToString::to_string).unwrap_or_default(),
+    };
+    let text = text.split(" [default").next().unwrap_or_default().to_owned();
+    argument.help(text).long_help(None).hide(is_refused).help_heading("In place of the recorded options")
 }
 
 impl ReplayArgs {
     /// Returns the plan in the mode that the user has chosen.
     fn adapted(&self, plan: Plan) -> Plan {
-        match self.mode {
+        match self.options.mode {
             Some(mode) if mode != plan.mode() => plan.in_mode(mode),
             _ => plan,
         }
     }
 
     /// Returns the plans for a record, for the file of a failure, or for an example that has both.
-    fn plans(&self, named: &Named, path: &Path) -> Result<Plans> {
+    fn plans(&self, named: &Named, path: &Path, replacements: &Replacements) -> Result<Plans> {
         let (programs, local) = match (&named.record, &named.stored) {
             (Some(record), _) => {
                 let recorded = self.adapted(record.plan_to_run()?.clone());
-                let (plan, local) = localize(&recorded, path, &self.replacements, self.allow_programs)?;
+                let (plan, local) = localize(&recorded, path, replacements, self.allow_programs)?;
                 (plan, Some(local))
             }
-            (None, Some(stored)) => (programs_for(stored, &self.replacements, self.allow_programs)?, None),
+            (None, Some(stored)) => (programs_for(stored, replacements, self.allow_programs)?, None),
             (None, None) => unreachable!("a path without a run or a history is the file of a failure"),
         };
         let (targeted, sought) = match (&named.stored, named.failures.first()) {
@@ -114,14 +129,32 @@ struct Plans {
     local: Option<LocalSystem>,
 }
 
+impl Plans {
+    /// Gives the plans other settings. Returns them as they were, for a control.
+    fn change(&mut self, changes: &RunSpec) -> Result<Self> {
+        let change = |plan: &mut Admitted<Plan>| -> Result<Admitted<Plan>> {
+            let changed = settings::changed(plan, changes, &self.sought)?;
+            Ok(std::mem::replace(plan, changed))
+        };
+        let (recorded, targeted) = (change(&mut self.recorded)?, change(&mut self.targeted)?);
+        Ok(Self { recorded, targeted, sought: self.sought.clone(), local: None })
+    }
+}
+
 pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
-    let path = args.locations.or_latest(args.run.as_ref());
+    let (replacements, settings) = settings::divide(&args.options)?;
+    let path = args.locations.or_latest(args.run.as_ref())?;
     let named = Named::open(&path)?;
     let recorded_steps = match named.record.as_ref().and_then(|record| record.run.as_ref()) {
         Some(run) => steps::read(run)?,
         None => Vec::new(),
     };
-    let plans = args.plans(&named, &path)?;
+    let mut plans = args.plans(&named, &path, &replacements)?;
+    let changes = plans.recorded.differing(&settings);
+    if changes != settings {
+        print_progress("the record already has some of these options");
+    }
+    let unchanged = (changes != RunSpec::default()).then(|| plans.change(&changes)).transpose()?;
     super::refuse_unused(
         "unless the run was stepped",
         &[("--until", args.until.is_some() && !plans.recorded.stepped)],
@@ -135,8 +168,14 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     let mut runner = Runner::new(args.locations.results.join("replay"), args.jobs);
     runner.keep_going = args.keep_going || !named.failures.first().is_some_and(|failure| failure.ends_early);
 
-    let goal = ReplayGoal::new(&named, &plans, args.runs);
+    let goal = ReplayGoal::new(&named, &plans, args.runs, changes.to_options());
     let mut results = run_replays(&runner, &plans, &goal, &recorded_steps)?;
+    // The failure may also have vanished because of a fix, or by chance.
+    if let Some(unchanged) = unchanged.filter(|_| goal.failure.is_some() && goal.conclusion(&results).0 == 0)
+    {
+        print_progress("once more, with the recorded settings");
+        results.unchanged = Some(run_replays(&runner, &unchanged, &goal, &[])?.replays);
+    }
     if let Some(failure) = goal.failure
         && results.replays.has_recurred()
         && !is_interrupted()
@@ -152,8 +191,8 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
 /// What the replays look for, and how many it takes.
 struct ReplayGoal<'a> {
     failure: Option<&'a Occurrence>,
-    /// A history that shows no failure may have had one in its logs, and a single run may miss that.
-    may_hide_failure: bool,
+    /// The options that differ from the recorded ones; empty if there are none.
+    changes: String,
     /// The number of replays that must pass to show that the failure is gone.
     needed: u32,
     /// The value of `--runs`.
@@ -161,20 +200,18 @@ struct ReplayGoal<'a> {
 }
 
 impl<'a> ReplayGoal<'a> {
-    fn new(named: &'a Named, plans: &Plans, chosen_runs: Option<u32>) -> Self {
+    fn new(named: &'a Named, plans: &Plans, chosen_runs: Option<u32>, changes: String) -> Self {
         let failure = named.occurrence();
-        let lacks_logs = named.record.as_ref().is_some_and(|record| record.evidence.expectations.lacks_logs);
         let measured = failure.and_then(|failure| failure.reproduction.rate?.passes_needed(CHANCE));
         // Only one of the neighbouring crash points may be the right one, so each needs the whole number of replays.
         let needed = measured.unwrap_or(REPLAYS).max(PASSES_MIN) * neighbours(&plans.targeted);
-        Self { failure, may_hide_failure: failure.is_none() && lacks_logs, needed, chosen_runs }
+        Self { failure, changes, needed, chosen_runs }
     }
 
     fn runs_max(&self) -> u32 {
         match self.chosen_runs {
             Some(runs) => runs,
             None if self.failure.is_some() => u32::MAX,
-            None if self.may_hide_failure => 1 + REPLAYS,
             None => 1,
         }
     }
@@ -195,20 +232,28 @@ impl<'a> ReplayGoal<'a> {
             let done = count(replays.0.len(), "replay");
             return (255, "UNKNOWN", format!("interrupted; no failure in {done} so far"));
         }
+        let with = if self.changes.is_empty() { String::new() } else { format!(" with {}", self.changes) };
         if self.failure.is_some() {
-            return answer(replays, failed.is_some(), self.chosen_runs.is_none().then_some(self.needed));
+            let needed = self.chosen_runs.is_none().then_some(self.needed);
+            let (status, word, sentence) = answer(replays, failed.is_some(), needed, &with);
+            return match results.unchanged.as_ref().map(Replays::has_recurred) {
+                Some(true) => (
+                    status,
+                    word,
+                    format!("{sentence}, but did with the recorded settings, so it depends on them"),
+                ),
+                Some(false) => {
+                    (INCONCLUSIVE, "UNKNOWN", format!("{sentence}, nor with the recorded settings"))
+                }
+                None => (status, word, sentence),
+            };
         }
         let (status, word, sentence) = match verdict {
             Verdict::Valid => (0, "VALID", "no replay has failed"),
-            Verdict::Invalid if self.may_hide_failure => (
-                1,
-                "INVALID",
-                "a replay has failed; the history alone does not show whether its run failed in the same way",
-            ),
-            Verdict::Invalid => (1, "INVALID", "a replay has failed, although the recorded run had not"),
+            Verdict::Invalid => (1, "INVALID", "the record has no failure, but a replay has failed"),
             Verdict::Unknown => (2, "UNKNOWN", "a replay could not be judged"),
         };
-        (status, word, sentence.to_owned())
+        (status, word, format!("{sentence}{with}"))
     }
 
     /// Returns a warning if these replays may have passed by chance.
@@ -235,6 +280,8 @@ struct ReplayResults {
     /// Real time never repeats the order of events, so only a stepped run is compared with its record.
     agreement: Option<ReplayMatch>,
     in_real_time: Option<Replay>,
+    /// The replays with the recorded settings, if the failure has not recurred with the changed ones.
+    unchanged: Option<Replays>,
 }
 
 /// Runs the recorded plan once, and then the targeted one with new randomness.
@@ -257,6 +304,7 @@ fn run_replays(
         failed: None,
         agreement: None,
         in_real_time: None,
+        unchanged: None,
     };
     print_progress(&recorded.summary());
     cancel_on_signals()?;
@@ -292,7 +340,7 @@ fn print_results(
     results: &ReplayResults,
     as_json: bool,
 ) -> Result<ExitCode> {
-    let ReplayResults { replays, verdict, failed, agreement, in_real_time } = results;
+    let ReplayResults { replays, verdict, failed, agreement, in_real_time, unchanged } = results;
     let (status, word, sentence) = goal.conclusion(results);
     let warning = if status == 0 { goal.warning(replays) } else { None };
 
@@ -309,13 +357,15 @@ fn print_results(
     if let Some(replay) = in_real_time {
         add("control", &[format!("in real time, {}", replay.to_text())]);
     }
+    for line in unchanged.iter().flat_map(Replays::lines) {
+        add("control", &[format!("with the recorded settings, and {line}")]);
+    }
     add(word, &[sentence]);
     add("warning", warning.as_slice());
-    // Without a recorded failure, the run of a new one is what the user can examine.
-    if let Some(run) = failed
-        && goal.failure.is_none()
+    let recurred = replays.0.iter().find(|replay| replay.outcome == ReplayOutcome::Recurred);
+    if let Some(run) = recurred.and_then(|replay| replay.run.as_deref()).or(failed.as_ref().map(RunDir::path))
     {
-        let run = super::path_argument(run.path());
+        let run = super::path_argument(run);
         for command in ["explain", "shrink"] {
             add(command, &[format!("{} {command} {run}", super::program())]);
         }
@@ -326,7 +376,7 @@ fn print_results(
     let reproduced = replays.0.iter().filter(|replay| replay.outcome == ReplayOutcome::Recurred).count();
     let object = json!({
         "format": 2, "verdict": verdict, "reproduced": reproduced, "rate": replays.rate(), "runs": replays, "steps": agreement,
-        "in_real_time": in_real_time, "ran": plans.local, "warning": warning,
+        "in_real_time": in_real_time, "ran": plans.local, "warning": warning, "changes": goal.changes, "unchanged": unchanged,
     });
     match super::print_report(as_json, object, &text, &plans.recorded.left_out) {
         Err(error) if status != 1 => Err(error),
@@ -335,19 +385,25 @@ fn print_results(
 }
 
 /// Returns the conclusion about a recorded failure. `needed` replays with new randomness must have passed, unless the user
-/// has chosen their number.
-fn answer(replays: &Replays, has_other_failure: bool, needed: Option<u32>) -> (u8, &'static str, String) {
+/// has chosen their number. `with` names the changed settings, if there are any.
+fn answer(
+    replays: &Replays,
+    has_other_failure: bool,
+    needed: Option<u32>,
+    with: &str,
+) -> (u8, &'static str, String) {
     if replays.has_recurred() {
-        return (1, "INVALID", "the failure has recurred".to_owned());
+        let meaning = if with.is_empty() { "" } else { ", so that change does not prevent it" };
+        return (1, "INVALID", format!("the failure has recurred{with}{meaning}"));
     }
     if replays.passes() == 0 || needed > Some(replays.rate().runs) || has_other_failure {
         return (
             INCONCLUSIVE,
             "UNKNOWN",
-            "it has not recurred, but some replays were inconclusive".to_owned(),
+            format!("it has not recurred{with}, but some replays were inconclusive"),
         );
     }
-    (0, "VALID", format!("did not recur in {}", count(replays.passes() as usize, "replay")))
+    (0, "VALID", format!("did not recur in {}{with}", count(replays.passes() as usize, "replay")))
 }
 
 /// Repeats a stepped run in this process, up to a step.

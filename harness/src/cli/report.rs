@@ -11,15 +11,16 @@ use crate::report::files::write_page;
 use crate::report::{index, labelled};
 use crate::reproduce::named::{Named, no_failure};
 use crate::reproduce::saved;
-use crate::results::record::{Record, locate};
+use crate::results::locate::JOURNAL;
+use crate::results::record::Record;
 use crate::results::recorded::HistorySource;
 use crate::results::run_dir::RunDir;
-use crate::series::{self, JOURNAL, NightlyOptions};
+use crate::series::{self, NightlyOptions};
 
 #[derive(clap::Args)]
 pub(super) struct ReportArgs {
     /// Runs or histories, such as results/latest; or the shards of one series, such as results/nightly/2026-12-22-*of8; or a results
-    /// directory, for an index of its runs [default: results; with --save, the latest run]
+    /// directory, for an index of its runs [default: results; with --save, the last test or series]
     #[arg(value_name = "DIR")]
     directories: Vec<PathBuf>,
     /// Save the failed run under this name in RESULTS/saved; with --accept or --close, as one small file to commit
@@ -85,6 +86,7 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
                 file = results.join(failures::DIRECTORY).join(format!("{name}.toml"));
             }
             for path in paths {
+                let path = &super::opened(path)?;
                 let named = Named::open(path)?;
                 let occurrence = named.occurrence().ok_or_else(|| no_failure(path))?;
                 let details = match args.accept {
@@ -98,7 +100,8 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
             }
         }
         ([run], Some(name), None) => {
-            let saved = super::path_argument(&saved::save(&RunDir::open(locate(run))?, results, name)?);
+            let run = RunDir::open(&super::opened(run)?)?;
+            let saved = super::path_argument(&saved::save(&run, results, name)?);
             super::print(&format!("  saved    {saved}\n  check    {} check {saved}\n", super::program()))?;
         }
         (paths, None, _) => paths

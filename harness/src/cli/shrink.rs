@@ -25,7 +25,8 @@ use crate::spec::Span;
 
 #[derive(clap::Args)]
 pub(super) struct ShrinkArgs {
-    /// Directory or history.jsonl of the failed run, or the file of a failure [default: the latest run]
+    /// Failed run or its history, a series (for its first failure), or the file of a failure [default: the
+    /// last test or series]
     #[arg(value_name = "RUN")]
     run: Option<PathBuf>,
     /// Number of runs at the same time [default: as many as fit on the CPUs]
@@ -44,7 +45,7 @@ pub(super) struct ShrinkArgs {
 }
 
 pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
-    let path = args.locations.or_latest(args.run.as_ref());
+    let path = args.locations.or_latest(args.run.as_ref())?;
     let named = Named::open(&path)?;
     let failure = &failure_in(&named, &path, args)?;
     let mut occurrence = named.stored.unwrap_or_else(|| failure.occurrence.clone());
@@ -131,33 +132,17 @@ fn other_violations(shrunk: &RunFailure, found: &[(RunFailure, PathBuf)]) -> Str
     text
 }
 
-/// Returns the failure to shrink. That needs a failed run, so a scenario first runs until it fails. So does the plan of a history
-/// that shows no failure, which may have had one in its logs.
+/// Returns the failure to shrink. That needs a failed run, so a scenario first runs until it fails.
 fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunFailure> {
     if let Some(first) = named.failures.iter().find(|failure| failure.symptom.is_of_system()) {
         return Ok(first.clone());
     }
-    let plan = match (&named.stored, &named.record) {
-        (Some(stored), None) => {
-            print_progress("the file has no run, so its scenario runs until it fails");
-            scenario::plan(
-                &stored.reproduction,
-                &programs_for(stored, &args.replacements, args.allow_programs)?,
-            )?
-        }
-        (_, Some(history)) if history.evidence.expectations.lacks_logs => {
-            print_progress("the history shows no failure without its logs, so its plan runs again");
-            localize(history.plan_to_run()?, path, &args.replacements, args.allow_programs)?.0
-        }
-        _ => return Err(named::no_failure(path)),
-    };
-    plan.check_machine()?;
+    let (Some(stored), None) = (&named.stored, &named.record) else { return Err(named::no_failure(path)) };
+    print_progress("the file has no run, so its scenario runs until it fails");
+    let programs = programs_for(stored, &args.replacements, args.allow_programs)?;
+    let plan = scenario::plan(&stored.reproduction, &programs)?;
     let is_meant = |symptom: &Symptom| {
-        symptom.is_of_system()
-            && named
-                .stored
-                .as_ref()
-                .is_none_or(|stored| stored.symptoms().contains(&SavedSymptom::of(symptom, "")))
+        symptom.is_of_system() && stored.symptoms().contains(&SavedSymptom::of(symptom, ""))
     };
     let deadline = Instant::now() + Duration::from(args.budget);
     let plans = (0..=REPLAYS).map(|nth| ((), nth_replay(&plan, nth)));
@@ -177,7 +162,7 @@ fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunFailur
             "{} has no failed run, and {runs} of its plan gave none",
             path.display()
         ))
-        .help("name the whole directory of the run that failed, which has its logs"));
+        .help("name the run that failed, or its history"));
     };
     print_progress(&format!("it failed; to continue later, shrink {}", super::path_argument(run.path())));
     Ok(failure)

@@ -9,7 +9,9 @@ use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::{files, print_labelled};
+use crate::results::appendix;
 use crate::results::judgement::Judgement;
+use crate::results::locate::make_latest;
 use crate::results::record::Record;
 use crate::results::run_dir::{Purpose, RunDir};
 use crate::run::{self, EndedRun, RunOptions, event};
@@ -25,7 +27,7 @@ impl<'a> SingleRun<'a> {
     /// Enters the sandbox. A process can do that only once, and only before it starts threads.
     pub(super) fn enter(plan: &'a Admitted<Plan>, locations: &Locations) -> Result<Self> {
         let (sandbox, directory) = locations.enter(plan, Purpose::Test, Vec::new())?;
-        run::warn(directory.make_latest(&locations.results));
+        run::warn(make_latest(&locations.results, directory.path()));
         Ok(Self { plan, sandbox, directory })
     }
 
@@ -44,6 +46,7 @@ impl<'a> SingleRun<'a> {
 
     fn judge(&self, EndedRun { record, error }: EndedRun, keeps_files: bool) -> Result<(Record, Judgement)> {
         let judgement = files::judge_record(&record, false);
+        run::warn(appendix::append(&self.directory, &record.evidence, &judgement.findings));
         match (judgement.verdict, error) {
             // The recorded events prove a violation, whatever went wrong afterwards.
             (Verdict::Invalid, Some(Error { message, help, .. })) => {

@@ -59,11 +59,7 @@ impl TestArgs {
     /// Reads the plan of `--plan`, with the programs of this checkout.
     fn read_plan(&self, path: &Path) -> Result<Admitted<Plan>> {
         let mut spec = self.spec.clone();
-        let named = Replacements {
-            system: spec.cluster.system.take(),
-            binary: spec.cluster.binary.take(),
-            other_version: spec.other_version.take(),
-        };
+        let named = Replacements::take(&mut spec);
         let others = spec.to_options();
         super::refuse_unused(
             "with --plan",

@@ -4,11 +4,12 @@
 //! an [`Admitted`] value, which only this module creates. Three kinds of programs are admitted without a new consent:
 //!
 //! - Programs that the user has specified on a command line before, even if they were rebuilt since then.
-//! - Programs that the harness has downloaded itself for a built-in system or a bundled description.
+//! - Programs that the harness has downloaded itself for a bundled description, in a version that it lists.
 //! - Programs that the user has allowed before.
 //!
-//! All other programs require `--allow-programs`. The file `allowed-programs`, next to the downloaded systems, contains
-//! the SHA-256 of each allowed command.
+//! All other programs require `--allow-programs`. So does reading a description that only such a file names.
+//! The file `allowed-programs`, next to the downloaded systems, contains the SHA-256 of each allowed command
+//! and description.
 
 use std::fs::{self, OpenOptions};
 use std::io::{Read, Write};
@@ -50,17 +51,31 @@ impl Admitted<RunSpec> {
     ///
     /// Fails if the system does not exist, or if the programs need consent. The error then shows them.
     pub fn spec(spec: RunSpec, is_allowed: bool) -> Result<Self> {
-        let (system, _) = spec.cluster.system()?;
+        let (system, version) = spec.cluster.system()?;
         let described = system.recorded().filter(|file| !file.is_bundled());
         let binaries = [spec.cluster.binary.as_ref(), spec.other_binary()]
             .map(|path| path.map(|path| std::path::absolute(path).unwrap_or_default().display().to_string()));
-        if described.is_some() || binaries.iter().any(Option::is_some) {
+        let mut unlisted = Vec::new();
+        let own_version = version.filter(|_| spec.cluster.binary.is_none());
+        let other_version = spec.other_version.as_deref().filter(|_| spec.other_binary().is_none());
+        for version in own_version.into_iter().chain(other_version) {
+            // A version that cannot be downloaded gets a better error later.
+            if !is_listed(system, version) && fetch::placeholder(system, Some(version)).is_ok() {
+                unlisted.push(format!("harness downloads {} {version}", system.name));
+            }
+        }
+        if described.is_some() || binaries.iter().any(Option::is_some) || !unlisted.is_empty() {
             let own =
                 binaries.iter().flatten().map(|path| format!("nodes run {}", systems::shell::quoted(path)));
-            let commands =
-                described.into_iter().flat_map(|file| file.commands(&file.first_word())).chain(own);
-            let command = json!({ "system": system.name, "described": described, "binaries": binaries });
-            require(&sha256_of(command.to_string().as_bytes()), is_allowed, commands)?;
+            let program = |file: &DescriptionFile| match &binaries[0] {
+                Some(path) => path.into(),
+                None if system.download.is_empty() => file.first_word(),
+                None => "the download".into(),
+            };
+            let commands = described.into_iter().flat_map(|file| file.commands(&program(file))).chain(own);
+            let command = json!([system.name, described, binaries, unlisted]);
+            require(&sha256_of(command.to_string().as_bytes()), is_allowed, commands.chain(unlisted))?;
+            remember_description(described);
         }
         Ok(Self(spec))
     }
@@ -113,10 +128,21 @@ impl Admitted<Plan> {
     /// Fails if the programs need consent. The error shows them.
     pub fn plan(mut plan: Plan, is_allowed: bool) -> Result<Self> {
         let is_ours = plan.described.as_ref().is_none_or(DescriptionFile::is_bundled);
-        if plan.program.is_none() || is_ours && use_download(&mut plan)? {
+        let are_listed = plan
+            .program
+            .iter()
+            .chain(&plan.other_program)
+            .all(|program| is_listed(plan.system(), &program.version));
+        if plan.program.is_none() || is_ours && are_listed && use_download(&mut plan)? {
             return Ok(Self(plan));
         }
+        Self::commands(plan, is_allowed)
+    }
+
+    /// Like [`plan`](Self::plan), for a user who has not asked for a run. Even a download then needs consent.
+    pub(crate) fn commands(mut plan: Plan, is_allowed: bool) -> Result<Self> {
         require(&fingerprint(&plan), is_allowed, plan.commands().into_iter())?;
+        remember_description(plan.described.as_ref());
         // The packages of a foreign description are downloaded only after the consent. This changes the path of the program.
         use_download(&mut plan)?;
         remember(&fingerprint(&plan));
@@ -131,6 +157,48 @@ impl Admitted<Plan> {
         let help = format!("{}\n--allow-programs does not cover them", edited.commands().join("\n"));
         Err(Error::usage("this plan starts other programs than the run to which it belongs").help(help))
     }
+}
+
+/// Whether the description of a system is part of the harness, or has been admitted before with any program.
+pub(crate) fn is_known(system: &System) -> bool {
+    system
+        .recorded()
+        .is_none_or(|file| file.is_bundled() || is_allowed_before(&description_fingerprint(file)))
+}
+
+/// Fails if a record names an existing file as its description, which the user has never used as one.
+/// `commands` are those of the record.
+pub(crate) fn require_reading(path: &Path, is_allowed: bool, commands: &[String]) -> Result<()> {
+    let Ok(real) = path.canonicalize() else { return Ok(()) };
+    if is_allowed || is_allowed_before(&path_fingerprint(&real)) {
+        return Ok(());
+    }
+    let advice = "if you trust the record, repeat the command with --allow-programs".to_owned();
+    Err(Error::usage(format!(
+        "the record names the description {}, which you have not used before",
+        path.display()
+    ))
+    .help([commands, &[advice]].concat().join("\n")))
+}
+
+/// Whether a description lists this version, and so has its checksum.
+fn is_listed(system: &System, version: &str) -> bool {
+    system.download.iter().any(|package| package.version == version)
+}
+
+fn remember_description(described: Option<&DescriptionFile>) {
+    if let Some(file) = described.filter(|file| !file.is_bundled()) {
+        remember(&description_fingerprint(file));
+        remember(&path_fingerprint(&file.path));
+    }
+}
+
+fn description_fingerprint(file: &DescriptionFile) -> String {
+    sha256_of(json!(file).to_string().as_bytes())
+}
+
+fn path_fingerprint(path: &Path) -> String {
+    sha256_of(format!("description {}", path.display()).as_bytes())
 }
 
 /// Fails unless the user allows these commands now or has allowed them before.
@@ -193,10 +261,11 @@ fn record_path() -> Option<PathBuf> {
 }
 
 /// The SHA-256 of everything that determines the executed command. The content of the program is not included, so that
-/// a new build needs no new consent.
+/// a new build needs no new consent. The version of a package is, because it selects the download.
 fn fingerprint(config: &Plan) -> String {
-    let programs =
-        [&config.program, &config.other_program].map(|program| program.as_ref().map(|known| &known.path));
+    let programs = [&config.program, &config.other_program].map(|program| {
+        program.as_ref().map(|known| (&known.path, known.package.as_ref().map(|_| &known.version)))
+    });
     let command = json!({ "system": config.system, "programs": programs, "described": config.described });
     sha256_of(command.to_string().as_bytes())
 }

@@ -21,15 +21,9 @@ impl Plan {
     /// Stores the schedule in a plan whose options are resolved, and derives the expectations.
     pub(super) fn set_schedule(&mut self, schedule: Schedule, source: &FaultSource) {
         self.schedule = schedule;
-        let topology = self.topology();
-        self.expectations.nodes = topology.members();
-        if !self.system().groups.is_empty() {
-            self.expectations.groups = topology.0;
-        }
-        self.expectations.recovery_limit_ms = self.recovery_limit_ms;
+        self.expect_cluster();
         self.expectations.complete = true;
         self.expectations.every_step = matches!(source, FaultSource::Named(_));
-        self.expectations.relies_on_clocks = self.relies_on_clocks();
         match source {
             FaultSource::Named(scenarios) => {
                 self.time_limit_ms = self.time_limit_ms.max(self.schedule.length_ms(0));
@@ -74,6 +68,17 @@ impl Plan {
             FaultSource::Supplied => self.expect_drawn_scripts(),
         }
         self.expect_service(!matches!(source, FaultSource::Named(_)));
+    }
+
+    /// Derives the expectations that depend on the options alone.
+    pub(super) fn expect_cluster(&mut self) {
+        let topology = self.topology();
+        self.expectations.nodes = topology.members();
+        if !self.system().groups.is_empty() {
+            self.expectations.groups = topology.0;
+        }
+        self.expectations.recovery_limit_ms = self.recovery_limit_ms;
+        self.expectations.relies_on_clocks = self.relies_on_clocks();
     }
 
     /// Whether the system is correct only while the clocks of its nodes run at similar rates.

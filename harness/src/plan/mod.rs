@@ -17,6 +17,7 @@
 //! Users may edit a plan, so one that is read from a file passes the same checks as the command line (`validate.rs`).
 
 mod calibration;
+mod changes;
 pub mod consent;
 mod context;
 mod crash_points;
@@ -39,6 +40,7 @@ use std::time::Duration;
 
 pub use calibration::Calibration;
 pub(crate) use calibration::Trial;
+pub(crate) use changes::Kept;
 use checkers::history::NodeId;
 use checkers::model::Object;
 use checkers::text::count;

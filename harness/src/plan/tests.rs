@@ -6,7 +6,7 @@ use rand::{RngExt, SeedableRng};
 use systems::program::Program;
 
 use super::consent::Admitted;
-use super::{Calibration, FaultSource, Plan, Planner, Trial};
+use super::{Calibration, FaultSource, Kept, Plan, Planner, Trial};
 use crate::error::Result;
 use crate::search::{self, Search};
 use crate::spec::{RunKind, RunSpec, Searching, scenario};
@@ -259,4 +259,41 @@ fn a_scenario_needs_all_its_changes_of_version_and_shows_both_programs() {
     let plan = plan_of_etcd("--scenario rolling-downgrade", ["3.5.16", "3.5.30"]).expect("one minor version");
     assert_eq!(plan.expectations.faults[0].times, 6);
     assert!(plan.commands().concat().contains("after a change of version"));
+}
+
+#[test]
+fn a_plan_with_other_settings_keeps_its_faults_and_expects_what_a_test_with_them_would() {
+    let kept = Kept { assertions: Vec::new(), outages: false };
+    let common = "--faults kill --time-limit 20 --concurrency 25 --rate 100 --operation-timeout 2s";
+    let recorded = plan(&format!("{common} --bug stale-read"), 1).expect("options");
+    for options in [
+        "--pre-vote off",
+        "--check-quorum off",
+        "--reads lease",
+        "--election-timeout 700ms",
+        "--param pipeline_max=4",
+        "--nodes 3",
+        "--workload set",
+        "--recovery-limit 9s",
+    ] {
+        let changes = RunSpec::from_words(&format!("{options} --bug none")).expect(options);
+        assert_eq!(recorded.differing(&changes), changes);
+        let changed = recorded.with_changes(&changes, &kept).expect(options);
+        let drawn = plan(&format!("{common} {options}"), 1).expect(options);
+        assert_eq!(changed.schedule, recorded.schedule, "{options}");
+        assert_eq!(
+            (changed.settings, changed.expectations),
+            (drawn.settings, drawn.expectations),
+            "{options}"
+        );
+    }
+    assert_eq!(
+        recorded.differing(&RunSpec::from_words("--pre-vote on").expect("options")),
+        RunSpec::default()
+    );
+
+    let off = RunSpec::from_words("--pre-vote off").expect("options");
+    let outage =
+        recorded.with_changes(&off, &Kept { outages: true, ..kept }).expect("raft-kv has the switch");
+    assert!(outage.expectations.exceptions.is_empty(), "the outage that is sought must not be excused");
 }

@@ -17,6 +17,7 @@ use crate::error::{Error, Result};
 use crate::os::record;
 use crate::report::page::frame::{page, table_head};
 use crate::results::findings::{SavedFindings, read_findings};
+use crate::results::locate::SUMMARY;
 use crate::results::run_dir::{RunDir, date_of};
 
 /// The deepest runs are `replaced/SUITE/SERIES/repetitions/shrink/SYSTEM/RUN`.
@@ -71,7 +72,7 @@ pub(crate) fn entries(results: &Path) -> Result<Vec<IndexedRun>> {
 fn directories(parent: &Path, depth: u32) -> Result<Vec<PathBuf>> {
     let mut all = Vec::new();
     let children = fs::read_dir(parent).map_err(|error| Error::io("read", parent, &error))?.flatten();
-    // The link `latest` refers to a run that is listed anyway.
+    // The link `latest` refers to a run or a series that is listed anyway.
     for path in
         children.filter(|child| child.file_type().is_ok_and(|kind| kind.is_dir())).map(|child| child.path())
     {
@@ -123,7 +124,7 @@ pub(crate) fn write(results: &Path) -> Result<PathBuf> {
 fn to_html(results: &Path) -> Result<String> {
     let entries = &entries(results)?;
     let mut series = directories(results, 2).unwrap_or_default();
-    series.retain(|path| path.join("summary.json").exists());
+    series.retain(|path| path.join(SUMMARY).exists());
     series.sort();
     let series = series.iter().filter_map(|path| path.strip_prefix(results).ok()).collect::<Vec<_>>();
     let count = |verdict| entries.iter().filter(|entry| entry.verdict == Some(verdict)).count();

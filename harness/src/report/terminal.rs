@@ -118,10 +118,7 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
         }
         Verdict::Valid => {
             held(text, &judgement.findings);
-            // The bug may have shown in the logs that this history lacks.
-            if let Some(bug) =
-                next.bug.as_deref().and_then(raft_kv::bugs::find).filter(|_| !judgement.lacks_logs)
-            {
+            if let Some(bug) = next.bug.as_deref().and_then(raft_kv::bugs::find) {
                 let shown_by = format!(
                     "this command searches for it: {} test --bug {} {} --runs 5",
                     next.program, bug.name, bug.exposed_by
@@ -145,6 +142,7 @@ fn commands(text: &mut String, judgement: &Judgement, next: &NextSteps) {
         line(text, "report", report);
     }
     let commands: &[&str] = match judgement.verdict {
+        Verdict::Unknown if judgement.failures.is_empty() && judgement.lacks_logs => &["replay"],
         Verdict::Unknown if judgement.failures.is_empty() => &["check"],
         Verdict::Invalid | Verdict::Unknown => &["explain", "replay", "shrink"],
         Verdict::Valid => &[],

@@ -4,7 +4,9 @@
 //! in which case a replay would silently test the wrong build. So each file is first looked up in the current checkout, by the
 //! end of its path. The faults of scenarios are part of the plan, so their files are not needed.
 //!
-//! A record may come from anyone, so none of its programs starts before the plan is admitted (`plan/consent.rs`).
+//! A record may come from anyone, so none of its programs starts before the plan is admitted
+//! (`plan/consent.rs`). Nor is a file read only because the record names it: an error would quote it, perhaps
+//! in the public log of a CI job.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,11 +16,11 @@ use std::sync::LazyLock;
 use serde::Serialize;
 use serde_json::json;
 use systems::program::{Program, sha256, sha256_of};
-use systems::{DescriptionFile, System, fetch, shell};
+use systems::{System, fetch, shell};
 
 use crate::error::{Error, Result};
-use crate::failures::Occurrence;
-use crate::plan::consent::Admitted;
+use crate::failures::{Occurrence, is_toml};
+use crate::plan::consent::{self, Admitted};
 use crate::plan::{Plan, Planner};
 use crate::results::symptom::system_of;
 use crate::spec::RunSpec;
@@ -38,6 +40,23 @@ pub(crate) struct Replacements {
     /// Program file of the other version, for a run that changes versions
     #[arg(long, value_name = "PATH")]
     pub other_version: Option<String>,
+}
+
+impl Replacements {
+    /// Takes the options that name programs out of a specification.
+    pub(crate) fn take(spec: &mut RunSpec) -> Self {
+        Self {
+            system: spec.cluster.system.take(),
+            binary: spec.cluster.binary.take(),
+            other_version: spec.other_version.take(),
+        }
+    }
+
+    /// Whether the user has named all that the nodes of this system run. A program is not enough for an
+    /// unknown description, which can have further commands.
+    fn cover(&self, system: &System) -> bool {
+        self.system.is_some() || (self.binary.is_some() && consent::is_known(system))
+    }
 }
 
 /// What a recorded plan runs on this machine.
@@ -72,7 +91,7 @@ pub(crate) fn localize(
 ) -> Result<(Admitted<Plan>, LocalSystem)> {
     let (system, version) = match &named.system {
         Some(text) => systems::find_version(text)?,
-        None => (find_system(recorded, record)?, None),
+        None => (find_system(recorded, record, allows_programs)?, None),
     };
 
     // Until the plan is admitted, only paths are looked up, because asking a program for its version starts it.
@@ -97,11 +116,9 @@ pub(crate) fn localize(
     plan.other_program = other_program(&plan, record, named)?;
 
     // Naming the programs on the command line is consent to start them, unless the record adds one.
-    let is_bundled = system.recorded().is_none_or(DescriptionFile::is_bundled);
-    let is_named = named.system.is_some() || (named.binary.is_some() && is_bundled);
     let record_adds_one =
         from_record.is_some() || (plan.other_program.is_some() && named.other_version.is_none());
-    let admitted = Admitted::plan(plan, allows_programs || (is_named && !record_adds_one))?;
+    let admitted = Admitted::plan(plan, allows_programs || (named.cover(system) && !record_adds_one))?;
 
     // The programs may start now, so fill in their versions and digests.
     let mut plan = Plan::clone(&admitted);
@@ -154,7 +171,10 @@ fn other_program(plan: &Plan, record: &Path, named: &Replacements) -> Result<Opt
 
 /// Admits the plan of the run directory `record` with the description of this checkout, in order to run its `workload.check`.
 pub(crate) fn admit_checker(recorded: &Plan, record: &Path, allows_programs: bool) -> Result<Admitted<Plan>> {
-    Admitted::plan(with_system(recorded, find_system(recorded, record)?), allows_programs)
+    Admitted::commands(
+        with_system(recorded, find_system(recorded, record, allows_programs)?),
+        allows_programs,
+    )
 }
 
 /// Returns the plan with another description, and with the evidence and the quirks that this one declares.
@@ -200,10 +220,25 @@ pub(crate) fn programs_for(
         spec.other_version.clone_from(&named.other_version);
         spec.faults = Some("none".to_owned());
     });
-    let spec = given.over(&occurrence.reproduction.programs);
-    spec.cluster.system().map_err(|error| error.help(HELP))?;
+    let mut spec = given.over(&occurrence.reproduction.programs);
+    if let (None, Some(text)) = (&named.system, &mut spec.cluster.system) {
+        let name = match text.rsplit_once('@') {
+            Some((name, _)) if !is_toml(Path::new(text)) => name.to_owned(),
+            _ => text.clone(),
+        };
+        if is_toml(Path::new(&name)) {
+            consent::require_reading(Path::new(&name), allows_programs, &[])?;
+        }
+        // The user's program replaces the recorded version.
+        if named.binary.is_some() {
+            *text = name;
+        }
+    }
+    let (system, _) = spec.cluster.system().map_err(|error| error.help(HELP))?;
     // Naming the programs is consent to start them, unless the file adds one.
-    let is_allowed = allows_programs || spec == given;
+    let mut added = spec.clone();
+    added.cluster.system.clone_from(&named.system);
+    let is_allowed = allows_programs || (named.cover(system) && added == given);
     let programs = Planner::faultless(&Admitted::spec(spec, is_allowed)?)?.base;
     if programs.described.is_none() && named.system.is_none() && system_of(&programs) != occurrence.system {
         return Err(Error::usage(format!("the file does not say where {} is described", occurrence.system))
@@ -233,14 +268,15 @@ pub(super) fn was_given(plan: &Plan, program: &Program) -> bool {
 
 /// Finds the description of a recorded plan: at the relative path that the user typed, at one of the [`places`] of its recorded
 /// path, or else as the copy in the plan.
-fn find_system(recorded: &Plan, record: &Path) -> Result<&'static System> {
+fn find_system(recorded: &Plan, record: &Path, allows_programs: bool) -> Result<&'static System> {
     let Some(file) = recorded.described.as_ref().filter(|file| file.path.is_absolute()) else {
         return systems::find(&recorded.system);
     };
     let typed = recorded.spec.as_ref().and_then(|spec| spec.cluster.system.as_ref()).map(PathBuf::from);
     let typed = typed.filter(|path| path.is_relative() && path.is_file());
     for path in typed.into_iter().chain(places(&file.path, record)) {
-        // Fail if a description cannot be parsed. Skipping it could select that of another checkout.
+        consent::require_reading(&path, allows_programs, &recorded.commands())?;
+        // Fail if a description cannot be read or parsed. Skipping it could select that of another checkout.
         let (system, _) = systems::find_version(&path.to_string_lossy())?;
         if system.name == recorded.system {
             return Ok(system);

@@ -7,8 +7,9 @@
 //! Real processes are not deterministic, so the same plan fails only in some of its runs, and no number of passing runs proves
 //! a fix. This module counts runs, and leaves the conclusion to a person.
 //!
-//! `named` opens what the user passes to a command, and `local` adapts a recorded plan to the programs of this checkout. `saved`
-//! keeps failed runs as regression tests of the checkers.
+//! `named` opens what the user passes to a command, and `local` adapts a recorded plan to the programs of
+//! this checkout. `settings` gives it other options, and `saved` keeps failed runs as regression tests of the
+//! checkers.
 
 pub(crate) mod failure;
 pub(crate) mod local;
@@ -16,4 +17,5 @@ pub(crate) mod named;
 pub(crate) mod replay;
 pub mod saved;
 pub(crate) mod scenario;
+pub(crate) mod settings;
 pub(crate) mod shrink;

@@ -8,15 +8,15 @@
 
 use std::path::Path;
 
-use checkers::Budget;
 use history_import::CheckOptions;
 
 use super::failure::RunFailure;
 use crate::error::{Error, Result};
 use crate::failures::{Occurrence, Regression, SavedSymptom, SavedViolation, is_toml};
 use crate::os::record::{Versioned, read_text};
-use crate::results::findings::{example_of, read_findings};
-use crate::results::record::{Record, locate};
+use crate::results::findings::example_of;
+use crate::results::locate::FAILURE;
+use crate::results::record::Record;
 use crate::results::run_dir::RunDir;
 use crate::results::symptom::Symptom;
 
@@ -24,7 +24,7 @@ use crate::results::symptom::Symptom;
 const FORMAT: u32 = 1;
 
 /// The file of an occurrence, in an example and beside a shrunk scenario.
-pub(crate) const FILE: &str = "failure.toml";
+pub(crate) const FILE: &str = FAILURE;
 
 /// What a path contains.
 #[derive(Default)]
@@ -37,19 +37,15 @@ pub(crate) struct Named {
 }
 
 impl Named {
+    /// Opens a path that has been [located](crate::results::locate::locate).
     pub(crate) fn open(path: &Path) -> Result<Self> {
-        let path = locate(path);
         let file = if is_toml(path) { path.to_owned() } else { path.join(FILE) };
         let stored = (is_toml(path) || file.exists()).then(|| read(&file)).transpose()?;
         if stored.is_some() && RunDir::open(path).is_err() {
             return Ok(Self { stored, ..Self::default() });
         }
         let record = Record::open(path, &CheckOptions::default())?;
-        // A run has the findings of the checkers that judged it, which saw all its files.
-        let findings = match &record.run {
-            Some(run) => read_findings(run.path())?.findings,
-            None => record.judge(Budget::default()).findings,
-        };
+        let findings = record.findings_of_run()?;
         let meant = example_of(path);
         let counts = |symptom: &Symptom| meant.as_ref().is_none_or(|meant| meant == symptom);
         let mut failures = RunFailure::in_record(&record, &findings, &counts)?;

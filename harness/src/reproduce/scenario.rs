@@ -19,7 +19,7 @@ use crate::plan::{FaultSource, Plan, Planner};
 use crate::spec::{RunSpec, SYSTEM, scenario};
 
 /// The name of the file in an example, and in the directory of `shrink`.
-pub(crate) const FILE: &str = "scenario.toml";
+pub(crate) const FILE: &str = crate::results::locate::SCENARIO;
 
 /// Everything that a scenario file says about a run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -92,8 +92,9 @@ pub(super) fn check_belongs(plan: &Plan, history: &History) -> Result<()> {
         | Event::NotSteppable { .. }
         | Event::Stage { .. } => &[],
     });
-    let last =
-        operation_nodes.chain(affected_nodes.copied()).max().filter(|node| !plan.node_ids().contains(node));
+    let traced_nodes = history.appendix().into_iter().flat_map(|appendix| &appendix.traces).map(Trace::node);
+    let last = operation_nodes.chain(affected_nodes.copied()).chain(traced_nodes).max();
+    let last = last.filter(|node| !plan.node_ids().contains(node));
     let describe =
         |(system, workload, seed): (String, &String, u64)| format!("{system}, {workload}, seed {seed}");
     let difference = match last {

@@ -31,9 +31,7 @@ pub(super) fn read(source: &HistorySource, options: &CheckOptions) -> Result<Rec
     match read_first(&source.files)? {
         (HistoryContent::Own(history, plan), warnings) => {
             let evidence = match &plan {
-                Some(plan) => {
-                    Evidence::of_run(*history, Vec::new(), plan.expectations.clone().without_logs())
-                }
+                Some(plan) => Evidence::of_lone_history(*history, plan.expectations.clone()),
                 None => Evidence::from(*history),
             };
             Ok(Record { path, run: None, plan: plan.map(|plan| *plan), evidence, warnings, imported: None })

@@ -1,10 +1,12 @@
 //! The files of a run, and their verdict. Nothing here starts a node or formats a report.
 
+pub mod appendix;
 pub(crate) mod earlier;
 pub mod evidence;
 pub mod findings;
 mod history_file;
 pub(crate) mod judgement;
+pub mod locate;
 pub(crate) mod record;
 pub(crate) mod recorded;
 pub mod run_dir;

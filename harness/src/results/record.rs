@@ -2,8 +2,8 @@
 //!
 //! | argument | plan | logs and traces |
 //! |---|---|---|
-//! | a run directory, or the history in it | `plan.json` | yes |
-//! | a history of the harness anywhere else | from its header, if that has one | no |
+//! | a run directory, or a path that [stands for one](super::locate) | `plan.json` | yes |
+//! | a history of the harness anywhere else | from its header, if that has one | only the elections, from its [appendix] |
 //! | a history of another tool | no | no |
 //!
 //! Each becomes a [`Record`]. A command asks the record for the part that it needs, and never looks at the kind of the argument.
@@ -11,15 +11,17 @@
 use std::path::{Path, PathBuf};
 
 use checkers::history::RunStage;
-use checkers::{Budget, CHECKERS, Evidence, Finding, NO_LOGS, NotChecked, Verdict, Warning};
+use checkers::{Budget, CHECKERS, Evidence, Finding, NO_LOGS, NotChecked, UnknownReason, Verdict, Warning};
 use history_import::CheckOptions;
 
 use super::earlier::EarlierJudgement;
 use super::evidence::read_evidence;
-use super::history_file;
+use super::findings::read_findings;
 use super::judgement::{Judgement, judge, judgement};
+use super::locate::{is_run, locate};
 use super::recorded::{HistorySource, STDIN};
-use super::run_dir::{RunDir, is_run};
+use super::run_dir::RunDir;
+use super::{appendix, history_file};
 use crate::error::{Error, Result};
 use crate::plan::Plan;
 
@@ -49,13 +51,6 @@ pub(super) struct Imported {
     pub reported: Option<String>,
 }
 
-/// Returns the directory of a run if the path names the history in it, and otherwise the path.
-pub(crate) fn locate(path: &Path) -> &Path {
-    let is_history = path.ends_with("history.jsonl") || path.ends_with("history.jsonl.gz");
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    if is_history && path.is_file() && is_run(parent) { parent } else { path }
-}
-
 impl Record {
     /// Opens a run or a history. `options` say how to judge the history of another tool.
     ///
@@ -63,7 +58,7 @@ impl Record {
     ///
     /// Fails if the path has no history, or if a file is damaged. The error reports the file, line and field.
     pub(crate) fn open(path: &Path, options: &CheckOptions) -> Result<Self> {
-        let path = locate(path);
+        let path = &locate(path)?;
         let may_be_history = !is_run(path) && (path.exists() || path == Path::new(STDIN));
         match may_be_history.then(|| HistorySource::find(path)).flatten() {
             Some(source) => Self::of_history(&source, options),
@@ -126,13 +121,45 @@ impl Record {
             let judgement = judgement(evidence, findings.clone(), budget, warnings);
             return Judgement { judged_as: Some(judged_as.clone()), reported: reported.clone(), ..judgement };
         }
-        if self.plan.is_none() {
-            return judgement(evidence, check_without_plan(evidence, budget), budget, warnings);
+        if let Some(run) = &self.run {
+            let mut judgement = EarlierJudgement::read(run)
+                .of_incomplete(evidence, budget, &warnings)
+                .unwrap_or_else(|| judge(CHECKERS, evidence, budget, warnings));
+            judgement.show_example(run, evidence);
+            return judgement;
         }
-        let earlier = self.run.as_ref().map(EarlierJudgement::read).unwrap_or_default();
-        earlier
-            .of_incomplete(evidence, budget, &warnings)
-            .unwrap_or_else(|| judge(CHECKERS, evidence, budget, warnings))
+        let mut findings = match self.plan {
+            Some(_) => checkers::check(CHECKERS, evidence, budget),
+            None => check_without_plan(evidence, budget),
+        };
+        findings.extend(appendix::doubt(&evidence.history, &findings));
+        if self.lacks_appendix() && evidence.history.stage_start(RunStage::End).is_some() {
+            let text =
+                "the history lacks its last lines, which have the elections and the verdict of its run";
+            findings.push(Finding::unknown(UnknownReason::Incomplete, text).by("record"));
+        }
+        judgement(evidence, findings, budget, warnings)
+    }
+
+    /// Whether this is a lone history of a run that had not been judged when the file was copied.
+    pub(crate) fn lacks_appendix(&self) -> bool {
+        self.run.is_none() && self.plan.is_some() && self.evidence.history.appendix().is_none()
+    }
+
+    /// Returns what was found in the run, by the checkers that saw all its files. A run that was killed is
+    /// judged now.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `findings.json` is damaged, or if the record has no plan.
+    pub(crate) fn findings_of_run(&self) -> Result<Vec<Finding>> {
+        self.plan_to_run()?;
+        let check = || checkers::check(CHECKERS, &self.evidence, Budget::default());
+        Ok(match &self.run {
+            Some(run) if run.findings().exists() => read_findings(run.path())?.findings,
+            Some(_) => check(),
+            None => appendix::findings_of_run(&self.evidence.history, check()),
+        })
     }
 }
 

@@ -6,7 +6,7 @@ use std::io::{self, Cursor, Read};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
-use super::run_dir::is_run;
+use super::locate::is_run;
 use crate::error::{Error, Result};
 
 /// The path that stands for standard input.

@@ -4,7 +4,7 @@
 //! results/latest -> raft-kv-register/20261124T101500-1
 //! results/raft-kv-register/20261124T101500-1/
 //!     plan.json        the plan, saved before any process starts
-//!     history.jsonl    operations and faults, written during the run
+//!     history.jsonl    operations and faults, written during the run; then elections and the verdict
 //!     steps.jsonl      the steps of a stepped run
 //!     findings.json    findings of the checkers
 //!     report.html      the report for people (if the run is not valid, or on request)
@@ -17,13 +17,13 @@
 
 use std::fs;
 use std::io::ErrorKind;
-use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use checkers::history::NodeId;
 use serde_json::json;
 
+use super::locate::FAILURE;
 use crate::error::{Error, Result};
 use crate::os::logs::times_path;
 use crate::os::record;
@@ -50,12 +50,6 @@ pub(crate) fn stored(path: PathBuf) -> PathBuf {
     if !path.exists() && compressed.exists() { compressed } else { path }
 }
 
-/// Whether a directory belongs to a run. One that has lost its plan is damaged, and must not pass for a lone history, whose
-/// verdict would ignore the traces beside it.
-pub(super) fn is_run(directory: &Path) -> bool {
-    directory.join("plan.json").exists() || directory.join("nodes/n1").exists()
-}
-
 impl RunDir {
     /// Creates a new directory for a run of this plan and saves the plan in it.
     pub fn create(results: &Path, plan: &Plan, purpose: Purpose) -> Result<Self> {
@@ -76,29 +70,6 @@ impl RunDir {
         Ok(run)
     }
 
-    /// Creates or replaces the symbolic link `latest` in `results`, so that it refers to this run. `results` must be
-    /// the directory that was passed to [`create`](Self::create).
-    ///
-    /// # Errors
-    ///
-    /// Fails if the link cannot be created, or if `latest` is not a link. The caller may ignore this error, because the
-    /// run does not need the link.
-    pub fn make_latest(&self, results: &Path) -> Result<()> {
-        let latest = results.join("latest");
-        let real = results.canonicalize().unwrap_or_default();
-        let run = self.path.strip_prefix(results).or(self.path.strip_prefix(real));
-        let run = run.expect("the run directory is in `results`");
-        // Replace the link atomically, so that it always exists for readers. The temporary name contains the name of
-        // the run. A pid would not be unique, because each run has its own pid namespace.
-        let temporary = results.join(format!(".latest-{}", run.to_string_lossy().replace('/', "-")));
-        let linked = symlink(run, &temporary).and_then(|()| fs::rename(&temporary, &latest));
-        if linked.is_err() {
-            // Ignore the error of the removal, because the temporary link may not exist.
-            let _ = fs::remove_file(&temporary);
-        }
-        linked.map_err(|error| Error::io("link", &latest, &error))
-    }
-
     /// Opens the directory of an earlier run.
     pub fn open(path: &Path) -> Result<Self> {
         // Resolve links: messages must show the run itself, because `results/latest` may refer to another run later.
@@ -108,8 +79,12 @@ impl RunDir {
         })?;
         let run = Self { path };
         if !run.history().is_file() {
-            return Err(Error::usage(format!("{} has no history.jsonl", run.path.display()))
-                .help("name a run directory, such as results/latest"));
+            let help = if run.path.join(FAILURE).exists() {
+                "it has only the scenario of a failure; `harness replay` runs that, and names the new run"
+            } else {
+                "name a run, a series or a history"
+            };
+            return Err(Error::usage(format!("{} has no history.jsonl", run.path.display())).help(help));
         }
         Ok(run)
     }

@@ -163,11 +163,12 @@ impl Recorder {
         self.writer.lock().file.iter().for_each(reserve_space);
     }
 
-    /// Frees the reserved space, and syncs the file. Fails if an event could not be written, or if the file cannot be synced.
+    /// Frees the reserved space, and syncs and closes the file, so that no event can follow its appendix.
+    /// Fails if an event could not be written, or if the file cannot be synced.
     pub(crate) fn finish(&self) -> Result<()> {
         let failed = |error: &io::Error| Error::io("write the history", &self.path, error);
-        let writer = self.writer.lock();
-        let file = writer.file.as_ref().map_err(failed)?;
+        let closed = Err(io::Error::other("it is closed"));
+        let file = std::mem::replace(&mut self.writer.lock().file, closed).map_err(|error| failed(&error))?;
         let freed = file.metadata().and_then(|metadata| file.set_len(metadata.len()));
         freed.and_then(|()| file.sync_all()).map_err(|error| failed(&error))
     }

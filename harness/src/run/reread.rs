@@ -1,10 +1,12 @@
-//! Applies the patterns of a corrected description to the logs of a recorded run. The result is a copy of the run with new traces.
+//! Applies the patterns of a corrected description to the logs of a recorded run. The result is a copy of the
+//! run with new traces, and with a new appendix in its history.
 
 use std::path::Path;
 
-use checkers::history::NodeId;
+use checkers::history::{NodeId, write_line};
 use checkers::log_lines::printable;
 use checkers::trace::{LogSource, TraceEvent, TraceLine};
+use checkers::{Budget, CHECKERS};
 use systems::{LogLine, NodeSpec, Observe, System, Translator};
 
 use super::observer::{Incarnation, IncarnationLine, QUOTED_CHARS, READ_PERIOD};
@@ -12,6 +14,7 @@ use crate::error::{Error, Result};
 use crate::os::logs;
 use crate::os::record;
 use crate::plan::Plan;
+use crate::results::appendix;
 use crate::results::evidence::read_evidence;
 use crate::results::run_dir::{RunDir, fresh_directory};
 use crate::run::event;
@@ -147,5 +150,13 @@ fn write(run: &RunDir, plan: &Plan, traces: impl Iterator<Item = String>) -> Res
     for (node, trace) in plan.node_ids().into_iter().zip(traces) {
         crate::os::write(&copy.trace(node), &trace)?;
     }
+    // The first line of the history has the old patterns, and its appendix has what they have matched.
+    let (evidence, _) = read_evidence(&copy)?;
+    let mut text = evidence.history.header().to_line_with(plan) + "\n";
+    for event in evidence.history.to_events() {
+        text += &(write_line(&event) + "\n");
+    }
+    text += &appendix::text(&evidence, &checkers::check(CHECKERS, &evidence, Budget::default()));
+    crate::os::write(&place.join("history.jsonl"), &text)?;
     Ok(copy)
 }

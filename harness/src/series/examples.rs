@@ -10,12 +10,13 @@ use crate::failures::{Failure, SavedSymptom};
 use crate::os::record;
 use crate::reproduce::{named, saved, scenario};
 use crate::results::findings::{EXAMPLE_OF, read_findings};
+use crate::results::locate::EXAMPLES;
 use crate::results::run_dir::RunDir;
 use crate::results::symptom::symptoms;
 
 /// The directory of an example, relative to that of its series.
 pub(super) fn path(name: &str) -> PathBuf {
-    Path::new("examples").join(name)
+    Path::new(EXAMPLES).join(name)
 }
 
 /// Whether a directory has a judged run.

@@ -30,16 +30,17 @@ use crate::error::{Error, Result};
 use crate::failures::Occurrence;
 use crate::os::record::{self, Versioned};
 use crate::report::print_progress;
+use crate::results::locate;
 use crate::results::run_dir::{fresh_directory, start_of_day};
 use crate::search::Grid;
 
-pub(crate) const FILE: &str = "journal.jsonl";
+pub(super) const FILE: &str = locate::JOURNAL;
 
 /// The version of the format of journals and of `summary.json`.
 pub(super) const FORMAT: u32 = 3;
 
 /// The reports beside a journal whose series has ended. `report::write` produces their texts in this order.
-pub(super) const REPORTS: [&str; 4] = ["summary.md", "junit.xml", "index.html", "summary.json"];
+pub(super) const REPORTS: [&str; 4] = ["summary.md", "junit.xml", "index.html", locate::SUMMARY];
 
 /// Part `number` of `of` parts of a series, counted from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -71,7 +71,7 @@ use std::time::{Duration, Instant};
 use case::PreparedCase;
 use checkers::text::count;
 pub(crate) use compare::DECISIVE;
-pub(crate) use journal::{FILE as JOURNAL, Shard};
+pub(crate) use journal::Shard;
 use journal::{JournalLine, SeriesEnd, SeriesHeader, SeriesJournal};
 use missing_faults::MissingFaults;
 use nemesis::faults::FAULTS;
@@ -88,6 +88,7 @@ use crate::error::{Error, Result};
 use crate::failures::{self, Occurrence, Saved, State};
 use crate::report::{print_labelled, print_progress};
 use crate::reproduce::saved;
+use crate::results::locate::make_latest;
 use crate::run::calibrate::Calibrator;
 use crate::run::child::{RunResult, cancel_on_signals, is_interrupted};
 use crate::search::Queue;
@@ -141,6 +142,7 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
         };
         let budget = budget.map(|all| if restarts == 0 { all } else { all.saturating_sub(began.elapsed()) });
         let (journal, done) = SeriesJournal::open(&directory, header, budget)?;
+        crate::run::warn(make_latest(&options.results, &directory));
         if let Some(missing) = MissingFaults::of(machine()?) {
             print_labelled("left out", &missing.to_string());
             journal.append(&JournalLine::MissingFaults(missing))?;

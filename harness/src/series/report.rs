@@ -11,6 +11,7 @@ use super::journal::{REPORTS, Shard};
 use super::summary::SeriesSummary;
 use crate::error::{Error, Result};
 use crate::failures::State;
+use crate::results::locate::make_latest;
 use crate::series::NightlyOptions;
 
 /// The result of a series.
@@ -51,6 +52,9 @@ pub(crate) fn write(
         [report.to_markdown(), report.to_junit(), report.to_page(), super::encode::json(&summary) + "\n"];
     for (name, text) in REPORTS.into_iter().zip(&texts) {
         crate::os::write(&directory.join(name), text)?;
+    }
+    if own.is_none() {
+        crate::run::warn(make_latest(results, directory));
     }
     let [markdown, _, _, json] = texts;
     if let Some(path) = std::env::var_os("GITHUB_STEP_SUMMARY").map(PathBuf::from) {

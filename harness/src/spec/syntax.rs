@@ -106,7 +106,7 @@ impl RunSpec {
     }
 
     /// The names of all fields, in the order of the options.
-    fn names() -> &'static [String] {
+    pub(crate) fn names() -> &'static [String] {
         static NAMES: OnceLock<Vec<String>> = OnceLock::new();
         let command = || <Self as clap::Args>::augment_args(clap::Command::new("run"));
         NAMES.get_or_init(|| command().get_arguments().filter_map(Arg::get_long).map(str::to_owned).collect())

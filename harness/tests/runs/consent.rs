@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
 use crate::support::{Checkout, assert_contains};
 
@@ -87,4 +87,86 @@ fn programs_of_foreign_plans_need_consent() {
 
     checkout.edit("plan.json", "--steal", "--steal-more");
     assert_contains(&checkout.run(254, test), &["--steal-more"]);
+}
+
+/// Writes the history `sent.jsonl`, which has no events, after this change of its plan.
+fn forge(checkout: &Checkout, change: impl FnOnce(&mut Json)) {
+    let mut header = checkout.read_json_lines("results/latest/history.jsonl").remove(0);
+    let plan = &mut header["plan"];
+    plan["system"] = json!("mine");
+    plan["program"] = json!({ "version": "1", "path": "/bin/sh", "sha256": "" });
+    plan["settings"]["parameters"] = json!({});
+    (plan["settings"]["pre_vote"], plan["settings"]["check_quorum"]) = (json!(null), json!(null));
+    change(plan);
+    let plan = plan.clone();
+    header["workload"] = plan["workload"].clone();
+    header["system"] = json!(format!("{}@{}", plan["system"], plan["program"]["version"]).replace('"', ""));
+    checkout.write("sent.jsonl", &format!("{header}\n"));
+}
+
+#[apply(case)]
+fn a_record_makes_the_harness_read_no_file_and_download_nothing() {
+    let checkout = Checkout::new().own_cache();
+    checkout.simulate(0, "--faults none --time-limit 2 --rate 10");
+    checkout.write("private.toml", "password = 'DUMMY'");
+    let require_consent = |command: &str| {
+        let text = checkout.run(254, command);
+        assert!(text.contains("--allow-programs") && !text.contains("DUMMY"), "{command}: {text}");
+    };
+    forge(&checkout, |plan| {
+        plan["workload"] = json!("custom");
+        plan["described"] = json!({ "path": checkout.path("private.toml"), "description": {
+            "name": "mine", "about": "", "node": { "command": ["sh"] }, "client": { "lines": { "command": ["sh"] } },
+            "workload": { "generate": ["sh"], "check": ["sh"] } } });
+    });
+    require_consent("check sent.jsonl");
+    require_consent("replay sent.jsonl");
+
+    for workload in ["custom", "register"] {
+        forge(&checkout, |plan| {
+            (plan["system"], plan["workload"]) = (json!("etcd"), json!(workload));
+            plan["program"] = json!({ "version": "3.99.0", "path": "/etcd", "sha256": "", "package": "x" });
+            plan["settings"]["parameters"] =
+                json!({ "backend_batch": "1", "backend_interval_ms": "100", "compaction_batch": "2" });
+        });
+        checkout.run(2, "check sent.jsonl");
+        require_consent("replay sent.jsonl");
+    }
+
+    for system in ["./private.toml", "etcd@3.99.0"] {
+        let header = "system = 'etcd'\nviolations = ['lost-write']\nclosed = 2027-01-01\nreason = 'x'";
+        checkout.write(
+            "forged.toml",
+            &format!("[regression]\n{header}\nprograms.system = '{system}'\n[a]\nsteps = 'kill n1'"),
+        );
+        require_consent("replay forged.toml");
+    }
+}
+
+#[apply(case)]
+fn naming_a_binary_is_consent_for_it_but_not_for_an_unknown_description() {
+    let checkout = Checkout::new().own_cache().env("HARNESS_TUN", "/nonexistent/tun");
+    checkout.simulate(0, "--faults none --time-limit 2 --rate 10");
+    write_marker(&checkout, "");
+    checkout.write_script("fixed", "");
+    let description: Json = toml::from_str(FOREIGN).expect("a description");
+    forge(&checkout, |plan| {
+        plan["system"] = json!("foreign");
+        plan["described"] = json!({ "path": checkout.path("foreign.toml"), "description": description });
+    });
+    let header = "system = 'foreign'\nviolations = ['lost-write']\nclosed = 2027-01-01\nreason = 'x'";
+    checkout.write(
+        "sent.toml",
+        &format!("[regression]\n{header}\nprograms.system = './foreign.toml'\n[a]\nsteps = 'wait 1s'"),
+    );
+    let replays =
+        ["replay sent.jsonl --binary ./fixed --runs 1", "replay sent.toml --binary ./fixed --runs 1"];
+    for command in replays {
+        assert_contains(&checkout.run(254, command), &["--allow-programs"]);
+    }
+    // A command that has the consent fails later, for lack of a network.
+    checkout.run(255, "test --system ./foreign.toml --faults none");
+    for command in replays {
+        assert_contains(&checkout.output(command), &["/nonexistent/tun"]);
+    }
 }

@@ -66,6 +66,11 @@ fn a_refusal_names_one_remedy_which_for_root_is_not_sudo() {
     assert_eq!(text.matches("docker run --privileged").count(), 1, "{text}");
     assert_eq!(text.contains("sudo"), !nix::unistd::geteuid().is_root(), "{text}");
     assert_contains(&checkout.run(255, "test --mode stepped --faults kill"), &["--mode real-time"]);
+    checkout.copy_record("half-a-quorum", "run");
+    let mut plan = checkout.read_json("run/plan.json");
+    plan["stepped"] = true.into();
+    checkout.write("run/plan.json", &plan.to_string());
+    assert_contains(&checkout.run(255, "replay run"), &["replay with `--mode real-time`"]);
     refuse(&[libc::SYS_pidfd_open]);
     assert_contains(&checkout.run(255, "test"), &["failed to call pidfd_open"]);
 }

@@ -3,8 +3,12 @@
 use std::fs;
 use std::io::Write;
 
+use checkers::Verdict;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use harness::results::findings::read_findings;
+use self_test::Simulator;
+use serde_json::json;
 use test_runner::{Needs, require};
 
 use crate::support::{Checkout, assert_contains};
@@ -27,11 +31,11 @@ fn a_lone_history_is_checked_explained_and_replayed_with_consent() {
     drop(theirs);
     assert_contains(
         &ours.run(1, "check bug.gz"),
-        &["lost write", "the rules of Raft are not checked", "replay bug.gz"],
+        &["lost write", "none came with this history", "replay bug.gz"],
     );
     assert_contains(
         &ours.run(1, "explain bug.gz"),
-        &["lost write", "kill of n1", "the rules of Raft are not checked"],
+        &["lost write", "kill of n1", "none came with this history"],
     );
     assert_contains(&ours.run(0, "report bug.gz"), &["bug.gz.html"]);
     assert_contains(&ours.read("bug.gz.html"), &["lost write", "harness shrink bug.gz"]);
@@ -43,30 +47,80 @@ fn a_lone_history_is_checked_explained_and_replayed_with_consent() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
-fn a_failure_that_only_the_logs_showed_is_taken_from_a_new_run() {
+fn two_leaders_in_one_term_are_proven_by_the_history_alone() {
+    let checkout = Checkout::new();
+    checkout.write_steps(
+        3,
+        "wait 1; partition clients<->all; wait 0.5; partition n1<->n2, n1<->n3, n2<->n3; wait 4; kill all",
+    );
+    checkout.simulate(1, "--bug half-quorum --rate 10 --scenario steps.toml");
+    let history = checkout.read("results/latest/history.jsonl");
+    let (events, verdict) = history.trim_end().rsplit_once('\n').expect("several lines");
+    assert_contains(verdict, &[r#""verdict":"invalid""#, "two-leaders-in-one-term"]);
+
+    // Neither the recorded verdict nor an empty line at the end matters.
+    let denied = format!(
+        "{events}\n{}\n",
+        json!({ "time": 0, "type": "verdict", "verdict": "valid", "symptoms": [] })
+    );
+    for text in [history.clone() + "\n", history.replace('\n', "\r\n") + " \r\n\r\n", denied] {
+        checkout.write("sent.jsonl", &text);
+        let symptoms = checkout.symptoms("sent.jsonl").concat();
+        let found =
+            symptoms.iter().find(|symptom| symptom["checker"] == "election-safety").expect("two leaders");
+        let line = text.lines().nth(found["event"]["line"].as_u64().expect("a line") as usize - 1);
+        assert_contains(line.expect("it exists"), &[r#""role":"leader""#]);
+    }
+
+    // A copy that was made before the run had been judged is never valid.
+    checkout.simulate(0, "--rate 10 --faults none --time-limit 2");
+    let history = checkout.read("results/latest/history.jsonl");
+    checkout.write("early.jsonl", history.trim_end().rsplit_once('\n').expect("several lines").0);
+    assert_contains(&checkout.run(2, "check early.jsonl"), &["lacks its last lines"]);
+}
+
+#[apply(case)]
+fn a_violation_that_only_the_logs_prove_is_unknown_and_a_replay_looks_for_it() {
     require(Needs::Steps);
     let checkout = Checkout::with_python();
     checkout.run(1, "test --system coloured.toml --scenario one-kill.toml --mode stepped --seed 1 --rate 20");
     sent(&checkout, &checkout);
-    assert_contains(&checkout.run(0, "check bug.gz"), &["the rules of Raft are not checked"]);
+    assert_contains(
+        &checkout.run(2, "check bug.gz"),
+        &["term lost at a restart", "cannot confirm", "replay bug.gz"],
+    );
     assert_contains(
         &checkout.run(1, "replay bug.gz --jobs 1"),
-        &["a replay has failed", "shrink results/replay/"],
+        &["term lost at a restart", "the failure has recurred", "explain results/replay/"],
     );
+}
+
+#[apply(case)]
+#[ignore = "many runs"]
+fn a_violation_that_only_the_logs_prove_is_shrunk_from_the_history() {
+    require(Needs::Steps);
+    let checkout = Checkout::with_python();
+    checkout.run(1, "test --system coloured.toml --scenario one-kill.toml --mode stepped --seed 1 --rate 20");
+    sent(&checkout, &checkout);
     assert_contains(&checkout.run(0, "shrink bug.gz --jobs 1"), &["term lost at a restart", "kill n1"]);
 }
 
 #[apply(case)]
-fn the_history_in_a_run_means_that_run_and_the_latest_run_is_the_default() {
+fn any_file_of_a_run_means_that_run_and_the_latest_run_is_the_default() {
     let checkout = Checkout::new();
     assert_contains(&checkout.run(254, "explain"), &["results/latest", "harness test"]);
     checkout.simulate(0, "--rate 10 --faults none --time-limit 2");
     for command in ["check", "explain"] {
         let of_run = checkout.run(0, &format!("{command} results/latest"));
         assert_eq!(checkout.run(0, command), of_run);
-        assert_eq!(checkout.run(0, &format!("{command} results/latest/history.jsonl")), of_run);
+        for file in ["", "latest/history.jsonl", "latest/plan.json", "latest/nodes/n2/trace.jsonl"] {
+            assert_eq!(checkout.run(0, &format!("{command} results/{file}")), of_run, "{file}");
+        }
+        assert!(of_run.starts_with("results/20"), "it names the run:\n{of_run}");
     }
+    checkout.remove("results/latest/findings.json");
+    checkout.run(0, "explain");
+    assert!(!checkout.path("results/latest/findings.json").exists(), "`explain` has written a file");
     assert_contains(&checkout.run(0, "report results/latest/history.jsonl"), &["report.html"]);
     assert_contains(&checkout.run(254, "shrink"), &["results/latest has no failure"]);
 }
@@ -74,19 +128,72 @@ fn the_history_in_a_run_means_that_run_and_the_latest_run_is_the_default() {
 #[apply(case)]
 fn missing_logs_cause_neither_an_alarm_nor_a_claim() {
     let checkout = Checkout::new();
-    checkout.simulate(0, "--system black-box --rate 10 --faults kill,partition --time-limit 20");
-    sent(&checkout, &checkout);
-    let text = checkout.run(0, "check bug.gz --verbose");
-    assert_contains(
-        &text,
-        &["one leader per term (the history came without the logs of its run)", "recovery ✓"],
-    );
-    assert!(!text.contains("election-safety ✓"), "{text}");
+    for options in [
+        "--system black-box --faults kill,partition --time-limit 20",
+        "--faults kill,partition,power-loss,remove-member --time-limit 20",
+        "--scenario isolated-follower-returns",
+    ] {
+        checkout.simulate(0, &format!("--rate 10 {options}"));
+        sent(&checkout, &checkout);
+        assert_contains(
+            &checkout.run(0, "check bug.gz --verbose"),
+            &[
+                "election-safety ✓",
+                "recovery ✓",
+                "terms never decrease (the history came without the logs of its run)",
+            ],
+        );
+    }
 
-    // Only the logs could show that a correct cluster has this outage too.
+    // Only the logs could show that a correct cluster has this outage too. But it is the failure that other
+    // commands look for.
     checkout.simulate(1, "--rate 10 --scenario outage-under-clock-step.toml --check-quorum off");
     sent(&checkout, &checkout);
-    assert_contains(&checkout.run(2, "check bug.gz"), &["no update succeeded", "a log could excuse that"]);
+    assert_contains(
+        &checkout.run(2, "check bug.gz --verbose"),
+        &["its run reported", "no update succeeded", "a log could excuse that"],
+    );
+    checkout.run(0, "report bug.gz --save outage --close fixed");
+    assert_contains(&checkout.read("results/saved/outage.toml"), &["no-service-by-a-connected-majority"]);
+}
+
+#[apply(case)]
+#[ignore = "many runs"]
+fn a_lone_history_is_valid_if_and_only_if_its_run_is() {
+    let checkout = Checkout::new();
+    for options in [
+        "--faults all",
+        "--faults all --system black-box",
+        "--faults partition-bridge,partition-deaf,kill --pre-vote off --check-quorum off",
+        "--faults remove-member,transfer-leadership,kill --workload set",
+        "--faults partition-halves,kill --bug half-quorum",
+        "--faults kill,power-loss --bug forget-vote",
+    ] {
+        let simulator =
+            Simulator::from_words(&format!("--rate 10 --time-limit 25 {options}")).expect(options);
+        for seed in 1..=6 {
+            let simulation = simulator.draw(seed).expect(options);
+            let run = simulation.save_in(checkout.root()).expect(options);
+            fs::copy(run.history(), checkout.path("sent.jsonl")).expect("our own file");
+            let of_run = read_findings(run.path()).expect("it was judged");
+            let text = checkout.output("check sent.jsonl");
+            let has_two_leaders = of_run.failed_checkers().contains(&"election-safety".to_owned());
+            assert_eq!(
+                text.contains("  VALID"),
+                of_run.verdict == Verdict::Valid,
+                "{options}, {seed}:\n{text}"
+            );
+            assert!(
+                !text.contains("  INVALID") || of_run.verdict == Verdict::Invalid,
+                "{options}, {seed}:\n{text}"
+            );
+            assert_eq!(
+                text.contains("check: election-safety"),
+                has_two_leaders,
+                "{options}, {seed}:\n{text}"
+            );
+        }
+    }
 }
 
 #[apply(case)]
@@ -133,6 +240,16 @@ fn a_damaged_line_is_an_error_and_an_incomplete_last_one_makes_the_verdict_unkno
     for (lines, status, expected) in [
         ([HEADER, without_value, HEADER, ""], 254, &["line 2", "`value`"][..]),
         ([HEADER, invocation, completion, r#"{"time":3,"ty"#], 2, &["warning"]),
+        (
+            [HEADER, invocation, &completion.replace(":2,", ":18446744073709551000,"), ""],
+            254,
+            &["line 3", "too large"],
+        ),
+        (
+            [HEADER, r#"{"time":1,"type":"trace","node":"n1","event":"exit"}"#, invocation, ""],
+            254,
+            &["line 3", "follows"],
+        ),
     ] {
         checkout.write("sent/history.jsonl", &lines.join("\n"));
         assert_contains(&checkout.run(status, "check sent/history.jsonl"), expected);

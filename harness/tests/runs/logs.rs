@@ -86,6 +86,11 @@ fn corrected_patterns_apply_to_a_copy_of_the_run() {
     assert!(
         checkout.run(0, "check results/latest --system right.toml").contains("one leader per term (2 terms)")
     );
+    // The history of the copy has the new elections and the new verdict.
+    let copies = checkout.find("results", "history.jsonl");
+    let copy = copies.iter().find(|path| path.contains("-reread-2/")).expect("the second copy");
+    checkout.write("sent.jsonl", &checkout.read(copy));
+    assert!(checkout.run(0, "check sent.jsonl").contains("one leader per term (2 terms)"));
     checkout.run(1, "check results/latest --system old-term-line.toml");
     checkout.run(1, "check results/latest");
 

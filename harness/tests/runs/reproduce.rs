@@ -96,3 +96,62 @@ fn the_replay_of_a_stepped_outage_tries_real_time_too() {
     let text = checkout.run(1, "replay results/latest --allow-programs");
     assert!(text.contains("once more, in real time") && text.contains("control  in real time"), "{text}");
 }
+
+#[apply(case)]
+fn a_replay_with_another_setting_says_whether_the_failure_depends_on_it() {
+    require(Needs::Disks);
+    let checkout = with_journal("power-loss n1");
+    checkout.write("build", "");
+    checkout.run(1, &format!("{TEST} --seed 1"));
+    assert_contains(
+        &checkout.run(0, "replay --runs 1 --param sync=on"),
+        &[
+            "record   results/journal",
+            "did not recur in 1 replay with --param sync=on",
+            "so it depends on them",
+        ],
+    );
+    assert_contains(&checkout.run(1, "replay --runs 1 --rate 10"), &["has recurred with --rate 10"]);
+    assert_contains(&checkout.run(254, "replay --pre-vote off"), &["--pre-vote"]);
+
+    // After a fix, the setting proves nothing.
+    checkout.edit("journal.py", "if sync == \"on\":", "if True:");
+    assert_contains(
+        &checkout.run(125, "replay --runs 1 --param sync=on"),
+        &["nor with the recorded settings"],
+    );
+}
+
+#[apply(case)]
+fn a_replay_needs_a_compare_and_set_only_for_a_lost_update() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    for (kind, status) in [("stale-read", 0), ("lost-update", 125)] {
+        let header =
+            format!("system = 'raft-kv'\nviolations = ['{kind}']\nclosed = 2027-01-01\nreason = 'x'");
+        let scenario = "nodes = [1]\nprefers = 'mode=stepped,rate=4,concurrency=2'\nsteps = 'wait 1s'";
+        checkout.write("short.toml", &format!("[regression]\n{header}\n[short]\n{scenario}"));
+        checkout.run(status, "replay short.toml --runs 1");
+        assert_contains(&checkout.read("results/replay/latest/findings.json"), &["no cas succeeded"]);
+    }
+}
+
+#[apply(case)]
+fn a_series_stands_for_its_first_failure_and_is_the_default() {
+    let checkout = with_journal("kill n1");
+    checkout.write("build", "");
+    checkout.run(0, &format!("{TEST} --seed 1 --runs 1"));
+    assert_contains(&checkout.run(254, "explain"), &["the series ", "has no failure"]);
+
+    checkout.write("build", "loss-at-restart");
+    checkout.run(1, "nightly --night 2027-01-01 --runs 1 --shrink-budget 0 --jobs 1 --allow-programs");
+    let night = "results/nightly/2027-01-01-1of1";
+    let explained = checkout.run(1, "explain");
+    assert!(explained.starts_with(&format!("{night}/examples/lost-write-")), "{explained}");
+    assert_eq!(checkout.run(1, &format!("explain {night}/summary.md")), explained);
+    assert_contains(
+        &checkout.run(1, &format!("replay {night} --runs 1")),
+        &["/examples/lost-write-", "has recurred"],
+    );
+    assert_eq!(checkout.run(1, "explain"), explained, "a replay is no test");
+}

@@ -80,6 +80,14 @@ pub(crate) fn lines<'a>(text: &'a str, file: &'a str) -> Lines<'a> {
     Lines { file, texts, ends_with_newline: text.ends_with('\n'), cut_short: None }
 }
 
+/// Removes the empty lines at the end of a text, which editors, mail programs and `echo` add.
+pub(crate) fn without_empty_end(text: &str) -> &str {
+    match text.trim_end().len() {
+        0 => "",
+        end => text[end..].find('\n').map_or(text, |newline| &text[..=end + newline]),
+    }
+}
+
 impl<'a> Iterator for Lines<'a> {
     type Item = Result<Line<'a>, Malformed>;
 

@@ -1,6 +1,7 @@
 //! The history of a run: the operations of logical clients with their results, and the faults that were injected during
 //! the run.
 
+mod appendix;
 mod edn;
 mod effect;
 pub mod event_ref;
@@ -22,6 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::text::ParseError;
 
+pub use appendix::{Appendix, RecordedSymptom};
 pub use edn::Edn;
 pub use effect::FaultEffect;
 pub use event_ref::EventRef;

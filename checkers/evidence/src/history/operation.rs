@@ -5,8 +5,8 @@
 //! of recording.
 
 use super::{
-    Completion, Edn, Event, FailureReason, Header, MicroOp, NodeId, Object, Op, ProcessId, Reply, RunStage,
-    Time, Value, Values,
+    Appendix, Completion, Edn, Event, FailureReason, Header, MicroOp, NodeId, Object, Op, ProcessId, Reply,
+    RunStage, Time, Value, Values,
 };
 use crate::history::EventRef;
 use crate::history::json::Malformed;
@@ -33,6 +33,7 @@ pub struct History {
     values: Values,
     /// The value of every register or counter, or the elements of every set, at the beginning.
     initial: Vec<Value>,
+    pub(super) appendix: Option<Appendix>,
 }
 
 /// The events of a history. Each event is consistent with the events before it.
@@ -200,6 +201,11 @@ impl History {
     /// Returns the header, which contains the system, the workload and the seed of the run.
     pub fn header(&self) -> &Header {
         &self.header
+    }
+
+    /// Returns what the harness has added after it judged the run; `None` if that is missing or incomplete.
+    pub fn appendix(&self) -> Option<&Appendix> {
+        self.appendix.as_ref()
     }
 
     /// Returns all operations, in the order of their invocations.
@@ -370,7 +376,7 @@ impl HistoryBuilder {
         let HistoryBuilder { name, events, lines, .. } = self;
         let object = Object::of(&header.workload, &events.operations);
         let lines = Some(lines).filter(|lines| !lines.is_empty());
-        History { name, header, events, lines, object, values, initial: Vec::new() }
+        History { name, header, events, lines, object, values, initial: Vec::new(), appendix: None }
     }
 
     /// Adds the next event of a file in the format of harness.

@@ -5,11 +5,15 @@ use std::thread;
 
 use serde::{Deserialize, Serialize};
 
+use super::appendix::{AppendixBuilder, AppendixLine};
 use super::{
     Completion, Event, FORMAT, FailureReason, History, HistoryBuilder, Op, OtherOp, ProcessId, Reply, Time,
     Values,
 };
 use crate::history::json::{self, Line, Malformed, Warning};
+
+/// The limit for times, more than a century. Sums of times then cannot overflow.
+const TIME_LIMIT: Time = 1 << 62;
 
 /// The first line of a history, which describes the run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,6 +138,9 @@ impl History {
 pub struct HistoryReader {
     header: Option<Header>,
     events: HistoryBuilder,
+    appendix: AppendixBuilder,
+    /// Whether the text so far ends with empty lines, which no other line may follow.
+    has_empty_end: bool,
     warnings: Vec<Warning>,
 }
 
@@ -144,12 +151,22 @@ const BLOCK: usize = 1 << 18;
 impl HistoryReader {
     /// Creates a reader. `name` is the name of the file relative to the run directory.
     pub fn new(name: &str) -> HistoryReader {
-        HistoryReader { header: None, events: HistoryBuilder::new(name, 0), warnings: Vec::new() }
+        HistoryReader {
+            header: None,
+            events: HistoryBuilder::new(name, 0),
+            appendix: AppendixBuilder::default(),
+            has_empty_end: false,
+            warnings: Vec::new(),
+        }
     }
 
     /// Reads the next part of the text. Only the last part may end in the middle of a line.
     pub fn read(&mut self, text: &str) -> Result<(), Malformed> {
-        let mut rest = text;
+        let mut rest = json::without_empty_end(text);
+        if self.has_empty_end && !rest.is_empty() {
+            return Err(self.at_next_line("the line is empty"));
+        }
+        self.has_empty_end |= rest.len() < text.len();
         if self.header.is_none() {
             let (first, events) = split_lines(rest, 1);
             let mut lines = json::lines(first, &self.events.name);
@@ -182,15 +199,42 @@ impl HistoryReader {
     }
 
     fn pair(&mut self, block: Block) -> Result<(), Malformed> {
-        // The line numbers in a block start at 1. Add the header and all events before the block to get the line number
-        // in the file.
-        let lines_before = self.events.count() + 1;
+        // The line numbers in a block start at 1. Add the lines before the block to get the line number in
+        // the file.
+        let lines_before = self.lines();
         let after = |error: Malformed| Malformed { line: error.line + lines_before, ..error };
-        let (events, warning) = block.map_err(after)?;
-        events.into_iter().try_for_each(|event| self.events.add(event))?;
+        let (entries, warning) = block.map_err(after)?;
+        for entry in entries {
+            match entry {
+                _ if self.appendix.is_complete => return Err(self.at_next_line("a line follows the verdict")),
+                Entry::Event(_) if self.appendix.lines > 0 => {
+                    return Err(self.at_next_line("an event follows the lines of the type `trace`"));
+                }
+                Entry::Event(event) => self.events.add(event)?,
+                Entry::Appendix(line) => {
+                    let origin_ns = self.header.as_ref().map_or(0, |header| header.origin_ns);
+                    let number = self.lines() + 1;
+                    self.appendix.add(line, &self.events.name, number, origin_ns);
+                }
+            }
+        }
         let warning = warning.map(|warning| Warning { line: warning.line + lines_before, ..warning });
         self.warnings.extend(warning);
         Ok(())
+    }
+
+    /// Returns the number of lines that have been read, including the header.
+    fn lines(&self) -> usize {
+        usize::from(self.header.is_some()) + self.events.count() + self.appendix.lines
+    }
+
+    fn at_next_line(&self, problem: &str) -> Malformed {
+        Malformed {
+            file: self.events.name.clone(),
+            line: self.lines() + 1,
+            field: None,
+            problem: problem.to_owned(),
+        }
     }
 
     /// Returns the history after the last part of the text was read.
@@ -199,7 +243,9 @@ impl HistoryReader {
             let problem = "the file has no header".to_owned();
             return Err(Malformed { file: self.events.name, line: 1, field: None, problem });
         };
-        Ok((self.events.finish(header, Values::default()), self.warnings))
+        let mut history = self.events.finish(header, Values::default());
+        history.appendix = self.appendix.finish();
+        Ok((history, self.warnings))
     }
 }
 
@@ -209,21 +255,37 @@ fn split_lines(text: &str, bytes_min: usize) -> (&str, &str) {
     text.split_at(newline.map_or(text.len(), |position| bytes_min + position))
 }
 
-type Block = Result<(Vec<Event>, Option<Warning>), Malformed>;
+/// A line after the header.
+enum Entry {
+    Event(Event),
+    Appendix(AppendixLine),
+}
+
+type Block = Result<(Vec<Entry>, Option<Warning>), Malformed>;
 
 fn read_block(text: &str, name: &str) -> Block {
     let mut lines = json::lines(text, name);
-    let events = lines.by_ref().map(|line| read_event(&line?)).collect::<Result<_, _>>()?;
-    Ok((events, lines.warning()))
+    let entries = lines.by_ref().map(|line| read_entry(&line?)).collect::<Result<_, _>>()?;
+    Ok((entries, lines.warning()))
 }
 
-fn read_event(line: &Line<'_>) -> Result<Event, Malformed> {
+fn read_entry(line: &Line<'_>) -> Result<Entry, Malformed> {
     let kind = line.text("type")?;
     let time = line.field("time")?;
+    if time >= TIME_LIMIT {
+        return Err(line.malformed("time", format!("{time} is too large")));
+    }
+    match AppendixLine::read(line, &kind, time)? {
+        Some(line) => Ok(Entry::Appendix(line)),
+        None => read_event(line, &kind, time).map(Entry::Event),
+    }
+}
+
+fn read_event(line: &Line<'_>, kind: &str, time: Time) -> Result<Event, Malformed> {
     let complete = |completion| -> Result<Event, Malformed> {
         Ok(Event::Complete { time, process: line.field("process")?, completion })
     };
-    match &*kind {
+    match kind {
         "invoke" => Ok(Event::Invoke {
             time,
             process: line.field("process")?,
@@ -251,12 +313,12 @@ fn read_event(line: &Line<'_>) -> Result<Event, Malformed> {
         "spin" => Ok(Event::Spin {
             time,
             node: line.field("node")?,
-            began: line.field("began")?,
+            began: read_began(line, time)?,
             cpu_ms: line.field("cpu_ms")?,
         }),
         "not-steppable" => Ok(Event::NotSteppable { time, text: line.field("text")? }),
         "overload" => {
-            Ok(Event::Overload { time, began: line.field("began")?, slowdown: line.field("slowdown")? })
+            Ok(Event::Overload { time, began: read_began(line, time)?, slowdown: line.field("slowdown")? })
         }
         "shortage" => Ok(Event::Shortage {
             time,
@@ -268,7 +330,7 @@ fn read_event(line: &Line<'_>) -> Result<Event, Malformed> {
         unknown => Err(line.malformed(
             "type",
             format!(
-                "`{unknown}` is not a type; expected invoke, ok, fail, info, fault, unexpected-exit, node-error, child-crash, spin, not-steppable, overload, shortage or stage"
+                "`{unknown}` is not a type; expected invoke, ok, fail, info, fault, unexpected-exit, node-error, child-crash, spin, not-steppable, overload, shortage, stage, trace or verdict"
             ),
         )),
     }
@@ -276,13 +338,18 @@ fn read_event(line: &Line<'_>) -> Result<Event, Malformed> {
 
 fn read_fault(line: &Line<'_>, time: Time) -> Result<Event, Malformed> {
     let (fault, action, nodes) = (line.field("fault")?, line.field("action")?, line.field("nodes")?);
-    let (receipt, began) = (line.field("receipt")?, line.field("began")?);
-    if began > time {
-        return Err(line.malformed("began", format!("{began} is after the event's own time, {time}")));
-    }
+    let (receipt, began) = (line.field("receipt")?, read_began(line, time)?);
     let injection = line.optional("injection")?;
     let effect = line.field("effect")?;
     Ok(Event::Fault { time, began, injection, fault, action, nodes, receipt, effect })
+}
+
+fn read_began(line: &Line<'_>, time: Time) -> Result<Time, Malformed> {
+    let began = line.field("began")?;
+    if began > time {
+        return Err(line.malformed("began", format!("{began} is after the event's own time, {time}")));
+    }
+    Ok(began)
 }
 
 fn read_op(line: &Line<'_>) -> Result<Op, Malformed> {

@@ -537,18 +537,26 @@ pub struct Trace {
     lines: Vec<TraceLine>,
     /// The source of each event that comes from a log, by the index of the event.
     sources: BTreeMap<usize, LogSource>,
+    /// The line of each event, if the file is a history. Otherwise empty, because each line has one event.
+    numbers: Vec<usize>,
 }
 
 impl Trace {
     /// Creates a trace from events in memory. Findings refer to the trace by `name`, the name of its file relative to
     /// the run directory.
     pub fn new(name: &str, node: NodeId, lines: Vec<TraceLine>) -> Trace {
-        Trace { name: name.to_owned(), node, lines, sources: BTreeMap::new() }
+        Trace { name: name.to_owned(), node, lines, sources: BTreeMap::new(), numbers: Vec::new() }
+    }
+
+    /// Adds an event from the line of a history with this number.
+    pub(super) fn push(&mut self, line: TraceLine, number: usize) {
+        self.lines.push(line);
+        self.numbers.push(number);
     }
 
     /// Reads the trace of `node`. `name` is the name of the trace file relative to the run directory.
     pub fn parse(text: &str, name: &str, node: NodeId) -> Result<(Trace, Vec<Warning>), Malformed> {
-        let mut lines = json::lines(text, name);
+        let mut lines = json::lines(json::without_empty_end(text), name);
         let mut trace = Trace::new(name, node, Vec::new());
         for line in lines.by_ref() {
             let line = line?;
@@ -641,7 +649,7 @@ impl Place<'_> {
     }
 
     fn line(&self) -> usize {
-        self.index + 1
+        self.trace.numbers.get(self.index).copied().unwrap_or(self.index + 1)
     }
 }
 
@@ -654,7 +662,7 @@ fn read_line(line: &Line<'_>, node: NodeId) -> Result<TraceLine, Malformed> {
     Ok(TraceLine { at_ns: line.field("at")?, event: read_event(line)? })
 }
 
-fn read_event(line: &Line<'_>) -> Result<TraceEvent, Malformed> {
+pub(super) fn read_event(line: &Line<'_>) -> Result<TraceEvent, Malformed> {
     let event = line.text("event")?;
     Ok(match &*event {
         "boot" => TraceEvent::Boot {

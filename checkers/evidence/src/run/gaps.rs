@@ -21,8 +21,9 @@ const REACTS_WITHIN_TIMEOUTS: u64 = 6;
 
 /// Describes the first sign that a log is late or silent.
 pub fn in_logs(evidence: &Evidence) -> Option<String> {
-    // Only in Raft does every write need the leader that the log shows.
-    if evidence.is_traced() || !evidence.shows(Observable::DurableTerm) {
+    // Only in Raft does every write need the leader that the log shows. A lone history lacks the events to
+    // tell.
+    if evidence.is_traced() || !evidence.shows(Observable::DurableTerm) || evidence.expectations.lacks_logs {
         return None;
     }
     let leaders = leadership_intervals(evidence);

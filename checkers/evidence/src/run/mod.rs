@@ -63,6 +63,19 @@ impl Evidence {
         Evidence { history, traces, expectations, checker_output: None }
     }
 
+    /// Returns the evidence of a history that was separated from its run. Of the traces, it has only the
+    /// events in its [appendix](crate::history::Appendix), so no checker may conclude anything from the
+    /// absence of another event.
+    pub fn of_lone_history(history: History, mut expectations: Expectations) -> Evidence {
+        use Observable::{Candidate, DurableTerm, Leader, Role, StepDown, Term};
+        let traces = history.appendix().map(|appendix| appendix.traces.clone()).unwrap_or_default();
+        let is_copied =
+            |shown: &Observable| matches!(shown, Leader | StepDown | Term | Role | DurableTerm | Candidate);
+        expectations.shown.0.retain(|shown| !traces.is_empty() && is_copied(shown));
+        expectations.lacks_logs = true;
+        Evidence::of_run(history, traces, expectations)
+    }
+
     /// Returns the evidence of each workload, the main one first.
     pub fn by_workload(&self) -> Cow<'_, [Evidence]> {
         if self.history.header().workloads().count() == 1 {
@@ -217,7 +230,8 @@ pub struct Expectations {
     /// The Raft settings of the nodes; `None` if they are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft: Option<RaftSettings>,
-    /// Whether the history was separated from the logs and traces of its run: see [`without_logs`](Self::without_logs).
+    /// Whether the history was separated from the logs and traces of its run: see
+    /// [`Evidence::of_lone_history`].
     #[serde(skip)]
     pub lacks_logs: bool,
 }
@@ -234,13 +248,6 @@ impl Expectations {
     /// Whether the system declares this quirk.
     pub fn declares(&self, quirk: Quirk) -> bool {
         self.exceptions.contains_key(&quirk)
-    }
-
-    /// Returns the expectations for a history that was separated from its run. No checker may then conclude anything from
-    /// the absence of an event in a trace.
-    #[must_use]
-    pub fn without_logs(self) -> Self {
-        Self { shown: Observables::NONE, lacks_logs: true, ..self }
     }
 }
 

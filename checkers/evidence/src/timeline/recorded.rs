@@ -47,7 +47,8 @@ impl Timeline {
     /// Returns the counters of a recorded run by name, without those that its evidence cannot show.
     pub fn totals(&self, evidence: &Evidence) -> BTreeMap<String, u64> {
         let expected = &evidence.expectations;
-        let has_timely_events = evidence.shows_leaders() && gaps::in_logs(evidence).is_none();
+        let has_timely_events =
+            evidence.shows_leaders() && !expected.lacks_logs && gaps::in_logs(evidence).is_none();
         let mut totals = BTreeMap::new();
         for counter in COUNTERS {
             let counted = self.counts.get(counter.name, None);

@@ -25,7 +25,7 @@ impl Scale {
         moments.dedup();
         let margin = ((last - first) / 20).max(100_000);
         moments.insert(0, first.saturating_sub(margin));
-        moments.push(last + margin);
+        moments.push(last.saturating_add(margin));
         moments.dedup();
         let weight = |pair: &[Time]| 1.0 + (1.0 + (pair[1] - pair[0]) as f64 / 250_000.0).ln();
         let total: f64 = moments.windows(2).map(weight).sum();

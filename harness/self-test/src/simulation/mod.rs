@@ -25,6 +25,7 @@ use checkers::{Budget, CHECKERS, Evidence, Finding};
 use harness::error::Result;
 use harness::plan::Plan;
 use harness::report::files::judge_run;
+use harness::results::appendix;
 use harness::results::run_dir::{RunDir, dated_directory};
 
 /// Everything that determines a simulated run.
@@ -100,11 +101,12 @@ impl Simulation {
     /// Fails if the plan is invalid, or if a file cannot be written.
     pub fn save_in(&self, parent: &Path) -> Result<RunDir> {
         let directory = dated_directory(parent, self.plan.seed)?;
-        for (name, text) in self.run_with_files()?.files {
+        let SimulatedRun { evidence, files, .. } = self.run_with_files()?;
+        for (name, text) in files {
             harness::os::write(&directory.join(name), &text)?;
         }
         self.plan.write(&directory.join("plan.json"))?;
         let run = RunDir::open(&directory)?;
-        judge_run(&run).map(|_| run)
+        appendix::append(&run, &evidence, &judge_run(&run)?.findings).map(|()| run)
     }
 }

@@ -41,7 +41,7 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
     // The probe forks, so it must precede the threads of the trial.
     machine()?;
     let runner =
-        Runner { keep_going: true, keep_files: true, ..Runner::new(locations.results.clone(), None) };
+        Runner { keep_going: true, keep_files: true, ..Runner::new(locations.results.join("doctor"), None) };
     let (mut plan, mut ran) = trial(&config, &spec, &runner)?;
 
     let is_blind = !plan.system().shows_leader;

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use harness::plan::Plan;
+use harness::results::locate::make_latest;
 use self_test::Simulator;
 use serde_json::Value as Json;
 use tempfile::TempDir;
@@ -214,7 +215,7 @@ impl Checkout {
         let results = self.path("results");
         let simulation =
             Simulator::from_words(options).and_then(|simulator| simulator.draw(1)).expect(options);
-        simulation.save_in(&results).and_then(|run| run.make_latest(&results)).expect(options);
+        simulation.save_in(&results).and_then(|run| make_latest(&results, run.path())).expect(options);
         self.run(status, "check results/latest --verbose")
     }
 }

@@ -1,0 +1,146 @@
+//! Finds the record that a user means by a path.
+//!
+//! | path | stands for |
+//! |---|---|
+//! | a file that the harness has written into the directory of a run | that run |
+//! | a series, or one of its reports | the example of its first failure |
+//! | a results directory | its link `latest`, which leads to the last test or series |
+//! | anything else | itself |
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+use systems::names::is_plain_name;
+
+use super::findings::{EXAMPLE_OF, read_findings};
+use crate::error::{Error, Result};
+use crate::os::record;
+
+/// The file of an occurrence, in an example and beside a shrunk scenario.
+pub(crate) const FAILURE: &str = "failure.toml";
+/// The file of its scenario.
+pub(crate) const SCENARIO: &str = "scenario.toml";
+/// The journal of a shard, its summary as JSON, and the directory of its examples. Merged shards have no
+/// journal.
+pub(crate) const JOURNAL: &str = "journal.jsonl";
+pub(crate) const SUMMARY: &str = "summary.json";
+pub(crate) const EXAMPLES: &str = "examples";
+
+/// The files directly in the directory of a run. Any other one is the user's, such as an exported history.
+const FILES_OF_RUN: [&str; 15] = [
+    "plan.json",
+    "history.jsonl",
+    "history.jsonl.gz",
+    "steps.jsonl",
+    "steps.jsonl.gz",
+    "findings.json",
+    "checker.json",
+    "traffic.json",
+    "report.html",
+    "counterexample.svg",
+    "harness.log",
+    "network.pcap",
+    EXAMPLE_OF,
+    FAILURE,
+    SCENARIO,
+];
+
+/// Returns the run, the history or the file of a failure that a path stands for.
+///
+/// # Errors
+///
+/// Fails if it is a series without a failure.
+pub(crate) fn locate(path: &Path) -> Result<PathBuf> {
+    if !path.exists() || is_run(path) {
+        return Ok(path.to_owned());
+    }
+    if is_series(path) {
+        return first_failure(path);
+    }
+    let latest = path.join("latest");
+    if is_run(&latest) || is_series(&latest) {
+        return locate(&latest);
+    }
+    let parent = directory_of(path);
+    let is_named = |names: &[&str]| names.iter().any(|name| path.ends_with(name));
+    if (is_named(&FILES_OF_RUN) && is_run(parent)) || (is_named(&[SCENARIO]) && parent.join(FAILURE).exists())
+    {
+        return Ok(parent.to_owned());
+    }
+    if is_named(&[JOURNAL, SUMMARY, EXAMPLES, "summary.md", "junit.xml", "index.html"]) && is_series(parent) {
+        return first_failure(parent);
+    }
+    let nodes = path.ancestors().find(|nodes| nodes.ends_with("nodes") && nodes.join("n1").exists());
+    Ok(nodes.map_or(path, directory_of).to_owned())
+}
+
+/// Whether a directory belongs to a run. One that has lost its plan is damaged, and must not pass for a lone
+/// history, whose verdict would ignore the traces beside it.
+pub(super) fn is_run(directory: &Path) -> bool {
+    directory.join("plan.json").exists() || directory.join("nodes/n1").exists()
+}
+
+fn is_series(directory: &Path) -> bool {
+    directory.join(JOURNAL).exists()
+        || (directory.join(SUMMARY).exists() && directory.join("junit.xml").exists())
+}
+
+fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Returns the example of the first failure in the report of a series. If that lists none, as for an expected
+/// violation or a series that was killed, returns the first example with a failure.
+fn first_failure(series: &Path) -> Result<PathBuf> {
+    #[derive(Default, Deserialize)]
+    struct Summary {
+        failures: Vec<Listed>,
+    }
+    #[derive(Deserialize)]
+    struct Listed {
+        name: String,
+    }
+    let text = record::read_text(series, &series.join(SUMMARY)).unwrap_or_default();
+    let summary: Summary = serde_json::from_str(&text).unwrap_or_default();
+    let examples = series.join(EXAMPLES);
+    // A series may come from anyone, so neither a name nor a link may lead out of it. A closed failure has no
+    // example.
+    let has = |example: &Path, file| record::open(series, &example.join(file)).is_ok();
+    for Listed { name } in summary.failures {
+        if is_plain_name(&name) && has(&examples.join(&name), FAILURE) {
+            return Ok(examples.join(name));
+        }
+    }
+    for example in record::list(&examples)? {
+        if has(&example, "findings.json") && read_findings(&example).is_ok_and(|found| found.has_failure()) {
+            return Ok(example);
+        }
+    }
+    let shown = series.canonicalize().unwrap_or(series.to_owned());
+    Err(Error::usage(format!("the series {} has no failure", shown.display()))
+        .help("name one of its runs; `harness report` lists all runs"))
+}
+
+/// Creates or replaces the symbolic link `latest` in `results`, so that it refers to a run or a series in
+/// that directory.
+///
+/// # Errors
+///
+/// Fails if the link cannot be created, or if `latest` is not a link. The caller may ignore this error,
+/// because nothing but the default of other commands depends on the link.
+pub fn make_latest(results: &Path, directory: &Path) -> Result<()> {
+    let latest = results.join("latest");
+    let real = results.canonicalize().unwrap_or_default();
+    let target = directory.strip_prefix(results).or(directory.strip_prefix(real)).unwrap_or(directory);
+    // Replace the link atomically, so that it always exists for readers. The temporary name contains the name
+    // of the target. A pid would not be unique, because each run has its own pid namespace.
+    let temporary = results.join(format!(".latest-{}", target.to_string_lossy().replace('/', "-")));
+    let linked = symlink(target, &temporary).and_then(|()| fs::rename(&temporary, &latest));
+    if linked.is_err() {
+        // Ignore the error of the removal, because the temporary link may not exist.
+        let _ = fs::remove_file(&temporary);
+    }
+    linked.map_err(|error| Error::io("link", &latest, &error))
+}
