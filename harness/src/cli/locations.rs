@@ -59,6 +59,10 @@ impl Locations {
             stepped::allow_thread_pauses();
         }
         let sandbox = enter_sandbox().map_err(refused)?;
+        if plan.stepped && sandbox.kind().has_namespaces() {
+            stepped::control_sockets()
+                .map_err(|error| Error::harness(format!("failed to step the sockets of the run: {error}")))?;
+        }
         let run = RunDir::create(&self.results, plan, purpose)?;
         let file = File::create(run.log()).map_err(|error| Error::io("create", &run.log(), &error))?;
         logger().with_writer(Arc::new(file)).init();

@@ -21,8 +21,10 @@ use crate::reproduce::replay::{
     REPLAYS, Replay, ReplayOutcome, Replays, Sought, neighbours, nth_replay, real_time_control,
 };
 use crate::reproduce::{scenario, settings};
+use crate::results::exact::Exactness;
+use crate::results::record::Record;
 use crate::results::run_dir::{Purpose, RunDir};
-use crate::results::steps::{self, ReplayMatch, StepRecord};
+use crate::results::steps;
 use crate::run::RunOptions;
 use crate::run::child::{Runner, cancel_on_signals, is_interrupted};
 use crate::spec::RunSpec;
@@ -145,10 +147,6 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     let (replacements, settings) = settings::divide(&args.options)?;
     let path = args.locations.or_latest(args.run.as_ref())?;
     let named = Named::open(&path)?;
-    let recorded_steps = match named.record.as_ref().and_then(|record| record.run.as_ref()) {
-        Some(run) => steps::read(run)?,
-        None => Vec::new(),
-    };
     let mut plans = args.plans(&named, &path, &replacements)?;
     let changes = plans.recorded.differing(&settings);
     if changes != settings {
@@ -163,18 +161,21 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
         print_progress(&command);
     }
     if let Some(step) = args.until {
-        return freeze_time(&recorded_steps, &plans.recorded, step, &args.locations);
+        return freeze_time(named.record.as_ref(), &plans.recorded, step, &args.locations);
     }
     let mut runner = Runner::new(args.locations.results.join("replay"), args.jobs);
     runner.keep_going = args.keep_going || !named.failures.first().is_some_and(|failure| failure.ends_early);
+    runner.until = named.record.as_ref().and_then(Record::watched).filter(|_| !args.keep_going);
 
     let goal = ReplayGoal::new(&named, &plans, args.runs, changes.to_options());
-    let mut results = run_replays(&runner, &plans, &goal, &recorded_steps)?;
+    // With other settings, the first replay is meant to differ.
+    let record = named.record.as_ref().filter(|_| unchanged.is_none());
+    let mut results = run_replays(&runner, &plans, &goal, record)?;
     // The failure may also have vanished because of a fix, or by chance.
     if let Some(unchanged) = unchanged.filter(|_| goal.failure.is_some() && goal.conclusion(&results).0 == 0)
     {
         print_progress("once more, with the recorded settings");
-        results.unchanged = Some(run_replays(&runner, &unchanged, &goal, &[])?.replays);
+        results.unchanged = Some(run_replays(&runner, &unchanged, &goal, None)?.replays);
     }
     if let Some(failure) = goal.failure
         && results.replays.has_recurred()
@@ -278,7 +279,7 @@ struct ReplayResults {
     /// The first replay with any failure.
     failed: Option<RunDir>,
     /// Real time never repeats the order of events, so only a stepped run is compared with its record.
-    agreement: Option<ReplayMatch>,
+    exactness: Option<Exactness>,
     in_real_time: Option<Replay>,
     /// The replays with the recorded settings, if the failure has not recurred with the changed ones.
     unchanged: Option<Replays>,
@@ -289,7 +290,7 @@ fn run_replays(
     runner: &Runner,
     plans: &Plans,
     goal: &ReplayGoal<'_>,
-    recorded_steps: &[StepRecord],
+    record: Option<&Record>,
 ) -> Result<ReplayResults> {
     let Plans { recorded, targeted, sought, .. } = plans;
     let runs = goal.runs_max();
@@ -302,7 +303,7 @@ fn run_replays(
         replays: Replays::default(),
         verdict: Verdict::Valid,
         failed: None,
-        agreement: None,
+        exactness: None,
         in_real_time: None,
         unchanged: None,
     };
@@ -320,8 +321,9 @@ fn run_replays(
             if ran.found.has_failure() && results.failed.is_none() {
                 results.failed = Some(ran.run.clone());
             }
-            if !is_varied && recorded.stepped && !recorded_steps.is_empty() {
-                results.agreement = Some(ReplayMatch::of(recorded_steps, &steps::read(&ran.run)?));
+            let was_stepped = |record: &&Record| record.plan.as_ref().is_some_and(|plan| plan.stepped);
+            if let Some(record) = record.filter(was_stepped).filter(|_| !is_varied && recorded.stepped) {
+                results.exactness = Some(Exactness::of(record, &Record::of_run(&ran.run)?)?);
             }
         } else {
             results.verdict = results.verdict.max(Verdict::Unknown);
@@ -340,7 +342,7 @@ fn print_results(
     results: &ReplayResults,
     as_json: bool,
 ) -> Result<ExitCode> {
-    let ReplayResults { replays, verdict, failed, agreement, in_real_time, unchanged } = results;
+    let ReplayResults { replays, verdict, failed, exactness, in_real_time, unchanged } = results;
     let (status, word, sentence) = goal.conclusion(results);
     let warning = if status == 0 { goal.warning(replays) } else { None };
 
@@ -350,9 +352,8 @@ fn print_results(
         add("failure", &[failure.title()]);
     }
     add("replays", &replays.lines());
-    if let Some(steps) = agreement {
-        let exact = if steps.difference.is_none() { "the replay with the recorded randomness" } else { "no" };
-        add("exact", &[format!("{exact}: {steps}")]);
+    if let Some(exactness) = exactness {
+        add("exact", &exactness.lines());
     }
     if let Some(replay) = in_real_time {
         add("control", &[format!("in real time, {}", replay.to_text())]);
@@ -375,7 +376,7 @@ fn print_results(
 
     let reproduced = replays.0.iter().filter(|replay| replay.outcome == ReplayOutcome::Recurred).count();
     let object = json!({
-        "format": 2, "verdict": verdict, "reproduced": reproduced, "rate": replays.rate(), "runs": replays, "steps": agreement,
+        "format": 2, "verdict": verdict, "reproduced": reproduced, "rate": replays.rate(), "runs": replays, "exact": exactness,
         "in_real_time": in_real_time, "ran": plans.local, "warning": warning, "changes": goal.changes, "unchanged": unchanged,
     });
     match super::print_report(as_json, object, &text, &plans.recorded.left_out) {
@@ -408,11 +409,12 @@ fn answer(
 
 /// Repeats a stepped run in this process, up to a step.
 fn freeze_time(
-    steps: &[StepRecord],
+    record: Option<&Record>,
     plan: &Admitted<Plan>,
     step: usize,
     locations: &Locations,
 ) -> Result<ExitCode> {
+    let steps = record.and_then(|record| record.run.as_ref()).map_or(Ok(Vec::new()), steps::read)?;
     if steps.is_empty() {
         return Err(Error::usage("--until needs the recorded steps, which only a run directory has")
             .help("replay without --until, and then use the directory of that run"));
@@ -423,10 +425,13 @@ fn freeze_time(
     let listeners = vec![SocketAddr::from(([127, 0, 0, 1], 0)); plan.servers().into()];
     let (sandbox, run) =
         Locations { results: locations.results.join("replay") }.enter(plan, Purpose::Test, listeners)?;
-    let runtime = crate::os::runtime()?;
-    let stop = StopRequest::on_signals(&runtime)?;
-    let options = RunOptions { keep_going: true, until: None, until_step: Some(until) };
-    let ended = runtime.block_on(crate::run::run(plan, &run, &sandbox, options, &stop))?;
+    let watched = record.and_then(Record::watched);
+    let options = RunOptions { keep_going: true, until: watched.as_ref(), until_step: Some(until) };
+    let (ended, stop) = crate::run::on_seeded_thread(|| {
+        let runtime = crate::os::runtime()?;
+        let stop = StopRequest::on_signals(&runtime)?;
+        Ok::<_, Error>((runtime.block_on(crate::run::run(plan, &run, &sandbox, options, &stop))?, stop))
+    })?;
     files::judge_record(&ended.record, true);
     ended.error.map_or(Ok(()), Err)?;
     if !stop.requested() {

@@ -13,6 +13,7 @@ use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
+use super::clock::monotonic_ns;
 use crate::error::{Error, Result};
 
 /// Two signals within this time are treated as one request.
@@ -25,28 +26,29 @@ pub(crate) fn was_signalled() -> bool {
     WAS_SIGNALLED.load(Ordering::Relaxed)
 }
 
-/// A request to end the run. All clones share the same state.
+/// A request to end the run, with the time at which it was first made. All clones share the same state.
 #[derive(Clone, Debug, Default)]
-pub struct StopRequest(watch::Sender<bool>);
+pub struct StopRequest(watch::Sender<Option<u64>>);
 
 impl StopRequest {
     /// Requests the end of the run.
     pub(crate) fn request(&self) {
-        self.0.send_replace(true);
+        self.0.send_modify(|time| *time = time.or_else(|| Some(monotonic_ns())));
+    }
+
+    /// When the end was first requested, on the [clock of the run](super::clock).
+    pub(crate) fn requested_at_ns(&self) -> Option<u64> {
+        *self.0.borrow()
     }
 
     /// Whether the end of the run was requested.
     pub(crate) fn requested(&self) -> bool {
-        *self.0.borrow()
+        self.requested_at_ns().is_some()
     }
 
     /// Waits until the end of the run is requested.
     pub(crate) async fn wait(&self) {
-        self.0
-            .subscribe()
-            .wait_for(|is_requested| *is_requested)
-            .await
-            .expect("the sender outlives this future");
+        self.0.subscribe().wait_for(Option::is_some).await.expect("the sender outlives this future");
     }
 
     /// Sleeps for this time, or until the end of the run is requested. Returns `false` if the end was requested.

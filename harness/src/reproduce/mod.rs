@@ -4,8 +4,8 @@
 //! failed run ──▶ failure ──▶ shrink ──▶ scenario ──▶ replay
 //! ```
 //!
-//! Real processes are not deterministic, so the same plan fails only in some of its runs, and no number of passing runs proves
-//! a fix. This module counts runs, and leaves the conclusion to a person.
+//! A stepped run repeats exactly, but only with the same programs. After any change, the same plan fails only in some of its
+//! runs, and no number of passing runs proves a fix. This module counts runs, and leaves the conclusion to a person.
 //!
 //! `named` opens what the user passes to a command, and `local` adapts a recorded plan to the programs of
 //! this checkout. `settings` gives it other options, and `saved` keeps failed runs as regression tests of the

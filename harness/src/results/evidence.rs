@@ -90,6 +90,7 @@ pub(super) fn check_belongs(plan: &Plan, history: &History) -> Result<()> {
         | Event::Complete { .. }
         | Event::Overload { .. }
         | Event::NotSteppable { .. }
+        | Event::Stepped { .. }
         | Event::Stage { .. } => &[],
     });
     let traced_nodes = history.appendix().into_iter().flat_map(|appendix| &appendix.traces).map(Trace::node);

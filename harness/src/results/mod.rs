@@ -3,6 +3,7 @@
 pub mod appendix;
 pub(crate) mod earlier;
 pub mod evidence;
+pub(crate) mod exact;
 pub mod findings;
 mod history_file;
 pub(crate) mod judgement;

@@ -70,6 +70,11 @@ impl RunDir {
         Ok(run)
     }
 
+    /// The directory at this path, which is not checked.
+    pub(crate) fn at(path: &Path) -> Self {
+        Self { path: path.to_owned() }
+    }
+
     /// Opens the directory of an earlier run.
     pub fn open(path: &Path) -> Result<Self> {
         // Resolve links: messages must show the run itself, because `results/latest` may refer to another run later.

@@ -1,7 +1,4 @@
-//! The record of a stepped run, `steps.jsonl`, and the comparison of two records.
-//!
-//! Each line is one step, and the number of a step is that of its line. Stepped runs are not fully deterministic, so a replay compares
-//! its steps with the record, and reports the first one that differs.
+//! The record of a stepped run, `steps.jsonl`. Each line is one step, and the number of a step is that of its line.
 
 use crate::error::{Error, Result};
 use crate::os::record;
@@ -9,7 +6,6 @@ use crate::results::run_dir::RunDir;
 use checkers::history::NodeId;
 use checkers::history::trace::Role;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::fmt;
 use std::io::BufReader;
 
@@ -90,7 +86,7 @@ impl StepRecord {
         Some(if self.term == 0 { role } else { format!("{role} in term {}", self.term) })
     }
 
-    /// The part of a step that a replay must repeat. It omits lengths and log lines, which depend on ports, pids and paths.
+    /// What similar steps have in common, such as the heartbeats on one link. It omits lengths and log lines.
     pub(crate) fn comparison_key(&self) -> impl PartialEq {
         let mut cause = self.cause;
         if let Cause::Delivery { bytes, .. } | Cause::Loss { bytes, .. } = &mut cause {
@@ -113,58 +109,5 @@ impl fmt::Display for StepRecord {
             Cause::Crash => write!(f, "{node} ends"),
         }?;
         self.state().map_or(Ok(()), |state| write!(f, " ({state})"))
-    }
-}
-
-/// How far a replay has repeated the recorded steps.
-#[derive(Debug, Serialize)]
-pub(crate) struct ReplayMatch {
-    /// The number of equal steps at the beginning.
-    pub equal: usize,
-    /// The next step of the record and of the replay, unless one of them ends there.
-    pub difference: Option<[StepRecord; 2]>,
-    /// Whether the same nodes have led in the same order, until the shorter run ended.
-    pub has_same_leaders: bool,
-}
-
-impl ReplayMatch {
-    /// Compares two runs up to the end of the shorter one, because a run may end early at a violation.
-    pub(crate) fn of(recorded: &[StepRecord], replayed: &[StepRecord]) -> Self {
-        let equal = recorded
-            .iter()
-            .zip(replayed)
-            .take_while(|(one, other)| one.comparison_key() == other.comparison_key())
-            .count();
-        let leaders = |steps: &[StepRecord]| {
-            BTreeMap::from_iter(
-                steps
-                    .iter()
-                    .filter(|step| step.role == Some(Role::Leader))
-                    .map(|step| (step.term, step.node)),
-            )
-            .into_values()
-        };
-        Self {
-            equal,
-            difference: recorded
-                .get(equal)
-                .zip(replayed.get(equal))
-                .map(|(one, other)| [one.clone(), other.clone()]),
-            has_same_leaders: leaders(recorded).zip(leaders(replayed)).all(|(one, other)| one == other),
-        }
-    }
-}
-
-impl fmt::Display for ReplayMatch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some([recorded, replayed]) = &self.difference else {
-            return write!(f, "all {} steps matched", self.equal);
-        };
-        let leaders = if self.has_same_leaders { "the same" } else { "other" };
-        write!(
-            f,
-            "step {} differed: {replayed}, but in the record {recorded}; {leaders} nodes led",
-            self.equal + 1
-        )
     }
 }

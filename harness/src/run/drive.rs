@@ -158,7 +158,7 @@ impl Driver {
     }
 
     /// Limits stepped time to the pace of real time during a long outage. A node may be waiting for a clock that the stepper
-    /// does not control, such as the CPU's cycle counter or a TCP timer of the kernel. If stepped time raced ahead, a correct
+    /// does not control, such as `/proc/uptime` or a TCP timer of the kernel. If stepped time raced ahead, a correct
     /// node would appear stuck.
     fn pace_outages(self: &Arc<Self>) -> Result<Periodic> {
         let driver = Arc::clone(self);

@@ -101,7 +101,8 @@ pub(crate) fn listen(listener: fn(RunEvent)) {
 
 pub(crate) fn emit(event: RunEvent) {
     let listener = *LISTENER.lock();
-    listener(event);
+    // What the listener prints, and whether it must wait for its reader, must not change a stepped run.
+    nemesis::clock::stepped::alone(|| listener(event));
 }
 
 pub(super) fn enter(stage: Stage) {

@@ -18,7 +18,9 @@ mod overload;
 pub(crate) mod own_checker;
 mod recorder;
 pub(crate) mod reread;
+mod stepping;
 mod watch;
+pub(crate) use stepping::on_seeded_thread;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -36,9 +38,10 @@ use crate::os::stop::StopRequest;
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, RandomStream};
 use crate::results::evidence::{read_plan_and_history, with_traces};
+use crate::results::exact::Exactness;
 use crate::results::record::Record;
 use crate::results::run_dir::RunDir;
-use crate::results::steps::{self, ReplayMatch, StepRecord};
+use crate::results::steps::{self, StepRecord};
 use crate::results::symptom::Symptom;
 use crate::run::boot::boot;
 use crate::run::cluster::{Intrusion, RunningCluster, SpinWatch};
@@ -81,8 +84,14 @@ pub(crate) async fn run(
         seed: plan.seed,
     };
     let recorder = Arc::new(Recorder::create(&run.history(), &header, plan, stop.clone())?);
-    let context = RunContext { plan, run, sandbox, options, stop, recorder };
-    let cluster = RunningCluster::new(plan, run, network(plan, sandbox, Some(run.pcap()))?)?;
+    let (seen_by_nodes, inexact) = match plan.stepped.then(|| stepping::at_fixed_path(run, sandbox)) {
+        Some(Ok(fixed)) => (fixed, None),
+        Some(Err(reason)) => (run.clone(), Some(reason)),
+        None => (run.clone(), None),
+    };
+    let context =
+        RunContext { plan, run, sandbox, options, stop, recorder, origin_ns: header.origin_ns, inexact };
+    let cluster = RunningCluster::new(plan, &seen_by_nodes, network(plan, sandbox, Some(run.pcap()))?)?;
     let monitor = || overload::monitor(Arc::clone(&context.recorder), &run.history());
     let monitor = (!plan.stepped).then(monitor).transpose()?;
     let driven = match context.boot(&cluster).await {
@@ -107,7 +116,8 @@ pub(crate) async fn run(
         )
         .help(format!("the cause may be in {}", run.log().display())));
     }
-    Ok(EndedRun { record: context.read_record()?, error: driven.and(stopped).err() })
+    let error = driven.and(stopped).err().map(|error| stepping::with_outer_paths(error, run));
+    Ok(EndedRun { record: context.read_record()?, error })
 }
 
 /// What the parts of a run (boot, drive, stop, check) share.
@@ -118,6 +128,10 @@ struct RunContext<'a> {
     options: RunOptions<'a>,
     stop: &'a StopRequest,
     recorder: Arc<Recorder>,
+    /// The start of the run, on the clock of its steps.
+    origin_ns: u64,
+    /// Why the sandbox keeps a stepped run from being exact.
+    inexact: Option<String>,
 }
 
 impl RunContext<'_> {
@@ -200,7 +214,7 @@ impl RunContext<'_> {
         cluster.copy_disks_to_run_dir()?;
         event::enter(Stage::Frozen {
             step: own.len(),
-            agreement: ReplayMatch::of(recorded, &own).to_string(),
+            agreement: Exactness::of_steps(recorded, &own, self.origin_ns).to_string(),
             addresses: cluster.publish(&self.sandbox.host_listeners)?,
             run: self.run.path().to_owned(),
         });
@@ -221,6 +235,10 @@ impl RunContext<'_> {
             warn(completed.write(&self.run.plan()));
         }
         let observed = cluster.observer().finish().and(steps_recorded);
+        if self.plan.stepped {
+            let stopped = self.recorder.stopped_at();
+            self.recorder.stepping(stepping::finish(self.inexact.clone(), stopped, self.options.until));
+        }
         warn(cluster.copy_disks_to_run_dir());
         drop(cluster);
         for node in self.plan.node_ids() {

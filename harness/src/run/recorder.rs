@@ -13,7 +13,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use checkers::history::{
-    Completion, Event, FaultAction, Header, NodeId, Op, Outcome, ProcessId, RunStage, Time, write_line,
+    Completion, Event, FaultAction, Header, NodeId, Op, Outcome, ProcessId, RunStage, Stepping, Time,
+    write_line,
 };
 use checkers::linearizable::LiveCheck;
 use nemesis::actor::FaultRecord;
@@ -60,6 +61,8 @@ struct HistoryWriter {
     live_check: Option<LiveCheck>,
     /// The key of the first violation that `live_check` found.
     violation: Option<String>,
+    /// The time of the latest event.
+    last_time: Time,
 }
 
 impl Recorder {
@@ -73,7 +76,12 @@ impl Recorder {
         Ok(Self {
             origin_ns: header.origin_ns,
             path: path.to_owned(),
-            writer: Mutex::new(HistoryWriter { file: Ok(file), live_check: None, violation: None }),
+            writer: Mutex::new(HistoryWriter {
+                file: Ok(file),
+                live_check: None,
+                violation: None,
+                last_time: 0,
+            }),
             next_process: AtomicU32::new(0),
             workloads: header.workloads().count() as u32,
             ok_operations: AtomicU64::new(0),
@@ -148,6 +156,18 @@ impl Recorder {
         self.record(|time| Event::Stage { time, stage });
     }
 
+    /// When the run was told to end early, on the clock of the history.
+    pub(super) fn stopped_at(&self) -> Option<Time> {
+        Some(self.stop.requested_at_ns()?.saturating_sub(self.origin_ns))
+    }
+
+    /// Records how the run was stepped. The event has the time of the one before, because the checkers take the last
+    /// time for the end of what was observed.
+    pub(super) fn stepping(&self, stepping: Stepping) {
+        let time = self.writer.lock().last_time;
+        self.record(|_| Event::Stepped { time, stepping: Box::new(stepping) });
+    }
+
     /// The faults that are injected and not yet healed, each with its nodes.
     pub(crate) fn in_force(&self) -> Vec<(String, Vec<NodeId>)> {
         self.in_force.lock().iter().map(|record| (record.fault.clone(), record.nodes.clone())).collect()
@@ -198,7 +218,9 @@ impl Recorder {
         let Ok(file) = &mut writer.file else { return };
         let now = self.now();
         let event = event(if mutant::is("recorder-misdates-events") { now - now % 10_000_000 } else { now });
-        if let Err(error) = file.write_all((write_line(&event) + "\n").as_bytes()) {
+        let written = file.write_all((write_line(&event) + "\n").as_bytes());
+        writer.last_time = event.time();
+        if let Err(error) = written {
             writer.file = Err(error);
             self.stop.request();
         }

@@ -23,6 +23,8 @@ pub(super) enum Observation {
     Replayed { name: String, replay: Replay },
     /// A note for the report about the occurrence with this ID.
     Remark { id: String, text: String },
+    /// The result of replaying the record of the occurrence with this ID, as text for the report.
+    Compared { id: String, text: String },
     /// The time that replays and shrinking have used so far.
     Spent(Duration),
 }
@@ -38,6 +40,7 @@ pub(super) struct Observations {
     pub new: BTreeMap<String, Occurrence>,
     pub replays: BTreeMap<String, Replays>,
     pub remarks: BTreeMap<String, String>,
+    pub comparisons: BTreeMap<String, String>,
     pub spent: Duration,
 }
 
@@ -60,6 +63,7 @@ impl Observations {
             }
             Observation::Replayed { name, replay } => self.replays.entry(name).or_default().0.push(replay),
             Observation::Remark { id, text } => drop(self.remarks.insert(id, text)),
+            Observation::Compared { id, text } => drop(self.comparisons.insert(id, text)),
             Observation::Spent(time) => self.spent = self.spent.max(time),
         }
     }

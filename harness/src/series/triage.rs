@@ -4,7 +4,7 @@
 //! these replays before the ordinary runs. An open failure is also shrunk, to find the faults that it needs.
 //!
 //! A known bug must not use up the night, so all this shares one [`Allowance`] of time. Only the first run of each regression
-//! scenario is exempt. A violation in any of these runs is journaled like every other.
+//! scenario is exempt, and the one replay that shows whether a new failure repeats exactly. A violation in any of these runs is journaled like every other.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -26,9 +26,11 @@ use crate::reproduce::replay::{
 };
 use crate::reproduce::scenario::{self, programs_of};
 use crate::reproduce::shrink::ShrinkOptions;
+use crate::results::exact::Exactness;
+use crate::results::record::Record;
 use crate::results::run_dir::RunDir;
 use crate::results::symptom::system_of;
-use crate::run::child::{RunResult, is_interrupted};
+use crate::run::child::{RunResult, Runner, is_interrupted};
 
 /// The budget of a series that has none.
 const UNLIMITED: Duration = Duration::from_hours(24 * 365);
@@ -243,7 +245,8 @@ impl<'a> Triage<'a> {
         self.worker.journal.observe(Observation::Replayed { name: subject.name.clone(), replay })
     }
 
-    /// Shrinks the open failures whose cause is not known, one at a time, because each may use all CPUs.
+    /// Shrinks the open failures whose cause is not known, one at a time, because each may use all CPUs. Then
+    /// replays the new ones.
     pub(super) fn shrink_open(&self) -> Result<()> {
         while let Some(occurrence) = self.next_to_shrink() {
             let remark = self.spend(|| self.shrink(&occurrence))?;
@@ -252,7 +255,63 @@ impl<'a> Triage<'a> {
                 self.worker.journal.observe(Observation::Remark { id: occurrence.id, text })?;
             }
         }
+        while let Some(occurrence) = self.next_to_compare() {
+            let text =
+                self.compare(&occurrence).unwrap_or_else(|error| format!("no replay: {}", error.message));
+            let text = format!("seed {}: {text}", occurrence.seed);
+            self.worker.journal.observe(Observation::Compared { id: occurrence.id, text })?;
+        }
         Ok(())
+    }
+
+    /// Returns the best recorded occurrence of a failure that is new tonight, and has had no exact replay yet.
+    fn next_to_compare(&self) -> Option<Occurrence> {
+        let header = &self.worker.journal.header;
+        if header.night().is_none() || is_interrupted() {
+            return None;
+        }
+        let observed = self.worker.journal.observations();
+        for failure in observed.failures(&header.label) {
+            let is_compared = failure.new.iter().any(|own| observed.comparisons.contains_key(&own.id));
+            if failure.state == State::Open
+                && failure.earlier.is_empty()
+                && !is_compared
+                && let Some(best) = failure.new.into_iter().find(|own| own.run.is_some())
+            {
+                return Some(best);
+            }
+        }
+        None
+    }
+
+    /// Replays the record of an occurrence, and says whether that is exact. The answer changes no state of a failure.
+    fn compare(&self, occurrence: &Occurrence) -> Result<String> {
+        let (case, run) = self.origin(occurrence)?;
+        let record = Record::of_run(&run)?;
+        let plan = self.worker.cases[case].planner()?.base.admit(record.plan_to_run()?.clone())?;
+        if !plan.stepped {
+            return Ok("its run was in real time, so it cannot repeat exactly".to_owned());
+        }
+        let keep_going = record.stepping().is_none_or(|stepping| stepping.stopped.is_none());
+        let ran = Runner { keep_going, until: record.watched(), ..self.worker.runner() }.run(&plan)?;
+        let exactness = Exactness::of(&record, &Record::of_run(&ran.run)?)?;
+        // An identical run is no further occurrence.
+        if exactness.difference.is_none() && exactness.until.is_none() {
+            ran.run.remove()?;
+        } else {
+            self.worker.observe(case, &ran, &Sought::default())?;
+        }
+        Ok(match exactness.difference {
+            None => format!("its replay is {exactness}"),
+            Some(_) => format!("its replay {exactness}; {}", exactness.cause()),
+        })
+    }
+
+    /// Returns the case and the run of an occurrence of this series.
+    fn origin(&self, occurrence: &Occurrence) -> Result<(usize, RunDir)> {
+        let Worker { cases, journal, .. } = self.worker;
+        let case = cases.iter().position(|prepared| prepared.case.name == occurrence.case).unwrap_or(0);
+        Ok((case, RunDir::open(&journal.directory.join(occurrence.run.clone().unwrap_or_default()))?))
     }
 
     fn next_to_shrink(&self) -> Option<Occurrence> {
@@ -281,9 +340,8 @@ impl<'a> Triage<'a> {
     /// Shrinks the first violation of an occurrence, and journals the result. Returns a remark for the report, if there is one.
     fn shrink(&self, open: &Occurrence) -> Result<Option<String>> {
         let Worker { cases, journal, options, .. } = self.worker;
-        let case = cases.iter().position(|prepared| prepared.case.name == open.case).unwrap_or(0);
+        let (case, run) = self.origin(open)?;
         let symptom = &open.lead().symptom;
-        let run = RunDir::open(&journal.directory.join(open.run.clone().unwrap_or_default()))?;
         // A doubt, such as a failed boot, cannot be shrunk.
         let Some(failure) = RunFailure::find(&run, symptom)? else { return Ok(None) };
         let plan = cases[case].planner()?.base.admit(failure.plan.clone())?;
@@ -311,7 +369,7 @@ impl<'a> Triage<'a> {
         print_progress(&format!("  {}", whole.cause()));
         journal.observe(Observation::Occurred(whole.clone().into()))?;
 
-        // Fast or stepped clocks may have caused the failure. One run in real time shows whether it recurs without them.
+        // Stepped clocks may have caused the failure. One run in real time shows whether it recurs without them.
         let plan = scenario::plan(&whole.reproduction, &plan)?;
         let Some(control) = real_time_control(symptom, &plan).filter(|_| !self.left().is_zero()) else {
             return Ok(None);

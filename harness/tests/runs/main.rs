@@ -58,6 +58,7 @@ mod quorum;
 
 // The record of a run.
 mod check;
+mod exact;
 mod histories;
 mod pages;
 mod records;

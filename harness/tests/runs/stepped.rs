@@ -93,7 +93,7 @@ fn a_replay_names_the_first_other_step_and_can_stand_still() {
     let record = checkout.read("results/latest/steps.jsonl");
     checkout.write("results/latest/steps.jsonl", &record.replacen("\"start\"", "\"crash\"", 1));
     let text = checkout.run(0, "replay results/latest");
-    assert!(text.contains("step 1 differed: n1 starts"), "{text}");
+    assert!(text.contains("in line 1 of steps.jsonl"), "{text}");
 }
 
 #[apply(case)]

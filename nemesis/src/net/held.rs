@@ -49,6 +49,14 @@ struct Queue {
     stall: Option<HeldConnections>,
 }
 
+impl Queue {
+    /// Its segments, including those of stalled connections.
+    fn all(&self) -> impl Iterator<Item = &Segment> {
+        let stalled = self.stall.iter().flat_map(|stall| &stall.segments);
+        self.segments.iter().chain(stalled).map(|(_, segment, _)| segment)
+    }
+}
+
 /// The connections that `hold:connections=…` has stalled, by their ports, and their segments. The other connections of the link
 /// overtake them. While `ports` is empty, the next connection that sends data is stalled.
 #[derive(Default)]
@@ -99,15 +107,21 @@ impl HeldSegments {
         if !must_wait && !is_behind {
             return false;
         }
-        // If a segment waits long in real time, the sender's kernel retransmits it. Such a duplicate is not queued again.
-        if !is_ordered || queue.segments.iter().all(|(_, other, _)| *other != segment) {
-            queue.sent += u64::from(segment.bytes > 0);
-            queue.segments.push_back((due, segment, packet.to_vec()));
-            if !queue.is_unwatched {
-                self.notify();
-            }
+        queue.sent += u64::from(segment.bytes > 0);
+        queue.segments.push_back((due, segment, packet.to_vec()));
+        if !queue.is_unwatched {
+            self.notify();
         }
         true
+    }
+
+    /// Whether the sender's kernel has only sent this segment again because the switch holds the original, or the
+    /// answer to a SYN. `back` is the link in the other direction.
+    pub(super) fn is_repetition(&self, link: usize, back: usize, segment: &Segment) -> bool {
+        let links = self.links.lock();
+        let is_answer = |other: &Segment| other.is_syn && other.ports == (segment.ports.1, segment.ports.0);
+        (segment.is_retransmitted && links[link].all().any(|other| other == segment))
+            || (segment.is_syn && links[back].all().any(is_answer))
     }
 
     /// Wakes the step controller, because the result of [`Network::waiting`] may have changed.

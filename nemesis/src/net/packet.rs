@@ -48,6 +48,8 @@ pub(super) struct Segment {
     /// Whether TCP retransmits the segment until the receiver acknowledges it. TCP retransmits only segments that have
     /// data or a SYN or FIN flag.
     pub(super) is_retransmitted: bool,
+    /// Whether the segment has the flag SYN.
+    pub(super) is_syn: bool,
     /// Whether the segment has the flag RST.
     pub(super) is_reset: bool,
     /// The sequence number, and the length of the data.
@@ -66,6 +68,7 @@ pub(super) fn segment(packet: &[u8]) -> Option<Segment> {
     Some(Segment {
         ports: (word(body, 0), word(body, 2)),
         is_retransmitted,
+        is_syn: body[13] & SYN != 0,
         is_reset: body[13] & RST != 0,
         sequence: u32::from(word(body, 4)) << 16 | u32::from(word(body, 6)),
         bytes: body.len().saturating_sub(header),
@@ -273,7 +276,14 @@ mod tests {
         assert!(!alter_bit(&mut acknowledgement, 3));
         assert_eq!(
             segment(&acknowledgement),
-            Some(Segment { ports: (0, 0), is_retransmitted: false, is_reset: false, sequence: 0, bytes: 0 })
+            Some(Segment {
+                ports: (0, 0),
+                is_retransmitted: false,
+                is_syn: false,
+                is_reset: false,
+                sequence: 0,
+                bytes: 0
+            })
         );
         acknowledgement[33] = 0x02;
         assert!(

@@ -85,6 +85,7 @@ impl Switch {
 
     /// Forwards packets until another thread writes to `stop`.
     pub(super) fn run(mut self, stop: &EventFd) -> io::Result<()> {
+        stepped::run_last();
         let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
         epoll.add(stop.as_fd(), EpollEvent::new(EpollFlags::EPOLLIN, STOP))?;
         epoll.add(self.table.wake.as_fd(), EpollEvent::new(EpollFlags::EPOLLIN, WAKE))?;
@@ -99,6 +100,8 @@ impl Switch {
                 capture.flush(&self.captured);
             }
             let ready = wait(&epoll, &mut events, self.next_due())?;
+            // The kernel lists the ports in the order in which they became ready, which a retransmission can change.
+            events[..ready].sort_by_key(EpollEvent::data);
             for event in &events[..ready] {
                 match event.data() {
                     STOP => return Ok(()),
@@ -181,6 +184,15 @@ impl Switch {
         let number = packet::ports(packet).map_or(link, |ports| self.table.lane(link, &ports));
         let now = self.now();
         let table = Arc::clone(&self.table);
+        // TCP retransmits in real time. In a stepped run, that must not even change a counter.
+        if stepped::is_on()
+            && let Some(segment) = packet::segment(packet)
+        {
+            let back = table.lane(table.link(to, from), &[segment.ports.0, segment.ports.1]);
+            if table.held.is_repetition(number, back, &segment) {
+                return;
+            }
+        }
         // The switch holds this lock until the packet has been handled. So the rules cannot change in the meantime.
         let rules = table.rules();
         let counted = &mut *table.counted(number);

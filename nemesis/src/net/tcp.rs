@@ -31,7 +31,7 @@ const RECEIVE_WINDOW: u32 = 44;
 const SLOW_START: &str = "/proc/sys/net/ipv4/tcp_slow_start_after_idle";
 
 /// The sysctls `net.ipv4.tcp_*` of a stepped run. They keep TCP from acting on real time, and from discarding a delayed segment.
-const STEPPED: [(&str, &str); 9] = [
+const STEPPED: [(&str, &str); 11] = [
     ("timestamps", "0"),
     ("early_retrans", "0"),
     ("autocorking", "0"),
@@ -39,6 +39,8 @@ const STEPPED: [(&str, &str); 9] = [
     ("max_tw_buckets", "0"),
     ("no_metrics_save", "1"),
     ("syn_retries", "127"),
+    ("synack_retries", "127"),
+    ("fin_timeout", "86400"),
     ("rmem", "4096 4000000 8000000"),
     ("wmem", "4096 4000000 8000000"),
 ];

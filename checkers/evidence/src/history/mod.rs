@@ -11,6 +11,7 @@ mod object;
 mod operation;
 mod receipt;
 mod resource;
+mod stepping;
 mod text;
 pub mod trace;
 mod values;
@@ -33,6 +34,7 @@ pub use operation::{EventIndex, History, HistoryBuilder, Operation, Recorded};
 pub use operation::{is_update, is_write};
 pub use receipt::{Observation, Outcome, Receipt, Source};
 pub use resource::Resource;
+pub use stepping::Stepping;
 pub use text::{Header, HistoryReader, write_line};
 pub use values::Values;
 pub(crate) use watch_event::revisions;
@@ -667,6 +669,13 @@ pub enum Event {
         free: u64,
         /// The nodes that may have been refused the resource.
         nodes: Vec<NodeId>,
+    },
+    /// A stepped run has ended.
+    Stepped {
+        /// The time of the event before it.
+        time: Time,
+        /// What a replay must know about the run.
+        stepping: Box<Stepping>,
     },
     /// A stage of the run begins.
     Stage {

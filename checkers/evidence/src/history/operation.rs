@@ -295,6 +295,7 @@ impl Event {
             | Event::ChildCrash { time, .. }
             | Event::Spin { time, .. }
             | Event::NotSteppable { time, .. }
+            | Event::Stepped { time, .. }
             | Event::Shortage { time, .. }
             | Event::Overload { time, .. }
             | Event::Stage { time, .. } => time,

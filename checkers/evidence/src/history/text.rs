@@ -104,6 +104,7 @@ pub fn write_line(event: &Event) -> String {
             let (resource, nodes) = (to_json(resource), to_json(nodes));
             format!(r#""type":"shortage","resource":{resource},"free":{free},"nodes":{nodes}"#)
         }
+        Event::Stepped { stepping, .. } => format!(r#""type":"stepped","stepping":{}"#, to_json(stepping)),
         Event::Stage { stage, .. } => format!(r#""type":"stage","stage":{}"#, to_json(stage)),
     };
     format!(r#"{{"time":{},{fields}}}"#, event.time())
@@ -326,11 +327,12 @@ fn read_event(line: &Line<'_>, kind: &str, time: Time) -> Result<Event, Malforme
             free: line.field("free")?,
             nodes: line.field("nodes")?,
         }),
+        "stepped" => Ok(Event::Stepped { time, stepping: line.field("stepping")? }),
         "stage" => Ok(Event::Stage { time, stage: line.field("stage")? }),
         unknown => Err(line.malformed(
             "type",
             format!(
-                "`{unknown}` is not a type; expected invoke, ok, fail, info, fault, unexpected-exit, node-error, child-crash, spin, not-steppable, overload, shortage, stage, trace or verdict"
+                "`{unknown}` is not a type; expected invoke, ok, fail, info, fault, unexpected-exit, node-error, child-crash, spin, not-steppable, overload, shortage, stepped, stage, trace or verdict"
             ),
         )),
     }

@@ -19,6 +19,8 @@ use crate::node::program::{Program, sha256};
 
 /// The directories with programs in downloaded packages.
 const PROGRAM_DIRECTORIES: [&str; 4] = ["usr/bin", "usr/sbin", "bin", "sbin"];
+/// In a stepped run, the length of `PATH` is a multiple of this.
+const STEPPED_PATH_BYTES: usize = 2048;
 
 impl DescriptionFile {
     /// Returns a program that is not downloaded, with its current SHA-256. If `given` is `None`, the description
@@ -186,7 +188,7 @@ impl DescriptionFile {
 
     /// Returns the `PATH` of a node: the downloaded programs, the `PATH` of the harness, and the directory of the harness
     /// program, so that a script can run `harness raft-kv`.
-    fn search_path(&self, program: Option<&Program>) -> OsString {
+    pub(crate) fn search_path(&self, program: Option<&Program>) -> OsString {
         let mut directories: Vec<PathBuf> = Vec::new();
         if let Some(program) = program {
             // The tools of a system are beside its program.
@@ -202,7 +204,14 @@ impl DescriptionFile {
         if let Ok(harness) = std::env::current_exe() {
             directories.extend(harness.parent().map(Path::to_owned));
         }
-        std::env::join_paths(directories).unwrap_or(inherited)
+        let mut path = std::env::join_paths(directories).unwrap_or(inherited);
+        // The size of the environment moves the stack and the heap of a program, so an exact replay needs the same.
+        // The padding only adds the root directory.
+        if nemesis::clock::stepped::is_on() {
+            path.push(":/");
+            path.push("/".repeat(path.len().next_multiple_of(STEPPED_PATH_BYTES) - path.len()));
+        }
+        path
     }
 
     /// Finds the program of a command. A program name without a slash is searched for on the `PATH` of the nodes. A path

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
-use nemesis::faults::FAULTS;
+use nemesis::faults::{FAULTS, Needs};
 use systems::fetch::{self, Package};
 
 use super::locations::Locations;
@@ -41,6 +41,13 @@ pub(super) fn run(args: &DoctorArgs) -> Result<ExitCode> {
         lines.push(match found {
             Ok(detail) => (true, name, detail.clone(), None),
             Err(missing) => (false, name, missing.reason.clone(), Some(missing.help.clone())),
+        });
+    }
+    if machine.missing(Needs::Steps).is_none() {
+        let name = "exact replays".to_owned();
+        lines.push(match nemesis::clock::stepped::check_exactness() {
+            Ok(()) => (true, name, "the threads of a stepped run keep a fixed order".to_owned(), None),
+            Err(missing) => (false, name, missing.reason, Some(missing.help)),
         });
     }
     let name = "nodes from images".to_owned();

@@ -15,13 +15,15 @@ use crate::error::Result;
 use crate::plan::consent::Admitted;
 use crate::plan::{FaultSource, Plan, Planner, Trial};
 use crate::results::evidence::read_evidence;
+use crate::results::exact::Exactness;
+use crate::results::record::Record;
 use crate::run::calibrate::Calibrator;
 use crate::run::child::{RunResult, Runner};
 use crate::search::Search;
 use crate::spec::faults::{check_machine, check_support, machine};
 use crate::spec::left_out::Omitted;
 use crate::spec::scenario;
-use crate::spec::{ClusterSpec, RunSpec};
+use crate::spec::{ClusterSpec, Mode, RunSpec};
 use checkers::history::OpKind;
 
 /// The checkers that judge only workloads with a certain operation.
@@ -59,7 +61,11 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
     let system = plan.system();
     failover(&plan, &ran)?;
     patterns(system, &plan, &ran)?;
-    let verdict = ran.found.verdict.max(calibrate(&plan, &spec, locations)?);
+    let (mut verdict, can_step) = calibrate(&plan, &spec, locations)?;
+    verdict = verdict.max(ran.found.verdict);
+    if can_step {
+        verdict = verdict.max(exactness(&plan, &runner)?);
+    }
 
     availability(
         "checkers",
@@ -228,8 +234,9 @@ fn trial(base: &Plan, spec: &RunSpec, runner: &Runner) -> Result<(Admitted<Plan>
     Ok((plan, ran))
 }
 
-/// Repeats all trials of the calibration, and shows their results. Returns their worst verdict.
-fn calibrate(programs: &Admitted<Plan>, spec: &RunSpec, locations: &Locations) -> Result<Verdict> {
+/// Repeats all trials of the calibration, and shows their results. Returns their worst verdict, and whether the
+/// system can be stepped here.
+fn calibrate(programs: &Admitted<Plan>, spec: &RunSpec, locations: &Locations) -> Result<(Verdict, bool)> {
     let planner = Planner::with_programs(programs, spec, FaultSource::Supplied)?;
     let calibrator = Calibrator { results: &locations.results, is_anew: true, is_over: &|| false };
     let calibrated = calibrator.calibrate(&planner, &Trial::ALL)?;
@@ -241,12 +248,38 @@ fn calibrate(programs: &Admitted<Plan>, spec: &RunSpec, locations: &Locations) -
         };
         line(std::mem::take(&mut label), &format!("{trial}: {result}"))?;
     }
+    let can_step = calibrated.calibration.obstacles.get(&Trial::Stepping) == Some(&None);
     let mut verdict = Verdict::Valid;
     for failed in calibrated.failures {
         let RunResult { found, run, .. } = failed?;
         verdict = verdict.max(found.verdict);
         let summary = found.deciding().map_or("", |finding| &finding.summary);
         line("problem", &format!("{summary}; see {}", short_path(&run.report())))?;
+    }
+    Ok((verdict, can_step))
+}
+
+/// Runs a plan twice in stepped time, and says whether the runs are identical. A difference is no fault of the
+/// system, so the verdict is only that of the runs.
+fn exactness(plan: &Admitted<Plan>, runner: &Runner) -> Result<Verdict> {
+    let plan = plan.admit(Plan::clone(plan).in_mode(Mode::Stepped))?;
+    let runs = [runner.run(&plan)?, runner.run(&plan)?];
+    let exactness = Exactness::of(&Record::of_run(&runs[0].run)?, &Record::of_run(&runs[1].run)?)?;
+    let mut label = "exact";
+    for (nth, text) in exactness.lines().iter().enumerate() {
+        let subject = if nth == 0 { "a stepped replay: " } else { "" };
+        line(std::mem::take(&mut label), &format!("{subject}{text}"))?;
+    }
+    let mut verdict = Verdict::Valid;
+    for ran in runs {
+        verdict = verdict.max(ran.found.verdict);
+        if let Some(finding) = ran.found.deciding().filter(|_| ran.found.verdict != Verdict::Valid) {
+            line("problem", &format!("{}; see {}", finding.summary, short_path(&ran.run.report())))?;
+        } else if exactness.difference.is_some() {
+            line("", &short_path(ran.run.path()))?;
+        } else {
+            ran.prune()?;
+        }
     }
     Ok(verdict)
 }

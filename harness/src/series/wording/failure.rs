@@ -105,6 +105,8 @@ impl SeriesSummary {
                 "not replayed: there was no time left, or another shard replays it".to_owned();
             item.lines.push(self.passes(failure).or(replays.last().cloned()).unwrap_or(without_replay));
         }
+        item.lines
+            .extend(failure.new.iter().filter_map(|own| self.observations.comparisons.get(&own.id).cloned()));
         item.more.extend(replays.into_iter().filter(|line| !item.lines.contains(line)));
         item.lines.extend(self.near_misses(failure));
         if let others @ 1.. = failure.beyond_draft() {

@@ -25,11 +25,12 @@ pub(crate) enum WokenBy {
 ///
 /// Tests: `blocked_threads_show_the_expected_kernel_functions` below, and for FUSE
 /// `a_slow_sync_shows_the_names_that_the_stepper_assumes` in `tests/sandbox/disk/mounted.rs`.
-const WAIT_FUNCTIONS: [(&str, WokenBy); 10] = [
+const WAIT_FUNCTIONS: [(&str, WokenBy); 11] = [
     ("futex", WokenBy::OwnMachine),
     ("nanosleep", WokenBy::OwnMachine),
     ("signalfd", WokenBy::OwnMachine),
     ("poll", WokenBy::AnyProcess),
+    ("ptrace_stop", WokenBy::AnyProcess),
     // A FUSE server waits for a request.
     ("fuse_dev", WokenBy::AnyProcess),
     ("pipe_read", WokenBy::AnyProcess),
@@ -47,7 +48,7 @@ pub(crate) fn woken_by(wchan: &str) -> Option<WokenBy> {
 }
 
 /// The prefixes of the names of the threads that serve a faulty disk. The crate `fuser` chooses the first, and `disk/` the others.
-/// The stepper usually skips these threads when it checks for idleness, so a wrong name costs only speed.
+/// With a wrong name, stepped time could pass while such a thread waits for the host's disk.
 ///
 /// Test: `a_slow_sync_shows_the_names_that_the_stepper_assumes` in `tests/sandbox/disk/mounted.rs`.
 pub(crate) const DISK_THREADS: [&str; 4] = ["fuser-", "disk-requests", "disk-replies", "disk-delay"];

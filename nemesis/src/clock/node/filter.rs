@@ -62,7 +62,8 @@ fn jump(code: u16, k: u32, then: u8, otherwise: u8) -> libc::sock_filter {
     libc::sock_filter { code, jt: then, jf: otherwise, k }
 }
 
-/// Assembles the filter as a BPF program. It also stops the `further` calls, which a stepped run needs.
+/// Assembles the filter as a BPF program. It also stops the `further` calls, which a stepped run needs. Their
+/// conditions take precedence.
 pub(crate) fn program(further: &[(i64, Timed)]) -> Vec<libc::sock_filter> {
     let mut program = vec![
         op(LOAD, ARCHITECTURE),
@@ -70,7 +71,7 @@ pub(crate) fn program(further: &[(i64, Timed)]) -> Vec<libc::sock_filter> {
         op(RETURN, ALLOW),
         op(LOAD, NUMBER),
     ];
-    for &(number, timed) in waits::TRACED.iter().chain(further) {
+    for &(number, timed) in further.iter().chain(waits::TRACED) {
         // A call that this architecture lacks has a negative number.
         let Ok(number) = u32::try_from(number) else { continue };
         // If the system call is `number`, the filter program runs this block, which decides whether the system call is

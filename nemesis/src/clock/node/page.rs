@@ -22,7 +22,7 @@ use std::fs::File;
 use std::io;
 use std::mem::offset_of;
 use std::num::NonZeroUsize;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd, RawFd};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixDatagram;
 use std::ptr::NonNull;
@@ -39,6 +39,8 @@ use super::unhooked::UnhookedClocks;
 use crate::clock::{Clock, Notice, now_ns};
 
 const CLOCKS: usize = 16;
+/// The descriptors of the pages begin here, below the usual limit of 1024 open files.
+const FIRST_DESCRIPTOR: RawFd = 800;
 /// The size of the control page in bytes: the smallest memory page.
 pub(crate) const PAGE_BYTES: usize = 4096;
 /// Stepped time passes in whole milliseconds.
@@ -101,6 +103,9 @@ impl Page {
     /// Creates a page on which no clock is skewed.
     pub(crate) fn new(machine: usize) -> io::Result<Self> {
         let file = File::from(memfd_create("clock", MFdFlags::MFD_CLOEXEC)?);
+        // Programs inherit the descriptor. With a fixed number, those that they open do not depend on the caller.
+        let wanted = FIRST_DESCRIPTOR + machine as RawFd;
+        let file = rustix::io::fcntl_dupfd_cloexec(&file, wanted).map_or(file, File::from);
         file.set_len(PAGE_BYTES as u64)?;
         let length = NonZeroUsize::new(PAGE_BYTES).expect("a page is not empty");
         let protection = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;

@@ -123,6 +123,7 @@ impl Wait {
             return Ok(wait);
         };
         let mut call = original;
+        let mut is_over = false;
         let is_rewritten = match timeout {
             Timeout::Relative { ns, slot } => {
                 let mapping = page.mapping_of_timers(libc::CLOCK_MONOTONIC);
@@ -134,6 +135,7 @@ impl Wait {
                 wait.is_sysmon_sleep = (original.number, ns) == GO_SYSMON_SLEEP;
                 wait.due = Some((libc::CLOCK_MONOTONIC, deadline));
                 let left = deadline.saturating_sub(fake_now).max(0);
+                is_over = left == 0;
                 // If the clock is not skewed and the wait is new, the timeout stays unchanged.
                 if mapping.is_none() && left == ns {
                     false
@@ -146,6 +148,7 @@ impl Wait {
             Timeout::Absolute { ns, clock, slot } => match page.mapping_of_timers(clock) {
                 Some(mapping) => {
                     wait.due = Some((clock, ns));
+                    is_over = ns <= mapping.base_fake_ns;
                     slot.put(tracee, &mut call, mapping.real_ns(ns))?;
                     true
                 }
@@ -177,6 +180,18 @@ impl Wait {
                 mapping.is_some()
             }
         };
+        // These calls sleep for a few real microseconds even if no time is left, and would wake at no fixed point.
+        let result = match original.number {
+            libc::SYS_futex => Some(-libc::ETIMEDOUT),
+            libc::SYS_nanosleep | libc::SYS_clock_nanosleep => Some(0),
+            _ => None,
+        };
+        if let Some(result) = result.filter(|_| is_over && page.is_stepped()) {
+            let mut registers = original.with_arguments(registers);
+            registers.set_number(-1);
+            registers.set_result(result.into());
+            return tracee.set_registers(registers).map(|()| Self { due: None, ..wait });
+        }
         wait.needs_end = is_rewritten || REWINDS_BEFORE_STOP;
         if is_rewritten || resumed.is_some() {
             tracee.set_registers(call.with_arguments(registers))?;

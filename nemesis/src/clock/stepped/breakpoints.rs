@@ -15,7 +15,6 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -25,6 +24,7 @@ use nix::sys::ptrace;
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
+use super::hash;
 use super::symbols::{BREAKPOINT, Symbols};
 use crate::clock::node::arch::legacy;
 use crate::clock::node::tracee::Tracee;
@@ -300,10 +300,4 @@ impl Target {
         }
         Ok(())
     }
-}
-
-fn hash(value: impl Hash) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    value.hash(&mut hasher);
-    hasher.finish()
 }

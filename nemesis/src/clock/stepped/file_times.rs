@@ -8,12 +8,18 @@
 //! `stat`. Times before the run, and times that the node has set itself, stay as they are.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::io;
 use std::mem::offset_of;
+use std::os::unix::fs::MetadataExt;
+
+use nix::sys::memfd::{MFdFlags, memfd_create};
+use nix::sys::stat::futimens;
+use nix::sys::time::TimeSpec;
 
 use crate::clock::Clock;
 use crate::clock::node::arch::legacy;
-use crate::clock::node::arguments::{read_timespec, timespec};
+use crate::clock::node::arguments::{SECOND_NS, read_timespec, timespec};
 use crate::clock::node::tracee::Tracee;
 
 /// The system calls that read or set the times of a file.
@@ -31,6 +37,34 @@ const STAT_TIMES_AT: u64 = offset_of!(libc::stat, st_atime) as u64;
 const STATX_TIMES_AT: u64 = 64;
 const TIMESPEC_BYTES: u64 = 16;
 
+/// The real clock with which the kernel stamps files.
+///
+/// That clock usually advances only every few milliseconds, in which many ticks can pass. But since Linux 6.13, a
+/// file whose times were just read gets a precise stamp, and no later stamp of any file is earlier ("multigrain
+/// timestamps" in the kernel's documentation). So touching such a file at each tick keeps the ticks apart. On an
+/// older kernel, a node that uses the times of its files may see other ones in a replay.
+pub(super) struct FileClock(File);
+
+impl FileClock {
+    pub(super) fn new() -> io::Result<Self> {
+        Ok(Self(memfd_create("file-clock", MFdFlags::MFD_CLOEXEC)?.into()))
+    }
+
+    /// Returns a real time in nanoseconds that lies after all stamps so far, and not after any later one.
+    pub(super) fn advance(&self) -> io::Result<i64> {
+        let now_ns = Clock::Realtime.now_ns()?;
+        // The first stamp is still a coarse one if the coarse clock has advanced since the last call.
+        for _ in 0..3 {
+            futimens(&self.0, &TimeSpec::UTIME_NOW, &TimeSpec::UTIME_NOW)?;
+            let status = self.0.metadata()?;
+            if status.ctime() * SECOND_NS + status.ctime_nsec() >= now_ns {
+                break;
+            }
+        }
+        Ok(now_ns)
+    }
+}
+
 /// The file times of one machine, in nanoseconds.
 #[derive(Default)]
 pub(super) struct FileTimes {
@@ -41,9 +75,9 @@ pub(super) struct FileTimes {
 }
 
 impl FileTimes {
-    /// Notes that the machine has this time of day from now on.
-    pub(super) fn tick(&mut self, own_ns: i64) {
-        self.ticks.extend(Clock::Realtime.now_ns().map(|real_ns| (real_ns, own_ns)));
+    /// Notes that the machine has the time of day `own_ns` from this real time on.
+    pub(super) fn tick(&mut self, real_ns: i64, own_ns: i64) {
+        self.ticks.push((real_ns, own_ns));
     }
 
     /// Converts the times in the result of one of the [`CALLS`], unless the call has failed.

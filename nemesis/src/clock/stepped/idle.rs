@@ -1,25 +1,17 @@
-//! Decides whether a run is idle: whether none of its threads can run.
+//! Decides whether all threads of a run are blocked.
 //!
-//! The [parent module](super) defines the terms. Linux has no call for this question, so there are two indirect checks. A wrong
-//! "busy" costs only real time. A wrong "idle" lets stepped time pass while a node still has work.
+//! The [parent module](super) defines the terms. Linux has no call for this question, so the stepper reads in
+//! `/proc` where each *suspect* is blocked: each thread that may have left its last wait. A wrong "busy" costs
+//! only real time. A wrong "blocked" lets stepped time pass while a node still has work.
 //!
-//! # The quick check
+//! In the [fixed order](super::order), the stepper gets the CPU only after every runnable thread has had it. So
+//! the suspects are the few threads that [have run](super::switches). One of them may be waiting for the host's
+//! disk, which needs no stepped time.
 //!
-//! The run has one CPU. It [seems idle](ThreadTable::seems_idle) if no thread takes that CPU when the stepper yields, and those
-//! that [have run](super::switches) are in ordinary waits. This misses a thread that is runnable but does not get the CPU, because
-//! sched_yield(2) is only a hint: the scheduler may pass over a thread that has recently had more than its share. So the stepper lets
-//! only a few ticks pass on this check alone.
-//!
-//! # The scan
-//!
-//! [`ThreadTable::is_idle`] reads in `/proc` where each thread is blocked.
-//!
-//! The scan is not atomic: a thread that was seen blocked could be woken by one that is examined later, and that then blocks too.
-//! But the waker must have used the CPU for that. So a scan counts only if the CPU time of every process is the same before and
-//! after it.
-//!
-//! Most threads wait for a futex or sleep, and machines share no futexes. So only a thread of the same machine, a signal, or
-//! the stepper, which ends timeouts, can wake them. They are not examined again until one of these has acted.
+//! Otherwise a runnable thread may not have run yet, and the stepper must [scan](ThreadTable::scan) them all. A
+//! scan is not atomic: a thread that was seen blocked could be woken by one that is examined later, and that then
+//! blocks too. But the waker must have used the CPU for that. So a scan counts only if the CPU time of every
+//! process is the same before and after it.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -52,12 +44,10 @@ pub(super) struct ThreadTable {
     pub busy: Vec<BusyTime>,
     /// The CPU time of the run so far, except that of machines while they were over their CPU limit.
     pub used: Duration,
-    /// The threads that have run or were woken since the run was last idle, each with whether it has blocked since.
-    touched: BTreeMap<Pid, bool>,
+    /// The threads that must be examined, each with whether it is known to have blocked since it last ran.
+    suspects: BTreeMap<Pid, bool>,
     /// For each machine, whether it has run since the stepper last reset this.
     pub has_run: Vec<bool>,
-    /// The runnable thread that ended the last scan. On a loaded host, it may wait long for the CPU, so it is examined first.
-    running: Option<Pid>,
     /// The number of threads that have ever been registered.
     serial: u64,
 }
@@ -76,14 +66,13 @@ pub(super) struct Thread {
     pub process: Pid,
     /// Numbers the threads in the order of their starts. Pids cannot do that, because they wrap around.
     pub serial: u64,
+    /// Orders its timeout among the simultaneous ones of its machine. For the threads of nodes, the seed draws it.
+    pub rank: u64,
     /// Its files in `/proc`, which stay open: the kernel function in which it is blocked, and its state.
     wchan: Option<File>,
     stat: Option<File>,
     /// Whether it was last seen in a wait that no other machine can end.
     waits_for_own_machine: bool,
-    /// Whether it only answers the requests to a faulty disk; its name shows that. `None` until it has blocked once, because a new
-    /// thread sets its name only after its start.
-    serves_disk: Option<bool>,
     uninterruptible_since: Option<Instant>,
 }
 
@@ -139,16 +128,17 @@ impl ThreadTable {
             Thread {
                 process,
                 serial: self.serial,
+                rank: self.serial,
                 wchan,
                 stat,
                 waits_for_own_machine: false,
-                serves_disk: None,
                 uninterruptible_since: None,
             },
         );
     }
 
     pub(super) fn forget(&mut self, thread: Pid) {
+        self.wake(thread);
         self.threads.remove(&thread);
         // The end of a process sends SIGCHLD to its parent, which may belong to another machine.
         self.is_signalled |= self.processes.remove(&thread).is_some();
@@ -156,6 +146,11 @@ impl ThreadTable {
 
     pub(super) fn process_of(&mut self, thread: Pid) -> Option<&mut Process> {
         self.processes.get_mut(&self.threads.get(&thread)?.process)
+    }
+
+    pub(super) fn machine_of(&self, thread: Pid) -> usize {
+        let process = self.threads.get(&thread).and_then(|thread| self.processes.get(&thread.process));
+        process.map_or(HARNESS, |process| process.machine)
     }
 
     /// Guesses which process of a machine is the server, and not a script around it: the one with the most threads, and among
@@ -166,46 +161,69 @@ impl ThreadTable {
         own.max_by_key(|&pid| self.threads.values().filter(|thread| thread.process == pid).count())
     }
 
-    /// Notes that the stepper has continued or interrupted a thread, so that the next scan must examine it.
-    pub(super) fn wake(&mut self, thread: Pid) {
-        self.touched.insert(thread, false);
-        if let Some(thread) = self.threads.get_mut(&thread) {
-            thread.waits_for_own_machine = false;
+    /// Notes that a thread is running or about to run, so that it must be examined.
+    pub(super) fn wake(&mut self, id: Pid) {
+        self.suspects.insert(id, false);
+        let Some(thread) = self.threads.get_mut(&id) else { return };
+        thread.waits_for_own_machine = false;
+        thread.uninterruptible_since = None;
+        if let Some(process) = self.processes.get(&thread.process) {
+            self.has_run[process.machine] = true;
         }
     }
 
     pub(super) fn note(&mut self, switch: &Switch) {
         match *switch {
-            Switch::Blocked(thread) => drop(self.touched.insert(thread, true)),
-            Switch::Runnable(thread) => drop(self.touched.insert(thread, false)),
-            Switch::Lost => self.touched = self.threads.keys().map(|&thread| (thread, false)).collect(),
+            Switch::Blocked(thread) => drop(self.suspects.insert(thread, true)),
+            Switch::Runnable(thread) => self.wake(thread),
+            Switch::Lost => {
+                for thread in Vec::from_iter(self.threads.keys().copied()) {
+                    self.wake(thread);
+                }
+            }
         }
     }
 
-    /// The second half of the quick check: whether all threads that have run sleep again. It reads `/proc` only for those that are
-    /// neither `parked` in a request to the stepper, nor blocked in a wait that the tracer has seen begin. `is_waiting` gets the
-    /// machine and the thread.
-    pub(super) fn seems_idle(
-        &mut self,
-        is_parked: impl Fn(Pid) -> bool,
-        is_waiting: impl Fn(usize, Pid) -> bool,
-    ) -> bool {
-        // Only the scan knows the rules for these states.
-        if self.is_signalled || self.waits_for_faulty_disk {
-            return false;
-        }
-        while let Some((id, has_blocked)) = self.touched.pop_first() {
-            let Some(thread) = self.threads.get_mut(&id) else { continue };
-            let Some(process) = self.processes.get(&thread.process) else { continue };
-            self.has_run[process.machine] = true;
-            let is_known =
-                has_blocked && (thread.serves_disk == Some(true) || is_waiting(process.machine, id));
-            if !is_known && !is_parked(id) && !matches!(thread.examine(), State::Asleep) {
-                self.touched.insert(id, false);
+    /// Whether all suspects are blocked, and need something else than real time to continue. Machines that are
+    /// over their CPU limit are ignored.
+    ///
+    /// `needs_no_look` gets the machine and a thread that has blocked, and says whether the stepper knows why.
+    pub(super) fn are_suspects_blocked(&mut self, needs_no_look: impl Fn(usize, Pid) -> bool) -> bool {
+        let mut is_running = false;
+        let mut waits_for_faulty_disk = false;
+        // Whether some thread is in uninterruptible sleep (state `D`), and has been for less than `UNINTERRUPTIBLE_MAX`.
+        let mut waits_for_kernel = false;
+        self.suspects.retain(|&id, &mut has_blocked| {
+            if is_running {
+                return true;
+            }
+            let Some(thread) = self.threads.get_mut(&id) else { return false };
+            let Some(process) = self.processes.get(&thread.process) else { return false };
+            if process.is_over_cpu_limit(&self.busy) || (has_blocked && needs_no_look(process.machine, id)) {
                 return false;
             }
-        }
-        true
+            match thread.examine() {
+                State::Asleep => {
+                    thread.uninterruptible_since = None;
+                    return false;
+                }
+                State::Running => is_running = true,
+                // The server of a faulty disk can only be waiting for the host, and a node may be waiting for it.
+                State::Uninterruptible if !process.is_program && serves_disk(id) => is_running = true,
+                State::Uninterruptible => {
+                    let since = thread.uninterruptible_since.get_or_insert_with(Instant::now);
+                    waits_for_kernel |= since.elapsed() < UNINTERRUPTIBLE_MAX;
+                }
+                State::OnFaultyDisk => waits_for_faulty_disk = true,
+            }
+            true
+        });
+        // The writeback of a mapped page to a frozen disk shows only as an uninterruptible sleep.
+        self.waits_for_faulty_disk = waits_for_faulty_disk || (waits_for_kernel && self.withheld_replies > 0);
+        // An uninterruptible sleep normally ends without stepped time. But if a fault delays an `fsync`, its thread
+        // holds kernel locks for which others wait in this way, and it returns only if stepped time passes. So while
+        // any thread waits for a faulty disk, all uninterruptible sleeps are taken to wait for that thread.
+        !is_running && (!waits_for_kernel || self.waits_for_faulty_disk)
     }
 
     /// Updates all CPU times. Returns how much the run has used since the last call, without the machines that are over their limit.
@@ -214,7 +232,6 @@ impl ThreadTable {
         for process in self.processes.values_mut() {
             let used = process.clock.and_then(|clock| clock.now().ok()).map_or(process.used, Duration::from);
             let added = used.saturating_sub(std::mem::replace(&mut process.used, used));
-            self.has_run[process.machine] |= !added.is_zero();
             if process.is_program {
                 self.busy[process.machine].since_idle += added;
                 self.busy[process.machine].since_tick += added;
@@ -227,85 +244,31 @@ impl ThreadTable {
         sum
     }
 
-    /// Whether all threads are blocked, and none has run since the last [`measure`](Self::measure). Machines that are over their
-    /// CPU limit are ignored.
-    pub(super) fn is_idle(&mut self) -> bool {
-        if self
-            .running
-            .filter(|&running| !self.is_over_cpu_limit(running))
-            .and_then(|running| self.threads.get_mut(&running))
-            .is_some_and(|thread| matches!(thread.examine(), State::Running))
-        {
+    /// Like [`are_suspects_blocked`](Self::are_suspects_blocked), but suspects every thread that could have been
+    /// woken.
+    pub(super) fn scan(&mut self) -> bool {
+        // A thread that was just continued is the most likely to be running.
+        if !self.are_suspects_blocked(|_, _| false) {
             return false;
         }
-        self.running = None;
-        // Only on these machines can a thread have left a futex wait since the run was last idle.
-        let active: Vec<_> = self
-            .processes
-            .values()
-            .filter(|process| process.used != process.used_when_idle)
-            .map(|process| process.machine)
-            .collect();
-        let mut waits_for_faulty_disk = false;
-        // Whether some thread is in uninterruptible sleep (state `D`), and has been for less than `UNINTERRUPTIBLE_MAX`.
-        let mut waits_for_kernel = false;
-        // The threads that serve faulty disks come last, when it is known whether any thread waits for them.
-        let (servers, others): (Vec<_>, Vec<_>) =
-            self.threads.iter_mut().rev().partition(|(_, thread)| thread.serves_disk == Some(true));
-        for (&id, thread) in others.into_iter().chain(servers) {
-            // An optimization: the FUSE threads are a third of all threads, and their work matters only to a thread that is
-            // blocked on a disk.
-            if thread.serves_disk == Some(true) && !waits_for_faulty_disk && !waits_for_kernel {
-                break;
-            }
-            if self
-                .processes
-                .get(&thread.process)
-                .is_some_and(|process| process.is_over_cpu_limit(&self.busy))
-            {
-                continue;
-            }
-            let has_run = || {
-                self.processes.get(&thread.process).is_some_and(|process| active.contains(&process.machine))
-            };
-            if thread.waits_for_own_machine && !self.is_signalled && !has_run() {
-                continue;
-            }
-            match thread.examine() {
-                State::Running => {
-                    self.running = Some(id);
-
-                    return false;
-                }
-                State::Uninterruptible => {
-                    waits_for_kernel |=
-                        thread.uninterruptible_since.get_or_insert_with(Instant::now).elapsed()
-                            < UNINTERRUPTIBLE_MAX;
-                    continue;
-                }
-                State::OnFaultyDisk => waits_for_faulty_disk = true,
-                State::Asleep => {}
-            }
-            thread.uninterruptible_since = None;
-            thread.serves_disk.get_or_insert_with(|| {
-                let is_harness =
-                    self.processes.get(&thread.process).is_some_and(|process| !process.is_program);
-                let name = std::fs::read_to_string(format!("/proc/{id}/comm")).unwrap_or_default();
-                is_harness && DISK_THREADS.iter().any(|start| name.starts_with(start))
-            });
+        self.measure();
+        let mut is_active = vec![self.is_signalled; self.busy.len()];
+        for process in self.processes.values().filter(|process| process.used != process.used_when_idle) {
+            is_active[process.machine] = true;
+            self.has_run[process.machine] = true;
         }
-        // The writeback of a mapped page to a frozen disk shows only as an uninterruptible sleep.
-        waits_for_faulty_disk |= waits_for_kernel && self.withheld_replies > 0;
-        // An uninterruptible sleep normally ends without stepped time, so the run is not idle. But if a fault delays an
-        // `fsync`, its thread holds kernel locks for which others wait in this way, and it returns only if stepped time passes.
-        // So while any thread waits for a faulty disk, all uninterruptible sleeps are taken to wait for that thread. Last, the
-        // second measurement proves that no thread has run during the scan.
-        if (waits_for_kernel && !waits_for_faulty_disk) || !self.measure().is_zero() {
+        // Most threads wait for a futex or sleep, and machines share no futexes. So only a thread of the same machine,
+        // a signal or the stepper can wake them.
+        for (&id, thread) in &self.threads {
+            let machine = self.processes.get(&thread.process).map_or(HARNESS, |process| process.machine);
+            if is_active[machine] || !thread.waits_for_own_machine {
+                self.suspects.insert(id, false);
+            }
+        }
+        if !self.are_suspects_blocked(|_, _| false) || !self.measure().is_zero() {
             return false;
         }
         self.is_signalled = false;
-        self.touched.clear();
-        self.waits_for_faulty_disk = waits_for_faulty_disk;
         for process in self.processes.values_mut() {
             process.used_when_idle = process.used;
         }
@@ -338,6 +301,11 @@ impl Process {
     }
 }
 
+fn serves_disk(thread: Pid) -> bool {
+    let name = std::fs::read_to_string(format!("/proc/{thread}/comm")).unwrap_or_default();
+    DISK_THREADS.iter().any(|start| name.starts_with(start))
+}
+
 enum State {
     /// On a CPU, or waiting for one.
     Running,
@@ -349,7 +317,8 @@ enum State {
 }
 
 impl Thread {
-    /// Reads the state of the thread. `wchan` comes first, because it also shows what can wake the thread.
+    /// Reads the state of the thread. `wchan` comes first, because it also shows what can wake the thread. Under
+    /// load it may show nothing for a sleeping thread, so no decision may rely on it alone.
     fn examine(&mut self) -> State {
         let mut buffer = [0; 64];
         let cause = woken_by(str::from_utf8(read(self.wchan.as_ref(), &mut buffer)).unwrap_or_default());

@@ -22,21 +22,39 @@
 //! limit*. Until it blocks again, the others no longer wait for it, and stepped time passes as fast as it uses the CPU. So a run
 //! always reaches its end. The stepper never ends a run, and judges nothing: it only sends [notices](crate::clock::Notice).
 //!
-//! Stepping is not fully deterministic: the kernel still schedules the threads that are runnable at the same time.
+//! A run is *exact* if the same plan and programs give the same run again. For that, everything that a program can
+//! observe must follow from the seed:
+//!
+//! | source of differences | remedy |
+//! |---|---|
+//! | clocks and timeouts | `stepper.rs` |
+//! | the order of threads | `order.rs` fixes it, and the seed draws among those that wait for the stepper |
+//! | random bytes | `stepper.rs` answers getrandom(2), and each node has its own `/dev/urandom` |
+//! | the CPU's cycle counter | `cycles.rs` |
+//! | the times of files | `file_times.rs` |
+//! | ports, and the timers of TCP | `sockets.rs`, and the switch |
+//! | what the caller passes on: descriptors, limits, a terminal | [`enter`] and [`alone`] |
+//!
+//! Where the machine refuses one of these, the run is still stepped correctly, and [`end_fixed_order`] says why it is
+//! not exact.
 //!
 //! This file is the interface for the harness, `request.rs` carries its calls to `stepper.rs`, and `idle.rs` detects idleness.
 //! With `RUST_LOG=debug`, the stepper prints its rare decisions to stderr; with `RUST_LOG=trace`, also each timer and each jump.
 
 mod breakpoints;
+mod cycles;
 mod file_times;
 mod idle;
+mod order;
 mod processor;
 mod request;
+mod sockets;
 mod stepper;
 mod switches;
 mod symbols;
 
 use std::fs::File;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::os::unix::process::CommandExt;
@@ -46,7 +64,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
-use nix::sys::personality::{self, Persona};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::{Signal, raise};
 use nix::unistd::{ForkResult, Pid, fork};
 
@@ -58,24 +76,34 @@ use crate::clock::node::tracee::Tracee;
 use crate::clock::{Child, Clock};
 use crate::os::{MissingCapability, thread_count};
 pub use breakpoints::{ThreadCommand, ThreadReport};
+pub use order::{Inexact, check_exactness};
 use request::StepperRequest;
 use stepper::Stepper;
 
 /// The index of the machine that contains the harness. The nodes follow it.
 const HARNESS: usize = 0;
 
-/// The memory in which the run passes a [`ThreadCommand`], and gets its [`ThreadReport`].
+/// The memory in which a thread of the run passes a request that needs more room, and gets its answer.
 type ThreadMessage = [u8; 1024];
 
-/// The system calls that the stepper sees in addition to waits: requests, timestamps for traces, random bytes, and signals. A signal
-/// matters to the detection of idleness, because it can wake a thread of another machine.
+/// The system calls that the stepper sees in addition to waits: requests, timestamps for traces, random bytes, yields and
+/// signals. A signal matters to the detection of idleness, because it can wake a thread of another machine. Calls that
+/// would take a thread off the run's CPU, or out of its order, are skipped.
 const FURTHER_CALLS: &[(i64, Timed)] = &[
     (libc::SYS_getppid, Timed::IfEqual(0, request::MARK)),
     (libc::SYS_clock_gettime, Timed::IfEqual(0, libc::CLOCK_MONOTONIC)),
     (libc::SYS_getrandom, Timed::Always),
     (libc::SYS_kill, Timed::Always),
     (libc::SYS_pidfd_send_signal, Timed::Always),
+    (libc::SYS_sched_yield, Timed::Always),
+    (libc::SYS_sched_setaffinity, Timed::Skipped),
+    (libc::SYS_sched_setattr, Timed::Skipped),
+    (libc::SYS_sched_setparam, Timed::Skipped),
+    (libc::SYS_sched_setscheduler, Timed::Skipped),
 ];
+
+/// Programs size their tables by the limit on open files, and the stack limit moves all their mappings.
+const LIMITS: [(Resource, u64); 2] = [(Resource::RLIMIT_NOFILE, 16_384), (Resource::RLIMIT_STACK, 8 << 20)];
 
 /// The control page of each machine. It is set only in a process that is stepped, and so not in the stepper.
 static PAGES: OnceLock<Vec<Arc<Page>>> = OnceLock::new();
@@ -96,7 +124,7 @@ pub(crate) fn check_architecture() -> Result<(), MissingCapability> {
 /// Forks, and returns in the child, whose time is stepped. The calling process becomes the stepper, and exits with the status of
 /// the child. The stepper logs to the `tracing` subscriber that is current during this call.
 ///
-/// The seed determines the random bytes that programs get from the kernel, and the offsets between the clocks of the nodes. The
+/// The seed determines the order of threads, the random bytes that programs get from the kernel, and the offsets between the clocks of the nodes. The
 /// time of day begins at `date`, in seconds since 1970. Unless the run `has_disks` that can lose data, the syncs of nodes are
 /// skipped, because they would only cost real time.
 ///
@@ -114,7 +142,8 @@ pub fn enter(nodes: usize, seed: u64, date: u64, has_disks: bool) -> io::Result<
     check_architecture().map_err(|missing| io::Error::other(missing.reason))?;
     let page = |machine| Page::new(machine).map(Arc::new);
     let pages = (0..=nodes).map(page).collect::<io::Result<Vec<_>>>()?;
-    let stepper = Stepper::new(&pages, seed, date);
+    let stepper = Stepper::new(&pages, seed, date)?;
+    order::fix_addresses();
     let parent = Pid::this();
     // SAFETY: the process has only one thread, as checked above, so the child may run any code.
     if let ForkResult::Parent { child } = unsafe { fork() }? {
@@ -130,8 +159,13 @@ pub fn enter(nodes: usize, seed: u64, date: u64, has_disks: bool) -> io::Result<
 /// Puts this process, which is traced and has just been forked, under stepped time. Its descendants inherit the filter.
 fn prepare(pages: Vec<Arc<Page>>, has_disks: bool) -> io::Result<()> {
     SKIPS_SYNCS.store(!has_disks, Ordering::Relaxed);
-    // Some programs order objects by their addresses, so replays need the same layout. A container may refuse this.
-    let _ = personality::set(Persona::ADDR_NO_RANDOMIZE);
+    for (resource, limit) in LIMITS {
+        let (_, hard) = getrlimit(resource)?;
+        setrlimit(resource, limit.min(hard), hard)?;
+    }
+    // No program gets the descriptors that this process has inherited. A container may refuse the call.
+    // SAFETY: the call takes only integers, and closes nothing in this process.
+    unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
     filter::install(&mut filter::program(FURTHER_CALLS))?;
     // Each program maps its control page right after exec, so the descriptors must survive it.
     for page in PAGES.get_or_init(|| pages) {
@@ -145,7 +179,40 @@ fn prepare(pages: Vec<Arc<Page>>, has_disks: bool) -> io::Result<()> {
     let offset =
         read_vdso(Tracee(Pid::this()), vdso)?.find("clock_gettime").ok_or(io::ErrorKind::NotFound)?;
     let jump = [&[0x48, 0xb8][..], &(own_clock as *const () as u64).to_le_bytes(), &[0xff, 0xe0]].concat();
-    File::options().write(true).open("/proc/self/mem")?.write_all_at(&jump, vdso + offset)
+    File::options().write(true).open("/proc/self/mem")?.write_all_at(&jump, vdso + offset)?;
+    cycles::trap_readings();
+    Ok(())
+}
+
+/// Lets the stepper choose the ports of this process and its descendants. Call it before any thread starts, and only
+/// if the run has network namespaces, so that it shares no port with the host.
+///
+/// # Errors
+///
+/// The kernel refuses a further seccomp filter.
+pub fn control_sockets() -> io::Result<()> {
+    filter::install(&mut filter::program(&sockets::CALLS.map(|number| (number, Timed::Always))))
+}
+
+/// Does some work that depends on the world outside the run, such as printing to a terminal. However long it blocks,
+/// no other thread overtakes it, and no time passes. So it must not wait for either.
+pub fn alone(work: impl FnOnce()) {
+    StepperRequest::RunAlone(true).send();
+    work();
+    StepperRequest::RunAlone(false).send();
+}
+
+/// Lets the calling thread run only while all others are blocked.
+pub(crate) fn run_last() {
+    StepperRequest::RunLast.send();
+}
+
+/// Returns the run to the usual scheduler. Call it when the nodes have ended, because checking them may take long.
+/// Returns why the run has not been exact, if the stepper knows a reason.
+pub fn end_fixed_order() -> Option<Inexact> {
+    let mut message: ThreadMessage = [0; _];
+    StepperRequest::EndFixedOrder { address: message.as_mut_ptr() as u64 }.send();
+    postcard::from_bytes(&message).expect("the stepper has written its answer")
 }
 
 /// `clock_gettime` of the harness. Its time of day stays real, because it names files and dates logs.
@@ -280,6 +347,13 @@ pub(super) fn spawn(command: &mut Command, page: &Page) -> io::Result<Child> {
     };
     // SAFETY: the closure makes only system calls, and does not allocate.
     Child::plain(unsafe { command.pre_exec(join) })
+}
+
+/// Mixes a value into a number that looks random, and is the same in every run of one build.
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
 }
 
 #[cfg(test)]

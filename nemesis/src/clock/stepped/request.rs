@@ -40,14 +40,21 @@ pub(super) enum StepperRequest {
         machine: usize,
         address: u64,
     },
+    RunLast,
+    /// Begins or ends a section in which the stepper continues only the caller, and no time passes.
+    RunAlone(bool),
+    /// The stepper writes an `Option<Inexact>` into the [`ThreadMessage`](super::ThreadMessage) at `address`.
+    EndFixedOrder {
+        address: u64,
+    },
 }
 
 impl StepperRequest {
     /// Returns when the stepper has handled the request. It does not allocate, so it may be called between fork and exec.
     pub(super) fn send(self) {
         let [mark, first, second, third, _] = self.encode();
-        // SAFETY: the kernel ignores the arguments. The stepper writes only to the message of a `CommandThread`, which
-        // `command_thread` owns during the call.
+        // SAFETY: the kernel ignores the arguments. The stepper writes only to the message at the `address` of
+        // a request, which the sender owns during the call.
         unsafe { libc::syscall(libc::SYS_getppid, mark, first, second, third) };
     }
 

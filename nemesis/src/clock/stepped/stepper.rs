@@ -7,12 +7,16 @@
 //! Unmodified programs wait for timeouts in the kernel, which knows only real time. So a [`Tracer`] replaces each timeout by one
 //! that practically never expires, and records the deadline. The stepper then runs a discrete-event loop:
 //!
-//! 1. Handle ptrace events until no thread of the run can run ([`Stepper::wait_until_idle`]).
+//! 1. Whenever all threads are blocked, continue one that has stopped for the stepper, until there is none
+//!    ([`Stepper::wait_until_idle`]).
 //! 2. Move the clocks to the earliest deadline, and wake the one thread that waits for it ([`Stepper::wake_next`]).
 //!
 //! The invariant is that time passes only while the run is idle, so the load of the host cannot make a timeout expire. There are
 //! two exceptions, because a program that never blocks would stop the time for ever. A tick passes after a long burst of
 //! computing or of clock readings, and the run does not wait for a machine that is [over its CPU limit](super).
+//!
+//! While the [order](super::order) is fixed, no decision that the run can notice may depend on real time or CPU time. So
+//! the stepper counts readings and yields instead, and ends the fixed order before it lets CPU time force a tick.
 //!
 //! Three kinds of time occur here: *real* time, the *stepped* time that all machines share, and the *fake* time that a node reads,
 //! which is the stepped time after the skew of clock faults.
@@ -32,12 +36,14 @@ use rand::RngExt;
 use rand::seq::SliceRandom;
 
 use super::breakpoints::{self, Breakpoints, SymbolCache};
-use super::file_times::{self, FileTimes};
+use super::cycles::{self, CYCLES_PER_NS};
+use super::file_times::{self, FileClock, FileTimes};
 use super::idle::{BusyTime, ThreadTable};
+use super::order::{FixedOrder, Inexact, set_preemptive};
 use super::processor::Processor;
 use super::request::StepperRequest;
-use super::switches::ContextSwitches;
-use super::{HARNESS, ThreadMessage};
+use super::sockets::{self, Sockets};
+use super::{HARNESS, ThreadMessage, hash};
 use crate::Rng;
 use crate::clock::node::arch::Registers;
 use crate::clock::node::arguments::{SECOND_NS, timespec};
@@ -59,9 +65,15 @@ const UPTIME_S: i64 = 1_000_000;
 const CPU_PER_TICK_MAX: Duration = Duration::from_millis(500);
 /// A tick also passes after this number of clock readings by one machine. On real hardware, they take at least as long.
 const READINGS_PER_TICK: i64 = 50_000;
-/// A program that spins through traced system calls causes events without end. So the CPU time is also measured after this number
-/// of batches of events.
-const BATCHES_PER_MEASUREMENT: u32 = 256;
+/// A tick also passes after this number of yields and readings of the cycle counter by one machine.
+const POLLS_PER_TICK: i64 = 2000;
+/// The real time between two measurements of the CPU time, and two looks for a signal.
+const MEASUREMENT_PERIOD: Duration = Duration::from_millis(10);
+/// In the fixed order, a machine that has been busy for this CPU time leaves a tenth of the CPU to the host.
+const LONG_BURST: Duration = Duration::from_millis(100);
+/// A thread that sleeps in the kernel for this real time may be waiting for a stopped one, so the stepper continues
+/// those.
+const KERNEL_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The CPU time that a run may use in addition to [`CPU_PER_SECOND_MAX`], mostly for the start of its nodes.
 const BOOT_CPU_MAX: Duration = Duration::from_secs(90);
 /// The CPU seconds that a run may use per stepped second. A slower run would seem to hang, so it is reported as not steppable.
@@ -72,14 +84,6 @@ const CHECK_PERIOD_NS: i64 = 2 * SECOND_NS;
 const SYSMON_DELAY_NS: i64 = SECOND_NS;
 /// A deadline that is further away than this, a month, is treated as no deadline.
 const HORIZON_NS: i64 = 30 * 86_400 * SECOND_NS;
-
-/// The number of ticks that may pass, and of [quick checks](super::idle) that may follow each other, without a scan. So a wrong
-/// quick check delays a thread by at most this time, as a busy machine could.
-const UNSCANNED_TICKS_MAX: i64 = 20;
-const QUICK_CHECKS_MAX: u32 = 100;
-/// When a scan has refuted a quick check, this number of steps are scanned. On a kernel whose scheduler often ignores a yield,
-/// nearly all steps are.
-const SCANS_AFTER_ERROR: u32 = 1000;
 
 pub(super) struct Stepper {
     /// The harness, followed by the nodes.
@@ -94,13 +98,16 @@ pub(super) struct Stepper {
     idle_waiters: VecDeque<Pid>,
     /// The thread that stays stopped until the [alarm](super::await_alarm).
     alarm_waiter: Option<Pid>,
-    /// `None` if the kernel refuses to record them.
-    switches: Option<ContextSwitches>,
-    /// The value of `elapsed_ns` at the last scan, and the number of quick checks since.
-    scanned_ns: i64,
-    quick_checks: u32,
-    /// The number of further steps that must be scanned.
-    scans_due: u32,
+    /// The threads that have stopped and wait for the stepper, the oldest first, each with its wait status.
+    stops: Vec<(Pid, i32)>,
+    /// The thread that runs [alone](super::alone).
+    alone: Option<Pid>,
+    /// `None` if the kernel's scheduler decides the order of the threads, and then usually with the reason.
+    order: Option<FixedOrder>,
+    inexact: Option<Inexact>,
+    seed: u64,
+    file_clock: FileClock,
+    measured_at: Instant,
     /// During a request to advance the clock of a single machine: that machine, and the remaining ticks.
     solo: Option<(usize, i64)>,
     /// The sum of the ticks of all such requests.
@@ -111,13 +118,9 @@ pub(super) struct Stepper {
     checked_ns: i64,
     /// Whether the time is frozen until the next signal from the user.
     is_frozen: bool,
-    /// The number of batches of events since the run was last idle.
-    busy_batches: u32,
     /// While stepped time must not pass faster than real time: the real time that corresponds to the current stepped time.
     real_time_limit: Option<Instant>,
-    /// For this number of further calls of [`yield_cpu`](Self::yield_cpu), we assume that other work competes for the CPU.
-    contended: u32,
-    processor: Processor,
+    processor: Option<Processor>,
     /// The child that the stepper has forked, from which all other processes of the run descend.
     root: Pid,
     /// The exit status of `root`, once it has ended.
@@ -130,6 +133,11 @@ struct Machine {
     tracer: Tracer,
     /// The source of the random bytes that its programs request from the kernel.
     rng: Rng,
+    /// Draws which of its stopped threads continues.
+    order_rng: Rng,
+    /// Its yields and readings of the cycle counter in this tick.
+    polls: i64,
+    sockets: Sockets,
     file_times: FileTimes,
     breakpoints: Breakpoints,
 }
@@ -149,18 +157,21 @@ struct PendingTimer {
 enum TimerKind {
     /// The [alarm](super::await_alarm). It is the first, so that the steps of a tick are recorded before clients and faults act.
     Alarm,
-    /// The timeout of a blocked system call. `serial` orders the threads by their start.
-    Wait { serial: u64, thread: Pid },
+    /// The timeout of a blocked system call. The seed draws the `rank`, which orders simultaneous timeouts.
+    Wait { rank: u64, thread: Pid },
     /// A timer of timerfd_create(2).
     TimerFd(TimerId),
 }
 
 impl Stepper {
-    pub(super) fn new(pages: &[Arc<Page>], seed: u64, date: u64) -> Self {
+    pub(super) fn new(pages: &[Arc<Page>], seed: u64, date: u64) -> io::Result<Self> {
         set_origins(pages, seed, date);
         let machine = |(page, number): (&Arc<Page>, u64)| Machine {
             tracer: Tracer::new(Arc::clone(page)),
             rng: Rng::new(seed, number),
+            order_rng: Rng::new(hash(seed), number),
+            polls: 0,
+            sockets: Sockets::new(page.machine),
             file_times: FileTimes::default(),
             breakpoints: Breakpoints::default(),
         };
@@ -172,25 +183,25 @@ impl Stepper {
             cpu_limit: FREE_COMPUTING,
             idle_waiters: VecDeque::new(),
             alarm_waiter: None,
-            switches: None,
-            scanned_ns: 0,
-            quick_checks: 0,
-            // The first stop of the run precedes the recording of switches.
-            scans_due: 1,
+            stops: Vec::new(),
+            alone: None,
+            order: None,
+            inexact: None,
+            seed,
+            file_clock: FileClock::new()?,
+            measured_at: Instant::now(),
             solo: None,
             solo_ticks: 0,
             elapsed_ns: 0,
             checked_ns: 0,
             is_frozen: false,
-            busy_batches: 0,
             real_time_limit: None,
-            contended: 0,
-            processor: Processor::new(),
+            processor: None,
             root: Pid::this(),
             exit_status: None,
         };
         stepper.begin_tick();
-        stepper
+        Ok(stepper)
     }
 
     /// Traces `child`, which must stop itself with SIGSTOP, until it ends. Then kills all its descendants, and returns its exit status.
@@ -199,10 +210,12 @@ impl Stepper {
         let forwarded = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]);
         (forwarded | Signal::SIGCHLD).thread_block()?;
         // All processes of the run inherit the CPU and the scheduling policy of the child.
-        self.processor.choose(child);
+        self.processor = Processor::choose(child);
         for process in [Pid::this(), child] {
             set_preemptive(process, false);
         }
+        // The stepper's shortest sleeps last 20 µs, to which the kernel would otherwise add 50.
+        nix::sys::prctl::set_timerslack(1000)?;
         let ended = self.event_loop(&forwarded);
         // A process that was forked just now is not in the table, but reports its first stop. So kill whatever still stops, until
         // no traced process is left.
@@ -228,35 +241,17 @@ impl Stepper {
         seize_stopped(self.root)
             .map_err(|error| io::Error::other(format!("this machine refuses ptrace: {error}")))?;
         self.table.register(self.root);
-        self.record_switches();
+        match FixedOrder::begin(self.root, self.processor.as_ref().map(|processor| processor.number)) {
+            Ok(order) => self.order = Some(order),
+            Err(reason) => self.end_fixed_order(Some(reason)),
+        }
         loop {
-            let is_idle = self.wait_until_idle();
+            let is_idle = self.wait_until_idle(&signals);
             if let Some(status) = self.exit_status {
                 return Ok(status);
             }
             self.update_busy_machines(is_idle);
-            // A signal can wait for the next scan.
-            if (self.quick_checks == 0 || !is_idle)
-                && let Ok(Some(signal)) = signals.read_signal()
-            {
-                // The user wants to end the run. Its shutdown needs stepped time, which neither a freeze nor a busy node may hold up.
-                self.is_frozen = false;
-                self.table.is_signalled = true;
-                self.cpu_limit = CPU_PER_TICK_MAX;
-                // The signals of a terminal come from the kernel, and reach the run directly. It must not get them twice.
-                // But only the session leader gets the SIGHUP of a closed terminal.
-                if signal.ssi_code != libc::SI_KERNEL || signal.ssi_signo == Signal::SIGHUP as u32 {
-                    // This fails only if the process has ended.
-                    let _ = kill(self.root, Signal::try_from(signal.ssi_signo as i32).ok());
-                }
-            } else if is_idle {
-                if self.contended > 0 {
-                    let before = self.processor.current();
-                    self.processor.move_to_idle_cpu(self.table.threads.keys().copied());
-                    if self.processor.current() != before {
-                        self.record_switches();
-                    }
-                }
+            if is_idle {
                 self.wake_next();
             } else {
                 // A machine keeps computing, perhaps because it waits for its clock or for a sleeping thread. The run may not
@@ -270,112 +265,169 @@ impl Stepper {
         }
     }
 
-    /// Asks the kernel to record the context switches on the current CPU.
-    fn record_switches(&mut self) {
-        self.switches = None;
-        let Some(cpu) = self.processor.current() else { return };
-        match ContextSwitches::open(cpu, self.table.threads.keys().copied()) {
-            Ok(switches) => self.switches = Some(switches),
-            Err(error) => tracing::debug!(%error, "perf_event_open is refused, so each step needs a scan"),
+    /// Continues stopped threads until the run is idle. Returns `false` if the run has ended, or if a busy machine
+    /// needs a tick.
+    fn wait_until_idle(&mut self, signals: &SignalFd) -> bool {
+        // The number of consecutive naps, and when the first began.
+        let mut naps = None::<(u32, Instant)>;
+        while self.exit_status.is_none() {
+            if self.measured_at.elapsed() >= MEASUREMENT_PERIOD {
+                self.measure();
+                self.forward_signal(signals);
+            }
+            // A stopped thread waits for its turn only if that keeps an order.
+            let is_overdue = naps.is_some_and(|(_, since)| since.elapsed() > KERNEL_WAIT_MAX);
+            if self.order.is_none() || is_overdue {
+                if self.needs_tick() {
+                    return false;
+                }
+                if self.continue_one() {
+                    naps = None;
+                    continue;
+                }
+            }
+            if self.are_all_blocked() {
+                if self.needs_tick() {
+                    return false;
+                }
+                if !self.continue_one() {
+                    return true;
+                }
+                naps = None;
+            } else {
+                let (count, _) = naps.get_or_insert_with(|| (0, Instant::now()));
+                nap(*count);
+                *count += 1;
+            }
         }
+        false
     }
 
-    /// Reads the new context switches. Returns whether there were any, or may have been. Those of the stepper count too, because two
-    /// kinds of work take the CPU without a record of their own: a thread that is exiting, and other processes of the host, behind
-    /// which a thread of the run may be waiting.
-    fn has_switched(&mut self) -> bool {
-        let Some(switches) = &mut self.switches else { return true };
-        let mut has_switched = false;
-        for switch in switches {
-            self.table.note(&switch);
-            has_switched = true;
+    /// Whether no thread can run before the stepper continues it, or lets time pass.
+    fn are_all_blocked(&mut self) -> bool {
+        if self.order.as_ref().is_some_and(FixedOrder::has_ended) {
+            self.end_fixed_order(Some(Inexact::LongComputation));
         }
-        has_switched
-    }
-
-    /// Completes the quick check, after a yield that no thread has used.
-    fn seems_idle(&mut self) -> bool {
-        let is_parked = |thread| self.alarm_waiter == Some(thread) || self.idle_waiters.contains(&thread);
-        let is_waiting = |machine: usize, thread| {
+        let Some(order) = &mut self.order else { return self.table.scan() };
+        let is_in_timed_wait = |machine: usize, thread| {
             let traced = self.machines[machine].tracer.threads.get(&thread);
             traced.and_then(|traced| traced.wait.as_ref()).is_some_and(|wait| wait.due.is_some())
         };
-        self.table.seems_idle(is_parked, is_waiting) && !self.has_switched()
+        // A thread that has waited for the host can run at any moment, also between two looks at others.
+        let mut are_blocked = None;
+        loop {
+            for switch in &mut order.switches {
+                self.table.note(&switch);
+                are_blocked = None;
+            }
+            if let Some(are_blocked) = are_blocked {
+                if are_blocked {
+                    order.count_turn();
+                }
+                return are_blocked;
+            }
+            are_blocked = Some(self.table.are_suspects_blocked(is_in_timed_wait));
+        }
     }
 
-    /// Scans all threads, and returns whether the run is idle.
-    fn scan(&mut self) -> bool {
-        self.table.measure();
-        // A thread in a ptrace stop looks asleep, although it only waits for the stepper.
-        if !self.table.is_idle() || has_event() {
-            return false;
+    /// Handles the threads that have ended, or else continues a stopped one. Returns `false` if there was nothing to
+    /// do, except for machines over their CPU limit.
+    fn continue_one(&mut self) -> bool {
+        let mut events = Vec::from_iter(pending_events(false).unwrap_or_default());
+        for &(thread, status) in &events {
+            // The first stop of a new thread can arrive before the event of its parent.
+            if libc::WIFSTOPPED(status) {
+                self.table.register(thread);
+            }
         }
-        self.scanned_ns = self.elapsed_ns;
-        self.quick_checks = 0;
-        self.scans_due = self.scans_due.saturating_sub(1);
-        true
+        // Pids wrap around, so their order could differ in a replay.
+        events.sort_by_key(|(thread, _)| self.table.threads.get(thread).map(|known| known.serial));
+        let mut has_acted = false;
+        for (thread, status) in events {
+            if libc::WIFSTOPPED(status) {
+                self.stops.push((thread, status));
+            } else {
+                // Collecting an exit has woken the parent of the process.
+                has_acted |= !self.table.is_over_cpu_limit(thread);
+                self.handle_exit(thread, status);
+            }
+        }
+        while !has_acted && let Some((thread, status)) = self.draw_stop() {
+            has_acted = !self.table.is_over_cpu_limit(thread);
+            // This fails if the thread was killed meanwhile. Its exit is then a later event.
+            let _ = self.handle(thread, status);
+        }
+        has_acted
     }
 
-    /// Whether the run, which seems idle, may jump by this number of ticks. A long jump needs a scan.
-    fn may_jump(&mut self, ticks: i64) -> bool {
-        let is_short = (self.elapsed_ns - self.scanned_ns) / TICK_NS + ticks <= UNSCANNED_TICKS_MAX;
-        if self.quick_checks == 0 || is_short || self.scan() {
-            return true;
+    /// Takes the next stop. Machines take turns in the order of their stops. Among the threads of a node the seed
+    /// decides, so that different seeds meet different races.
+    fn draw_stop(&mut self) -> Option<(Pid, i32)> {
+        if let Some(alone) = self.alone {
+            let position = self.stops.iter().position(|&(thread, _)| thread == alone)?;
+            return Some(self.stops.remove(position));
         }
-        tracing::debug!(at_ms = self.elapsed_ns / TICK_NS, "a scan has refuted the quick check");
-        self.scans_due = SCANS_AFTER_ERROR;
+        let machine = self.table.machine_of(self.stops.first()?.0);
+        let own = (0..self.stops.len()).filter(|&nth| self.table.machine_of(self.stops[nth].0) == machine);
+        let position = match Vec::from_iter(own)[..] {
+            ref own @ [_, _, ..] if machine != HARNESS => {
+                own[self.machines[machine].order_rng.random_range(0..own.len())]
+            }
+            _ => 0,
+        };
+        Some(self.stops.remove(position))
+    }
+
+    /// Whether a machine seems to be busy-waiting for the time to pass.
+    fn needs_tick(&self) -> bool {
+        for (machine, busy) in self.table.busy.iter().enumerate() {
+            let Machine { tracer, polls, .. } = &self.machines[machine];
+            let readings = tracer.page.readings();
+            let is_polling =
+                !busy.is_over_cpu_limit && (readings > READINGS_PER_TICK || *polls > POLLS_PER_TICK);
+            if is_polling || (self.order.is_none() && busy.since_tick > CPU_PER_TICK_MAX) {
+                tracing::debug!(machine, readings, polls, cpu = ?busy.since_tick, "a busy machine forces a tick");
+                return true;
+            }
+        }
         false
     }
 
-    /// Handles the ptrace events of the run until it is idle. Returns `false` if the run has ended, or if a busy machine needs a tick.
-    fn wait_until_idle(&mut self) -> bool {
-        // The number of consecutive rounds in which the run was busy, but had no event.
-        let mut empty_rounds = 0;
-
-        while self.exit_status.is_none() {
-            let may_be_quick = self.yield_cpu(empty_rounds)
-                && self.switches.is_some()
-                && self.scans_due == 0
-                && self.quick_checks < QUICK_CHECKS_MAX;
-            let has_switched = self.has_switched();
-            if may_be_quick && !has_switched && self.seems_idle() {
-                self.quick_checks += 1;
-                return true;
-            }
-            let mut has_woken = false;
-            for (thread, status) in pending_events(false).unwrap_or_default() {
-                let is_over_cpu_limit = self.table.is_over_cpu_limit(thread);
-                // This fails if the thread was killed meanwhile. Its exit is then a later event.
-                let _ = self.handle(thread, status);
-                has_woken |= !is_over_cpu_limit;
-            }
-            // A thread that has just been continued is runnable, so the costly check for idleness would fail.
-            if has_woken {
-                empty_rounds = 0;
-                self.busy_batches += 1;
-                if !self.busy_batches.is_multiple_of(BATCHES_PER_MEASUREMENT) {
-                    continue;
-                }
-            } else if may_be_quick && has_switched {
-                // Yield again. A run that stays busy is scanned, because `yield_cpu` then sleeps.
-                empty_rounds += 1;
-                continue;
-            }
-            if self.scan() {
-                self.busy_batches = 0;
-                return true;
-            }
-            for (machine, busy) in self.table.busy.iter().enumerate() {
-                let readings = self.machines[machine].tracer.page.readings();
-                let polls_clock = !busy.is_over_cpu_limit && readings > READINGS_PER_TICK;
-                if polls_clock || busy.since_tick > CPU_PER_TICK_MAX {
-                    tracing::debug!(machine, readings, cpu = ?busy.since_tick, "a busy machine forces a tick");
-                    return false;
-                }
-            }
-            empty_rounds += 1;
+    /// Measures the CPU time of the run, and keeps a busy machine from starving the host.
+    fn measure(&mut self) {
+        let used = self.table.measure();
+        let longest = self.table.busy.iter().map(|busy| busy.since_idle).max().unwrap_or_default();
+        if self.order.is_some() && longest >= self.cpu_limit {
+            self.end_fixed_order(Some(Inexact::LongComputation));
+        } else if self.order.is_some() && longest >= LONG_BURST {
+            std::thread::sleep(used / 10);
         }
-        false
+        self.measured_at = Instant::now();
+    }
+
+    /// Leaves the order of the threads to the kernel from now on. Without a `reason`, the run has ended.
+    fn end_fixed_order(&mut self, reason: Option<Inexact>) {
+        tracing::debug!(?reason, "the order of the threads is no longer fixed");
+        self.inexact = self.inexact.or(reason);
+        if let Some(order) = self.order.take() {
+            order.end(self.table.threads.keys().copied());
+        }
+    }
+
+    /// If the user wants to end the run, tells it so.
+    fn forward_signal(&mut self, signals: &SignalFd) {
+        let Ok(Some(signal)) = signals.read_signal() else { return };
+        // The shutdown needs stepped time, which neither a freeze, a blocked terminal nor a busy node may hold up.
+        self.is_frozen = false;
+        self.alone = None;
+        self.table.is_signalled = true;
+        self.cpu_limit = CPU_PER_TICK_MAX;
+        // The signals of a terminal come from the kernel, and reach the run directly. It must not get them twice.
+        // But only the session leader gets the SIGHUP of a closed terminal.
+        if signal.ssi_code != libc::SI_KERNEL || signal.ssi_signo == Signal::SIGHUP as u32 {
+            // This fails only if the process has ended.
+            let _ = kill(self.root, Signal::try_from(signal.ssi_signo as i32).ok());
+        }
     }
 
     /// Decides which machines are over their CPU limit. Publishes the busy time of each in its control page, where the harness
@@ -384,7 +436,10 @@ impl Stepper {
         for machine in 0..self.machines.len() {
             let BusyTime { since_idle, is_over_cpu_limit, .. } = self.table.busy[machine];
             // `is_idle` says nothing about a machine that is over its limit, so such a machine needs its own check.
-            if is_idle && (!is_over_cpu_limit || (self.table.is_machine_idle(machine) && !has_event())) {
+            if is_idle
+                && (!is_over_cpu_limit
+                    || (self.table.is_machine_idle(machine) && !has_event() && self.stops.is_empty()))
+            {
                 if is_over_cpu_limit {
                     tracing::debug!(machine, cpu = ?since_idle, "a machine over its CPU limit is idle again");
                 }
@@ -410,49 +465,9 @@ impl Stepper {
         over_limit.map(|busy| busy.since_tick.as_nanos() as i64 / TICK_NS).min().unwrap_or(i64::MAX)
     }
 
-    /// Lets the run use the CPU, which it shares with the stepper.
-    ///
-    /// sched_yield(2) is fastest, but it gives a whole time slice to any other work on this CPU. So the stepper sleeps instead if
-    /// there is such work, or if the run has been busy for several rounds. Returns whether it has yielded.
-    fn yield_cpu(&mut self, empty_rounds: u64) -> bool {
-        if self.table.busy.iter().any(|busy| busy.is_over_cpu_limit) {
-            self.contended = self.contended.max(2);
-        }
-        if self.contended > 0 || empty_rounds > 8 {
-            self.contended = self.contended.saturating_sub(1);
-            // SIGCHLD ends the sleep at the next ptrace event. But no signal reports that a thread has blocked, so the sleep needs a
-            // timeout, which doubles from 20 µs to 1.28 ms.
-            let doublings = if self.contended > 0 { empty_rounds } else { empty_rounds.saturating_sub(8) };
-            let limit = libc::timespec { tv_sec: 0, tv_nsec: 20_000 << doublings.min(6) };
-            // SAFETY: the call only reads the set and the time.
-            unsafe {
-                libc::sigtimedwait(
-                    SigSet::from(Signal::SIGCHLD).as_ref(),
-                    std::ptr::null_mut(),
-                    &raw const limit,
-                )
-            };
-            return false;
-        }
-        let began = Instant::now();
-        std::thread::yield_now();
-        // If the yield took much longer than the run has computed, other work has had the CPU.
-        let excess = began.elapsed().saturating_sub(Duration::from_millis(1));
-        if !excess.is_zero() && excess > self.table.measure() {
-            self.contended = 100;
-        }
-        true
-    }
-
-    /// Handles a wait status of a traced thread: see "Stopped states" in ptrace(2). Whatever is not special to stepped runs is passed
+    /// Handles a stop of a traced thread: see "Stopped states" in ptrace(2). Whatever is not special to stepped runs is passed
     /// on to the [`Tracer`] of the thread's machine, which also continues the thread.
     fn handle(&mut self, thread: Pid, status: i32) -> io::Result<()> {
-        if !libc::WIFSTOPPED(status) {
-            self.handle_exit(thread, status);
-            return Ok(());
-        }
-        // The first stop of a new thread can arrive before the event of its parent.
-        self.table.register(thread);
         self.table.wake(thread);
         let pid = self.table.threads.get(&thread).ok_or(io::ErrorKind::NotFound)?.process;
         let process = self.table.process_of(thread).ok_or(io::ErrorKind::NotFound)?;
@@ -470,16 +485,20 @@ impl Stepper {
             0 if signal == libc::SIGTRAP && self.machines[machine].breakpoints.hit(tracee, pid)? => {
                 return self.resume_unless_paused(machine, thread);
             }
+            0 if signal == libc::SIGSEGV && self.read_cycle_counter(machine, tracee)? => {
+                return self.machines[machine].tracer.resume(thread, 0);
+            }
             // Register the child at once. Otherwise the run could look idle before the child has reported its first stop.
             libc::PTRACE_EVENT_CLONE | libc::PTRACE_EVENT_FORK | libc::PTRACE_EVENT_VFORK => {
                 self.table.register(Pid::from_raw(ptrace::getevent(thread)? as i32));
             }
             libc::PTRACE_EVENT_EXEC => {
-                process.is_program = true;
+                self.table.process_of(thread).ok_or(io::ErrorKind::NotFound)?.is_program = true;
                 // The kernel gives each program 16 random bytes, which must come from the seed too: see getauxval(3). If the stack
                 // cannot be read, the installation of the clock hook fails as well, and reports that.
-                let _ = find_auxiliary(tracee, libc::AT_RANDOM)
-                    .and_then(|(_, address)| self.write_random(machine, tracee, address, 16));
+                let _ = find_auxiliary(tracee, libc::AT_RANDOM).and_then(|(_, address)| {
+                    write_random(&mut self.machines[machine].rng, tracee, address, 16)
+                });
             }
             // The seccomp filter has stopped the thread at the beginning of a system call.
             libc::PTRACE_EVENT_SECCOMP => {
@@ -497,8 +516,26 @@ impl Stepper {
                         return answer(tracee, registers, written.ok().and(Some(0)));
                     }
                     (libc::SYS_getrandom, [buffer, length, ..]) if is_program => {
-                        let written = self.write_random(machine, tracee, buffer, length);
+                        let written = write_random(&mut self.machines[machine].rng, tracee, buffer, length);
                         return answer(tracee, registers, written.ok());
+                    }
+                    // The harness seeds its hash tables with these. All its threads get the same bytes, so that a
+                    // further thread changes nothing for its client programs.
+                    (libc::SYS_getrandom, [buffer, length, ..]) => {
+                        let written =
+                            write_random(&mut Rng::new(self.seed, u64::MAX), tracee, buffer, length);
+                        return answer(tracee, registers, written.ok());
+                    }
+                    // The stop has already let all other threads run.
+                    (libc::SYS_sched_yield, _) => {
+                        self.machines[machine].polls += 1;
+                        return answer(tracee, registers, Some(0));
+                    }
+                    // The tracer must see this one, because it sets a timer.
+                    (libc::SYS_setsockopt, [_, _, option, ..]) if option as i32 == libc::SO_RCVTIMEO => {}
+                    (number, _) if sockets::CALLS.contains(&number) => {
+                        let is_done = self.machines[machine].sockets.intercept(tracee, pid, &call);
+                        return answer(tracee, registers, is_done.then_some(0));
                     }
                     (number, _) if file_times::CALLS.contains(&number) => {
                         self.in_file_call.insert(thread);
@@ -516,14 +553,17 @@ impl Stepper {
             }
             _ => {}
         }
+        if machine != HARNESS
+            && let Some(known) = self.table.threads.get_mut(&thread)
+        {
+            known.rank = hash((self.seed, known.serial, self.elapsed_ns));
+        }
         self.machines[machine].tracer.stopped(thread, signal, event)
     }
 
     fn handle_exit(&mut self, thread: Pid, status: i32) {
-        // A node can also spin by starting processes that end at once, so each exit of a process is an occasion to measure.
-        if self.table.processes.contains_key(&thread) {
-            self.table.measure();
-        }
+        self.stops.retain(|&(stopped, _)| stopped != thread);
+        self.alone.take_if(|alone| *alone == thread);
         self.table.forget(thread);
         self.in_file_call.remove(&thread);
         for machine in &mut self.machines {
@@ -567,11 +607,14 @@ impl Stepper {
         caller.write(address, postcard::to_slice(&report, &mut message).map_err(io::Error::other)?)
     }
 
-    /// Fills a buffer of a thread from the seed, and returns the number of bytes. Like getrandom(2), it may write fewer than requested.
-    fn write_random(&mut self, machine: usize, tracee: Tracee, address: u64, length: u64) -> io::Result<u64> {
-        let mut bytes = vec![0_u8; length.min(1 << 25) as usize];
-        self.machines[machine].rng.fill(&mut bytes[..]);
-        tracee.write(address, &bytes).map(|()| bytes.len() as u64)
+    /// Gives a thread the value of the cycle counter, if it has got SIGSEGV for reading that. Each reading is later
+    /// than the one before, and none reaches the next tick.
+    fn read_cycle_counter(&mut self, machine: usize, tracee: Tracee) -> io::Result<bool> {
+        let Machine { tracer, polls, .. } = &mut self.machines[machine];
+        *polls += 1;
+        let tick_ns = tracer.page.stepped_ns(libc::CLOCK_MONOTONIC).unwrap_or_default();
+        let now_ns = tick_ns + (*polls * TICK_NS / (POLLS_PER_TICK + 2)).min(TICK_NS - 1);
+        cycles::emulate(tracee, (now_ns * CYCLES_PER_NS).cast_unsigned())
     }
 
     /// Handles a request of the run. The caller continues at once, unless it must wait until the run is idle.
@@ -580,8 +623,11 @@ impl Stepper {
         match request {
             Some(StepperRequest::LimitToRealTime(is_limited)) => {
                 // A run that stays limited to real time sleeps for most of it, so another run may take its CPU.
-                if self.real_time_limit.is_some() && is_limited {
-                    self.processor.release();
+                if self.real_time_limit.is_some()
+                    && is_limited
+                    && let Some(processor) = &mut self.processor
+                {
+                    processor.release();
                 }
                 self.real_time_limit = is_limited.then(Instant::now);
             }
@@ -608,6 +654,12 @@ impl Stepper {
                 self.command_thread(machine, caller, address)?;
             }
             Some(StepperRequest::AddWithheldReplies(replies)) => self.table.withheld_replies += replies,
+            Some(StepperRequest::RunLast) => self.order.iter().for_each(|order| order.run_last(caller.0)),
+            Some(StepperRequest::RunAlone(is_alone)) => self.alone = is_alone.then_some(caller.0),
+            Some(StepperRequest::EndFixedOrder { address }) => {
+                self.end_fixed_order(None);
+                caller.write(address, &postcard::to_stdvec(&self.inexact).map_err(io::Error::other)?)?;
+            }
             None => {}
         }
         Ok(ptrace::cont(caller.0, None)?)
@@ -615,6 +667,10 @@ impl Stepper {
 
     /// Wakes one thread of an idle run. Waking only one keeps the kernel's scheduler from deciding the order of their effects.
     fn wake_next(&mut self) {
+        // The thread waits for something outside, such as the reader of its output.
+        if self.alone.is_some() {
+            return nap(u32::MAX);
+        }
         // While a single clock is advanced, it moves from timer to timer, so that the node reacts to each in turn. After the last
         // one, it moves by the rest of the time, and the thread that has sent the request continues below.
         if let Some((machine, left)) = self.solo.take() {
@@ -624,10 +680,6 @@ impl Stepper {
                 Some(PendingTimer { ticks: 0, .. }) => 0,
                 Some(timer) => timer.ticks.max(SOLO_TICKS_MIN).min(left),
             };
-            if !self.may_jump(ticks) {
-                self.solo = Some((machine, left));
-                return;
-            }
             self.machines[machine].tracer.page.run_ahead(ticks * TICK_NS);
             if let Some(timer) = next {
                 self.solo = Some((machine, left - ticks));
@@ -658,9 +710,6 @@ impl Stepper {
             }
             // The usual case: nothing can happen before the next timer, so the time jumps there.
             (Some(timer), None) => {
-                if !self.may_jump(timer.ticks) {
-                    return;
-                }
                 if let Some(real) = &mut self.real_time_limit {
                     *real += Duration::from_nanos((timer.ticks * TICK_NS) as u64);
                     std::thread::sleep(real.saturating_duration_since(Instant::now()));
@@ -720,7 +769,7 @@ impl Stepper {
             {
                 due_ns += SYSMON_DELAY_NS;
             }
-            deadlines.push((TimerKind::Wait { serial: known.serial, thread }, clock, due_ns));
+            deadlines.push((TimerKind::Wait { rank: known.rank, thread }, clock, due_ns));
         }
         for (id, (clock, due_ns)) in tracer.timers.due() {
             deadlines.push((TimerKind::TimerFd(id), clock, due_ns));
@@ -779,11 +828,13 @@ impl Stepper {
 
     /// Publishes the stepped time in all control pages.
     fn begin_tick(&mut self) {
+        let real_ns = self.file_clock.advance().expect("a file in memory can be touched");
         for (machine, busy) in self.machines.iter_mut().zip(&mut self.table.busy) {
             machine.tracer.page.set_ticks(self.elapsed_ns / TICK_NS);
+            machine.polls = 0;
             busy.since_tick = Duration::ZERO;
             if let Some(mapping) = machine.tracer.page.mapping_of_timers(libc::CLOCK_REALTIME) {
-                machine.file_times.tick(mapping.base_fake_ns);
+                machine.file_times.tick(real_ns, mapping.base_fake_ns);
             }
         }
     }
@@ -855,21 +906,19 @@ fn answer(tracee: Tracee, mut registers: Registers, result: Option<u64>) -> io::
     Ok(ptrace::cont(tracee.0, None)?)
 }
 
-/// Sets whether a thread preempts the running one when it wakes. Under `SCHED_BATCH` it does not: see sched(7). Since Linux 6.12,
-/// preemption also needs a shorter time slice than that of the running thread.
-fn set_preemptive(thread: Pid, is_preemptive: bool) {
-    const SHORTEST_SLICE_NS: u64 = 100_000;
-    let attributes = libc::sched_attr {
-        size: size_of::<libc::sched_attr>() as u32,
-        sched_policy: if is_preemptive { libc::SCHED_OTHER } else { libc::SCHED_BATCH } as u32,
-        sched_flags: 0,
-        // SAFETY: the call takes only integers.
-        sched_nice: unsafe { libc::getpriority(libc::PRIO_PROCESS, thread.as_raw().cast_unsigned()) },
-        sched_priority: 0,
-        sched_runtime: if is_preemptive { SHORTEST_SLICE_NS } else { 0 },
-        sched_deadline: 0,
-        sched_period: 0,
+/// Fills a buffer of a thread, and returns the number of bytes. Like getrandom(2), it may write fewer than requested.
+fn write_random(rng: &mut Rng, tracee: Tracee, address: u64, length: u64) -> io::Result<u64> {
+    let mut bytes = vec![0_u8; length.min(1 << 25) as usize];
+    rng.fill(&mut bytes[..]);
+    tracee.write(address, &bytes).map(|()| bytes.len() as u64)
+}
+
+/// Leaves the CPU to the run. SIGCHLD ends the nap at the next stop. But no signal reports that a thread has blocked,
+/// so it also has a timeout, which doubles with each `earlier` nap from 20 µs to 1.28 ms.
+fn nap(earlier: u32) {
+    let limit = libc::timespec { tv_sec: 0, tv_nsec: 20_000 << earlier.min(6) };
+    // SAFETY: the call only reads the set and the time.
+    unsafe {
+        libc::sigtimedwait(SigSet::from(Signal::SIGCHLD).as_ref(), std::ptr::null_mut(), &raw const limit)
     };
-    // SAFETY: the call only reads the attributes. A failure costs only speed.
-    unsafe { libc::syscall(libc::SYS_sched_setattr, thread.as_raw(), &raw const attributes, 0) };
 }

@@ -1,15 +1,17 @@
 //! Tells the stepper which threads have used its CPU, without a system call.
 //!
-//! The kernel appends a record to a ring in shared memory whenever a thread of the run, or the stepper itself, gets or leaves the
-//! CPU: see `PERF_RECORD_SWITCH` in perf_event_open(2). That needs no privilege up to `perf_event_paranoid` = 2. Some
-//! distributions and most containers refuse it, and the stepper then [scans](super::idle) the threads at each step.
+//! The kernel appends a record to a ring in shared memory whenever a thread of the run gets or leaves the CPU:
+//! see `PERF_RECORD_SWITCH` in perf_event_open(2). That needs no privilege up to `perf_event_paranoid` = 2, but
+//! some distributions and most containers refuse it.
 
 use std::ffi::c_void;
-use std::io;
+use std::fs::File;
+use std::io::{self, Read};
 use std::num::NonZeroUsize;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::fd::FromRawFd;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
@@ -25,7 +27,7 @@ const MAPPED_BYTES: NonZeroUsize = NonZeroUsize::new((HEADER_BYTES + RING_BYTES)
 
 // From `linux/perf_event.h`.
 const TYPE_SOFTWARE: u32 = 1;
-const COUNT_SW_DUMMY: u64 = 9;
+const COUNT_SW_TASK_CLOCK: u64 = 1;
 const SAMPLE_TID: u64 = 1 << 1;
 const INHERIT: u64 = 1 << 1;
 const EXCLUDE_KERNEL: u64 = 1 << 5;
@@ -35,7 +37,6 @@ const FLAG_FD_CLOEXEC: u64 = 1 << 3;
 const RECORD_SWITCH: u32 = 14;
 const MISC_SWITCH_OUT: u16 = 1 << 13;
 const MISC_SWITCH_OUT_PREEMPT: u16 = 1 << 14;
-nix::ioctl_write_int_bad!(set_output, nix::request_code_none!(b'$', 5));
 
 /// The first version of `struct perf_event_attr`, which all kernels accept.
 #[derive(Default)]
@@ -64,24 +65,32 @@ pub(super) enum Switch {
 /// The context switches on one CPU. As an iterator, it returns those that have not been read yet.
 pub(super) struct ContextSwitches {
     mapping: NonNull<c_void>,
-    events: Vec<OwnedFd>,
+    event: File,
+}
+
+/// The CPU time of all threads whose switches are recorded, including those that have ended.
+pub(super) struct CpuTime(File);
+
+impl CpuTime {
+    pub(super) fn read(&self) -> io::Result<Duration> {
+        let mut count = [0; 8];
+        (&self.0).read_exact(&mut count)?;
+        Ok(Duration::from_nanos(u64::from_ne_bytes(count)))
+    }
 }
 
 impl ContextSwitches {
-    /// Begins to record the switches of the caller, of these threads, and of all that they start from now on.
-    pub(super) fn open(cpu: usize, threads: impl Iterator<Item = Pid>) -> io::Result<Self> {
-        let own = open_event(cpu, Pid::this())?;
+    /// Begins to record the switches of this thread, and of all that it starts from now on.
+    pub(super) fn open(cpu: usize, thread: Pid) -> io::Result<Self> {
+        let event = open_event(cpu, thread)?;
         let protection = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
         // SAFETY: the call maps unused memory, at an address that the kernel chooses.
-        let mapping = unsafe { mmap(None, MAPPED_BYTES, protection, MapFlags::MAP_SHARED, &own, 0) }?;
-        let mut switches = Self { mapping, events: vec![own] };
-        for thread in threads {
-            let event = open_event(cpu, thread)?;
-            // SAFETY: the request takes only descriptors.
-            unsafe { set_output(event.as_raw_fd(), switches.events[0].as_raw_fd()) }?;
-            switches.events.push(event);
-        }
-        Ok(switches)
+        let mapping = unsafe { mmap(None, MAPPED_BYTES, protection, MapFlags::MAP_SHARED, &event, 0) }?;
+        Ok(Self { mapping, event })
+    }
+
+    pub(super) fn cpu_time(&self) -> io::Result<CpuTime> {
+        self.event.try_clone().map(CpuTime)
     }
 
     fn word(&self, offset: u64) -> &AtomicU64 {
@@ -121,11 +130,11 @@ impl Drop for ContextSwitches {
     }
 }
 
-fn open_event(cpu: usize, thread: Pid) -> io::Result<OwnedFd> {
+fn open_event(cpu: usize, thread: Pid) -> io::Result<File> {
     let attributes = EventAttributes {
         kind: TYPE_SOFTWARE,
         size: size_of::<EventAttributes>() as u32,
-        config: COUNT_SW_DUMMY,
+        config: COUNT_SW_TASK_CLOCK,
         sample_type: SAMPLE_TID,
         flags: INHERIT | EXCLUDE_KERNEL | SAMPLE_ID_ALL | CONTEXT_SWITCH,
         ..EventAttributes::default()
@@ -142,5 +151,5 @@ fn open_event(cpu: usize, thread: Pid) -> io::Result<OwnedFd> {
         )
     })?;
     // SAFETY: the descriptor is new, and has no other owner.
-    Ok(unsafe { OwnedFd::from_raw_fd(descriptor as i32) })
+    Ok(unsafe { File::from_raw_fd(descriptor as i32) })
 }

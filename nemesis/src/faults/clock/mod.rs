@@ -85,9 +85,8 @@ pub(super) fn skew(
             cx.active.skewed.insert((node, clock), SkewedClock { change, seen: None });
             clocks.skew(node, clock, change)?;
         }
-        cx.proof.note(
-            Nemesis.saw("the time-stamp counter (rdtsc) and raw system calls show the real time").on(node),
-        );
+        cx.proof
+            .note(Nemesis.saw("the time-stamp counter (rdtsc) and raw system calls are not skewed").on(node));
         let seen = format!("{} process maps the control page", if mapped { "every" } else { "not every" });
         cx.proof.require(mapped, File.saw(seen).of("/proc/*/maps").on(node));
         for (&(clock, change), before) in changes.iter().zip(before) {

@@ -213,10 +213,11 @@ pub(in crate::faults) fn start(
         return Ok(());
     };
 
-    let seen = format!("state {}, started at tick {}", stat.state, stat.start_ticks);
+    // The start time tells a reused pid apart. It is a real time, so it must not appear in the history.
     let seen = match before {
-        Some(before) => format!("{seen}; before: pid {}, tick {}", before.pid, before.start_ticks),
-        None => seen,
+        Some(before) if before == identity => format!("state {}, the same process as before", stat.state),
+        Some(before) => format!("state {}, a new process; before: pid {}", stat.state, before.pid),
+        None => format!("state {}", stat.state),
     };
     cx.proof.require(before != Some(identity), in_stat(node, identity, seen));
     Ok(())

@@ -14,4 +14,4 @@ pub(super) use native::{
 
 /// The registers of a stopped thread. The file of the architecture has its methods.
 #[derive(Clone, Copy)]
-pub(crate) struct Registers(pub(super) libc::user_regs_struct);
+pub(crate) struct Registers(pub(crate) libc::user_regs_struct);

@@ -210,6 +210,16 @@ global_asm!(
     "test rax, rax",
     "jz 5f",
     "mov rdx, [rip + 40b]",
+    // A thread that polls its clock would never leave the CPU, so it yields at every 16,384th reading.
+    "mov ecx, [rdx + 24]",
+    "inc ecx",
+    "test ecx, 0x3fff",
+    "jnz 6f",
+    "push rax",
+    "mov eax, 24", // sched_yield
+    "syscall",
+    "pop rax",
+    "6:",
     "mov ecx, 1",
     "lock xadd [rdx + 24], rcx",
     "mov edx, ecx", // readings

@@ -1,0 +1,65 @@
+//! The harness's part in making a stepped run repeat exactly. [`nemesis::clock::stepped`] does the rest.
+
+use std::path::Path;
+
+use checkers::history::{Stepping, Time};
+use nemesis::clock::stepped;
+use nemesis::cluster::machine::{FIXED_PATH, mount_at_fixed_path};
+use nemesis::net::Sandbox;
+
+use crate::error::Error;
+use crate::results::run_dir::RunDir;
+use crate::results::symptom::Symptom;
+
+/// Does the work of a run on a new thread if it is stepped. The calling thread has drawn the keys of its hash
+/// tables before the stepper could choose them, and tokio's `select!` would draw its order from those.
+pub(crate) fn on_seeded_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    /// The usual stack of a main thread.
+    const STACK_BYTES: usize = 8 << 20;
+    if !stepped::is_on() {
+        return work();
+    }
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work);
+        thread
+            .expect("a run can start threads")
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+/// Returns the directory of a stepped run at the path at which its nodes see it, or why it has no such path.
+pub(super) fn at_fixed_path(run: &RunDir, sandbox: &Sandbox) -> Result<RunDir, String> {
+    if !sandbox.kind().has_namespaces() {
+        return Err("the machine refuses namespaces".to_owned());
+    }
+    mount_at_fixed_path(run.path()).map_err(|error| format!("failed to mount {FIXED_PATH}: {error}"))?;
+    Ok(RunDir::at(Path::new(FIXED_PATH)))
+}
+
+/// Lets an error name the files of the run by the paths that they have outside of it.
+pub(super) fn with_outer_paths(mut error: Error, run: &RunDir) -> Error {
+    for text in error.help.iter_mut().chain([&mut error.message]) {
+        *text = text.replace(FIXED_PATH, &run.path().to_string_lossy());
+    }
+    error
+}
+
+/// Ends the fixed order of the threads, and returns what the history must say about the run. `inexact` is a reason
+/// that the stepper cannot know.
+pub(super) fn finish(inexact: Option<String>, stopped: Option<Time>, watched: Option<&Symptom>) -> Stepping {
+    let inexact = stepped::end_fixed_order().map(|reason| reason.to_string()).or(inexact);
+    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+    let cpus = read("/proc/cpuinfo");
+    let model = cpus.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));
+    let mut harness = systems::program::sha256(Path::new("/proc/self/exe")).unwrap_or_default();
+    harness.truncate(16);
+    Stepping {
+        inexact,
+        stopped,
+        watched: watched.map(|symptom| serde_json::json!(symptom).to_string()),
+        harness,
+        kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
+        cpu: model.map_or("", |(_, name)| name.trim()).to_owned(),
+    }
+}

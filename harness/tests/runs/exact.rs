@@ -1,0 +1,131 @@
+//! A stepped run repeats exactly, and a replay that differs says so.
+
+use std::process::Stdio;
+
+use nemesis::clock::stepped::check_exactness;
+use nix::sys::signal::Signal;
+use serde_json::Value as Json;
+use test_runner::{Needs, require};
+
+use crate::support::{Checkout, QUICK, assert_contains, container, finish, harness_path, run_command, send};
+
+/// A short stepped run of `mine.toml` on one node, without faults.
+const MINE: &str = "test --system mine.toml --mode stepped --seed 1 --nodes 1 --faults none --time-limit 1 \
+    --rate 20 --workload set";
+
+fn require_exactness() {
+    require(Needs::Steps);
+    if let Err(missing) = check_exactness() {
+        let required = std::env::var("HARNESS_TESTS_REQUIRE").unwrap_or_default();
+        assert!(!required.contains("exact"), "exact runs are required, but {missing}");
+        test_runner::ignore(&format!("needs exact runs: {missing}"));
+    }
+}
+
+/// `mine.toml` is a correct store with this shell script as a second process.
+fn with_shell(script: &str) -> Checkout {
+    let checkout = Checkout::with_python();
+    checkout.write("beside.sh", script);
+    let process = "\nprocesses.beside.command = ['sh', '{here}/beside.sh']\n";
+    checkout.write("mine.toml", &(checkout.read("correct.toml") + process));
+    checkout
+}
+
+fn stepping(checkout: &Checkout) -> Json {
+    checkout.events("stepped")[0]["stepping"].clone()
+}
+
+#[apply(case)]
+fn a_plan_gives_the_same_files_in_other_circumstances() {
+    require_exactness();
+    require(Needs::Disks);
+    let checkout = Checkout::new();
+    checkout.write_steps(3, "wait 1; power-loss leader; until successor; heal; clock-rate follower; wait 2");
+    checkout.run(0, &format!("{QUICK} --keep-files"));
+    assert_eq!(stepping(&checkout)["inexact"], Json::Null);
+
+    // The history alone, with another directory, environment and set of descriptors.
+    checkout.write("a/much/longer/path/mailed.jsonl", &checkout.read("results/latest/history.jsonl"));
+    let script = "cd a/much/longer/path; export PATH=$PATH:/more TZ=Asia/Tokyo
+        exec \"$1\" replay mailed.jsonl --allow-programs 5< mailed.jsonl 6< /dev/null";
+    checkout.write("elsewhere.sh", script);
+    let text = run_command(0, checkout.program("sh", "elsewhere.sh").arg(harness_path()));
+    assert_contains(&text, &["identical to the record"]);
+
+    let replay = checkout.find("a", "steps.jsonl").remove(0);
+    let replay = replay.strip_suffix("/steps.jsonl").expect("it was found by that name");
+    for file in ["history.jsonl", "steps.jsonl", "nodes/n1/stderr.log", "nodes/n2/trace.jsonl"] {
+        let [one, other] = ["results/latest", replay].map(|run| checkout.read(&format!("{run}/{file}")));
+        let difference = one.lines().zip(other.lines()).skip(1).find(|(one, other)| one != other);
+        assert_eq!(difference, None, "{file}");
+        assert_eq!(one.lines().count(), other.lines().count(), "{file}");
+    }
+}
+
+#[apply(case)]
+fn a_node_that_reads_the_real_world_is_reported_as_different() {
+    require_exactness();
+    let checkout = with_shell("cat /proc/sys/kernel/random/uuid; sleep 9999");
+    checkout.run(0, MINE);
+    let exact = &checkout.json(0, "replay")["exact"];
+    assert_eq!(exact["difference"]["file"], "steps.jsonl", "{exact}");
+    assert_eq!(exact["changes"], serde_json::json!([]));
+
+    checkout.write("beside.sh", "echo another program; sleep 9999");
+    assert_contains(&checkout.run(0, "replay"), &["differs from the record", "the program has changed"]);
+}
+
+#[apply(case)]
+fn ports_file_times_and_random_bytes_repeat() {
+    require_exactness();
+    let checkout = with_shell(
+        r#"exec python3 -uS -c '
+import os, socket, time
+listener = socket.create_server(("127.0.0.1", 0))
+print(socket.create_connection(listener.getsockname()).getsockname(), os.getpid(), os.urandom(4), len(os.environ["PATH"]))
+for name in "abcde":
+    open(name, "w").close()
+    time.sleep(0.001)
+print([os.stat(name).st_mtime_ns for name in "abcde" if os.uname().release >= "6.13"])
+time.sleep(9999)'"#,
+    );
+    checkout.run(0, MINE);
+    assert!(checkout.read("results/latest/steps.jsonl").contains("127.0.0.1"));
+    assert_contains(&checkout.run(0, "replay"), &["identical to the record"]);
+}
+
+#[apply(case)]
+fn the_seed_draws_the_order_of_threads() {
+    require_exactness();
+    let checkout = with_shell("for name in a b c d e f; do (sleep 0.1; echo $name) & done; sleep 9999");
+    let order = |seed: &str| {
+        checkout.run(0, &MINE.replace("--seed 1", seed));
+        let log = checkout.read("results/latest/nodes/n1/stdout.log");
+        String::from_iter(log.lines().filter(|line| line.len() == 1))
+    };
+    let orders = ["--seed 1", "--seed 2"].map(order);
+    assert_eq!(orders[0].len(), 6);
+    assert_ne!(orders[0], orders[1]);
+}
+
+#[apply(case)]
+fn without_the_fixed_order_a_run_is_still_stepped_and_says_so() {
+    require_exactness();
+    let checkout = Checkout::new();
+    checkout.write_steps(3, "wait 1; kill leader; until successor");
+    container::refuse(&[libc::SYS_sched_setscheduler]);
+    checkout.run(0, QUICK);
+    assert_eq!(stepping(&checkout)["inexact"], "the machine refuses the scheduling policy SCHED_FIFO");
+}
+
+#[apply(case)]
+fn a_spinning_node_loses_its_priority_and_lets_the_run_be_interrupted() {
+    require_exactness();
+    let checkout = with_shell("sleep 0.5; echo spinning; while :; do :; done");
+    let mut command = checkout.command(&MINE.replace("--time-limit 1", "--time-limit 600"));
+    let run = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the harness starts");
+    checkout.wait_for_text("results/latest/nodes/n1/stdout.log", "spinning");
+    send(Signal::SIGINT, &run);
+    finish(2, run);
+    assert_eq!(stepping(&checkout)["inexact"], "a program computed for too long without waiting");
+}
