@@ -95,6 +95,11 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
         None => "once so far; its rate is not measured".to_owned(),
         Some(rate) => format!("in {rate} runs with new randomness"),
     };
+    let exact = if smallest.is_stepped {
+        command("replay", &smallest.run)
+    } else {
+        "no stepped run has had the failure, so no record of it repeats exactly".to_owned()
+    };
     let sections = [
         ("failure", vec![occurrence.title(), occurrence.cause()]),
         ("smallest", occurrence.reproduction.scenario.lines().map(str::to_owned).collect()),
@@ -102,6 +107,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
         ("search", vec![smallest.end]),
         ("run", vec![format!("{} {options}", command("test --scenario", &file))]),
         ("explain", vec![command("explain", &smallest.run)]),
+        ("exact", vec![exact]),
         ("replay", vec![command("replay", &directory)]),
     ];
     let text: String = sections.iter().map(|(label, lines)| labelled(label, 9, lines)).collect();

@@ -3,18 +3,19 @@
 //! This is delta debugging for a test that is slow and fails only in some runs. A *candidate* is a scenario, and an *edit*
 //! makes one smaller. There are three stages:
 //!
-//! 1. `begin` finds a first candidate that reproduces the failure, in the mode that does so at less cost. Its rate determines how many
+//! 1. `begin` finds a first candidate that reproduces the failure, if possible in stepped time. Its rate determines how many
 //!    runs each edit needs.
-//! 2. `search` tries the edits, and keeps those with which the failure recurs. One recurrence shows that a fault is not needed,
-//!    but it takes many passes to show that it is.
-//! 3. `measure` determines the rate of the result with new runs. Those that selected it are biased, because it was kept for
-//!    failing.
+//! 2. `search` tries the edits, and keeps those with which the failure recurs. Each begins with the seed that has failed last,
+//!    so a stepped run is the same up to the edited line, and one run usually decides. Only the claim that a fault is needed
+//!    takes many passes.
+//! 3. [`reliable`] runs the result with new seeds. If it fails too rarely to test a fix, it is repeated, or edits are undone.
 //!
 //! [`start`] has the first candidates, [`edit`] the edits, and [`trial`] performs the runs. The invariant: the result is a
 //! scenario that has failed in a run, however shrinking ends. The state is written to `shrink.json` after each round of runs,
 //! so that the same command continues.
 
 mod edit;
+mod reliable;
 mod start;
 mod trial;
 
@@ -42,9 +43,6 @@ use crate::run::child::{RunResult, is_interrupted};
 const HITS_FOR_RATE: u32 = 4;
 /// The accepted probability of calling a fault necessary only because all runs without it have passed by chance.
 const WRONG_CAUSE: f64 = 0.05;
-/// The first variation of the runs that measure the rate of an edited candidate. Those that select it count from 0, so the two
-/// share no randomness.
-const MEASURED_VARIATION: u32 = 1000;
 /// The share of the CPUs that parallel runs may use. The rest is for their boots and checks, which come in bursts.
 const CPU_SHARE: f64 = 0.8;
 /// However little CPU time the runs need, at most this many share a CPU.
@@ -66,10 +64,12 @@ pub(crate) struct ShrinkOptions<'a> {
 
 /// The result of shrinking.
 pub(crate) struct ShrinkResult {
-    /// The smallest scenario, its faults that took effect before the failure, and a run in which it has failed.
+    /// The smallest scenario, and its faults that took effect before the failure.
     reproduction: Reproduction,
     faults: FaultNames,
+    /// A run that has the failure; a stepped one if there is any.
     pub run: PathBuf,
+    pub is_stepped: bool,
     /// Why shrinking has ended, as text for the user.
     pub end: String,
     shrunk: Shrunk,
@@ -100,6 +100,8 @@ struct ShrinkState {
     starts_tried: usize,
     /// Whether the first candidate is chosen.
     has_begun: bool,
+    /// A stepped run in which a first candidate has failed, even if that was not chosen.
+    stepped_start: Option<Hit>,
     /// The first candidate and each accepted edit, ending with the smallest.
     accepted: Vec<Trial>,
     /// The edits that failed too rarely.
@@ -139,8 +141,11 @@ impl ShrinkOptions<'_> {
         }
         let is_minimal = shrinker.search()?;
         shrinker.deadline = began + self.budget;
-        let measured = shrinker.measure()?;
-        Ok(Some(shrinker.finish(measured, is_minimal)))
+        let measured = shrinker.most_reliable()?;
+        if measured.rate.hits > 0 && measured.edit.candidate != shrinker.smallest().edit.candidate {
+            shrinker.test_causes_again(&measured)?;
+        }
+        shrinker.finish(measured, is_minimal).map(Some)
     }
 }
 
@@ -192,18 +197,17 @@ impl Shrinker<'_> {
 
     /// Runs one round, and prints its results.
     fn run(&self, question: Question, trials: Vec<Trial>) -> Result<Vec<Trial>> {
-        let smallest =
-            self.state.accepted.last().filter(|_| question == Question::First).unwrap_or(&trials[0]);
         // An edit may leave the cluster stuck until all timeouts have expired. It must not use up the budget of the others.
-        let first_time =
-            self.state.accepted.first().and_then(Trial::hit_time).filter(|_| question == Question::First);
+        let is_edit = question == Question::First && self.state.has_begun;
+        let longest = self.state.accepted.iter().filter_map(Trial::hit_time).max().filter(|_| is_edit);
+        let like = trials[0].last_hit.as_ref().or_else(|| self.state.accepted.last()?.last_hit.as_ref());
         let round = Round {
             task: self.task,
             progress: &self.progress,
             question,
-            jobs: self.jobs(smallest.last_hit.as_ref()),
+            jobs: self.jobs(like),
             deadline: self.deadline,
-            run_time_max: first_time.map_or(Duration::MAX, |time| (3 * time).max(self.task.budget / 6)),
+            run_time_max: longest.map_or(Duration::MAX, |time| (3 * time).max(self.task.budget / 6)),
         };
         let attempts = Vec::from_iter(trials.iter().map(|trial| trial.attempts));
         let trials = round.run(trials)?;
@@ -235,20 +239,19 @@ impl Shrinker<'_> {
     fn begin(&mut self) -> Result<()> {
         let starts = self.task.starts()?;
         let last = starts.len() - 1;
-        for (position, modes) in starts.into_iter().enumerate().skip(self.state.starts_tried) {
+        for (position, edit) in starts.into_iter().enumerate().skip(self.state.starts_tried) {
             if self.state.has_begun || self.is_over() {
                 return Ok(());
             }
             // Give up on a guess after two passes. If nothing has failed so far, the whole plan is the last chance.
             let tries = if position == last && self.state.accepted.is_empty() { REPLAYS } else { 2 };
             let goal = Goal { hits: 1, tries, variation: 0 };
-            let mut trials = Vec::from_iter(modes.into_iter().map(|edit| self.trial(edit, goal)));
-            if !trials.iter().any(Trial::is_accepted) {
-                trials = self.run(Question::Cheapest, trials)?;
+            let mut trials = vec![self.trial(edit, goal)];
+            if !trials[0].is_accepted() {
+                trials = self.run(Question::First, trials)?;
             }
-            let cost = |trial: &&Trial| trial.last_hit.as_ref().map(|hit| hit.time / self.jobs(Some(hit)));
-            let cheapest = trials.iter().filter(|trial| trial.is_accepted()).min_by_key(cost);
-            if let Some(mut trial) = cheapest.cloned() {
+            if trials[0].is_accepted() {
+                let mut trial = trials.remove(0);
                 self.keep_best_start(&trial);
                 self.save()?;
                 // These can be the most expensive runs, so a second hit is enough. More run only if there are idle CPUs.
@@ -275,6 +278,9 @@ impl Shrinker<'_> {
     }
 
     fn keep_best_start(&mut self, trial: &Trial) {
+        if self.state.stepped_start.is_none() {
+            self.state.stepped_start = trial.last_hit.clone().filter(|hit| hit.is_stepped);
+        }
         let is_better =
             |best: &Trial| trial.rate.hits > best.rate.hits || trial.edit.candidate == best.edit.candidate;
         if self.state.accepted.first().is_none_or(is_better) {
@@ -302,8 +308,8 @@ impl Shrinker<'_> {
     fn search(&mut self) -> Result<bool> {
         while !self.is_over() {
             let faults = self.smallest().edit.candidate.faults();
-            // Once the cause is known, the last quarter of the time is for measuring.
-            let share = if faults.is_subset(&self.needed()) { 0.75 } else { 1.0 };
+            // Once the cause is known, the last third of the time is for measuring.
+            let share = if faults.is_subset(&self.needed()) { 2.0 / 3.0 } else { 1.0 };
             self.deadline = self.began + self.task.budget.mul_f64(share);
             let trials = self.next_trials();
             if trials.is_empty() {
@@ -359,92 +365,39 @@ impl Shrinker<'_> {
                 && !awaits_cause
                 && self.task.plan_of(&edit.candidate).is_ok()
             {
-                let goal = self.goal((&faults - &left).len(), left != faults);
+                let goal = self.goal(&edit);
                 trials.push(self.trial(edit, goal));
             }
         }
         trials
     }
 
-    /// Chooses how many hits accept an edit that removes this number of faults, and how many tries it gets.
-    fn goal(&self, removed: usize, changes_faults: bool) -> Goal {
+    /// One hit accepts an edit. Refusing one that tests a cause is a claim, and takes many passes. Any other edit gets
+    /// as many tries as a hit has taken at first.
+    fn goal(&self, edit: &Edit) -> Goal {
         let first = self.state.accepted[0].rate;
-        let hits = first.hits.clamp(1, 2);
-        let runs_for_hits = first.runs.saturating_mul(hits).div_ceil(first.hits.max(1));
-        if !changes_faults {
-            // Such an edit is worth keeping only if the failure keeps about its rate.
-            return Goal { hits, tries: runs_for_hits, variation: 0 };
-        }
-        // One hit shows that a fault is not needed, or that a simpler one suffices. Refusing the edit makes a claim about the
-        // cause, which takes more passes. A guess that removes several faults makes no such claim, and may get fewer.
-        let tries =
-            if removed > 1 { runs_for_hits.min(self.runs_for_cause()) } else { self.runs_for_cause() };
-        Goal { hits: 1, tries, variation: 0 }
+        let runs_per_hit = first.runs.div_ceil(first.hits.max(1));
+        let tries = if edit.removes.is_some() { self.runs_for_cause() } else { runs_per_hit };
+        Goal { hits: 1, tries, variation: self.smallest().last_hit.as_ref().map_or(0, |hit| hit.variation) }
     }
 
-    /// Measures the rate of the smallest candidate with new runs. If a failure that was frequent no longer recurs, the last
-    /// edit was accepted through a lucky hit. It is then undone, and the previous candidate is measured.
-    fn measure(&mut self) -> Result<Trial> {
-        loop {
-            let edit = Edit {
-                about: "the smallest scenario".to_owned(),
-                removes: None,
-                ..self.smallest().edit.clone()
-            };
-            let can_revert = self.state.accepted.len() > 1 && self.state.accepted[0].rate.hits > 1;
-            let tries = if can_revert { 2 * self.runs_for_cause() } else { 2 * REPLAYS };
-            let mut trial = Trial::new(edit, Goal { hits: 1, tries, variation: MEASURED_VARIATION });
-            if let [first] = &self.state.accepted[..] {
-                // The runs of the first candidate continued after the hit that selected it, and those are not biased.
-                trial.rate =
-                    Rate { hits: first.rate.hits.saturating_sub(1), runs: first.rate.runs.saturating_sub(1) };
-            }
-            if self.is_over() {
-                return Ok(trial);
-            }
-            if !trial.is_accepted() {
-                trial = self
-                    .run(Question::Rate, vec![Trial { last_hit: self.smallest().last_hit.clone(), ..trial }])?
-                    .remove(0);
-            }
-            if can_revert && trial.rate.hits == 0 && trial.rate.runs >= tries {
-                self.state.refused.extend(self.state.accepted.pop());
-                self.save()?;
-                continue;
-            }
-            trial.goal = Goal { hits: HITS_FOR_RATE, tries: 2 * REPLAYS, ..trial.goal };
-            trial = self.run(Question::Rate, vec![trial])?.remove(0);
-            if !can_revert || self.is_over() || !self.is_needlessly_rare(trial.rate) {
-                return Ok(trial);
-            }
-            self.state.refused.extend(self.state.accepted.pop());
-            self.save()?;
-        }
-    }
-
-    /// Whether the failure has lost half of its rate, and the last edit has removed no fault. The result may become a regression
-    /// scenario that runs once a night, where the rate is worth more than a line.
-    fn is_needlessly_rare(&self, measured: Rate) -> bool {
-        let [.., before, last] = &self.state.accepted[..] else { return false };
-        let first = self.state.accepted[0].rate;
-        before.edit.candidate.faults() == last.edit.candidate.faults()
-            && 2 * measured.hits * first.runs <= first.hits * measured.runs
-    }
-
-    /// Builds the shrunk failure from the smallest candidate that has failed, and its last failed run.
-    fn finish(self, measured: Trial, is_minimal: bool) -> ShrinkResult {
+    /// Builds the shrunk failure from the measured scenario, or else from the smallest candidate that has failed.
+    fn finish(self, measured: Trial, is_minimal: bool) -> Result<ShrinkResult> {
         // An interrupted edit may have failed once. That is too little to build on, but it is the smallest that has failed.
         let interrupted =
             self.state.undecided.iter().find(|trial| self.state.has_begun && trial.last_hit.is_some());
-        let selected = interrupted.filter(|_| measured.rate.hits == 0).unwrap_or(self.smallest());
-        let candidate = &selected.edit.candidate;
-        let measured = Some(measured).filter(|measured| measured.rate.hits > 0);
-        // Without a measured hit, usually for lack of time, fall back on the runs that selected the candidate. Count their first
-        // hit as a pass: every selected candidate has one, so it says nothing about the rate.
-        let biased = Rate { hits: selected.rate.hits.saturating_sub(1), ..selected.rate };
-        let rate = measured.as_ref().map_or(biased, |measured| measured.rate);
-        let hit = measured.and_then(|measured| measured.last_hit).or_else(|| selected.last_hit.clone());
-        let Hit { run, seed, faults, .. } = hit.expect("a candidate is selected for a failed run");
+        let result = if measured.rate.hits > 0 {
+            measured
+        } else {
+            // Usually the time has run out. The first hit of the runs that selected a candidate counts as a pass: every
+            // selected candidate has one, so it says nothing about the rate.
+            let selected = interrupted.unwrap_or(self.smallest()).clone();
+            Trial { rate: Rate { hits: selected.rate.hits.saturating_sub(1), ..selected.rate }, ..selected }
+        };
+        let (candidate, rate) = (&result.edit.candidate, result.rate);
+        let hit = result.last_hit.clone().expect("a candidate is selected for a failed run");
+        let Hit { run, is_stepped, .. } = self.stepped_hit(&result)?.unwrap_or_else(|| hit.clone());
+        let Hit { seed, faults, .. } = hit;
 
         // In a replay, only the faults that preceded the failure must take effect. Later ones are left over from incomplete
         // shrinking.
@@ -463,6 +416,6 @@ impl Shrinker<'_> {
         let untested = &faults - &self.needed();
         let symptom = self.task.failure.occurrence.lead().symptom.clone();
         let shrunk = Shrunk { symptom, is_finished: is_minimal || untested.is_empty(), untested };
-        ShrinkResult { reproduction, faults, run, end, shrunk }
+        Ok(ShrinkResult { reproduction, faults, run, is_stepped, end, shrunk })
     }
 }

@@ -12,29 +12,25 @@ use crate::spec::Mode;
 
 impl ShrinkOptions<'_> {
     /// Returns the possible first candidates, each in the modes that this machine can run. The largest cut comes first, because
-    /// it is cheap and saves the most edits, and the whole plan last.
-    pub(super) fn starts(&self) -> Result<Vec<Vec<Edit>>> {
+    /// it is cheap and saves the most edits, and the whole plan last. Stepped time comes before real time, because a stepped
+    /// run repeats exactly.
+    pub(super) fn starts(&self) -> Result<Vec<Edit>> {
         let whole = self.candidate(self.plan)?;
         let mut modes = vec![(if self.plan.stepped { "stepped" } else { "in real time" }, whole.clone())];
-        // A stepped failure stays stepped, because its replays repeat the order of events.
         let stepped = Plan::clone(self.plan).in_mode(Mode::Stepped);
         if !self.plan.stepped
             && stepped.check_machine().is_ok()
             && let Ok(candidate) = self.candidate(&stepped)
         {
-            modes.push(("stepped", candidate));
+            modes.insert(0, ("stepped", candidate));
         }
         let mut starts = Vec::new();
         for (about, cut) in self.cuts(&whole) {
-            let mut edits = Vec::new();
             for (mode, candidate) in &modes {
                 let candidate = Candidate { options: candidate.options.clone(), ..cut.clone() };
                 if candidate == whole || self.plan_of(&candidate).is_ok() {
-                    edits.push(Edit { about: format!("{about}, {mode}"), removes: None, candidate });
+                    starts.push(Edit { about: format!("{about}, {mode}"), removes: None, candidate });
                 }
-            }
-            if !edits.is_empty() {
-                starts.push(edits);
             }
         }
         Ok(starts)

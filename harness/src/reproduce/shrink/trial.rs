@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::ShrinkOptions;
 use super::edit::Edit;
-use super::{JOBS_PER_CPU_MAX, ShrinkOptions};
 use crate::error::Result;
 use crate::failures::{FaultNames, Rate};
 use crate::os::pool;
@@ -48,6 +48,9 @@ pub(super) struct Goal {
 pub(super) struct Hit {
     pub run: PathBuf,
     pub seed: u64,
+    /// The number of its [variation](varied).
+    pub variation: u32,
+    pub is_stepped: bool,
     /// The faults before the failure.
     pub faults: FaultNames,
     pub time: Duration,
@@ -59,8 +62,6 @@ pub(super) struct Hit {
 pub(super) enum Question {
     /// Which is the first trial in the list that is accepted? Later ones run only to use idle CPUs.
     First,
-    /// Which mode gives the most hits per second? The trials are one candidate in each mode.
-    Cheapest,
     /// How often does the only trial fail? Runs in progress finish, because stopping them would bias the rate.
     Rate,
 }
@@ -107,28 +108,20 @@ impl Round<'_> {
             plans.push(self.task.plan_of(&trial.edit.candidate)?);
             queue.extend((trial.attempts..trial.goal.tries).map(|nth| (position, nth)));
         }
-        if self.question == Question::Cheapest {
-            queue.sort_by_key(|&(_, nth)| nth);
-        }
         let trials = Mutex::new(trials);
         let outcome = Mutex::new(Ok(()));
         let queue = queue.into_iter().filter(|&(position, _)| self.may_start(&trials.lock(), position));
         pool::work_on(queue, self.jobs as usize, |(position, nth)| {
             let variation = trials.lock()[position].goal.variation + nth;
             let began = Instant::now();
-            // Runs in real time can share a CPU, so one that takes longer than a stepped run may still be the cheaper.
-            let may_share =
-                self.question == Question::Cheapest && self.task.jobs.is_none() && !plans[position].stepped;
-            let sharing = if may_share { JOBS_PER_CPU_MAX as u32 } else { 1 };
-            let is_over =
-                || self.is_over() || !self.may_continue(&trials.lock(), position, began.elapsed() / sharing);
+            let is_over = || self.is_over() || !self.may_continue(&trials.lock(), position, began.elapsed());
             let plan = self.task.plan.admit(varied(&plans[position], variation));
             let ran = plan.and_then(|plan| self.runner().run_until(&plan, &is_over));
             let time = began.elapsed();
 
             let result = &mut *outcome.lock();
             let mut trial = trials.lock()[position].clone();
-            let added = self.add(&mut trial, ran, time);
+            let added = self.add(&mut trial, ran, variation, time);
             trials.lock()[position] = trial;
             if result.is_ok() {
                 *result = added;
@@ -155,12 +148,6 @@ impl Round<'_> {
                     && !trials[position].is_decided()
                     && !trials[..position].iter().any(Trial::is_accepted)
             }
-            Question::Cheapest => {
-                !trials[position].is_decided()
-                    && trials.iter().filter_map(Trial::hit_time).all(|quickest| time < quickest)
-                    // A second attempt with new randomness would only delay the answer.
-                    && (trials[position].attempts == 0 || trials.iter().all(|trial| trial.last_hit.is_none()))
-            }
             Question::Rate => true,
         }
     }
@@ -179,7 +166,13 @@ impl Round<'_> {
     }
 
     /// Adds the result of one run to its trial.
-    fn add(&self, trial: &mut Trial, ran: Result<Option<RunResult>>, time: Duration) -> Result<()> {
+    fn add(
+        &self,
+        trial: &mut Trial,
+        ran: Result<Option<RunResult>>,
+        variation: u32,
+        time: Duration,
+    ) -> Result<()> {
         let sought = self.task.failure;
         let ran = match ran {
             Ok(Some(ran)) if !ran.is_cut_short || ran.found.has_failure() => ran,
@@ -207,7 +200,8 @@ impl Round<'_> {
             trial.shown_ms = trial.shown_ms.max(same.shown_ms);
             let (run, faults) =
                 (ran.run.path().to_owned(), &same.occurrence.lead().faults & &trial.edit.candidate.faults());
-            trial.last_hit = Some(Hit { run, seed: same.plan.seed, faults, time, cpu_s: ran.cpu_s });
+            let (seed, is_stepped) = (same.plan.seed, same.plan.stepped);
+            trial.last_hit = Some(Hit { run, seed, variation, is_stepped, faults, time, cpu_s: ran.cpu_s });
             return Ok(());
         }
         // If the edit tests a cause, a run counts as a pass only if it could have shown the failure. Another violation of the
