@@ -139,7 +139,7 @@ fn errors_in_a_history_have_line_and_field() {
         (r#"{"type":"stage","stage":"end"}"#.to_owned(), "line 2, field `time`: missing"),
         (
             r#"{"time":1,"type":"nap"}"#.to_owned(),
-            "line 2, field `type`: `nap` is not a type; expected invoke, ok, fail, info, fault, unexpected-exit, node-error, child-crash, spin, not-steppable, overload, shortage, stage, trace or verdict",
+            "line 2, field `type`: `nap` is not a type; expected invoke, ok, fail, info, fault, unexpected-exit, node-error, child-crash, spin, not-steppable, overload, shortage, stepped, stage, trace or verdict",
         ),
         (
             r#"{"time":1,"type":"stage","stage":"lunch"}"#.to_owned(),

@@ -145,11 +145,11 @@ fn events_and_files_give_the_same_findings_and_a_seed_always_gives_the_same_file
         );
         assert_eq!(judge_run(&run).expect("well-formed").findings, recording.judge(), "{}", bug.name);
         for (name, text) in &recording.files {
-            assert!(
-                std::fs::read_to_string(run.path().join(name)).expect(name) == *text,
-                "{}: {name}",
-                bug.name
-            );
+            let saved = std::fs::read_to_string(run.path().join(name)).expect(name);
+            // The saved history also has its appendix.
+            let is_same =
+                if name.ends_with("history.jsonl") { saved.starts_with(text) } else { saved == *text };
+            assert!(is_same, "{}: {name}", bug.name);
         }
     }
 }

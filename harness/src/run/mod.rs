@@ -84,11 +84,12 @@ pub(crate) async fn run(
         seed: plan.seed,
     };
     let recorder = Arc::new(Recorder::create(&run.history(), &header, plan, stop.clone())?);
-    let (seen_by_nodes, inexact) = match plan.stepped.then(|| stepping::at_fixed_path(run, sandbox)) {
-        Some(Ok(fixed)) => (fixed, None),
-        Some(Err(reason)) => (run.clone(), Some(reason)),
-        None => (run.clone(), None),
-    };
+    let (seen_by_nodes, inexact) =
+        match plan.stepped.then(|| stepping::at_fixed_path(run, sandbox, plan.seed)) {
+            Some(Ok(fixed)) => (fixed, None),
+            Some(Err(reason)) => (run.clone(), Some(reason)),
+            None => (run.clone(), None),
+        };
     let context =
         RunContext { plan, run, sandbox, options, stop, recorder, origin_ns: header.origin_ns, inexact };
     let cluster = RunningCluster::new(plan, &seen_by_nodes, network(plan, sandbox, Some(run.pcap()))?)?;
@@ -116,7 +117,7 @@ pub(crate) async fn run(
         )
         .help(format!("the cause may be in {}", run.log().display())));
     }
-    let error = driven.and(stopped).err().map(|error| stepping::with_outer_paths(error, run));
+    let error = driven.and(stopped).err().map(|error| stepping::with_outer_paths(error, &seen_by_nodes, run));
     Ok(EndedRun { record: context.read_record()?, error })
 }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use checkers::history::{Stepping, Time};
 use nemesis::clock::stepped;
-use nemesis::cluster::machine::{FIXED_PATH, mount_at_fixed_path};
+use nemesis::cluster::machine::mount_at;
 use nemesis::net::Sandbox;
 
 use crate::error::Error;
@@ -28,19 +28,24 @@ pub(crate) fn on_seeded_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     })
 }
 
-/// Returns the directory of a stepped run at the path at which its nodes see it, or why it has no such path.
-pub(super) fn at_fixed_path(run: &RunDir, sandbox: &Sandbox) -> Result<RunDir, String> {
+/// Returns the directory of a stepped run at the path at which its nodes see it, or why it has no such path. The mere
+/// length of a path can change when a program collects its garbage, so the path depends only on the plan.
+pub(super) fn at_fixed_path(run: &RunDir, sandbox: &Sandbox, seed: u64) -> Result<RunDir, String> {
     if !sandbox.kind().has_namespaces() {
         return Err("the machine refuses namespaces".to_owned());
     }
-    mount_at_fixed_path(run.path()).map_err(|error| format!("failed to mount {FIXED_PATH}: {error}"))?;
-    Ok(RunDir::at(Path::new(FIXED_PATH)))
+    let fixed = RunDir::at(Path::new(&format!("/run/harness-{seed}")));
+    match mount_at(run.path(), fixed.path()) {
+        Ok(()) => Ok(fixed),
+        Err(error) => Err(format!("failed to mount {}: {error}", fixed.path().display())),
+    }
 }
 
 /// Lets an error name the files of the run by the paths that they have outside of it.
-pub(super) fn with_outer_paths(mut error: Error, run: &RunDir) -> Error {
+pub(super) fn with_outer_paths(mut error: Error, seen_by_nodes: &RunDir, run: &RunDir) -> Error {
+    let [inner, outer] = [seen_by_nodes, run].map(|run| run.path().to_string_lossy());
     for text in error.help.iter_mut().chain([&mut error.message]) {
-        *text = text.replace(FIXED_PATH, &run.path().to_string_lossy());
+        *text = text.replace(&*inner, &outer);
     }
     error
 }

@@ -7,11 +7,9 @@ use nix::sys::signal::Signal;
 use serde_json::Value as Json;
 use test_runner::{Needs, require};
 
-use crate::support::{Checkout, QUICK, assert_contains, container, finish, harness_path, run_command, send};
-
-/// A short stepped run of `mine.toml` on one node, without faults.
-const MINE: &str = "test --system mine.toml --mode stepped --seed 1 --nodes 1 --faults none --time-limit 1 \
-    --rate 20 --workload set";
+use crate::support::{
+    Checkout, QUICK, STEPPED_ALONE, assert_contains, container, finish, harness_path, run_command, send,
+};
 
 fn require_exactness() {
     require(Needs::Steps);
@@ -66,7 +64,7 @@ fn a_plan_gives_the_same_files_in_other_circumstances() {
 fn a_node_that_reads_the_real_world_is_reported_as_different() {
     require_exactness();
     let checkout = with_shell("cat /proc/sys/kernel/random/uuid; sleep 9999");
-    checkout.run(0, MINE);
+    checkout.run(0, STEPPED_ALONE);
     let exact = &checkout.json(0, "replay")["exact"];
     assert_eq!(exact["difference"]["file"], "steps.jsonl", "{exact}");
     assert_eq!(exact["changes"], serde_json::json!([]));
@@ -89,7 +87,7 @@ for name in "abcde":
 print([os.stat(name).st_mtime_ns for name in "abcde" if os.uname().release >= "6.13"])
 time.sleep(9999)'"#,
     );
-    checkout.run(0, MINE);
+    checkout.run(0, STEPPED_ALONE);
     assert!(checkout.read("results/latest/steps.jsonl").contains("127.0.0.1"));
     assert_contains(&checkout.run(0, "replay"), &["identical to the record"]);
 }
@@ -99,7 +97,7 @@ fn the_seed_draws_the_order_of_threads() {
     require_exactness();
     let checkout = with_shell("for name in a b c d e f; do (sleep 0.1; echo $name) & done; sleep 9999");
     let order = |seed: &str| {
-        checkout.run(0, &MINE.replace("--seed 1", seed));
+        checkout.run(0, &STEPPED_ALONE.replace("--seed 1", seed));
         let log = checkout.read("results/latest/nodes/n1/stdout.log");
         String::from_iter(log.lines().filter(|line| line.len() == 1))
     };
@@ -122,7 +120,7 @@ fn without_the_fixed_order_a_run_is_still_stepped_and_says_so() {
 fn a_spinning_node_loses_its_priority_and_lets_the_run_be_interrupted() {
     require_exactness();
     let checkout = with_shell("sleep 0.5; echo spinning; while :; do :; done");
-    let mut command = checkout.command(&MINE.replace("--time-limit 1", "--time-limit 600"));
+    let mut command = checkout.command(&STEPPED_ALONE.replace("--time-limit 2", "--time-limit 600"));
     let run = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the harness starts");
     checkout.wait_for_text("results/latest/nodes/n1/stdout.log", "spinning");
     send(Signal::SIGINT, &run);

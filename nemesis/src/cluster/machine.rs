@@ -27,10 +27,6 @@ use crate::net::{self, Network, SandboxKind};
 /// The directories of which each node has its own.
 pub const TEMPORARY: [&str; 2] = ["/tmp", "/dev/shm"];
 
-/// Where the nodes of a stepped run see its directory. The mere length of a path can change when a program collects
-/// its garbage, and so the rest of a run.
-pub const FIXED_PATH: &str = "/run/harness-run";
-
 /// A directory that is replaced by an empty one in memory.
 #[derive(Clone, Debug)]
 pub struct PrivateDirectory {
@@ -107,22 +103,22 @@ impl Machine {
     }
 }
 
-/// Makes a directory appear at [`FIXED_PATH`] too, for this process and for the machines that boot later.
+/// Makes a directory appear at a second path, for this process and for the machines that boot later. The parent of
+/// that path must exist. The host sees no change.
 ///
 /// # Errors
 ///
-/// The kernel refuses a mount, or there is no `/run`.
-pub fn mount_at_fixed_path(directory: &Path) -> io::Result<()> {
+/// The kernel refuses a mount, or the parent cannot be read.
+pub fn mount_at(directory: &Path, path: &Path) -> io::Result<()> {
     // The mount point must not be created on the host, so its parent is replaced by one with the same entries.
-    let fixed = Path::new(FIXED_PATH);
-    let parent = fixed.parent().expect("the path has two parts");
+    let parent = path.parent().unwrap_or(path);
     let mut kept = Vec::new();
     for entry in fs::read_dir(parent)? {
         kept.push(entry?.file_name().into());
     }
     replace(&PrivateDirectory { path: parent.to_owned(), kept })?;
-    fs::create_dir_all(fixed)?;
-    Ok(bind(directory, fixed)?)
+    fs::create_dir_all(path)?;
+    Ok(bind(directory, path)?)
 }
 
 fn replace(PrivateDirectory { path, kept }: &PrivateDirectory) -> io::Result<()> {

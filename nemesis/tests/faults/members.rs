@@ -24,7 +24,7 @@ fn a_node_dies_at_its_failpoint_and_is_started_again() {
     assert_outcome(&receipt, Outcome::Installed, "ended");
     assert_eq!(cluster.states(), "n1 up, n2 down");
     let receipt = healed(&mut cluster, &mut active);
-    assert_outcome(&receipt, Outcome::Installed, "started at tick");
+    assert_outcome(&receipt, Outcome::Installed, "a new process");
     assert_eq!(cluster.states(), "n1 up, n2 up");
     assert!(active.is_empty());
 }

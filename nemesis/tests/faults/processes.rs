@@ -23,7 +23,7 @@ fn kill_takes_down_exactly_the_targets_and_heal_starts_them() {
     let receipt = healed(&mut cluster, &mut active);
     let after = cluster.pid(NodeId(2)).expect("n2 is up again");
     assert_outcome(&receipt, Outcome::Installed, &format!("n2 /proc/{after}/stat: state "));
-    assert_outcome(&receipt, Outcome::Installed, &format!("before: pid {before}, tick "));
+    assert_outcome(&receipt, Outcome::Installed, &format!("a new process; before: pid {before}"));
     assert_eq!(cluster.states(), "n1 up, n2 up, n3 up");
 
     assert!(active.is_empty());
@@ -37,7 +37,7 @@ fn a_kill_that_does_nothing_is_indeterminate() {
     let (receipt, mut active) = injected(&mut cluster, "kill", &[1]);
     assert_outcome(&receipt, Outcome::Indeterminate, "still running, state ");
     let receipt = healed(&mut cluster, &mut active);
-    assert_outcome(&receipt, Outcome::Indeterminate, "started at tick ");
+    assert_outcome(&receipt, Outcome::Indeterminate, "the same process as before");
 }
 
 #[test]

@@ -261,7 +261,7 @@ fn a_power_loss_discards_data_that_was_never_synced(_: &Sandbox) {
     assert_eq!((cluster.log_bytes(1), cluster.log_bytes(2)), (0, 0));
     assert!(cluster.log_bytes(3) > 0, "n3 was no target");
     let receipt = healed(&mut cluster, &mut active);
-    assert_outcome(&receipt, Outcome::Installed, &format!("before: pid {before}, tick "));
+    assert_outcome(&receipt, Outcome::Installed, &format!("a new process; before: pid {before}"));
     assert!(active.is_empty());
     cluster.wait_for_writes();
 }
