@@ -17,7 +17,7 @@ pub(crate) struct SystemCall {
     /// One of `libc::SYS_*`.
     pub(crate) number: i64,
     pub(crate) arguments: Arguments,
-    pub(super) return_address: u64,
+    pub(crate) return_address: u64,
     pub(super) stack_pointer: u64,
 }
 

@@ -468,7 +468,8 @@ fn timer_clock((process, descriptor): TimerId) -> i32 {
     line.and_then(|clock| clock.trim().parse().ok()).unwrap_or(libc::CLOCK_MONOTONIC)
 }
 
-fn has_handler(process: Pid, signal: i32) -> bool {
+/// Whether a process has a handler for this signal; `true` if that cannot be read.
+pub(crate) fn has_handler(process: Pid, signal: i32) -> bool {
     let status = proc::text(process, "status").ok().flatten().unwrap_or_default();
     let caught =
         status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigCgt:")?.trim(), 16).ok());

@@ -80,6 +80,8 @@ pub(super) struct Process {
     pub machine: usize,
     /// Whether it or an ancestor has called exec, so that it no longer runs the code of the harness.
     pub is_program: bool,
+    /// Whether it has called exec itself. A child can do so before the stepper handles the fork of its parent.
+    pub has_executed: bool,
     /// The clock that counts its CPU time.
     clock: Option<ClockId>,
     /// Its CPU time at the last measurement, and when the run was last idle.
@@ -116,6 +118,7 @@ impl ThreadTable {
         self.processes.entry(process).or_insert_with(|| Process {
             machine,
             is_program,
+            has_executed: false,
             clock: ClockId::pid_cpu_clock_id(process).ok(),
             used: Duration::ZERO,
             used_when_idle: Duration::ZERO,

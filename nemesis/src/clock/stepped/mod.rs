@@ -65,7 +65,8 @@ use std::time::{Duration, Instant};
 
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use nix::sys::signal::{Signal, raise};
+use nix::sys::signal::{SigHandler, Signal, raise};
+use nix::sys::stat::{Mode, umask};
 use nix::unistd::{ForkResult, Pid, fork};
 
 use crate::clock::node::arguments::SECOND_NS;
@@ -95,6 +96,7 @@ const FURTHER_CALLS: &[(i64, Timed)] = &[
     (libc::SYS_getrandom, Timed::Always),
     (libc::SYS_kill, Timed::Always),
     (libc::SYS_pidfd_send_signal, Timed::Always),
+    (libc::SYS_rt_sigaction, Timed::IfEqual(0, libc::SIGSEGV)),
     (libc::SYS_sched_yield, Timed::Always),
     (libc::SYS_sched_setaffinity, Timed::Skipped),
     (libc::SYS_sched_setattr, Timed::Skipped),
@@ -143,7 +145,7 @@ pub fn enter(nodes: usize, seed: u64, date: u64, has_disks: bool) -> io::Result<
     let page = |machine| Page::new(machine).map(Arc::new);
     let pages = (0..=nodes).map(page).collect::<io::Result<Vec<_>>>()?;
     let stepper = Stepper::new(&pages, seed, date)?;
-    order::fix_addresses();
+    order::prepare();
     let parent = Pid::this();
     // SAFETY: the process has only one thread, as checked above, so the child may run any code.
     if let ForkResult::Parent { child } = unsafe { fork() }? {
@@ -343,6 +345,12 @@ pub(super) fn spawn(command: &mut Command, page: &Page) -> io::Result<Child> {
     let mut filter = filter::program(&calls);
     let join = move || {
         StepperRequest::Join { machine }.send();
+        // A node must not notice the umask of the caller, or the signals that `nohup` and `&` have ignored.
+        umask(Mode::S_IWGRP | Mode::S_IWOTH);
+        for signal in Signal::iterator() {
+            // SAFETY: the default action runs no code of this program. The call fails for SIGKILL and SIGSTOP.
+            let _ = unsafe { nix::sys::signal::signal(signal, SigHandler::SigDfl) };
+        }
         filter::install(&mut filter)
     };
     // SAFETY: the closure makes only system calls, and does not allocate.

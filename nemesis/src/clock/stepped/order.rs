@@ -26,6 +26,7 @@ use std::{fs, io, thread};
 
 use nix::errno::Errno;
 use nix::sys::personality::{self, Persona};
+use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +48,9 @@ pub enum Inexact {
     /// real-time budget.
     #[error("the machine refuses the scheduling policy SCHED_FIFO")]
     NoFifo,
+    /// The kernel would kill a node that computes for longer than this limit.
+    #[error("the machine limits the CPU time under SCHED_FIFO (RLIMIT_RTTIME)")]
+    LimitedFifo,
     /// The stepper cannot see which threads have run.
     #[error("the machine refuses perf_event_open")]
     NoContextSwitches,
@@ -80,6 +84,9 @@ impl FixedOrder {
     pub(super) fn begin(root: Pid, cpu: Option<usize>) -> Result<Self, Inexact> {
         if !personality::get().is_ok_and(|persona| persona.contains(Persona::ADDR_NO_RANDOMIZE)) {
             return Err(Inexact::RandomAddresses);
+        }
+        if !getrlimit(Resource::RLIMIT_RTTIME).is_ok_and(|(soft, _)| soft == RLIM_INFINITY) {
+            return Err(Inexact::LimitedFifo);
         }
         if !can_be_adjusted() {
             return Err(Inexact::NoSockets);
@@ -168,10 +175,11 @@ fn traced_threads() -> Vec<Pid> {
     threads
 }
 
-/// Turns off address randomization for the programs that this process and its descendants start.
-pub(super) fn fix_addresses() {
-    // `FixedOrder::begin` reports a refusal.
+/// Changes what the run will inherit from this process: turns off address randomization, and lifts the limit on the
+/// CPU time of real-time threads. [`FixedOrder::begin`] reports a refusal.
+pub(super) fn prepare() {
     let _ = personality::set(Persona::ADDR_NO_RANDOMIZE);
+    let _ = setrlimit(Resource::RLIMIT_RTTIME, RLIM_INFINITY, RLIM_INFINITY);
 }
 
 /// Tests whether stepped runs can be exact on this machine. The process must have only one thread.
@@ -181,7 +189,7 @@ pub(super) fn fix_addresses() {
 /// The machine refuses something that the fixed order needs.
 pub fn check_exactness() -> Result<(), MissingCapability> {
     let trial = || {
-        fix_addresses();
+        prepare();
         FixedOrder::begin(Pid::this(), nix::sched::sched_getcpu().ok()).map(drop)
     };
     match in_child(trial) {

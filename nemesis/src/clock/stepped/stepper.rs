@@ -36,7 +36,7 @@ use rand::RngExt;
 use rand::seq::SliceRandom;
 
 use super::breakpoints::{self, Breakpoints, SymbolCache};
-use super::cycles::{self, CYCLES_PER_NS};
+use super::cycles::{CYCLES_PER_NS, Handlers};
 use super::file_times::{self, FileClock, FileTimes};
 use super::idle::{BusyTime, ThreadTable};
 use super::order::{FixedOrder, Inexact, set_preemptive};
@@ -90,6 +90,7 @@ pub(super) struct Stepper {
     machines: Vec<Machine>,
     table: ThreadTable,
     symbols: SymbolCache,
+    handlers: Handlers,
     /// The threads that are in one of [`file_times::CALLS`], and will stop again when it returns.
     in_file_call: BTreeSet<Pid>,
     /// The CPU time that a machine may use without becoming idle before the run no longer waits for it.
@@ -179,6 +180,7 @@ impl Stepper {
             machines: pages.iter().zip(0..).map(machine).collect(),
             table: ThreadTable::new(pages.len()),
             symbols: SymbolCache::new(),
+            handlers: Handlers::default(),
             in_file_call: BTreeSet::new(),
             cpu_limit: FREE_COMPUTING,
             idle_waiters: VecDeque::new(),
@@ -485,15 +487,21 @@ impl Stepper {
             0 if signal == libc::SIGTRAP && self.machines[machine].breakpoints.hit(tracee, pid)? => {
                 return self.resume_unless_paused(machine, thread);
             }
-            0 if signal == libc::SIGSEGV && self.read_cycle_counter(machine, tracee)? => {
+            0 if signal == libc::SIGSEGV && self.read_cycle_counter(machine, tracee, pid)? => {
                 return self.machines[machine].tracer.resume(thread, 0);
             }
             // Register the child at once. Otherwise the run could look idle before the child has reported its first stop.
             libc::PTRACE_EVENT_CLONE | libc::PTRACE_EVENT_FORK | libc::PTRACE_EVENT_VFORK => {
-                self.table.register(Pid::from_raw(ptrace::getevent(thread)? as i32));
+                let child = Pid::from_raw(ptrace::getevent(thread)? as i32);
+                self.table.register(child);
+                if self.table.processes.get(&child).is_some_and(|process| !process.has_executed) {
+                    self.handlers.inherit(pid, child);
+                }
             }
             libc::PTRACE_EVENT_EXEC => {
-                self.table.process_of(thread).ok_or(io::ErrorKind::NotFound)?.is_program = true;
+                let process = self.table.process_of(thread).ok_or(io::ErrorKind::NotFound)?;
+                (process.is_program, process.has_executed) = (true, true);
+                self.handlers.forget(pid);
                 // The kernel gives each program 16 random bytes, which must come from the seed too: see getauxval(3). If the stack
                 // cannot be read, the installation of the clock hook fails as well, and reports that.
                 let _ = find_auxiliary(tracee, libc::AT_RANDOM).and_then(|(_, address)| {
@@ -525,6 +533,10 @@ impl Stepper {
                         let written =
                             write_random(&mut Rng::new(self.seed, u64::MAX), tracee, buffer, length);
                         return answer(tracee, registers, written.ok());
+                    }
+                    (libc::SYS_rt_sigaction, _) => {
+                        self.handlers.note(tracee, pid, &call);
+                        return answer(tracee, registers, None);
                     }
                     // The stop has already let all other threads run.
                     (libc::SYS_sched_yield, _) => {
@@ -565,6 +577,7 @@ impl Stepper {
         self.stops.retain(|&(stopped, _)| stopped != thread);
         self.alone.take_if(|alone| *alone == thread);
         self.table.forget(thread);
+        self.handlers.forget(thread);
         self.in_file_call.remove(&thread);
         for machine in &mut self.machines {
             machine.tracer.ended(thread, status);
@@ -609,12 +622,12 @@ impl Stepper {
 
     /// Gives a thread the value of the cycle counter, if it has got SIGSEGV for reading that. Each reading is later
     /// than the one before, and none reaches the next tick.
-    fn read_cycle_counter(&mut self, machine: usize, tracee: Tracee) -> io::Result<bool> {
+    fn read_cycle_counter(&mut self, machine: usize, tracee: Tracee, process: Pid) -> io::Result<bool> {
         let Machine { tracer, polls, .. } = &mut self.machines[machine];
         *polls += 1;
         let tick_ns = tracer.page.stepped_ns(libc::CLOCK_MONOTONIC).unwrap_or_default();
         let now_ns = tick_ns + (*polls * TICK_NS / (POLLS_PER_TICK + 2)).min(TICK_NS - 1);
-        cycles::emulate(tracee, (now_ns * CYCLES_PER_NS).cast_unsigned())
+        self.handlers.emulate(tracee, process, (now_ns * CYCLES_PER_NS).cast_unsigned())
     }
 
     /// Handles a request of the run. The caller continues at once, unless it must wait until the run is idle.

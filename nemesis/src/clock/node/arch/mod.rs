@@ -6,11 +6,11 @@
 #[cfg_attr(target_arch = "aarch64", path = "aarch64.rs")]
 mod native;
 
-pub(crate) use native::legacy;
 pub(super) use native::{
-    ELF_MACHINE, INSTRUCTION_ALIGNMENT, ORIGINALS, PAGE_BYTES_MAX, REWINDS_BEFORE_STOP, SYSTEM_CALL, THUNK,
-    VDSO_PREFIX, complete_stores, replacement,
+    ELF_MACHINE, INSTRUCTION_ALIGNMENT, ORIGINALS, PAGE_BYTES_MAX, REWINDS_BEFORE_STOP, THUNK, VDSO_PREFIX,
+    complete_stores, replacement,
 };
+pub(crate) use native::{SYSTEM_CALL, legacy};
 
 /// The registers of a stopped thread. The file of the architecture has its methods.
 #[derive(Clone, Copy)]
