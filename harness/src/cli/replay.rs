@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::locations::Locations;
 use crate::error::{Error, Result};
-use crate::failures::Occurrence;
+use crate::failures::{Occurrence, Rate};
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
@@ -33,6 +33,8 @@ use crate::spec::RunSpec;
 const INCONCLUSIVE: u8 = 125;
 /// By default, replays continue until a failure with the measured rate would have passed all of them with this probability.
 const CHANCE: f64 = 0.01;
+/// The p-value at which a failure is said to depend on a setting. It is below the usual 5 %, because each run tests it.
+const SIGNIFICANCE: f64 = 0.02;
 /// Even if a failure occurred in every run, a change may only have made it rarer.
 const PASSES_MIN: u32 = 4;
 
@@ -165,17 +167,23 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     }
     let mut runner = Runner::new(args.locations.results.join("replay"), args.jobs);
     runner.keep_going = args.keep_going || !named.failures.first().is_some_and(|failure| failure.ends_early);
-    runner.until = named.record.as_ref().and_then(Record::watched).filter(|_| !args.keep_going);
 
     let goal = ReplayGoal::new(&named, &plans, args.runs, changes.to_options());
     // With other settings, the first replay is meant to differ.
     let record = named.record.as_ref().filter(|_| unchanged.is_none());
-    let mut results = run_replays(&runner, &plans, &goal, record)?;
+    let mut results = run_replays(&runner, &plans, &goal, record, args.keep_going)?;
     // The failure may also have vanished because of a fix, or by chance.
     if let Some(unchanged) = unchanged.filter(|_| goal.failure.is_some() && goal.conclusion(&results).0 == 0)
     {
         print_progress("once more, with the recorded settings");
-        results.unchanged = Some(run_replays(&runner, &unchanged, &goal, None)?.replays);
+        let passes = results.replays.rate().runs;
+        let control = ReplayGoal {
+            chosen_runs: Some(1 + passes),
+            control_of: Some(passes),
+            changes: String::new(),
+            ..goal
+        };
+        results.unchanged = Some(run_replays(&runner, &unchanged, &control, None, false)?.replays);
     }
     if let Some(failure) = goal.failure
         && results.replays.has_recurred()
@@ -198,6 +206,8 @@ struct ReplayGoal<'a> {
     needed: u32,
     /// The value of `--runs`.
     chosen_runs: Option<u32>,
+    /// If these replays are a control, the number of replays with new randomness that the changed settings have passed.
+    control_of: Option<u32>,
 }
 
 impl<'a> ReplayGoal<'a> {
@@ -206,7 +216,7 @@ impl<'a> ReplayGoal<'a> {
         let measured = failure.and_then(|failure| failure.reproduction.rate?.passes_needed(CHANCE));
         // Only one of the neighbouring crash points may be the right one, so each needs the whole number of replays.
         let needed = measured.unwrap_or(REPLAYS).max(PASSES_MIN) * neighbours(&plans.targeted);
-        Self { failure, changes, needed, chosen_runs }
+        Self { failure, changes, needed, chosen_runs, control_of: None }
     }
 
     fn runs_max(&self) -> u32 {
@@ -219,6 +229,9 @@ impl<'a> ReplayGoal<'a> {
 
     /// Whether the replays go on after these results, up to [`Self::runs_max`].
     fn needs_more(&self, ReplayResults { replays, failed, .. }: &ReplayResults) -> bool {
+        if let Some(passes) = self.control_of {
+            return !is_more_frequent(replays.rate(), passes);
+        }
         let is_answered = match self.failure {
             Some(_) => replays.has_recurred() || replays.rate().runs >= self.needed,
             None => failed.is_some(),
@@ -237,16 +250,21 @@ impl<'a> ReplayGoal<'a> {
         if self.failure.is_some() {
             let needed = self.chosen_runs.is_none().then_some(self.needed);
             let (status, word, sentence) = answer(replays, failed.is_some(), needed, &with);
-            return match results.unchanged.as_ref().map(Replays::has_recurred) {
-                Some(true) => (
+            let Some(unchanged) = &results.unchanged else { return (status, word, sentence) };
+            // The recorded seed is known to fail, whereas any change of a setting gives another run. So it does not count.
+            let rate = unchanged.rate();
+            return if is_more_frequent(rate, replays.rate().runs) {
+                (
                     status,
                     word,
                     format!("{sentence}, but did with the recorded settings, so it depends on them"),
-                ),
-                Some(false) => {
-                    (INCONCLUSIVE, "UNKNOWN", format!("{sentence}, nor with the recorded settings"))
-                }
-                None => (status, word, sentence),
+                )
+            } else if unchanged.has_recurred() {
+                let doubt =
+                    "with the recorded settings, it is too rare among this many runs to rule out chance";
+                (INCONCLUSIVE, "UNKNOWN", format!("{sentence}; but {doubt}. Shrink it, or raise --runs"))
+            } else {
+                (INCONCLUSIVE, "UNKNOWN", format!("{sentence}, nor with the recorded settings"))
             };
         }
         let (status, word, sentence) = match verdict {
@@ -272,6 +290,14 @@ impl<'a> ReplayGoal<'a> {
     }
 }
 
+/// Whether a failure with this rate is significantly more frequent than one that has passed this number of runs. By
+/// Fisher's exact test, the p-value is the probability that all hits fall among the first runs by chance.
+fn is_more_frequent(rate: Rate, passes: u32) -> bool {
+    let by_chance =
+        (0..rate.hits).map(|hit| f64::from(rate.runs - hit) / f64::from(rate.runs + passes - hit));
+    by_chance.product::<f64>() <= SIGNIFICANCE
+}
+
 struct ReplayResults {
     replays: Replays,
     /// The worst verdict of the replays.
@@ -291,10 +317,11 @@ fn run_replays(
     plans: &Plans,
     goal: &ReplayGoal<'_>,
     record: Option<&Record>,
+    keep_going: bool,
 ) -> Result<ReplayResults> {
     let Plans { recorded, targeted, sought, .. } = plans;
     let runs = goal.runs_max();
-    let queue = (0..runs).map(|nth| {
+    let mut queue = (0..runs).map(|nth| {
         let is_varied = nth > 0;
         let plan = if is_varied { targeted } else { recorded };
         (is_varied, nth_replay(plan, nth))
@@ -311,7 +338,7 @@ fn run_replays(
     cancel_on_signals()?;
     let expected_runs = goal.chosen_runs.unwrap_or(runs.min(goal.needed + 1));
     let task = Task::begin("replay", Some(expected_runs.into()), None);
-    runner.run_each(recorded, queue, &|| false, &mut |is_varied, ran| {
+    let judge = |results: &mut ReplayResults, is_varied, ran| {
         let replay = sought.replay(targeted, is_varied, &ran);
         print_progress(&format!("run {} · {}", results.replays.0.len() + 1, replay.to_text()));
         results.replays.0.push(replay);
@@ -328,8 +355,22 @@ fn run_replays(
         } else {
             results.verdict = results.verdict.max(Verdict::Unknown);
         }
-        Ok(goal.needs_more(&results))
-    })?;
+        Ok(goal.needs_more(results))
+    };
+    // The exact replay ends where its record has ended, and usually makes all others unnecessary.
+    let exact = record.and_then(|record| runner.like(record)).filter(|_| recorded.stepped);
+    if let Some(mut exact) = exact {
+        exact.keep_going |= keep_going;
+        let first = queue.by_ref().take(1);
+        exact.run_each(recorded, first, &|| false, &mut |is_varied, ran| {
+            judge(&mut results, is_varied, ran)
+        })?;
+    }
+    if goal.needs_more(&results) {
+        runner.run_each(recorded, queue, &|| false, &mut |is_varied, ran| {
+            judge(&mut results, is_varied, ran)
+        })?;
+    }
     if is_interrupted() {
         results.verdict = results.verdict.max(Verdict::Unknown);
     }

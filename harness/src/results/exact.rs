@@ -3,7 +3,7 @@
 //! A stepped run should repeat exactly, but a node can read things that the harness does not control. So
 //! exactness is never assumed. Two runs are *identical* if their histories have the same events at the same
 //! nanoseconds. If both have their directories, they must also have the same steps, with the same lengths and
-//! log lines.
+//! the same output of the nodes.
 //!
 //! A run that was told to end early is compared only up to that moment, unless the other ended then too.
 
@@ -61,6 +61,8 @@ pub(crate) enum Change {
     Description,
     Settings,
     Harness,
+    /// The variable `PATH`, which the nodes get.
+    SearchPath,
     Kernel,
     Cpu,
 }
@@ -136,11 +138,16 @@ impl Exactness {
         Ok(Self { events, steps, until, difference, changes: changes(recorded, replayed) })
     }
 
-    /// Compares the steps of a replay in progress with as many recorded ones.
+    /// Compares the steps of a frozen replay with as many recorded ones. The freeze may have held back other steps of
+    /// its last millisecond, so the nanoseconds that order the events within a millisecond are ignored.
     pub(crate) fn of_steps(recorded: &[StepRecord], replayed: &[StepRecord], origin_ns: u64) -> Self {
-        let replayed = &replayed[..replayed.len().min(recorded.len())];
-        let (steps, difference) =
-            compare("steps.jsonl", 1, &step_lines(recorded, origin_ns), &step_lines(replayed, origin_ns));
+        let length = recorded.len().min(replayed.len());
+        let [recorded, replayed] = [recorded, replayed].map(|steps| {
+            let rounded =
+                |step: &StepRecord| StepRecord { at_ns: step.at_ns / 1_000_000 * 1_000_000, ..step.clone() };
+            step_lines(&Vec::from_iter(steps[..length].iter().map(rounded)), origin_ns)
+        });
+        let (steps, difference) = compare("steps.jsonl", 1, &recorded, &replayed);
         Self { events: 0, steps, until: None, difference, changes: Vec::new() }
     }
 
@@ -163,7 +170,7 @@ impl Exactness {
     /// What explains a difference.
     pub(crate) fn cause(&self) -> String {
         if self.changes.is_empty() {
-            return "nothing is known to have changed; a node may read something that the harness does not control"
+            return "nothing is known to have changed; a node may have read something that the harness does not control, or waited for the disk of the host"
                 .to_owned();
         }
         joined(&self.changes, "; ")
@@ -208,6 +215,7 @@ fn changes(recorded: &Record, replayed: &Record) -> Vec<Change> {
     }
     if let (Some(one), Some(other)) = (recorded.stepping(), replayed.stepping()) {
         add(Change::Harness, one.harness != other.harness);
+        add(Change::SearchPath, one.path != other.path);
         add(Change::Kernel, one.kernel != other.kernel);
         add(Change::Cpu, one.cpu != other.cpu);
     }
@@ -245,6 +253,7 @@ impl fmt::Display for Change {
             Self::Description => f.write_str("the description has changed"),
             Self::Settings => f.write_str("the settings have changed"),
             Self::Harness => f.write_str("the harness is another build"),
+            Self::SearchPath => f.write_str("PATH has changed"),
             Self::Kernel => f.write_str("the kernel is another release"),
             Self::Cpu => f.write_str("the CPU is another model"),
         }

@@ -31,6 +31,9 @@ pub(crate) struct StepRecord {
     /// The first lines that it has logged, without repetitions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub log: Vec<String>,
+    /// The first digits of the SHA-256 of all that it has logged, so that a replay notices any other output.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub log_hash: String,
 }
 
 /// The input of a step.

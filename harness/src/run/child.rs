@@ -27,6 +27,7 @@ use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::results::findings::{SavedFindings, read_findings};
+use crate::results::record::Record;
 use crate::results::run_dir::RunDir;
 use crate::results::symptom::Symptom;
 use crate::run::event::{self, RunEvent, Stage};
@@ -96,6 +97,11 @@ impl Runner {
             watches_programs: false,
             jobs: jobs.unwrap_or(pool::cores() as u32),
         }
+    }
+
+    /// Returns this runner with the options of a stepped record, which an exact replay must share.
+    pub(crate) fn like(&self, record: &Record) -> Option<Self> {
+        Some(Self { keep_going: record.stepping()?.keep_going, until: record.watched(), ..self.clone() })
     }
 
     /// Runs the plan and waits for its verdict.

@@ -238,7 +238,7 @@ impl RunContext<'_> {
         let observed = cluster.observer().finish().and(steps_recorded);
         if self.plan.stepped {
             let stopped = self.recorder.stopped_at();
-            self.recorder.stepping(stepping::finish(self.inexact.clone(), stopped, self.options.until));
+            self.recorder.stepping(stepping::finish(self.inexact.clone(), stopped, self.options));
         }
         warn(cluster.copy_disks_to_run_dir());
         drop(cluster);

@@ -28,6 +28,7 @@ use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+use systems::program::sha256_of;
 use tokio::sync::Notify;
 
 /// The record of a step has at most this number of log lines, each cut to `LINE_CHARS`. The log files have the rest.
@@ -48,11 +49,16 @@ const QUIET_MAX: Duration = Duration::from_millis(100);
 /// Owns the delivering thread, and takes the steps that a script asks for.
 pub(super) struct StepController {
     shared: Arc<Mutex<StepRecorder>>,
+    freeze: Freeze,
     thread: Option<JoinHandle<()>>,
     /// The request that a script wants a client to send, and its node. `is_wanted` wakes the task that starts such clients.
     wanted: Mutex<(NodeId, Request)>,
     is_wanted: Notify,
 }
+
+/// For `replay --until`: the step after which the time is frozen, and the task to notify then. It has a lock of its
+/// own, because waiting for that of a step would change the order of the threads.
+type Freeze = Arc<Mutex<Option<(usize, Arc<Notify>)>>>;
 
 /// The state of the steps. The thread that holds its lock takes the next step.
 struct StepRecorder {
@@ -72,8 +78,7 @@ struct StepRecorder {
     /// The end of the additional latency of a storm.
     no_delivery_before: Instant,
     latency_max: Duration,
-    /// For `replay --until`: the step after which the time is frozen, and the task to notify then.
-    until: Option<(usize, Arc<Notify>)>,
+    freeze: Freeze,
     has_ended: bool,
 }
 
@@ -112,6 +117,7 @@ impl StepController {
             syncs: 0,
             sent: 0,
         };
+        let freeze = Freeze::default();
         let shared = Arc::new(Mutex::new(StepRecorder {
             network: network.clone(),
             observer: Arc::clone(observer),
@@ -123,8 +129,7 @@ impl StepController {
             hops: 0,
             latency_max: election / STORM_LATENCY_DIVISOR,
             no_delivery_before: Instant::now(),
-
-            until: None,
+            freeze: Arc::clone(&freeze),
             has_ended: false,
         }));
         let recorder = Arc::clone(&shared);
@@ -138,6 +143,7 @@ impl StepController {
         });
         Ok(Self {
             shared,
+            freeze,
             thread: Some(thread),
             wanted: Mutex::new((nodes[0], Request::Write)),
             is_wanted: Notify::new(),
@@ -206,7 +212,7 @@ impl StepController {
     /// Freezes the time after this number of steps. Returns when that has happened.
     pub(super) async fn freeze_after(&self, steps: usize) {
         let frozen = Arc::new(Notify::new());
-        self.shared.lock().until = Some((steps, Arc::clone(&frozen)));
+        *self.freeze.lock() = Some((steps, Arc::clone(&frozen)));
         frozen.notified().await;
     }
 
@@ -270,7 +276,8 @@ impl StepRecorder {
     fn deliver_together(&mut self, links: impl Iterator<Item = Link>, now: Instant) {
         self.record_timers();
         // `replay --until` must not deliver beyond its last step.
-        let steps_max = self.until.as_ref().map_or(usize::MAX, |(last, _)| last.saturating_sub(self.taken));
+        let steps_max =
+            self.freeze.lock().as_ref().map_or(usize::MAX, |(last, _)| last.saturating_sub(self.taken));
         let mut receivers = BTreeSet::new();
         let mut deliveries = Vec::new();
         for link in links.filter(|link| receivers.insert(link.to)).take(steps_max.max(1)) {
@@ -344,6 +351,7 @@ impl StepRecorder {
             term: state.term,
             syncs: syncs.saturating_sub(std::mem::replace(&mut cursor.syncs, syncs)),
             log,
+            log_hash: if text.is_empty() { String::new() } else { sha256_of(&text)[..8].to_owned() },
         };
         let has_sent = std::mem::replace(&mut cursor.sent, sent) != sent;
         let has_changed = std::mem::replace(&mut cursor.state, state) != state;
@@ -359,7 +367,15 @@ impl StepRecorder {
         // The output cannot be divided among several causes, so the last one gets all of it.
         let Some(last) = causes.pop() else { return };
         for cause in causes {
-            self.record(&StepRecord { cause, role: None, line: None, syncs: 0, log: Vec::new(), ..step });
+            self.record(&StepRecord {
+                cause,
+                role: None,
+                line: None,
+                syncs: 0,
+                log: Vec::new(),
+                log_hash: String::new(),
+                ..step
+            });
         }
         step.cause = last;
         step.line = self.line.take();
@@ -374,7 +390,8 @@ impl StepRecorder {
             self.file = Err(error);
         }
         self.taken += 1;
-        if let Some((_, frozen)) = self.until.take_if(|(last, _)| self.taken >= *last) {
+        let freeze = self.freeze.lock().take_if(|(last, _)| self.taken >= *last);
+        if let Some((_, frozen)) = freeze {
             self.freeze_time(&frozen);
         }
     }

@@ -6,10 +6,11 @@ use checkers::history::{Stepping, Time};
 use nemesis::clock::stepped;
 use nemesis::cluster::machine::mount_at;
 use nemesis::net::Sandbox;
+use systems::program::{sha256, sha256_of};
 
+use super::RunOptions;
 use crate::error::Error;
 use crate::results::run_dir::RunDir;
-use crate::results::symptom::Symptom;
 
 /// Does the work of a run on a new thread if it is stepped. The calling thread has drawn the keys of its hash
 /// tables before the stepper could choose them, and tokio's `select!` would draw its order from those.
@@ -52,17 +53,19 @@ pub(super) fn with_outer_paths(mut error: Error, seen_by_nodes: &RunDir, run: &R
 
 /// Ends the fixed order of the threads, and returns what the history must say about the run. `inexact` is a reason
 /// that the stepper cannot know.
-pub(super) fn finish(inexact: Option<String>, stopped: Option<Time>, watched: Option<&Symptom>) -> Stepping {
+pub(super) fn finish(inexact: Option<String>, stopped: Option<Time>, options: RunOptions<'_>) -> Stepping {
     let inexact = stepped::end_fixed_order().map(|reason| reason.to_string()).or(inexact);
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let cpus = read("/proc/cpuinfo");
     let model = cpus.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));
-    let mut harness = systems::program::sha256(Path::new("/proc/self/exe")).unwrap_or_default();
+    let mut harness = sha256(Path::new("/proc/self/exe")).unwrap_or_default();
     harness.truncate(16);
     Stepping {
         inexact,
         stopped,
-        watched: watched.map(|symptom| serde_json::json!(symptom).to_string()),
+        keep_going: options.keep_going,
+        path: sha256_of(std::env::var_os("PATH").unwrap_or_default().as_encoded_bytes())[..16].to_owned(),
+        watched: options.until.map(|symptom| serde_json::json!(symptom).to_string()),
         harness,
         kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
         cpu: model.map_or("", |(_, name)| name.trim()).to_owned(),

@@ -30,7 +30,7 @@ use crate::results::exact::Exactness;
 use crate::results::record::Record;
 use crate::results::run_dir::RunDir;
 use crate::results::symptom::system_of;
-use crate::run::child::{RunResult, Runner, is_interrupted};
+use crate::run::child::{RunResult, is_interrupted};
 
 /// The budget of a series that has none.
 const UNLIMITED: Duration = Duration::from_hours(24 * 365);
@@ -292,8 +292,8 @@ impl<'a> Triage<'a> {
         if !plan.stepped {
             return Ok("its run was in real time, so it cannot repeat exactly".to_owned());
         }
-        let keep_going = record.stepping().is_none_or(|stepping| stepping.stopped.is_none());
-        let ran = Runner { keep_going, until: record.watched(), ..self.worker.runner() }.run(&plan)?;
+        let runner = self.worker.runner();
+        let ran = runner.like(&record).unwrap_or(runner).run(&plan)?;
         let exactness = Exactness::of(&record, &Record::of_run(&ran.run)?)?;
         // An identical run is no further occurrence.
         if exactness.difference.is_none() && exactness.until.is_none() {

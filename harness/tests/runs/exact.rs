@@ -44,7 +44,7 @@ fn a_plan_gives_the_same_files_in_other_circumstances() {
 
     // The history alone, with another directory, environment and set of descriptors.
     checkout.write("a/much/longer/path/mailed.jsonl", &checkout.read("results/latest/history.jsonl"));
-    let script = "cd a/much/longer/path; export PATH=$PATH:/more TZ=Asia/Tokyo
+    let script = "cd a/much/longer/path; export PATH=$PATH:/more TZ=Asia/Tokyo; umask 077
         exec \"$1\" replay mailed.jsonl --allow-programs 5< mailed.jsonl 6< /dev/null";
     checkout.write("elsewhere.sh", script);
     let text = run_command(0, checkout.program("sh", "elsewhere.sh").arg(harness_path()));
@@ -54,8 +54,9 @@ fn a_plan_gives_the_same_files_in_other_circumstances() {
     let replay = replay.strip_suffix("/steps.jsonl").expect("it was found by that name");
     for file in ["history.jsonl", "steps.jsonl", "nodes/n1/stderr.log", "nodes/n2/trace.jsonl"] {
         let [one, other] = ["results/latest", replay].map(|run| checkout.read(&format!("{run}/{file}")));
-        let difference = one.lines().zip(other.lines()).skip(1).find(|(one, other)| one != other);
-        assert_eq!(difference, None, "{file}");
+        // The event `stepped` records the other `PATH`.
+        let differs = |(one, other): &(&str, &str)| one != other && !one.contains(r#""type":"stepped""#);
+        assert_eq!(one.lines().zip(other.lines()).skip(1).find(differs), None, "{file}");
         assert_eq!(one.lines().count(), other.lines().count(), "{file}");
     }
 }
@@ -63,7 +64,7 @@ fn a_plan_gives_the_same_files_in_other_circumstances() {
 #[apply(case)]
 fn a_node_that_reads_the_real_world_is_reported_as_different() {
     require_exactness();
-    let checkout = with_shell("cat /proc/sys/kernel/random/uuid; sleep 9999");
+    let checkout = with_shell("seq 30; cat /proc/sys/kernel/random/uuid; sleep 9999");
     checkout.run(0, STEPPED_ALONE);
     let exact = &checkout.json(0, "replay")["exact"];
     assert_eq!(exact["difference"]["file"], "steps.jsonl", "{exact}");
@@ -89,6 +90,26 @@ time.sleep(9999)'"#,
     );
     checkout.run(0, STEPPED_ALONE);
     assert!(checkout.read("results/latest/steps.jsonl").contains("127.0.0.1"));
+    assert_contains(&checkout.run(0, "replay"), &["identical to the record"]);
+}
+
+#[apply(case)]
+fn reading_the_cycle_counter_keeps_a_blocked_handler() {
+    require_exactness();
+    let checkout = with_shell(
+        r#"exec python3 -uS -c '
+import ctypes, mmap, signal, time
+code = mmap.mmap(-1, 4096, prot=7)
+code.write(bytes([0x0F, 0x31, 0xC3]))  # rdtsc; ret
+rdtsc = ctypes.CFUNCTYPE(ctypes.c_uint32)(ctypes.addressof(ctypes.c_char.from_buffer(code)))
+signal.signal(signal.SIGSEGV, lambda *_: print("handled"))
+signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+print(rdtsc(), signal.SIGSEGV in signal.pthread_sigmask(signal.SIG_SETMASK, []))
+signal.raise_signal(signal.SIGSEGV)
+time.sleep(9999)'"#,
+    );
+    checkout.run(0, STEPPED_ALONE);
+    assert_contains(&checkout.read("results/latest/nodes/n1/stdout.log"), &["True", "handled"]);
     assert_contains(&checkout.run(0, "replay"), &["identical to the record"]);
 }
 

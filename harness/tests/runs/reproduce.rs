@@ -104,13 +104,15 @@ fn a_replay_with_another_setting_says_whether_the_failure_depends_on_it() {
     checkout.write("build", "");
     checkout.run(1, &format!("{TEST} --seed 1"));
     assert_contains(
-        &checkout.run(0, "replay --runs 1 --param sync=on"),
+        &checkout.run(0, "replay --runs 5 --param sync=on"),
         &[
             "record   results/journal",
-            "did not recur in 1 replay with --param sync=on",
+            "did not recur in 5 replays with --param sync=on",
             "so it depends on them",
         ],
     );
+    // The recorded seed fails by construction, so one run of each proves nothing.
+    assert_contains(&checkout.run(125, "replay --runs 1 --param sync=on"), &["too rare"]);
     assert_contains(&checkout.run(1, "replay --runs 1 --rate 10"), &["has recurred with --rate 10"]);
     assert_contains(&checkout.run(254, "replay --pre-vote off"), &["--pre-vote"]);
 

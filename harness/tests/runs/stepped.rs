@@ -80,7 +80,9 @@ fn a_replay_names_the_first_other_step_and_can_stand_still() {
         .spawn()
         .expect("the harness starts");
     let mut lines = BufReader::new(replay.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
-    assert!(lines.any(|line| line.contains(&format!("after step {step};"))));
+    let frozen = lines.find(|line| line.contains(&format!("after step {step};"))).expect("it freezes");
+    let is_exact = checkout.events("stepped")[0]["stepping"]["inexact"].is_null();
+    assert!(!is_exact || frozen.contains("identical to the record"), "{frozen}");
     let address = lines.find_map(|line| Some(line.split_once("http://")?.1.to_owned())).expect("an address");
     let mut node = std::net::TcpStream::connect(address).expect("the node listens");
     node.write_all(b"POST /v3/maintenance/status HTTP/1.0\r\nContent-Length: 2\r\n\r\n{}").expect("it reads");

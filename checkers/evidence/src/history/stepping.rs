@@ -12,10 +12,14 @@ pub struct Stepping {
     pub inexact: Option<String>,
     /// When the run was told to end early, by a signal or because of a violation.
     pub stopped: Option<Time>,
+    /// Whether the run went on after a violation of linearizability.
+    pub keep_going: bool,
     /// The violation that the run was watching for, in a form that only the harness reads.
     pub watched: Option<String>,
     /// The first digits of the SHA-256 of the harness program.
     pub harness: String,
+    /// The same of the `PATH` that the harness had.
+    pub path: String,
     /// The release of the kernel.
     pub kernel: String,
     /// The model of the CPU.
