@@ -32,7 +32,11 @@ impl Shrinker<'_> {
             if trial.is_accepted() {
                 return Ok(trial);
             }
-            if best.as_ref().is_none_or(|best| trial.rate.hits > best.rate.hits) {
+            // If none has failed, the one with the fewest edits has the best chance in further runs.
+            let is_better = |best: &Trial| {
+                trial.rate.hits > best.rate.hits || (best.rate.hits == 0 && trial.attempts > 0)
+            };
+            if best.as_ref().is_none_or(is_better) {
                 best = Some(trial);
             }
         }
