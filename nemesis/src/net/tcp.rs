@@ -181,8 +181,10 @@ pub(super) fn connections() -> io::Result<Vec<(SocketAddrV4, SocketAddrV4)>> {
         SocketAddr::V4(address) => Some(address),
         SocketAddr::V6(address) => Some(SocketAddrV4::new(address.ip().to_ipv4_mapped()?, address.port())),
     };
-    Ok(sockets
-        .iter()
-        .filter_map(|socket| ipv4(socket.local_address).zip(ipv4(socket.remote_address)))
-        .collect())
+    let ends =
+        sockets.iter().filter_map(|socket| ipv4(socket.local_address).zip(ipv4(socket.remote_address)));
+    // The kernel lists them by a random hash, which would decide the order of their resets.
+    let mut ends = Vec::from_iter(ends);
+    ends.sort();
+    Ok(ends)
 }
