@@ -62,7 +62,7 @@ enum Command {
     #[command(visible_alias = "nightly")]
     Suite(Box<suite::SuiteArgs>),
     /// Test whether a failure recurs, or repeat any recorded run
-    Replay(replay::ReplayArgs),
+    Replay(Box<replay::ReplayArgs>),
     /// Find the smallest scenario that still fails, and the faults that it needs
     Shrink(shrink::ShrinkArgs),
     /// Describe what happened in a run, and the evidence of its violations
