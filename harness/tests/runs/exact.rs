@@ -9,6 +9,7 @@ use test_runner::{Needs, require};
 
 use crate::support::{
     Checkout, QUICK, STEPPED_ALONE, assert_contains, container, finish, harness_path, run_command, send,
+    with_journal, with_toy,
 };
 
 fn require_exactness() {
@@ -147,4 +148,32 @@ fn a_spinning_node_loses_its_priority_and_lets_the_run_be_interrupted() {
     send(Signal::SIGINT, &run);
     finish(2, run);
     assert_eq!(stepping(&checkout)["inexact"], "a program computed for too long without waiting");
+}
+
+#[apply(case)]
+fn a_night_says_whether_a_new_failure_repeats_exactly() {
+    require(Needs::Disks);
+    require_exactness();
+    let checkout = with_journal("power-loss n1");
+    checkout.write("build", "");
+    let text = checkout.run(1, "nightly --runs 1 --jobs 1 --shrink-budget 0 --allow-programs");
+    assert_contains(&text, &["its replay is identical to the record", "seen in 1 of 1 run"]);
+}
+
+#[apply(case)]
+#[ignore = "shrinks a failure in dozens of runs"]
+fn a_shrunk_scenario_fails_reliably_although_one_restart_rarely_does() {
+    require_exactness();
+    let script = "marker = sys.argv[1] + '/started'
+if os.path.exists(marker) and os.urandom(1)[0] < 48: os.abort()
+open(marker, 'w')";
+    let checkout = with_toy("", script);
+    checkout.write_steps(1, &"wait 0.2; kill n1; heal; until answer; ".repeat(16));
+    let options = "--mode stepped --seed 1 --rate 20 --recovery-limit 2";
+    checkout.run(1, &format!("test --system mine.toml --scenario steps.toml {options}"));
+    checkout.run(0, "shrink --jobs 1");
+
+    let file = checkout.find("results/shrink", "failure.toml").remove(0);
+    let rate = &checkout.json(1, &format!("replay {file} --runs 11"))["rate"];
+    assert!(rate["hits"].as_u64() >= Some(4), "{rate}");
 }
