@@ -89,11 +89,11 @@ fn workloads_that_cannot_share_a_run_are_refused() {
 #[test]
 fn a_preference_that_is_not_possible_is_left_out_and_named() {
     let stepped =
-        plan("--scenario ../docs/finds/etcd-stale-read.toml --mode stepped", 1).expect("nobody gave --tcp");
+        plan("--scenario ../docs/finds/etcd-stale-read.toml --mode stepped", 1).expect("--tcp is not set");
     assert!(stepped.tcp.is_default() && stepped.left_out.to_text().contains("tcp."));
     assert_eq!(stepped.rate, 80);
     let slow = plan("--scenario ../docs/finds/etcd-revoked-lease.toml --heartbeat 200ms", 1)
-        .expect("nobody gave --election-timeout");
+        .expect("--election-timeout is not set");
     assert_eq!(slow.settings.election_ms, 1000);
 }
 

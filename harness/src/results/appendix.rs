@@ -2,7 +2,7 @@
 //! proves.
 //!
 //! The verdict of a history is always computed from its events. A recorded symptom that they do not confirm
-//! makes it unknown, and tells `replay` and `shrink` what to look for.
+//! makes it unknown, and names what `replay` and `shrink` look for.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -48,7 +48,7 @@ pub(crate) fn text(evidence: &Evidence, findings: &[Finding]) -> String {
     let mut recorded = Vec::new();
     for (symptom, text) in symptoms(findings) {
         let first = observed.iter().find(|observed| observed.symptom == symptom);
-        // Doubts without an identity are told apart by their words.
+        // Doubts without an identity are distinguished by their text.
         let is_known_by_words = symptom.verdict() == Verdict::Unknown && symptom.identity.is_empty();
         recorded.push(RecordedSymptom {
             kind: match symptom.kind {

@@ -5,7 +5,7 @@
 //! nanoseconds. If both have their directories, they must also have the same steps, with the same lengths and
 //! the same output of the nodes.
 //!
-//! A run that was told to end early is compared only up to that moment, unless the other ended then too.
+//! A run that was stopped early is compared only up to that moment, unless the other ended then too.
 
 use std::fmt;
 

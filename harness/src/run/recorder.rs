@@ -156,7 +156,7 @@ impl Recorder {
         self.record(|time| Event::Stage { time, stage });
     }
 
-    /// When the run was told to end early, on the clock of the history.
+    /// When an early end was requested, on the clock of the history.
     pub(super) fn stopped_at(&self) -> Option<Time> {
         Some(self.stop.requested_at_ns()?.saturating_sub(self.origin_ns))
     }

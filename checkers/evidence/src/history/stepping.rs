@@ -10,7 +10,7 @@ use super::Time;
 pub struct Stepping {
     /// Why the run cannot be expected to repeat exactly; `None` if no reason is known.
     pub inexact: Option<String>,
-    /// When the run was told to end early, by a signal or because of a violation.
+    /// When an early end was requested, by a signal or because of a violation.
     pub stopped: Option<Time>,
     /// Whether the run went on after a violation of linearizability.
     pub keep_going: bool,

@@ -107,7 +107,7 @@ impl FixedOrder {
         Ok(order)
     }
 
-    /// Tells the watchdog that all threads are blocked.
+    /// Notifies the watchdog that all threads are blocked.
     pub(super) fn count_turn(&self) {
         self.shared.turns.fetch_add(1, Ordering::Relaxed);
     }

@@ -416,7 +416,7 @@ impl Stepper {
         }
     }
 
-    /// If the user wants to end the run, tells it so.
+    /// Forwards a stop request from the user to the run.
     fn forward_signal(&mut self, signals: &SignalFd) {
         let Ok(Some(signal)) = signals.read_signal() else { return };
         // The shutdown needs stepped time, which neither a freeze, a blocked terminal nor a busy node may hold up.

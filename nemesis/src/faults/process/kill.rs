@@ -213,7 +213,7 @@ pub(in crate::faults) fn start(
         return Ok(());
     };
 
-    // The start time tells a reused pid apart. It is a real time, so it must not appear in the history.
+    // The start time detects a reused pid. It is a real time, so it must not appear in the history.
     let seen = match before {
         Some(before) if before == identity => format!("state {}, the same process as before", stat.state),
         Some(before) => format!("state {}, a new process; before: pid {}", stat.state, before.pid),
