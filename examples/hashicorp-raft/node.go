@@ -67,8 +67,12 @@ func (n *node) write(ctx context.Context, c command) (outcome, error) {
 // It commits a log entry. VerifyLeader is cheaper, but it also counts replies to heartbeats that
 // were sent before the call, so it can confirm a leader that has been replaced.
 func (n *node) linearize(ctx context.Context) error {
-	term := n.raft.CurrentTerm()
-	if *verifyLeader && n.readyTerm.Load() == term {
+	if !*verifyLeader {
+		return n.await(ctx, n.raft.Barrier(requestTimeout))
+	}
+	// Versions before 1.7.2 report the term only in their statistics.
+	term, _ := strconv.ParseUint(n.raft.Stats()["term"], 10, 64)
+	if n.readyTerm.Load() == term {
 		return n.await(ctx, n.raft.VerifyLeader())
 	}
 	err := n.await(ctx, n.raft.Barrier(requestTimeout))
