@@ -171,7 +171,7 @@ impl Circumstances<'_> {
                     format!("is refused a vote by {by}")
                 }
                 TraceEvent::PreVoteAnswer { candidate, answer, .. }
-                    if candidate == node && answer != PreVoteAnswer::Granted =>
+                    if candidate == Some(node) && answer != PreVoteAnswer::Granted =>
                 {
                     format!("is refused a PreVote by {by}")
                 }
@@ -185,7 +185,8 @@ impl Circumstances<'_> {
                     format!("{} a snapshot{end}", if is_installed { "installs" } else { "takes" })
                 }
                 TraceEvent::PreVoteAnswer { candidate, answer, .. } if answer != PreVoteAnswer::Granted => {
-                    format!("refuses a PreVote to {candidate}")
+                    candidate
+                        .map_or("refuses a PreVote".to_owned(), |to| format!("refuses a PreVote to {to}"))
                 }
                 TraceEvent::VoteRefused { .. } | TraceEvent::Truncate { .. } | TraceEvent::Reset => {
                     describe(evidence, event)

@@ -162,7 +162,8 @@ pub fn describe(evidence: &Evidence, event: &TraceEvent) -> String {
                 PreVoteAnswer::LogBehind => "rejected, the candidate's log is behind",
                 PreVoteAnswer::TermPassed => "rejected, the term is old",
             };
-            format!("answers the PreVote of {candidate}{}: {answer}", known(" for term ", *term))
+            let request = candidate.map_or("a PreVote".to_owned(), |of| format!("the PreVote of {of}"));
+            format!("answers {request}{}: {answer}", known(" for term ", *term))
         }
         TraceEvent::CampaignLost { term, votes, voters } => {
             format!("ends its campaign in term {term} with {votes} of {voters} votes")

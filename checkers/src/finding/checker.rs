@@ -1,5 +1,6 @@
 //! What a checker is: a function from evidence to a finding, and what the reports need to know about it.
 
+use evidence::history::{Header, History};
 use evidence::{Evidence, Expectations, NO_LOGS, Observable, RaftSettings, gaps};
 
 use super::{Budget, Finding, UnknownReason, Verdict};
@@ -100,6 +101,12 @@ impl Checker {
         }
         let unstated = self.setting.filter(|(_, is_on)| !expected.raft.is_some_and(is_on));
         expected.shown.lacks(self.needs).or(unstated.map(|(name, _)| format!("`settings.{name} = true`")))
+    }
+
+    /// Returns whether it applies to a run with these expectations, before that has any events.
+    pub fn may_apply(&self, expected: &Expectations) -> bool {
+        let history = History::new(Header::default(), Vec::new()).expect("an empty history is well-formed");
+        (self.applies)(&Evidence::of_run(history, Vec::new(), expected.clone()))
     }
 
     /// Checks whether the property holds for a run.

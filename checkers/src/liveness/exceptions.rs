@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use evidence::connectivity::StablePeriod;
+use evidence::disturbance::disturbances;
 use evidence::history::trace::{PreVoteAnswer, TraceEvent};
 use evidence::history::{NodeId, Time};
 use evidence::timeline::{FaultPeriod, Health, LeadershipInterval, Window, leadership_intervals};
@@ -158,7 +159,11 @@ impl Outage<'_> {
         // 5. Raft would have served. Only an exception that the description declares for this kind of fault is left.
         let applies = |limit: &&Quirk| match limit {
             Quirk::PartialPartition => period.is_partially_partitioned(),
-            Quirk::FaultyDisk => period.disks.keys().any(|node| period.running.contains(node)),
+            // A majority never needs the disk of a follower outside of it.
+            Quirk::FaultyDisk => period
+                .disks
+                .keys()
+                .any(|&node| period.running.contains(&node) && self.led_or_campaigned(node)),
             _ => false,
         };
         self.evidence.expectations.exceptions.keys().find(applies).map(|&limit| OutageException::Known(limit))
@@ -173,7 +178,7 @@ impl Outage<'_> {
     }
 
     /// Returns the voter and the candidate of each PreVote that got this answer during the outage.
-    fn answers(&self, wanted: PreVoteAnswer) -> Vec<(NodeId, NodeId)> {
+    fn answers(&self, wanted: PreVoteAnswer) -> Vec<(NodeId, Option<NodeId>)> {
         let answers = self.events().filter_map(|(voter, at, event)| match *event {
             TraceEvent::PreVoteAnswer { candidate, answer, .. } if at >= self.from && answer == wanted => {
                 Some((voter, candidate))
@@ -196,7 +201,8 @@ impl Outage<'_> {
         let is_behind = committed.max().is_some_and(|(index, term)| {
             log.last().is_some_and(|last| last < index) || log.term(index).is_some_and(|held| held != term)
         });
-        is_behind || self.answers(PreVoteAnswer::LogBehind).iter().any(|(_, candidate)| *candidate == node)
+        is_behind
+            || self.answers(PreVoteAnswer::LogBehind).iter().any(|(_, candidate)| *candidate == Some(node))
     }
 
     /// Returns whether the node may lack entries although no trace can show it: the system has no full trace, and a fault acted
@@ -226,20 +232,41 @@ impl Outage<'_> {
         all.filter(|(_, times)| *times > 0).collect()
     }
 
-    /// Returns whether the node may have campaigned during the outage. If the traces do not show campaigns, it is assumed to
-    /// have, so that missing evidence cannot cause a false violation.
+    /// Returns whether the node may have campaigned during the outage. If the traces do not show campaigns,
+    /// it is assumed to have, unless PreVote rules that out.
     fn campaigned(&self, node: NodeId) -> bool {
         if let Some(group) = self.period.topology.group_of(node).filter(|group| !group.is_member) {
             // A group that the cluster needs may have a leader of its own. A mere gateway disturbs nobody.
             return group.votes || group.spare.is_some();
         }
-        !self.evidence.shows(Observable::Role)
-            || self.evidence.traces.is_empty()
-            || self.campaigns().contains_key(&node)
+        if self.evidence.shows(Observable::Candidate) && !self.evidence.traces.is_empty() {
+            return self.campaigns().contains_key(&node);
+        }
+        let has_pre_vote = self.evidence.expectations.raft.is_some_and(|raft| raft.pre_vote);
+        !(has_pre_vote && self.period.lacks_majority(node))
     }
 
     fn led_or_campaigned(&self, node: NodeId) -> bool {
-        self.campaigned(node) || self.leaders().iter().any(|interval| interval.node == node)
+        let may_have_led = match self.evidence.shows_leaders() {
+            true => self.leaders().iter().any(|interval| interval.node == node),
+            false => self.period.topology.members().contains(&node),
+        };
+        may_have_led || self.campaigned(node)
+    }
+
+    /// Returns the nodes whose time of day was still behind a value that it had shown before. A timer on that
+    /// clock stands still meanwhile. The heal of a step forward is a step back too.
+    pub(crate) fn stepped_back(&self) -> Vec<NodeId> {
+        let mut nodes = BTreeSet::new();
+        for fault in disturbances(self.evidence) {
+            let step_ms = fault.effect.clock_step_ms.unwrap_or(0);
+            let Some(at) = (if step_ms < 0 { Some(fault.began) } else { fault.ended }) else { continue };
+            let size = step_ms.unsigned_abs().saturating_mul(1_000_000);
+            if size > 0 && at <= self.until && self.from <= at.saturating_add(size) {
+                nodes.extend(fault.effect.skewed);
+            }
+        }
+        Vec::from_iter(nodes)
     }
 
     /// Describes what prevented the connected majority from serving clients, as far as the traces show the reason.

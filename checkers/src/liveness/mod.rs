@@ -7,11 +7,11 @@
 //! | checker | property |
 //! |---|---|
 //! | [`availability`] | during the faults, a connected majority serves clients, and a healthy cluster answers every request |
-//! | [`recovery`] | after the last heal, every node serves clients again |
+//! | [`recovery`] | after a heal, every node serves clients again |
 //! | [`crashes`] | no node panics, exits by itself or spins |
 //! | [`bounds`] | the counters of the run satisfy the `expect` and `assert` lines of its scenario |
 //!
-//! The other modules are parts of `availability`: [`outage`] measures a gap in the service, [`exceptions`] decides whether a
+//! [`stuck`] is a part of `recovery`. The other modules are parts of `availability`: [`outage`] measures a gap in the service, [`exceptions`] decides whether a
 //! correct cluster could have had it, [`service`] applies both to each period, and [`unanswered`] finds dropped requests.
 //!
 //! Lateness can also come from a fault or from the test machine. So it is a violation only if neither the faults in force
@@ -26,6 +26,7 @@ mod outage;
 pub(crate) mod recovery;
 mod service;
 pub(crate) mod shortage;
+mod stuck;
 mod unanswered;
 
 pub use crashes::STOP_LIMIT;

@@ -62,6 +62,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             violation.identity = AFTER_AN_EXIT.to_owned();
         }
     }
+    for violation in super::stuck::nodes(evidence, recovery.deadline.limit) {
+        // A node that is still stuck after the final heal is reported once.
+        let node_of = |violation: &Violation| violation.stall.and_then(|stall| stall.node);
+        if recovery.late.iter().all(|late| node_of(late) != node_of(&violation)) {
+            recovery.late.push(violation);
+        }
+    }
     recovery.finding()
 }
 

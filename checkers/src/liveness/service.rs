@@ -16,7 +16,7 @@ use evidence::disturbance::{Disturbance, disturbances, until_healed};
 use evidence::history::{Completion, NodeId, OpKind, Operation, RunStage, Time, is_update, is_write};
 use evidence::overload::{counted, counted_between, was_severe};
 use evidence::text::{joined, seconds};
-use evidence::timeline::Health;
+use evidence::timeline::{Health, Window};
 use evidence::{Evidence, Exception, MajorityService, TimeLimit};
 
 use crate::finding::{Stall, Violation, ViolationKind};
@@ -131,8 +131,14 @@ impl<'a> Service<'a> {
             self.ignored.entry(exception).or_default().push(gap.length());
             return;
         }
-        let what = format!("{}, but no update succeeded", demand.describe());
+        let mut what = demand.describe();
         let mut causes = outage.cause();
+        if let nodes @ [_, ..] = &outage.stepped_back()[..] {
+            what += &format!(", and the time of day has stepped back on {}", joined(nodes, ", "));
+            causes
+                .push("timers must use the monotonic clock, or need the exception `time-of-day`".to_owned());
+        }
+        what += ", but no update succeeded";
         causes.push(format!("the limit consists of {limit}"));
         self.add(ViolationKind::NoServiceByAConnectedMajority, &what, causes, gap, limit.total());
     }
@@ -200,6 +206,16 @@ impl<'a> Service<'a> {
             (operation.invoked_at < period.until).then(|| took.saturating_sub(self.times.timeout))
         });
         delay.max().unwrap_or(0)
+    }
+
+    /// Returns the longest time in a window for which a node served no request at all.
+    pub(crate) fn longest_gap_of(&self, node: NodeId, window: Window) -> Option<ServiceGap> {
+        // Other operations may wait for another client, and so can fail on a node that serves.
+        let requests = self.late.iter().copied().filter(|operation| {
+            operation.node == Some(node) && (operation.op.is_read() || is_update(operation))
+        });
+        let served = self.served(|operation| operation.node == Some(node));
+        self.times.longest_gap(requests, &served, (window.from, window.until))
     }
 
     /// For each node and kind of operation, compares the longest time without service with the limit that the run sets.

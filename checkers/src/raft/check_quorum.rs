@@ -12,7 +12,7 @@ use evidence::text::{count, names, seconds};
 use evidence::timeline::Window;
 use evidence::{Evidence, Exception, Observable};
 
-use super::conditions::Conditions;
+use super::conditions::{Conditions, MILLISECOND};
 use super::events::{ElectionEvent, NodeEvents, Tenure};
 use super::voters::{NOT_FIXED, fixed_voters};
 use super::{Violations, when, without_settings};
@@ -32,10 +32,6 @@ pub(crate) const CHECKER: Checker = Checker {
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if !evidence.shows(Observable::Term) {
         return Finding::skipped("a leader without a term may refuse writes and keep its role");
-    }
-
-    if !evidence.shows(Observable::StepDown) {
-        return Finding::skipped(super::POLLED);
     }
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
     let mut violations = Violations::new(evidence);
@@ -62,17 +58,40 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     violations.excuse(Exception::UnhealthyPeriod, excused);
     let leaders = run.events().tenures.len();
     let valid = format!("{}, none for too long without a majority", count(leaders, "leader"));
+    // A leader that has stepped down has kept the promise, even if it was cut off for less than the limit.
+    let step_downs = run.events().tenures.iter().filter(|tenure| has_stepped_down(run, tenure)).count();
+    let opportunities = step_downs + usize::from(run.isolates_leader(limit(run)));
     let missing = format!("no leader without another fault was cut off for {}", seconds(limit(run)));
     violations
-        .finding(Opportunities::new(run.isolates_leader(limit(run)).into(), &missing), valid)
+        .finding(Opportunities::new(opportunities, &missing), valid)
         .with_checked("leaders", leaders)
         .skipped_if(fixed_voters(evidence).1 == 0, NOT_FIXED)
 }
 
 /// Returns the time within which a leader without a majority must step down.
 fn limit(run: &Conditions<'_>) -> Time {
-    let stated = run.settings.step_down_ms.unwrap_or(0).saturating_mul(1_000_000);
-    (2 * run.election).max(stated).saturating_add(run.slack)
+    run.settings.step_down_limit_ms().saturating_mul(MILLISECOND).saturating_add(run.slack)
+}
+
+/// Returns whether the leader gave up its role while it could not receive from a majority.
+fn has_stepped_down(run: &Conditions<'_>, tenure: &Tenure<'_>) -> bool {
+    let (Some(ended), Some(leader)) = (tenure.ended, run.events().node(tenure.leader())) else {
+        return false;
+    };
+    lacking_voters(run, leader, Window::ending(ended.at, run.heartbeat)).is_some()
+}
+
+/// Returns the time until which the node certainly considered itself leader.
+fn led_until<'a>(run: &Conditions<'a>, leader: &NodeEvents<'a>, tenure: &Tenure<'_>) -> Time {
+    let whole =
+        Window { from: tenure.elected.at, until: tenure.until().min(run.evidence.history.last_time()) };
+    if run.evidence.shows(Observable::StepDown) {
+        return whole.until;
+    }
+    // A status may have been on its way for long, but its request was sent after the previous response.
+    let mut responses =
+        run.lines(leader.trace, whole).iter().filter(|line| line.event == TraceEvent::StillLeads);
+    responses.nth_back(1).map_or(whole.from, |line| run.time(line))
 }
 
 /// Returns the first period in which the leader should have stepped down, and the voters that it lacked. A leader that
@@ -81,7 +100,7 @@ fn late_step_down(run: &Conditions<'_>, tenure: &Tenure<'_>) -> Option<(Window, 
     let leader = run.events().node(tenure.leader())?;
     let limit = limit(run);
     let mut from = tenure.elected.at;
-    let until = tenure.until().min(run.evidence.history.last_time());
+    let until = led_until(run, leader, tenure);
     let lines = run.lines(leader.trace, Window { from, until }).iter();
     let commits = lines.filter(|line| matches!(line.event, TraceEvent::Commit { .. }));
     for next in commits.map(|line| run.time(line)).chain([until]) {

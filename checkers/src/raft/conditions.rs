@@ -16,9 +16,6 @@ use super::events::{ClusterEvents, ElectionEvent, NodeEvent, Tenure};
 pub(super) const MILLISECOND: Time = 1_000_000;
 pub(super) const SECOND: Time = 1000 * MILLISECOND;
 
-/// The minimum slack in real time: a machine that stands still for a third of it is [noticed](Conditions::is_steady).
-const LOAD_SLACK_MIN: Time = 10 * SECOND;
-
 /// A history that ends before the final heal may lack the fault that explains a later line of a trace. A run that is cut short
 /// still records that heal, although it has no recovery stage.
 pub(super) fn has_all_faults(evidence: &Evidence) -> bool {
@@ -49,19 +46,10 @@ impl<'a> Conditions<'a> {
         let duration = |ms: u64| ms.clamp(1, u32::MAX.into()) * MILLISECOND;
         let heartbeat = duration(settings.heartbeat_ms);
         let election = duration(settings.election_ms);
-        let history = &evidence.history;
-        let slack = match evidence.expectations.tolerance {
-            Tolerance::Latency | Tolerance::Backoff if evidence.shows(Observable::ExactTimers) => {
-                election / 2
-            }
-            // Another library may look at a timer only once per election timeout, which can be twice the minimum.
-            Tolerance::Latency | Tolerance::Backoff => 2 * election,
-            // Many libraries count ticks, and a node that waits for a CPU misses some.
-            Tolerance::Load => {
-                let usual = LOAD_SLACK_MIN.max(10 * election);
-                overload::extended(history, usual)
-            }
-        };
+        let mut slack = evidence.expectations.slack(election);
+        if evidence.expectations.tolerance == Tolerance::Load {
+            slack = overload::extended(&evidence.history, slack);
+        }
         Some(Self {
             evidence,
             settings,

@@ -6,6 +6,8 @@ use evidence::history::trace::{
 };
 use evidence::history::{NodeId, Time};
 
+use super::LOGGED_WITHIN;
+
 /// The last entry of a log. A greater value is more up-to-date (Raft paper, §5.4.1).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LogEnd {
@@ -136,6 +138,9 @@ impl<'a> NodeEvents<'a> {
                     // A log rarely shows the term. Only the count of occasions then uses it, and no text: that assumes a
                     // candidate in the term of this node.
                     let term = if asked == 0 { term.saturating_add(1) } else { asked };
+                    let Some(candidate) = candidate.or_else(|| only_requester(evidence, place)) else {
+                        continue;
+                    };
                     ElectionEvent::Answer { term, candidate, answer }
                 }
                 TraceEvent::CampaignLost { .. } => ElectionEvent::CampaignLost,
@@ -172,6 +177,21 @@ impl<'a> NodeEvents<'a> {
     pub(super) fn before(&self, at: Time) -> Option<&NodeEvent<'a>> {
         self.events[..self.events.partition_point(|event| event.at < at)].last()
     }
+}
+
+/// Returns the candidate of an answer whose log line names none, if only one node has just begun a round.
+fn only_requester(evidence: &Evidence, answer: Place<'_>) -> Option<NodeId> {
+    let at = evidence.time(answer);
+    // The harness may read the line of the request after that of its answer.
+    let recently = at.saturating_sub(LOGGED_WITHIN)..=at + LOGGED_WITHIN / 10;
+    let mut requesters = evidence.member_traces().filter(|trace| {
+        let is_round = |(at, event): (Time, &TraceEvent)| {
+            matches!(event, TraceEvent::PreVote { .. }) && recently.contains(&at)
+        };
+        trace.node() != answer.node() && evidence.timed(trace).any(is_round)
+    });
+    let first = requesters.next()?;
+    requesters.next().is_none().then_some(first.node())
 }
 
 /// Derives why a node entered a term from the events that follow. A candidate that campaigns again records only the end
@@ -243,6 +263,11 @@ impl<'a> ClusterEvents<'a> {
     /// Returns the tenure of the leader of a term.
     pub(super) fn tenure(&self, term: Term) -> Option<&Tenure<'a>> {
         self.tenures.iter().find(|tenure| tenure.elected.term == term)
+    }
+
+    /// Returns the tenure that began last before this time.
+    pub(super) fn last_tenure(&self, at: Time) -> Option<&Tenure<'a>> {
+        self.tenures.iter().filter(|tenure| tenure.elected.at <= at).max_by_key(|tenure| tenure.elected.at)
     }
 
     /// Returns all events, grouped by node.

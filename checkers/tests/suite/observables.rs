@@ -37,7 +37,7 @@ fn an_event_is_read_as_it_was_written() {
         TraceEvent::Restore { index, state },
         TraceEvent::Members { index, voters, learners: Vec::new() },
         TraceEvent::PreVote { term },
-        TraceEvent::PreVoteAnswer { term, candidate, answer: PreVoteAnswer::LeaderAlive },
+        TraceEvent::PreVoteAnswer { term, candidate: Some(candidate), answer: PreVoteAnswer::LeaderAlive },
         TraceEvent::CampaignLost { term, votes: 1, voters: 3 },
         TraceEvent::Read { term, index, lease_age_ms: Some(40) },
         TraceEvent::MembersCommitted { index },

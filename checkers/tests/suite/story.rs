@@ -349,6 +349,7 @@ impl<'a> StoryLine<'a> {
                 if fault == "delay" {
                     effect.packet_delay_ms = delay_ms;
                 } else if fault == "clock-step" {
+                    effect.only_time_of_day = action == FaultAction::Inject;
                     effect.clock_step_ms = delay_ms.map(|back_ms| -back_ms.cast_signed());
                 } else {
                     effect.sync_delay_ms = delay_ms;
@@ -597,7 +598,7 @@ impl<'a> StoryLine<'a> {
             }
             "answer" => TraceEvent::PreVoteAnswer {
                 answer: self.named(),
-                candidate: self.node(),
+                candidate: (!self.accept("unnamed")).then(|| self.node()),
                 term: self.number(),
             },
             "read" => {

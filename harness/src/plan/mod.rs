@@ -44,6 +44,7 @@ pub(crate) use changes::Kept;
 use checkers::history::NodeId;
 use checkers::model::Object;
 use checkers::text::count;
+use checkers::timeline::SETTLING;
 use checkers::{Expectations, MajorityService, RaftSettings, Tolerance, Topology};
 pub use context::FaultSupport;
 pub(crate) use context::{ChosenBy, OMITTED, ScheduleContext};
@@ -265,7 +266,16 @@ impl Plan {
             clients: self.concurrency as usize,
             shows_leader: self.system().shows_leader,
             failover: self.failover(boot),
+            step_down_ms: self.step_down_wait_ms(),
         }
+    }
+
+    /// How long a script keeps a leader cut off while it waits for the step-down. That is longer than the limit
+    /// of the checker `check-quorum`, which begins to count when earlier faults have settled.
+    fn step_down_wait_ms(&self) -> Option<u64> {
+        let raft = self.expectations.raft.filter(|raft| raft.check_quorum)?;
+        let slack = self.expectations.slack(raft.election_ms * 1_000_000);
+        Some(raft.step_down_limit_ms() + raft.election_ms + (slack + SETTLING) / 1_000_000)
     }
 
     /// How long the nemesis keeps a fault on the leader in force while it waits for a new leader to serve; `None` if it does

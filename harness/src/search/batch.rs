@@ -371,7 +371,7 @@ impl ScheduleContext<'_> {
             self.add_background(script, has_disks);
         }
         let added = script.injections().count() - own;
-        self.end_with_bare_majority(script, has_disks);
+        self.end_with_bare_majority(script, visit.is_patient, has_disks);
         added
     }
 }

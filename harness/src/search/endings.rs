@@ -9,6 +9,9 @@
 //! - Its state machine: at the end of a run, each node becomes the leader and answers clients.
 //! - Its disk: alternatively, all nodes crash at the end of a run, and the final reads see only what was stored.
 //!
+//! An ending also causes elections, which cure most clusters that are stuck. So half of the scripts first wait
+//! until the cluster has recovered.
+//!
 //! The endings are ordinary script lines, so the shrinker removes those that a failure does not need.
 
 use nemesis::script::{Condition, Instruction, Script};
@@ -21,12 +24,11 @@ use crate::plan::ScheduleContext;
 const RESTARTED: f64 = 0.3;
 
 impl ScheduleContext<'_> {
-    /// Ends a script with a bare majority that includes its victim. Sometimes, the healthy nodes are cut off before the
-    /// fault is healed, so that no leader can repair the victim first. But many phases test the moment of an ordinary heal, so
-    /// only half of the visits do this. A run that `has_disks` restarts a victim by a power loss.
-    pub(super) fn end_with_bare_majority(&mut self, script: &mut Script, has_disks: bool) {
+    /// Ends a script with a bare majority that includes its victim. A script that `is_patient` first heals its
+    /// faults and waits for the recovery. Most others cut off the healthy nodes before the heal, so that no
+    /// leader can repair the victim first. A run that `has_disks` restarts a victim by a power loss.
+    pub(super) fn end_with_bare_majority(&mut self, script: &mut Script, is_patient: bool, has_disks: bool) {
         let is_restarted = self.rng.random_bool(RESTARTED) && script.roles.contains_key("victim");
-        let is_early = self.rng.random() && !is_restarted;
         // If the last fault takes down all nodes, none is healthier. If the script ends with `until served`, it has its own
         // ending.
         let hits_all = script
@@ -44,8 +46,10 @@ impl ScheduleContext<'_> {
         // A removal with `ask=once` may still be pending, and needs the script's own final heal and wait to be committed or
         // lost. If it were committed only after its own heal, nothing would add the node again.
         let is_undecided = script.injections().any(|fault| fault.params.has_word("ask", "once"));
-        if !is_early || is_undecided {
+        if is_patient || is_restarted || is_undecided {
             script.steps.extend([Instruction::Heal([].into()), Instruction::Wait(self.timeouts(0.3, 1.0))]);
+            let recovered = Instruction::Until(Condition::Recovered, self.plan.recovery_limit_ms);
+            script.steps.extend(is_patient.then_some(recovered));
         } else if script.has_hold()
             && matches!(script.steps[..], [.., Instruction::Heal(_), Instruction::Wait(_)])
         {

@@ -48,11 +48,20 @@ pub struct Visit {
     pub(crate) load_level: Option<usize>,
     /// Whether it is one of the basics, which precede all other visits and get runs of their own.
     pub(crate) is_basic: bool,
+    /// Whether its script lets the cluster recover before the [ending](super::endings) disturbs it again.
+    pub(crate) is_patient: bool,
 }
 
 impl Visit {
     pub(super) fn plain(combination: &Combination) -> Self {
-        Self { combination: combination.clone(), number: 0, seed: None, load_level: None, is_basic: false }
+        Self {
+            combination: combination.clone(),
+            number: 0,
+            seed: None,
+            load_level: None,
+            is_basic: false,
+            is_patient: false,
+        }
     }
 
     /// Generates its scenario; `None` for random faults.
@@ -234,8 +243,7 @@ impl Queue {
             let again = self.visit(entry, taken as u64);
             waiting.insert(waiting.partition_point(|other| other.0 > again.0), again);
         }
-        // Each pair of runs has both endings, in a drawn order, so that even a short search has both.
-        Batch { visits: batch, ends_with_crash: derive(self.seed, self.runs / 2) % 2 == self.runs % 2 }
+        Batch { visits: batch, ends_with_crash: is_drawn_in_pair(self.seed, self.runs) }
     }
 
     /// Returns the next visit of an entry with the round in which it is due. `ahead` of its visits are already in the batch
@@ -255,6 +263,7 @@ impl Queue {
             seed: Some(derive(entry.seed, earlier + tonight)),
             load_level,
             is_basic: false,
+            is_patient: is_drawn_in_pair(!entry.seed, earlier + tonight),
         };
         // Each series runs each basic once, whatever earlier nights did. If the lowest load has not provoked its phase, so that
         // the level has risen to 1, it gets a second attempt at once. Higher levels are too expensive to precede all other
@@ -315,6 +324,11 @@ impl Queue {
 /// Returns the `nth` of the independent seeds that follow from one.
 fn derive(seed: u64, nth: u64) -> u64 {
     Pcg64Mcg::seed_from_u64(seed ^ nth).random()
+}
+
+/// Draws one element of each successive pair, so that even a short search has both outcomes of a choice.
+fn is_drawn_in_pair(seed: u64, nth: u64) -> bool {
+    derive(seed, nth / 2) % 2 == nth % 2
 }
 
 /// Moves the start of combinations that are far behind. A combination that is added after many nights would be overdue by

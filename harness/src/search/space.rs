@@ -217,10 +217,16 @@ fn row(phase: &'static Phase, position: f64) -> Vec<Combination> {
     combinations
 }
 
-/// The victims of a phase that the fault can hit.
+/// The victims of a phase that the fault can hit. If a phase lists its families and has a single victim, that
+/// overrides the usual targets of their faults.
 fn victims(phase: &'static Phase, fault: &'static Fault) -> impl Iterator<Item = &'static str> {
-    let fits = |victim: &&str| match *victim {
-        "all" => fault.targets.contains(&Target::All) || fault.targets.contains(&Target::Majority),
+    let is_only_victim = phase.victims.len() == 1 && phase.families.is_some();
+    let fits = move |victim: &&str| match *victim {
+        "all" => {
+            is_only_victim
+                || fault.targets.contains(&Target::All)
+                || fault.targets.contains(&Target::Majority)
+        }
         _ => fault.targets != [Target::All],
     };
     phase.victims.iter().map(String::as_str).filter(fits)
@@ -400,5 +406,20 @@ fn draw<'a, T>(choices: &'a [T], rng: &mut Option<nemesis::Rng>) -> Option<&'a T
     match rng {
         Some(rng) => choices.choose(rng),
         None => choices.first(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_family_that_a_phase_lists_yields_a_combination() {
+        for phase in &SPACE.phases {
+            for name in phase.families.iter().flatten() {
+                let is_of_family = |own: &Combination| own.share().0 == (&phase.name, name);
+                assert!(row(phase, 0.0).iter().any(is_of_family), "{}: {name}", phase.name);
+            }
+        }
     }
 }

@@ -83,7 +83,7 @@ fn there_are_few_built_in_scenarios_and_no_two_have_one_name() {
 fn a_search_begins_with_the_basics_and_soon_has_every_phase_and_every_common_fault() {
     let mut search = Search::new(&Coverage::default(), 0, 1);
     let first = search.next();
-    assert!(first.len() == 7 && first.iter().all(|visit| visit.is_basic), "{first:?}");
+    assert!(first.len() == 8 && first.iter().all(|visit| visit.is_basic), "{first:?}");
     let visited = search.run(60);
     // raft-kv has no further group of nodes.
     for (phase, _) in space::phases().filter(|(phase, _)| *phase != "supporting") {
@@ -158,4 +158,25 @@ fn a_phase_that_does_not_occur_gets_more_load_and_is_postponed_in_the_end() {
     }
     assert_eq!(load_level(&search), None);
     assert!(search.run(20).iter().all(|(name, _)| !name.starts_with("installing")));
+}
+
+#[test]
+fn one_of_two_successive_visits_waits_for_the_recovery() {
+    let mut search = Search::new(&Coverage::default(), 0, 1);
+    search.run(1);
+    let only = |visit: &Visit| {
+        (visit.combination.name == "following+partition")
+            .then_some(RunRequirements { setup: (), length: 0.125 })
+    };
+    let visits = search.queue.next(100.0, &only).visits;
+    assert!(visits.len() == 8 && visits.chunks(2).all(|pair| pair[0].is_patient != pair[1].is_patient));
+}
+
+#[test]
+fn a_short_search_has_several_operator_actions() {
+    let visited = Search::new(&Coverage::default(), 0, 1).run(1 + 11);
+    let is_action =
+        |name: &String| ["+transfer-leadership", "+remove-member"].iter().any(|end| name.ends_with(end));
+    let actions = visited.iter().filter(|(name, _)| is_action(name)).count();
+    assert!(actions >= 3, "{actions} of {} visits", visited.len());
 }

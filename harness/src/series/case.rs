@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use nemesis::os::resources::free_memory;
 use systems::program::sha256;
 
-use super::rules::why_inapplicable;
+use super::rules::{Uncheckable, why_inapplicable};
 use super::suite::{SuiteCase, SuiteEntry, cases};
 use super::{SeriesOptions, digest};
 use crate::error::{self, Error, Result};
@@ -47,6 +47,8 @@ pub(super) struct PreparedCase {
     pub planner: Result<Planner>,
     /// Why the case does not apply to its system. It then has no planner either.
     inapplicable: Option<String>,
+    /// The rules that its runs cannot check, once it has been calibrated. If that is all, it has no planner.
+    pub uncheckable: Uncheckable,
     files: Vec<ProgramFile>,
 }
 
@@ -115,6 +117,7 @@ impl PreparedCase {
             case,
             planner,
             inapplicable,
+            uncheckable: Uncheckable::new(),
             files,
         }
     }
@@ -164,13 +167,26 @@ impl PreparedCase {
             }
             self.search = Some(Search::new(planner.clone())?);
         }
-        // The calibration may have ruled out what the scenario of a rule needs, such as stepping. The rule is then not checked.
-        if !entry.rules.is_empty()
-            && let Err(error) = planner.plan(entry.seed.unwrap_or_default())
-        {
-            self.planner = Err(error);
-        }
         Ok(failures)
+    }
+
+    /// Finds the rules that its runs cannot check. This follows the calibration, which may rule out what their
+    /// scenario needs, such as stepping.
+    pub(super) fn find_uncheckable(&mut self, entry: &SuiteEntry) {
+        if entry.rules.is_empty() || self.inapplicable.is_some() {
+            return;
+        }
+        let plan = self.planner().and_then(|planner| planner.plan(entry.seed.unwrap_or_default()));
+        for rule in &entry.rules {
+            let reason = match &plan {
+                Ok(plan) => rule.why_uncheckable(&plan.expectations),
+                Err(error) => Some(error.message.clone()),
+            };
+            self.uncheckable.extend(reason.map(|reason| (rule.about.clone(), reason)));
+        }
+        if entry.rules.iter().all(|rule| self.uncheckable.contains_key(&rule.about)) {
+            self.planner = plan.and(Err(Error::usage("none of its rules can be checked")));
+        }
     }
 
     /// Gives the two cases of a comparison (its sides) the same mode and request rate. The defaults of these

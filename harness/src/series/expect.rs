@@ -7,7 +7,7 @@
 
 use checkers::finding::ViolationKind;
 use checkers::history::{Event, FaultAction, Outcome, Time};
-use checkers::{CHECKERS, Evidence, Finding};
+use checkers::{CHECKERS, Evidence, Finding, Observable};
 use raft_kv::bugs::Bug;
 use serde::{Deserialize, Serialize};
 use systems::names;
@@ -169,9 +169,15 @@ pub(crate) struct ProtocolRule {
     /// if that checker has reached a verdict in some run.
     pub broken_by: Vec<String>,
     /// The events that must have occurred. Each is the name of a counter, or else a key of `checked`, in which a checker
-    /// counts what it has examined (such as `late grants`).
+    /// counts what it has examined (such as `grants to former leaders`).
     #[serde(default)]
     pub needs: Vec<String>,
+    /// The kinds of events that the logs must show, in addition to those of its checker and its counters.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shows: Vec<Observable>,
+    /// Whether the suite can pass without this rule if the description or the machine cannot check it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub optional: bool,
 }
 
 impl ProtocolRule {

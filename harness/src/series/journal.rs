@@ -55,6 +55,8 @@ pub(super) enum JournalLine {
     Header(SeriesHeader),
     /// The index of a case that is a search, and the combinations of phase and fault that are possible on this machine.
     Grid(usize, Grid),
+    /// The index of a case, and those of its rules that this description and machine cannot check.
+    Uncheckable(usize, super::rules::Uncheckable),
     /// What the machine of an attempt lacks.
     MissingFaults(MissingFaults),
     /// A finished run.
@@ -210,6 +212,7 @@ impl SeriesJournal {
                 JournalLine::Header(_)
                 | JournalLine::Grid(..)
                 | JournalLine::MissingFaults(_)
+                | JournalLine::Uncheckable(..)
                 | JournalLine::End(_) => {}
             }
         }
@@ -378,7 +381,7 @@ fn is_forged(line: &JournalLine, case_count: usize) -> bool {
                 || !record.tally.samples.values().flat_map(|sample| &sample.run).all(is_inside)
         }
         JournalLine::Header(_) => true,
-        JournalLine::Grid(case, _) => *case >= case_count,
+        JournalLine::Grid(case, _) | JournalLine::Uncheckable(case, _) => *case >= case_count,
         JournalLine::MissingFaults(_) | JournalLine::Failures(_) | JournalLine::End(_) => false,
     }
 }

@@ -65,11 +65,12 @@ mod triage;
 mod wording;
 mod work;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use case::PreparedCase;
-use checkers::text::count;
+use checkers::text::{count, joined};
 pub(crate) use compare::DECISIVE;
 pub(crate) use journal::Shard;
 use journal::{JournalLine, SeriesEnd, SeriesHeader, SeriesJournal};
@@ -158,6 +159,7 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
         let calibration_began = Instant::now();
         let calibrator = Calibrator { results: &directory, is_anew: false, is_over: &is_interrupted };
         let failed_trials = calibrate(&mut cases, &entries, &calibrator, options)?;
+        announce_uncheckable(&cases, &journal)?;
         // The calibration does not count against the budget, or a short first search of a slow system would have no run.
         began += calibration_began.elapsed();
         let attempt_began = Instant::now();
@@ -191,6 +193,26 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
         return write_report(shards, Some(&directory), &options.results, &options.nightly);
     }
     Err(Error::harness("the programs under test keep changing").help("test a copy of them"))
+}
+
+/// Prints and journals the rules that no run will check, grouped by what they lack.
+fn announce_uncheckable(cases: &[PreparedCase], journal: &SeriesJournal) -> Result<()> {
+    let mut by_reason = BTreeMap::<_, BTreeSet<_>>::new();
+    for (position, PreparedCase { uncheckable, .. }) in cases.iter().enumerate() {
+        for (rule, reason) in uncheckable {
+            by_reason.entry(reason).or_default().insert(format!("“{rule}”"));
+        }
+        if !uncheckable.is_empty() {
+            journal.append(&JournalLine::Uncheckable(position, uncheckable.clone()))?;
+        }
+    }
+    for (reason, rules) in &by_reason {
+        print_labelled("left out", &format!("{}: {reason}", joined(&Vec::from_iter(rules), ", ")));
+    }
+    if !by_reason.is_empty() {
+        print_labelled("help", "docs/own-system.md lists the log lines that the rules need");
+    }
+    Ok(())
 }
 
 /// After the last run: collects and shrinks the remaining failures, and checks the committed files.
@@ -299,6 +321,7 @@ fn calibrate(
         )? {
             failed.push((RunJob { case, number: None, seed: 0, replay: None }, ran));
         }
+        prepared.find_uncheckable(&entries[prepared.case.entry]);
     }
     for sides in cases.chunk_by_mut(|one, other| one.case.entry == other.case.entry) {
         if !entries[sides[0].case.entry].compare.is_empty() {

@@ -6,9 +6,15 @@
 //!
 //! A valid run does not show that a rule holds. The events that test it must have occurred, and its checker must have had the
 //! evidence to judge it. And no violation goes without a broken row: one that no rule of the entry names gets a row of its own.
+//!
+//! Some rules are *uncheckable*: it is known before the runs that the description lacks a log pattern for them,
+//! or that their scenario cannot run. They get no runs, and the suite can pass without those that are optional.
 
+use std::collections::BTreeMap;
+
+use checkers::text::count;
 use checkers::timeline::Counter;
-use checkers::{CHECKERS, Exception};
+use checkers::{CHECKERS, Exception, Expectations, Observable};
 use nemesis::script::Line;
 use serde::Serialize;
 
@@ -39,7 +45,20 @@ pub(super) struct RuleResult {
     pub state: RuleState,
     /// The events that were judged, the violation, or what is missing.
     pub evidence: String,
+    /// Whether it is uncheckable and optional, and so does not keep the suite from passing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_waived: bool,
 }
+
+impl RuleResult {
+    /// Whether the suite cannot pass, because the rule was not checked.
+    pub(super) fn is_missing(&self) -> bool {
+        self.state == RuleState::NotChecked && !self.is_waived
+    }
+}
+
+/// The uncheckable rules of a case, each with the reason.
+pub(super) type Uncheckable = BTreeMap<String, String>;
 
 /// Returns why a case does not apply to its system; `None` if it does. `all` are the cases of the suite.
 ///
@@ -54,14 +73,17 @@ pub(super) fn why_inapplicable(
     let entry = &entries[case.entry];
     if is_built_in && !entry.compare.is_empty() {
         // One side is of no use without the other.
-        return all.iter().filter(|side| side.entry == case.entry).find_map(lacking_feature);
+        return all
+            .iter()
+            .filter(|side| side.entry == case.entry)
+            .find_map(|side| lacking_feature(side, entry));
     }
-    if entry.rules.is_empty() && !entry.if_supported { None } else { lacking_feature(case) }
+    if entry.rules.is_empty() && !entry.if_supported { None } else { lacking_feature(case, entry) }
 }
 
 /// Describes a switch that the case sets, or a fault that it injects, but that its system does not have. Any other mistake in the
 /// options is left to the planner.
-fn lacking_feature(case: &SuiteCase) -> Option<String> {
+fn lacking_feature(case: &SuiteCase, entry: &SuiteEntry) -> Option<String> {
     let (system, _) = case.spec.cluster.system().ok()?;
     let wanted = case.spec.cluster.settings(system);
     let fixed = &system.default_settings;
@@ -70,7 +92,8 @@ fn lacking_feature(case: &SuiteCase) -> Option<String> {
         ("CheckQuorum", "check_quorum", wanted.check_quorum, fixed.check_quorum),
     ];
     for (name, field, wanted, fixed) in switches {
-        if wanted != fixed && !system.passes(field) {
+        // A rule may well apply to a system whose description is silent about the setting, so it is not checked.
+        if wanted != fixed && !system.passes(field) && (fixed.is_some() || entry.rules.is_empty()) {
             return Some(match fixed {
                 Some(true) => format!("{name} is always on"),
                 Some(false) => format!("{name} is always off"),
@@ -91,12 +114,22 @@ fn lacking_feature(case: &SuiteCase) -> Option<String> {
 }
 
 /// Returns a row for each rule of an entry, by the runs of one case. `inapplicable` is the reason why it has none.
-pub(super) fn judge(entry: &SuiteEntry, tally: &Tally, inapplicable: Option<&String>) -> Vec<RuleResult> {
+pub(super) fn judge(
+    entry: &SuiteEntry,
+    tally: &Tally,
+    inapplicable: Option<&String>,
+    uncheckable: &Uncheckable,
+) -> Vec<RuleResult> {
     let mut rows = Vec::new();
     for rule in &entry.rules {
-        rows.push(match inapplicable {
-            Some(reason) => rule.result(RuleState::DoesNotApply, reason.clone()),
-            None => rule.judge(tally),
+        let judged = rule.judge(tally);
+        rows.push(match (inapplicable, uncheckable.get(&rule.about)) {
+            (Some(reason), _) => rule.result(RuleState::DoesNotApply, reason.clone()),
+            // The runs for the other rules of its entry can still break it.
+            (None, Some(reason)) if judged.state != RuleState::Broken => {
+                RuleResult { is_waived: rule.optional, ..rule.result(RuleState::NotChecked, reason.clone()) }
+            }
+            (None, _) => judged,
         });
     }
     rows
@@ -119,6 +152,7 @@ pub(super) fn broken_promises(entry: &SuiteEntry, tally: &Tally) -> Vec<RuleResu
                 source: format!("the checker {}", symptom.checker),
                 state: RuleState::Broken,
                 evidence: format!("{symptom}, in {}", entry.name),
+                is_waived: false,
             });
         }
     }
@@ -127,7 +161,36 @@ pub(super) fn broken_promises(entry: &SuiteEntry, tally: &Tally) -> Vec<RuleResu
 
 impl ProtocolRule {
     fn result(&self, state: RuleState, evidence: String) -> RuleResult {
-        RuleResult { about: self.about.clone(), source: self.source.clone(), state, evidence }
+        RuleResult {
+            about: self.about.clone(),
+            source: self.source.clone(),
+            state,
+            evidence,
+            is_waived: false,
+        }
+    }
+
+    /// The name of the checker that must supply the evidence that the rule holds. It is that of the first kind,
+    /// which has the form `CHECKER` or `CHECKER: KIND`; the other kinds can only break the rule.
+    fn checker(&self) -> &str {
+        self.broken_by[0].split(':').next().unwrap_or_default()
+    }
+
+    /// Says why no run with these expectations can check the rule; `None` if one can.
+    pub(super) fn why_uncheckable(&self, expected: &Expectations) -> Option<String> {
+        let checker = CHECKERS.iter().find(|checker| checker.name == self.checker())?;
+        let counters = self.needs.iter().chain(expected.bounds.iter().map(|bound| &bound.counter));
+        let mut needed = self.shows.clone();
+        needed.extend(counters.filter_map(|name| Counter::find(name)).flat_map(|counter| counter.needs));
+        needed.sort();
+        needed.dedup();
+        let Some(fields) = expected.shown.lacks(&needed).or_else(|| checker.lacks(expected)) else {
+            let promise = checker.promise();
+            return (!checker.may_apply(expected))
+                .then(|| format!("the system does not promise that {promise}"));
+        };
+        // No further pattern helps as long as the roles come from a status.
+        Some(format!("it needs {}", expected.shown.lacks(&[Observable::StepDown]).unwrap_or(fields)))
     }
 
     /// Whether it needs no further runs: it is held or broken, or the case has a failure anyway.
@@ -142,9 +205,7 @@ impl ProtocolRule {
         if let Some(group) = groups.find(|group| group.id.symptom.is_of_kind(&self.broken_by)) {
             return self.result(RuleState::Broken, group.id.symptom.to_string());
         }
-        // A kind has the form `CHECKER` or `CHECKER: KIND`. The checker of the first one must supply the evidence that the rule
-        // holds; the other kinds can only break it.
-        let checker = self.broken_by[0].split(':').next().unwrap_or_default();
+        let checker = self.checker();
         // How often a needed event has occurred: by the counter with that name, or else as a checker has counted it.
         let times = |what: &String| {
             if Counter::find(what).is_some() {
@@ -168,7 +229,9 @@ impl ProtocolRule {
             format!("the logs show no {counter}")
         } else {
             let events = self.needs.iter().map(|counter| format!("{counter}: {}", times(counter)));
-            return self.result(RuleState::Held, Vec::from_iter(events).join(", "));
+            let valid = count((tally.runs - tally.invalid - tally.unknown) as usize, "valid run");
+            return self
+                .result(RuleState::Held, Vec::from_iter([valid].into_iter().chain(events)).join(", "));
         };
         self.result(RuleState::NotChecked, evidence)
     }
@@ -211,7 +274,7 @@ mod tests {
             };
             let tally = Tally { runs: 1, invalid: 1, failures: vec![group], ..Tally::default() };
             for entry in entries() {
-                let mut rows = judge(&entry, &tally, None);
+                let mut rows = judge(&entry, &tally, None, &Uncheckable::new());
                 rows.extend(broken_promises(&entry, &tally));
                 let has = |state| rows.iter().any(|row| row.state == state);
                 assert!(has(RuleState::Broken) && !has(RuleState::Held), "{}: {rows:?}", checker.name);

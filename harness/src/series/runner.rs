@@ -450,9 +450,11 @@ impl<'a> SeriesRunner<'a> {
         let end = running.map(|job| job.seed).min().unwrap_or(u64::MAX);
         let rules = &self.worker.journal.header.entries[entry].rules;
         let are_rules_decided = !rules.is_empty()
-            && state.tallies[cases.clone()]
-                .iter()
-                .all(|tally| rules.iter().all(|rule| rule.is_decided(tally)));
+            && cases.clone().all(|case| {
+                let mut open =
+                    rules.iter().filter(|rule| !self.cases[case].uncheckable.contains_key(&rule.about));
+                open.all(|rule| rule.is_decided(&state.tallies[case]))
+            });
         if is_found
             || are_rules_decided
             || compare::differs(&self.worker.journal.header.entries[entry], &state.tallies[cases], end)

@@ -25,7 +25,7 @@ use super::journal::{self, JournalLine, SeriesHeader, Shard};
 use super::missing_faults::MissingFaults;
 use super::nightly_state::{Night, NightlyState};
 use super::observations::{Observation, Observations, regression_name};
-use super::rules::{self, RuleResult, RuleState};
+use super::rules::{self, RuleResult, Uncheckable};
 use super::suite::{SuiteCase, cases};
 use super::tally::Tally;
 use crate::error::{Error, Result};
@@ -68,12 +68,14 @@ pub(super) enum CaseOutcome {
     Undecided,
     /// Not an error: the system lacks a switch or an action that the case needs.
     DoesNotApply,
+    /// Not an error: all its rules are optional, and cannot be checked.
+    Waived,
 }
 
 impl CaseOutcome {
     pub(super) fn verdict(self) -> SeriesVerdict {
         match self {
-            Self::AsExpected | Self::Undecided | Self::DoesNotApply => SeriesVerdict::Valid,
+            Self::AsExpected | Self::Undecided | Self::DoesNotApply | Self::Waived => SeriesVerdict::Valid,
             Self::Known => SeriesVerdict::Known,
             Self::Unknown | Self::Missed | Self::Untested => SeriesVerdict::Unknown,
             Self::Violated => SeriesVerdict::Invalid,
@@ -156,6 +158,7 @@ struct Journals {
     unfinished: BTreeMap<usize, String>,
     tallies: BTreeMap<usize, Tally>,
     grids: BTreeMap<usize, Grid>,
+    uncheckable: BTreeMap<usize, Uncheckable>,
 }
 
 impl Journals {
@@ -196,6 +199,9 @@ impl Journals {
                         self.grids.insert(case, grid);
                     }
                 }
+                JournalLine::Uncheckable(case, rules) => {
+                    self.uncheckable.entry(case).or_default().extend(rules)
+                }
                 JournalLine::MissingFaults(missing) => {
                     self.missing_faults.insert(missing);
                 }
@@ -235,6 +241,7 @@ impl SeriesSummary {
             mut tallies,
             is_interrupted,
             mut grids,
+            uncheckable,
             missing_faults,
         } = journals;
         let Some(mut header) = headers.first().cloned() else {
@@ -279,7 +286,7 @@ impl SeriesSummary {
             observations,
             nightly_state,
         };
-        summary.add_cases(cases, &tallies, unfinished);
+        summary.add_cases(cases, &tallies, unfinished, uncheckable);
         for (position, case) in summary.cases.iter_mut().enumerate() {
             if let Some(grid) = grids.remove(&position) {
                 case.combinations = Some(grid.count(&case.tally.search));
@@ -299,6 +306,7 @@ impl SeriesSummary {
         cases: Vec<SuiteCase>,
         tallies: &[Tally],
         mut unfinished: BTreeMap<usize, String>,
+        mut uncheckable: BTreeMap<usize, Uncheckable>,
     ) {
         let mut pairs = PairCounts::default();
         for (position, (case, tally)) in cases.into_iter().zip(tallies).enumerate() {
@@ -322,11 +330,15 @@ impl SeriesSummary {
             if inapplicable.is_some() {
                 outcome = CaseOutcome::DoesNotApply;
             }
-            let mut rules = rules::judge(entry, tally, inapplicable);
+            let mut rules =
+                rules::judge(entry, tally, inapplicable, &uncheckable.remove(&position).unwrap_or_default());
+            if !rules.is_empty() && rules.iter().all(|rule| rule.is_waived) {
+                outcome = CaseOutcome::Waived;
+            }
             if self.header.entries.iter().any(|entry| !entry.rules.is_empty()) {
                 rules.extend(rules::broken_promises(entry, tally));
             }
-            let is_unchecked = rules.iter().any(|rule| rule.state == RuleState::NotChecked);
+            let is_unchecked = rules.iter().any(RuleResult::is_missing);
             // In a single shard, an unchecked rule is no gap yet, because another shard may check it.
             if is_unchecked && outcome == CaseOutcome::AsExpected && self.header.shard == Shard::WHOLE {
                 outcome = CaseOutcome::Untested;
@@ -409,7 +421,10 @@ impl SeriesSummary {
 
     /// Derives the verdict and the exit status, and adds the failures to the outcomes of their cases.
     fn decide(&mut self) {
-        let mut untested_cases = 0;
+        // If every case is waived, the suite has tested nothing.
+        let has_run = self.cases.iter().any(|case| case.tally.runs > 0);
+        let mut untested_cases =
+            self.cases.iter().filter(|case| case.outcome == CaseOutcome::Waived && !has_run).count();
         for case in &mut self.cases {
             let has_doubts = case.tally.doubts().count() + case.tally.search.broken_actions().len() > 0;
             untested_cases += usize::from(has_doubts || case.is_incomplete);

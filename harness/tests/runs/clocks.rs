@@ -3,7 +3,7 @@
 use serde_json::Value as Json;
 use test_runner::{Needs, require};
 
-use crate::support::{Checkout, QUICK};
+use crate::support::{Checkout, QUICK, assert_contains};
 
 #[apply(case)]
 fn correct_raft_is_valid_under_clock_faults() {
@@ -29,6 +29,18 @@ fn election_timeouts_follow_the_clock_of_the_node() {
         let delay_ms = first_campaign_ms(&checkout);
         assert!(expected_ms.contains(&delay_ms), "{delay_ms} ms at {rate_percent} %");
     }
+}
+
+#[apply(case)]
+fn an_election_timer_on_the_time_of_day_is_a_violation_unless_it_is_declared() {
+    require(Needs::Steps);
+    let checkout = Checkout::with_python();
+    let test = "test --system election.toml --nodes 3 --scenario time-steps-back --mode stepped --rate 5 --seed 1 \
+        --unavailable-max 3s --param variant=wall-clock";
+    assert_contains(&checkout.run(1, test), &["the time of day has stepped back"]);
+    checkout.append("election.toml", "exceptions.time-of-day = 'its election timer uses time.time()'");
+    checkout.run(0, test);
+    assert_eq!(checkout.events_of("clock-step")[0]["effect"]["only_time_of_day"], true);
 }
 
 /// The time from the kill in the latest run until a node campaigned.

@@ -145,23 +145,59 @@ fn the_reference_matches_the_code() {
     require_generated("docs/reference.md", &reference());
 }
 
+/// The most common real bug that an exception can hide. A new exception does not compile without one.
+fn hidden_by(exception: Exception) -> &'static str {
+    match exception {
+        Exception::UnhealthyPeriod => {
+            "a slow leader that cannot commit, but whose heartbeats prevent an election"
+        }
+        Exception::Load => "a timer that fires late only now and then; stepped runs show it",
+        Exception::ExpectedExit => {
+            "a node that stops after a harmless disk error, which it should have retried"
+        }
+        Exception::OptionalStep => "an operator action that sometimes has no effect",
+        Exception::Quirk => {
+            "see the next table; without a pattern for transfers, a campaign that skips PreVote"
+        }
+    }
+}
+
+fn hidden_by_quirk(quirk: Quirk) -> &'static str {
+    match quirk {
+        Quirk::PartialPartition => "two nodes that depose each other forever, although PreVote is on",
+        Quirk::FaultyDisk => "a leader that ignores an error of its disk, and keeps its role",
+        Quirk::TimeOfDay => "no election after NTP has set the clock back",
+        Quirk::LateFounder => "a node that has lost its state, and begins again in term 1",
+        Quirk::TermAfterResignation => "an old leader that skips PreVote once, and so deposes its successor",
+        Quirk::ResumedLeader => {
+            "a restarted leader that has lost the end of its log, and reuses those indexes"
+        }
+        Quirk::LateStepDown => "a leader that overwrites its own entries just after a newer election",
+        Quirk::SampledLog => "PreVotes of several rounds that are added up",
+    }
+}
+
 #[apply(case)]
 fn the_book_lists_every_exception() {
     const PAGE: &str = "docs/exceptions.md";
     const TITLE: &str = "What the checkers excuse";
     let written = fs::read_to_string(repository().join(PAGE)).expect(PAGE);
     let before = written.split(&format!("\n## {TITLE}")).next().unwrap_or_default();
-    let rows = Exception::ALL.iter().map(|exception| vec![code(exception), exception.about().to_owned()]);
+    let rows = Exception::ALL.iter().map(|exception| {
+        vec![code(exception), exception.about().to_owned(), hidden_by(*exception).to_owned()]
+    });
     let exceptions = table(
         TITLE,
         "These tables are generated from the code.",
-        head(&["exception", "what is excused"]).chain(rows),
+        head(&["exception", "what is excused", "a bug that it can hide"]).chain(rows),
     );
-    let rows = Quirk::ALL.iter().map(|quirk| vec![code(quirk), quirk.about().to_owned()]);
+    let rows = Quirk::ALL
+        .iter()
+        .map(|quirk| vec![code(quirk), quirk.about().to_owned(), hidden_by_quirk(*quirk).to_owned()]);
     let quirks = table(
         "Quirks",
         "Each holds only for a system that declares it.",
-        head(&["quirk", "what is excused"]).chain(rows),
+        head(&["quirk", "what is excused", "a bug that it can hide"]).chain(rows),
     );
     require_generated(PAGE, &format!("{before}{exceptions}{quirks}"));
 }

@@ -2,7 +2,7 @@
 
 use test_runner::{Needs, require};
 
-use crate::support::{Checkout, with_bundled};
+use crate::support::{Checkout, assert_contains, column, with_bundled};
 
 /// Requires that correct nodes keep the first rule of an entry, and that nodes with the bug break it.
 #[track_caller]
@@ -69,16 +69,84 @@ fn all_rules_are_decided_before_a_failure_is_shrunk() {
     assert!(position("asked-leader, seed 1") < position("shrink"), "{progress}");
 }
 
-#[apply(case)]
-#[ignore = "long runs"]
-fn a_rule_whose_events_the_log_lacks_is_not_checked() {
+/// The `[leader]` tables with the least that a description can show: three patterns, or a status.
+const TERMS_AND_LEADERS: [&str; 2] = [
+    r"leader = { term = 'became \S+ at term (\d+)', leader = 'became leader', follower = 'became follower' }",
+    r#"leader.status = { request = "POST /v3/maintenance/status", body = "{}" }
+leader.term = "/raftTerm"
+leader.leader = { "/leader" = '(?<a>\d+)', "/header/member_id" = '(?<b>\d+)', where = "a == b" }"#,
+];
+
+/// `mine.toml` is raft-kv with this table `[leader]`.
+fn with_leader_table(table: &str) -> Checkout {
     let checkout = with_bundled("black-box");
-    let patterns = r"leader.term = 'became \S+ at term ([1-9]\d*)'
-leader.leader = 'became leader'
-leader.follower = 'became follower'";
+    checkout.edit("mine.toml", "library = \"etcd-raft\"", table);
+    checkout.edit("mine.toml", r"leader.snapshot_taken = 'saved snapshot at index (\d+)'", "");
+    checkout
+}
 
-    checkout.edit("mine.toml", "library = \"etcd-raft\"", patterns);
+const ON_MINE: &str = "--system mine.toml --mode stepped --jobs 1 --shrink-budget 0";
 
-    let summary = checkout.json(2, "suite pre-vote former-leader --system mine.toml --runs 1");
-    assert!(summary["cases"][0]["rules"][0]["state"] == "not-checked", "{summary}");
+#[apply(case)]
+fn a_status_shows_outcomes_and_a_rule_about_messages_is_left_out_before_the_runs() {
+    require(Needs::Steps);
+    let checkout = with_leader_table(TERMS_AND_LEADERS[1]);
+    let suite = format!("suite pre-vote isolated-node former-leader {ON_MINE} --vary election-timeout=300ms");
+    let output = checkout.output(&suite).split_whitespace().collect::<Vec<_>>().join(" ");
+    let position = |text| output.find(text).unwrap_or_else(|| panic!("{text}: {output}"));
+    assert!(position("“a former leader can get PreVotes”: it needs") < position("isolated-node, seed 1"));
+    assert_contains(&output, &["VALID", "no failure in 1 run; 3 rules held, 1 not checked"]);
+}
+
+#[apply(case)]
+fn the_suite_does_not_pass_without_the_rules_on_outcomes() {
+    require(Needs::Steps);
+    let checkout = with_leader_table(TERMS_AND_LEADERS[0]);
+    let summary = checkout.json(2, &format!("suite pre-vote former-leader {ON_MINE}"));
+    assert_eq!(summary["cases"][0]["rules"][0]["state"], "not-checked", "{summary}");
+    // The description no longer says whether the system has PreVote.
+    checkout.edit("mine.toml", "\"--pre-vote={pre_vote_is}\", ", "");
+    checkout.edit("mine.toml", "pre_vote_is = [{ if = \"pre_vote\", then = \"on\" }, \"off\"]", "");
+    let summary = checkout.json(2, &format!("suite pre-vote isolated-node former-leader leader-returns {ON_MINE} --vary election-timeout=300ms"));
+    assert_eq!(summary["cases"][0]["rules"][0]["state"], "not-checked", "{summary}");
+}
+
+#[apply(case)]
+#[ignore = "many runs"]
+fn terms_and_leaders_are_enough_to_find_most_bugs() {
+    require(Needs::Steps);
+    for table in TERMS_AND_LEADERS {
+        let checkout = with_leader_table(table);
+        checkout.run(0, &format!("suite pre-vote {ON_MINE}"));
+        for (entry, bug) in [
+            ("isolated-node", "skip-pre-vote"),
+            ("isolated-node", "raise-term-on-pre-vote"),
+            ("isolated-node", "pre-vote-despite-leader"),
+            ("minority", "pre-vote-resets-timer"),
+            ("newer-term", "silent-pre-vote-refusal"),
+            ("newer-term", "ignore-refusal-term"),
+            ("failed-round", "pre-candidate-keeps-leader"),
+            ("earlier-rounds", "keep-old-pre-votes"),
+            ("late-grant", "late-pre-vote-campaigns"),
+            ("higher-term", "candidate-skips-pre-vote"),
+            ("higher-term", "ignore-older-leader"),
+            ("returned-node", "no-timeout-after-pre-vote"),
+            ("check-quorum", "no-check-quorum"),
+        ] {
+            let summary = checkout.json(1, &format!("suite pre-vote {entry} {ON_MINE} --bug {bug}"));
+            assert!(
+                column(&summary["cases"][0]["rules"], "state").contains(&"broken".into()),
+                "{bug}: {summary}"
+            );
+        }
+    }
+}
+
+#[apply(case)]
+fn the_returning_leader_stays_cut_off_until_it_has_stepped_down() {
+    let checkout = Checkout::new();
+    checkout.simulate(1, "--scenario returning-leader --rate 30 --bug no-check-quorum");
+    checkout.assert_verdicts("invalid", &["check-quorum"]);
+    checkout.simulate(0, "--scenario returning-leader --rate 30");
+    checkout.assert_verdicts("valid", &["check-quorum"]);
 }

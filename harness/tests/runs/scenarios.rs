@@ -22,7 +22,7 @@ const FAILURES: &[(&str, &str, &str, &str)] = &[
     ("isolated-follower-returns", "", "--bug pre-vote-despite-leader", "bounds"),
     ("chain-of-three", "", "--bug skip-pre-vote", "bounds"),
     ("connected-quorum-behind-old-leader", "", "--bug no-check-quorum", "availability"),
-    ("impatient-node-keeps-asking", "--rate 10", "--bug pre-vote-resets-timer", "pre-vote"),
+    ("impatient-node-keeps-asking", "--rate 10", "--bug pre-vote-resets-timer", "availability"),
     ("impatient-follower", "", "--bug pre-vote-despite-leader", "bounds"),
     ("highest-node-flaps", "", "--bug skip-pre-vote", "bounds"),
     ("half-split", "", "--bug half-quorum", "durable-commit"),

@@ -191,3 +191,15 @@ fn a_run_that_the_budget_cuts_short_counts_for_what_it_has_shown() {
         assert_eq!(summary["failures"][0].is_null(), bug.is_empty(), "{summary}");
     }
 }
+
+#[apply(case)]
+fn the_ending_of_a_script_does_not_hide_a_stuck_node() {
+    let checkout = Checkout::new();
+    let bug = "--system black-box --bug ignore-older-leader --pre-vote off --rate 5 --nodes 3";
+    let heal = "partition follower; wait 5; heal; wait 0.7";
+    for wait in ["optional until answer by all within 25", "until recovered"] {
+        checkout.write_steps(3, &format!("{heal}; {wait}; bare-majority"));
+        checkout.simulate(1, &format!("{bug} --scenario ./steps.toml"));
+        assert_contains(&checkout.finding("recovery")["summary"].to_string(), &["node did not recover"]);
+    }
+}

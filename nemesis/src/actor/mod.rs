@@ -73,6 +73,8 @@ pub struct Execution<'a> {
     pub shows_leader: bool,
     /// How long a heal waits for a write after faults have disabled the leader; `None` if heals do not wait.
     pub failover: Option<Failover>,
+    /// How long `until stepped-down` waits; `None` if leaders do not step down.
+    pub step_down_ms: Option<u64>,
 }
 
 /// The operating system refused to inject or heal a fault. This is an error of the harness, not of the system under test.
@@ -171,6 +173,8 @@ impl Awaited {
             Condition::Injected => Self::Task.only_if(faults.is_injecting()),
             Condition::Healed => Self::Task.only_if(faults.is_healing()),
             Condition::Served => Self::counters(move |now| now.last_write_request > before.now),
+            Condition::SteppedDown => Self::counters(|now| !now.has_cut_off_leader),
+            Condition::Recovered => unreachable!("`await_recovery` waits for it"),
             Condition::CaughtUp => {
                 let nodes = faults.injector.topology().members();
                 Self::counters(move |now| nodes.iter().all(|&node| now.has_caught_up(node, &before)))
@@ -366,9 +370,12 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         before: &CounterValues,
         if_expired: Source,
     ) -> Result<(), ScheduleAbort> {
-        // If availability is checked, this wait must outlast the limit of that checker, so `limit_ms` does not apply.
-        if *condition == Condition::Served && self.execution.failover.is_some() {
-            return self.await_write(if_expired);
+        // These waits must outlast the limit of a checker, so `limit_ms` does not apply.
+        match condition {
+            Condition::Served if self.execution.failover.is_some() => return self.await_write(if_expired),
+            Condition::Recovered => return self.await_recovery(),
+            Condition::SteppedDown => return self.await_step_down(),
+            _ => {}
         }
         let began = self.time_source.now();
         let holds = self.wait_for(limit_ms, &|faults| Awaited::of(condition, before.clone(), faults))?;
@@ -381,6 +388,35 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         if let Condition::Counted { counter: "successors" | "successor_writes", .. } = condition {
             // The script expects a failover. Even if its own wait has expired, keep the faults until the checker can decide.
             self.await_failover(true)?;
+        }
+        Ok(())
+    }
+
+    /// Executes `until recovered`. If the cluster is stuck, the schedule ends, because the next fault could cure
+    /// it. The checker `recovery` then reports the node.
+    fn await_recovery(&mut self) -> Result<(), ScheduleAbort> {
+        let before = self.faults.injector.counts();
+        let limit_ms = self.execution.recovery_ms;
+        // Without a limit for failovers, the workload may have no writes that must succeed.
+        let needs_write = self.execution.failover.is_some();
+        let has_written = |faults: &mut Injections<'a, I>| {
+            Awaited::of(&Condition::Served, before.clone(), faults).only_if(needs_write)
+        };
+        if self.await_service(limit_ms)? && self.wait_despite_overload(limit_ms, &has_written)? {
+            return Ok(());
+        }
+        Err(ScheduleAbort::NotReady)
+    }
+
+    /// Executes `until stepped-down`. The checker `check-quorum` reports a leader that stays. One such leader is
+    /// enough, so later waits end at once.
+    fn await_step_down(&mut self) -> Result<(), ScheduleAbort> {
+        let Some(limit_ms) = self.execution.step_down_ms else { return Ok(()) };
+        let is_over = |faults: &mut Injections<'a, I>| {
+            Awaited::of(&Condition::SteppedDown, CounterValues::default(), faults)
+        };
+        if !self.wait_despite_overload(limit_ms, &is_over)? {
+            self.execution.step_down_ms = None;
         }
         Ok(())
     }

@@ -210,7 +210,9 @@ impl StepDriver<'_> {
             // Not every system logs that it is a candidate. Only if it does can we tell that it has become a follower again.
             let has_sought = self.seeks_election(candidate);
             let has_won = || self.leads(candidate) && self.steps.state(candidate) != old;
-            let is_decided = || has_won() || (has_sought && !self.seeks_election(candidate));
+            // Each status request to a node that does not answer takes a whole timeout, so that ends the attempt.
+            let is_silent = || self.steps.state(candidate).role.is_none();
+            let is_decided = || has_won() || (has_sought && !self.seeks_election(candidate)) || is_silent();
             self.campaign(voters, &links, (candidate, &is_decided));
             if has_won() {
                 return true;

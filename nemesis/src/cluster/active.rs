@@ -180,6 +180,8 @@ impl ActiveFault {
             stopped: self.paused.keys().copied().collect(),
             unreachable: self.clients.clone(),
             skewed: self.skewed.keys().map(|&(node, _)| node).collect(),
+            only_time_of_day: !self.skewed.is_empty()
+                && self.skewed.keys().all(|&(_, clock)| clock == Clock::Realtime),
             clock_step_ms: step_ms(self.skewed.iter().map(|(&(_, clock), skewed)| (clock, skewed.change))),
             clock_rate_percent: rate_percent(self.skewed.values().map(|skewed| skewed.change)),
             faulty_disk: self.disk_rules.keys().map(|&(node, _)| node).collect(),

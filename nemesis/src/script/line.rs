@@ -131,6 +131,12 @@ pub enum Condition {
     Served,
     /// Each node reports at least the highest index that any node had at the last injection, heal or `until`.
     CaughtUp,
+    /// The cluster has recovered from its healed faults: a new write has succeeded, and every node serves and
+    /// has caught up. The limit is that for a recovery. If it expires, no further fault is injected.
+    Recovered,
+    /// No leader is cut off from the majority. The wait outlasts the limit of the checker `check-quorum`. It
+    /// ends at once if the system has no CheckQuorum.
+    SteppedDown,
     /// A counter has increased since the last injection, heal or `until`.
     Counted {
         /// The name of the counter.
@@ -144,11 +150,13 @@ pub enum Condition {
 
 impl Condition {
     /// The conditions without arguments.
-    pub(super) const NAMED: [(&str, Self); 4] = [
+    pub(super) const NAMED: [(&str, Self); 6] = [
         ("injected", Self::Injected),
         ("healed", Self::Healed),
         ("served", Self::Served),
         ("caught-up", Self::CaughtUp),
+        ("recovered", Self::Recovered),
+        ("stepped-down", Self::SteppedDown),
     ];
 }
 

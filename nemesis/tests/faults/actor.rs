@@ -54,6 +54,7 @@ fn execution(schedule: &Schedule) -> Execution<'_> {
         clients: 5,
         shows_leader: false,
         failover: None,
+        step_down_ms: None,
     }
 }
 

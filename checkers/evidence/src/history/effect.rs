@@ -30,6 +30,9 @@ pub struct FaultEffect {
     /// Nodes whose clocks are skewed.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub skewed: BTreeSet<NodeId>,
+    /// Whether only their time of day is wrong. Timers on the monotonic clock then work normally.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub only_time_of_day: bool,
     /// If these clocks were stepped once and keep their rate: the size of the step of the time of day, in milliseconds of the
     /// nodes. It is 0 if only the monotonic clock was stepped, which makes timers expire at once.
     #[serde(skip_serializing_if = "Option::is_none")]

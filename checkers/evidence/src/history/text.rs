@@ -16,7 +16,7 @@ use crate::history::json::{self, Line, Malformed, Warning};
 const TIME_LIMIT: Time = 1 << 62;
 
 /// The first line of a history, which describes the run.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     /// The value of `CLOCK_MONOTONIC` at time 0 of the history, in nanoseconds. The timestamps of traces come from the
     /// same clock.

@@ -251,8 +251,8 @@ pub enum TraceEvent {
     PreVoteAnswer {
         /// The term in which the candidate would campaign.
         term: Term,
-        /// The node that requests the PreVote.
-        candidate: NodeId,
+        /// The node that requests the PreVote; `None` if a log does not name it.
+        candidate: Option<NodeId>,
         /// The answer.
         answer: PreVoteAnswer,
     },
@@ -714,7 +714,7 @@ pub(super) fn read_event(line: &Line<'_>) -> Result<TraceEvent, Malformed> {
         "pre_vote" => TraceEvent::PreVote { term: number(line, "term")? },
         "pre_vote_answer" => TraceEvent::PreVoteAnswer {
             term: number(line, "term")?,
-            candidate: line.field("candidate")?,
+            candidate: line.optional("candidate")?,
             answer: line.field("answer")?,
         },
         "campaign_lost" => TraceEvent::CampaignLost {

@@ -49,7 +49,7 @@ impl Exception {
     pub fn about(self) -> &'static str {
         match self {
             Self::UnhealthyPeriod => {
-                "an outage, a late or early timer, a campaign or a missing line in a log, while a fault that can cause it acts on the nodes or links concerned"
+                "an outage, a late or early timer, a campaign or a missing line in a log, while a fault that can cause it acts on the nodes or links concerned; a wrong time of day is no such fault"
             }
             Self::Load => {
                 "unless the run is stepped: a delay within the longer time limits of an overloaded machine; or a timer that is late or early fewer than three times, or on at most two thirds of its occasions, which load can explain"
@@ -88,6 +88,7 @@ impl Exception {
 pub enum Quirk {
     PartialPartition,
     FaultyDisk,
+    TimeOfDay,
     LateFounder,
     TermAfterResignation,
     ResumedLeader,
@@ -105,7 +106,10 @@ impl Quirk {
             Self::PartialPartition => {
                 "an outage while two nodes are cut off from each other, and a third is connected with both; outside of named scenarios, turning PreVote or CheckQuorum off declares it"
             }
-            Self::FaultyDisk => "an outage while the disk of a running node hangs or fails",
+            Self::FaultyDisk => "an outage while the disk of a leader or a candidate hangs or fails",
+            Self::TimeOfDay => {
+                "a late or early timer while the time of day of its node is wrong; after a step back, for the size of the step"
+            }
             Self::LateFounder => {
                 "an initial member that is initialized after the others serve campaigns for term 1 without PreVotes"
             }
@@ -114,7 +118,7 @@ impl Quirk {
             }
             Self::ResumedLeader => "a restarted leader leads its own term again without a campaign",
             Self::LateStepDown => {
-                "the log of a leader shows a truncation before its step-down, and another log shows a newer leader within 2 s"
+                "the log of a leader shows a truncation before its step-down, and another log shows a newer leader within 2 s; or a candidate logs a refused PreVote just before it becomes a follower"
             }
             Self::SampledLog => {
                 "the log of a candidate lacks a received PreVote during the fault `hold`, which packs many elections into one second of a node's clock and so exceeds the rate limit of its logger"

@@ -236,6 +236,9 @@ pub struct Expectations {
     pub lacks_logs: bool,
 }
 
+/// The minimum [slack](Expectations::slack) in real time.
+const LOAD_SLACK_MIN: Time = 10_000_000_000;
+
 /// Why a promise is not checked if the run [lacks its logs](Expectations::lacks_logs).
 pub const NO_LOGS: &str = "the history came without the logs of its run";
 
@@ -243,6 +246,20 @@ impl Expectations {
     /// Returns all nodes with their jobs.
     pub fn topology(&self) -> Topology {
         if self.groups.is_empty() { Topology::alike(&self.nodes) } else { Topology(self.groups.clone()) }
+    }
+
+    /// Returns the time by which a timer and a few messages and syncs together can be late without a fault or
+    /// an overload. `election` is the election timeout.
+    pub fn slack(&self, election: Time) -> Time {
+        match self.tolerance {
+            Tolerance::Latency | Tolerance::Backoff if self.shown.contains(Observable::ExactTimers) => {
+                election / 2
+            }
+            // Another library may look at a timer only once per election timeout, which can be twice the minimum.
+            Tolerance::Latency | Tolerance::Backoff => 2 * election,
+            // Many libraries count ticks, and a node that waits for a CPU misses some.
+            Tolerance::Load => LOAD_SLACK_MIN.max(10 * election),
+        }
     }
 
     /// Whether the system declares this quirk.
@@ -266,6 +283,13 @@ pub struct RaftSettings {
     /// The time within which it does so, if that can be longer than two election timeouts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step_down_ms: Option<u64>,
+}
+
+impl RaftSettings {
+    /// Returns the time within which a leader without a majority steps down, if its timers are punctual.
+    pub fn step_down_limit_ms(self) -> u64 {
+        self.election_ms.saturating_mul(2).max(self.step_down_ms.unwrap_or(0))
+    }
 }
 
 /// Whether a connected majority of nodes must serve its clients, whatever happens to the other nodes.

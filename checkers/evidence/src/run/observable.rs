@@ -33,7 +33,7 @@ pub enum Observable {
     PreCandidate,
     /// A candidate receives a vote.
     VoteReceived,
-    /// A node grants a PreVote.
+    /// A node grants a PreVote. The log of either the voter or the candidate may show this.
     PreVoteGranted,
     /// A node refuses a PreVote because it has a leader.
     PreVoteRefused,
@@ -71,7 +71,7 @@ impl Observable {
             Self::Candidate => "`leader.candidate`",
             Self::PreCandidate => "`leader.pre_candidate`",
             Self::VoteReceived => "`leader.vote_received`",
-            Self::PreVoteGranted => "`leader.pre_vote_granted`",
+            Self::PreVoteGranted => "`leader.pre_vote_granted` (or `pre_vote_received`)",
             Self::PreVoteRefused => "`leader.pre_vote_refused`",
             Self::Truncation => "`leader.truncation`",
             Self::SnapshotTaken => "`leader.snapshot_taken`",

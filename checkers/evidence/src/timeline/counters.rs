@@ -177,13 +177,10 @@ pub const COUNTERS: &[Counter] = &[
         ..counter(Events(is_challenge))
     },
     Counter {
-        name: "quorumless_campaigns",
-        about: "campaigns while the faults left no majority whose nodes are all connected with each other",
-        needs: &[Observable::Leader, Observable::Role, Observable::Candidate],
-        ..counter(Events(|state, node, event| {
-            matches!(event, TraceEvent::Vote { candidate, .. } if *candidate == node)
-                && state.links.connected_majority().is_none()
-        }))
+        name: "quorumless_terms",
+        about: "new terms that a node began without being in a healthy majority whose nodes are all connected",
+        needs: &[Observable::Leader, Observable::Term],
+        ..counter(Events(is_quorumless_term))
     },
     Counter {
         name: "refused_pre_votes",
@@ -375,6 +372,13 @@ fn is_second_candidate(state: &ClusterState, node: NodeId, event: &TraceEvent) -
     let TraceEvent::Vote { term, candidate } = *event else { return false };
     candidate == node
         && state.candidates.get(&term).is_some_and(|others| others.len() == 1 && !others.contains(&node))
+}
+
+/// Some leaders enter the next term when they step down, so the last leader does not count.
+fn is_quorumless_term(state: &ClusterState, node: NodeId, event: &TraceEvent) -> bool {
+    event.entered_term().is_some_and(|term| term > state.highest_term)
+        && state.newest.is_some_and(|(_, leader)| leader != node)
+        && (state.links.lacks_majority(node) || state.links.connected_majority().is_none())
 }
 
 fn is_challenge(state: &ClusterState, node: NodeId, event: &TraceEvent) -> bool {

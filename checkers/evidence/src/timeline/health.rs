@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 
 use crate::disturbance::{Disturbance, disturbances};
 use crate::history::{FaultEffect, NodeId, Time};
-use crate::{Evidence, MajorityService, Tolerance, overload};
+use crate::{Evidence, Expectations, MajorityService, Quirk, Tolerance, overload};
 
 const MILLISECOND: Time = 1_000_000;
 
@@ -62,7 +62,7 @@ impl Window {
 pub struct Impact {
     /// Nodes that are down or paused.
     pub halted: BTreeSet<NodeId>,
-    /// Nodes with a skewed clock, a faulty disk, lost data or too little CPU time.
+    /// Nodes with skewed timers, a faulty disk, lost data or too little CPU time.
     pub degraded: BTreeSet<NodeId>,
     /// Nodes that were asked to give up their membership or their leadership.
     pub dismissed: BTreeSet<NodeId>,
@@ -86,8 +86,12 @@ impl Impact {
             return Self { slight_delay: delay, ..Self::default() };
         }
         let mut degraded = BTreeSet::new();
-        for nodes in [&effect.skewed, &effect.faulty_disk, &effect.lost_unsynced, &effect.wiped] {
+        for nodes in [&effect.faulty_disk, &effect.lost_unsynced, &effect.wiped] {
             degraded.extend(nodes);
+        }
+        // Timers belong on the monotonic clock, so a wrong time of day leaves a node healthy.
+        if !effect.only_time_of_day {
+            degraded.extend(&effect.skewed);
         }
         // A fault on packets lists the nodes of its links as impaired too. Their timers and disks still work, so they stay healthy.
         if effect.impaired_links.is_empty() {
@@ -159,8 +163,11 @@ impl<'a> Health<'a> {
             if fault.effect.is_empty() {
                 impact.dismissed.extend(&fault.nodes);
             }
+            if expected.declares(Quirk::TimeOfDay) {
+                impact.degraded.extend(&fault.effect.skewed);
+            }
             let backlog = backlog(fault, &faults);
-            for window in windows(fault, expected.relies_on_clocks) {
+            for window in windows(fault, expected) {
                 let until = overload::after(&evidence.history, window.extended(backlog).until, SETTLING);
                 fault_periods.push(FaultPeriod {
                     fault: fault.clone(),
@@ -207,25 +214,30 @@ impl<'a> Health<'a> {
 
     /// Whether a timer of the node may have expired early.
     pub fn is_skewed(&self, node: NodeId, window: Window) -> bool {
-        self.acting(window).any(|acting| acting.fault.effect.skewed.contains(&node))
+        self.acting(window).any(|FaultPeriod { fault, impact, .. }| {
+            fault.effect.skewed.contains(&node) && impact.degraded.contains(&node)
+        })
     }
 }
 
 /// Returns when a fault acts: from its injection to its heal, except for a clock step.
 ///
-/// A stepped clock is set once and then runs at its normal rate. So the step moves only the timers that are pending, and by at
-/// most its size. The heal is the opposite step. In between, timers work normally, and only a system that relies on the time of
-/// its clocks can be affected by the offset. For other systems, the fault is two short periods:
+/// A stepped clock is set once and then runs at its normal rate, and the heal is the opposite step. In
+/// between, timers work normally, unless the system relies on its clocks. A step forward fires the pending
+/// timers at once. Only the time of day can step back. That delays timers by the size of the step, but is an
+/// excuse only if the system declares that its timers use the time of day:
 ///
 /// ```text
 ///                inject                 heal
 /// step forward   |=|                    |=|-- size of the step --|
 /// step back      |=|-- size --|         |=|
 /// ```
-fn windows(fault: &Disturbance, relies_on_clocks: bool) -> Vec<Window> {
+fn windows(fault: &Disturbance, expected: &Expectations) -> Vec<Window> {
     let whole = Window { from: fault.began, until: fault.ended.unwrap_or(Time::MAX) };
-    let Some(step_ms) = fault.effect.clock_step_ms.filter(|_| !relies_on_clocks) else { return vec![whole] };
-    // A jump forward fires timers at once. Only a jump back keeps them waiting.
+    let Some(step_ms) = fault.effect.clock_step_ms.filter(|_| !expected.relies_on_clocks) else {
+        return vec![whole];
+    };
+    let step_ms = if expected.declares(Quirk::TimeOfDay) { step_ms } else { 0 };
     let delay = |back_ms: i64| back_ms.max(0).unsigned_abs().saturating_mul(MILLISECOND);
     let step = Window { until: fault.injected, ..whole }.extended(delay(step_ms.saturating_neg()));
     let heal = Window { from: fault.healing.map_or(whole.until, |(began, _)| began), ..whole }

@@ -55,6 +55,8 @@ pub struct CounterValues {
     pub now: Time,
     /// The latest invocation time of any acknowledged write. The cluster has committed an entry after this time.
     pub last_write_request: Time,
+    /// Whether a running node considers itself leader, although the faults separate it from the majority.
+    pub has_cut_off_leader: bool,
     /// The log index that each node has last reported in its status. A node that has not reported one since its start is absent.
     pub reached: BTreeMap<NodeId, u64>,
 }
@@ -103,8 +105,11 @@ impl Timeline {
 
     /// Returns the counters after the last event.
     pub fn counts(&self) -> CounterValues {
+        let links = &self.state.links;
+        let is_cut_off = |node| links.running.contains(&node) && links.lacks_majority(node);
         CounterValues {
             now: self.state.now,
+            has_cut_off_leader: links.disturbed && self.state.leaders().any(|(node, _)| is_cut_off(node)),
             last_write_request: self.state.last_write_request,
             ..self.counts.clone()
         }

@@ -74,8 +74,10 @@ fn events(evidence: &Evidence) -> Vec<(Time, TimelineEvent<'_>)> {
     let mut events = Vec::new();
     for (_, event) in evidence.history.incidents() {
         let time = match event {
-            // A fault acts before its evidence is complete.
+            // An injection or a heal acts before its evidence is complete. Its start may be rounded down to a
+            // millisecond, and a heal must follow the event that the script has waited for.
             Event::Fault { began, action: FaultAction::Inject, .. } => *began,
+            Event::Fault { began, time, .. } => began.saturating_add(1_000_000).min(*time),
             _ => event.time(),
         };
         events.push((time, TimelineEvent::Incident(event)));

@@ -276,7 +276,7 @@ impl<'a> Nodes<'a> {
             let mut refusers = BTreeSet::new();
             for &(_, by, event) in self.between(from, until) {
                 if let TraceEvent::PreVoteAnswer { candidate, answer, .. } = *event
-                    && candidate == node
+                    && candidate == Some(node)
                     && answer != PreVoteAnswer::Granted
                 {
                     refusers.insert(by);

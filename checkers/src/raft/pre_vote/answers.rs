@@ -1,13 +1,13 @@
 //! A node with a live leader grants no PreVote, and one without a leader does not refuse because of one.
 
-use evidence::Exception;
-use evidence::history::Time;
-use evidence::history::trace::{Place, PreVoteAnswer, Role};
+use evidence::history::trace::{Place, PreVoteAnswer, Role, TraceEvent};
+use evidence::history::{NodeId, Time};
 use evidence::overload::counted_between;
 use evidence::text::seconds;
 use evidence::timeline::{FaultPeriod, Window};
+use evidence::{Exception, Quirk};
 
-use super::{has_all_answers, is_leaderless};
+use super::{has_all_answers, is_leaderless, voters_log_grants};
 use crate::finding::ViolationKind;
 use crate::raft::Violations;
 use crate::raft::conditions::{Conditions, MILLISECOND};
@@ -17,37 +17,78 @@ use crate::raft::repeated::RepeatedViolations;
 const WRONG_GRANT: ViolationKind = ViolationKind::PreVoteGrantedDespiteALeader;
 const WRONG_REFUSAL: ViolationKind = ViolationKind::PreVoteRefusedWithoutALeader;
 
-pub(super) fn judge(run: &Conditions<'_>, violations: &mut Violations<'_>) {
-    grants(run, violations);
+/// The answer to a request for a PreVote.
+pub(super) struct Answer<'a> {
+    pub(super) voter: NodeId,
+    pub(super) candidate: NodeId,
+    pub(super) kind: PreVoteAnswer,
+    /// The line that shows the answer, which may be the candidate's, with the state of the voter.
+    pub(super) event: NodeEvent<'a>,
+}
+
+/// Returns the answers that voters have logged. If they log no grants, adds those that candidates have logged.
+pub(super) fn all<'a>(run: &Conditions<'a>) -> Vec<Answer<'a>> {
+    let mut answers = Vec::new();
+    for &event in run.events().all() {
+        if let ElectionEvent::Answer { candidate, answer: kind, .. } = event.kind {
+            answers.push(Answer { voter: event.place.node(), candidate, kind, event });
+        }
+    }
+    if !voters_log_grants(run) {
+        answers.extend(run.evidence.events().filter_map(|(place, event)| match *event {
+            TraceEvent::PreVoteReceived { from } if from != place.node() => received_grant(run, from, place),
+            _ => None,
+        }));
+    }
+    answers
+}
+
+/// Returns the grant that a candidate has logged, unless the state of the voter has changed since the request.
+fn received_grant<'a>(run: &Conditions<'a>, voter: NodeId, place: Place<'a>) -> Option<Answer<'a>> {
+    let (candidate, at) = (place.node(), run.evidence.time(place));
+    let round = run.events().latest(candidate, ElectionEvent::PreVote, at)?;
+    let state = run.events().node(voter)?.before(at).filter(|state| state.at < round.at)?;
+    Some(Answer { voter, candidate, kind: PreVoteAnswer::Granted, event: NodeEvent { place, at, ..*state } })
+}
+
+pub(super) fn judge(run: &Conditions<'_>, answers: &[Answer<'_>], violations: &mut Violations<'_>) {
+    for answer in answers.iter().filter(|answer| answer.kind == PreVoteAnswer::Granted) {
+        grant(run, answer, violations);
+    }
     refusals(run, violations);
-    answers_to_former_leaders(run, violations);
+    answers_to_former_leaders(run, answers, violations);
 }
 
 /// A node with a live leader grants nothing. Load makes timers late but never early, so no slack is needed.
-fn grants(run: &Conditions<'_>, violations: &mut Violations<'_>) {
-    for event in run.events().all() {
-        let ElectionEvent::Answer { candidate, answer: PreVoteAnswer::Granted, .. } = event.kind else {
-            continue;
-        };
-        if event.role == Role::Leader && (has_all_answers(run) || run.settings.check_quorum) {
-            let what = format!("granted a PreVote to {candidate} while it led term {}", event.term);
-            violations.add(WRONG_GRANT, event.place, &what, &[]);
-        } else if let Some((contact, age)) = recent_message(run, event) {
-            let what = format!(
-                "granted a PreVote to {candidate} only {} ms after a message from its leader",
-                age / MILLISECOND
-            );
-            let contact = (contact, format!("followed the leader of term {}", event.term));
-            violations.add(WRONG_GRANT, event.place, &what, &[contact]);
-        } else if let Some((tenure, heard)) = recent_leader(run, event) {
-            let what = format!(
-                "granted a PreVote to {candidate}, although the heartbeats of {} had reached it until at least {}",
-                tenure.leader(),
-                seconds(heard)
-            );
-            let elected = (tenure.elected.place, format!("became leader of term {}", event.term));
-            violations.add(WRONG_GRANT, event.place, &what, &[elected]);
-        }
+fn grant(run: &Conditions<'_>, answer: &Answer<'_>, violations: &mut Violations<'_>) {
+    let Answer { voter, candidate, ref event, .. } = *answer;
+    let granted = if event.place.node() == voter {
+        format!("granted a PreVote to {candidate}")
+    } else if run.is_punctual() {
+        format!("received a PreVote from {voter}")
+    } else {
+        // In real time, the lines of two logs may be read in the wrong order.
+        return;
+    };
+    if event.role == Role::Leader && (has_all_answers(run) || run.settings.check_quorum) {
+        violations.add(
+            WRONG_GRANT,
+            event.place,
+            &format!("{granted} while {voter} led term {}", event.term),
+            &[],
+        );
+    } else if let Some((contact, age)) = recent_message(run, event) {
+        let what = format!("{granted} only {} ms after a message from its leader", age / MILLISECOND);
+        let contact = (contact, format!("followed the leader of term {}", event.term));
+        violations.add(WRONG_GRANT, event.place, &what, &[contact]);
+    } else if let Some((tenure, heard)) = recent_leader(run, voter, event) {
+        let what = format!(
+            "{granted}, although the heartbeats of {} had reached {voter} until at least {}",
+            tenure.leader(),
+            seconds(heard)
+        );
+        let elected = (tenure.elected.place, format!("became leader of term {}", tenure.elected.term));
+        violations.add(WRONG_GRANT, event.place, &what, &[elected]);
     }
 }
 
@@ -67,18 +108,22 @@ fn recent_message<'a>(run: &Conditions<'_>, event: &NodeEvent<'a>) -> Option<(Pl
 ///
 /// No log shows heartbeats. But if timers are punctual, they arrive for as long as no fault acts on the link. The margin
 /// allows for the interval between two of them, and for a timer that counts whole ticks.
-fn recent_leader<'r, 'a>(run: &'r Conditions<'a>, event: &NodeEvent<'_>) -> Option<(&'r Tenure<'a>, Time)> {
+fn recent_leader<'r, 'a>(
+    run: &'r Conditions<'a>,
+    node: NodeId,
+    event: &NodeEvent<'_>,
+) -> Option<(&'r Tenure<'a>, Time)> {
     // Some libraries refuse because of a leader only with CheckQuorum.
     if event.role != Role::Follower || !run.is_punctual() || !run.settings.check_quorum {
         return None;
     }
-    let node = event.place.node();
     let whole_ticks = run.election - run.election % run.heartbeat;
     let defended = whole_ticks.checked_sub(2 * run.heartbeat + run.election / 10)?;
     let heard = event.at.checked_sub(defended)?;
     let connected = Window::ending(heard, run.election);
     let whole = Window { until: event.at, ..connected };
-    let tenure = run.events().tenure(event.term)?;
+    // Some followers do not log their term, so it may be higher than their log shows.
+    let tenure = run.events().last_tenure(event.at).filter(|tenure| tenure.elected.term >= event.term)?;
     // Any other event, such as a timeout or a new role, may have made the node forget its leader.
     let events = run.events().node(node)?.between(whole.from, whole.until);
     let is_certain = tenure.elected.at <= whole.from
@@ -97,6 +142,10 @@ fn refusals(run: &Conditions<'_>, violations: &mut Violations<'_>) {
             continue;
         };
         let Some(reason) = why_leaderless(run, event) else { continue };
+        if run.evidence.expectations.declares(Quirk::LateStepDown) && becomes_follower(run, event) {
+            violations.excuse(Exception::Quirk, 1);
+            continue;
+        }
         let what = format!("refused a PreVote to {candidate} because of a live leader, although {reason}");
         if has_all_answers(run) || event.role == Role::Follower {
             violations.add(WRONG_REFUSAL, event.place, &what, &[]);
@@ -106,6 +155,14 @@ fn refusals(run: &Conditions<'_>, violations: &mut Violations<'_>) {
         }
     }
     logged.report(WRONG_REFUSAL, Exception::Load, violations);
+}
+
+/// Returns whether a node that seeks election becomes a follower before it begins another round.
+fn becomes_follower(run: &Conditions<'_>, event: &NodeEvent<'_>) -> bool {
+    let later =
+        run.events().node(event.place.node()).map_or(&[][..], |node| node.between(event.at, Time::MAX));
+    let next = later.iter().find(|later| later.kind == ElectionEvent::PreVote || later.role != event.role);
+    next.is_some_and(|next| next.role == Role::Follower)
 }
 
 /// Says why the node cannot have had a leader at this event; `None` if it can.
@@ -126,37 +183,38 @@ fn why_leaderless(run: &Conditions<'_>, event: &NodeEvent<'_>) -> Option<String>
 }
 
 /// A follower stops trusting its leader an election timeout after that node has given up. A timer may take two ticks of a tenth more.
-fn answers_to_former_leaders(run: &Conditions<'_>, violations: &mut Violations<'_>) {
+fn answers_to_former_leaders(run: &Conditions<'_>, answers: &[Answer<'_>], violations: &mut Violations<'_>) {
     let mut refusals = RepeatedViolations::default();
-    for event in run.events().all() {
-        let ElectionEvent::Answer { candidate, answer, .. } = event.kind else { continue };
-        let led = run
-            .events()
-            .tenures
-            .iter()
-            .find(|tenure| tenure.leader() == candidate && tenure.elected.term == event.term);
-        let Some(since) = led.map(Tenure::until) else { continue };
-        let node = event.place.node();
+    for &Answer { voter, candidate, kind, ref event } in answers {
+        let Some(led) = run.events().last_tenure(event.at).filter(|led| led.leader() == candidate) else {
+            continue;
+        };
+        // The voter may still follow an older leader, if there is one.
+        let earlier = run.events().tenures.iter().filter(|tenure| tenure.elected.at <= event.at);
+        let since = earlier.map(Tenure::until).max().unwrap_or(Time::MAX);
         let period = Window { from: since, until: event.at };
-        // A leader that was killed sends nothing late. Any other fault between the two may have held back a heartbeat.
+        // A leader that was killed sends nothing late. Any other fault on a link of the voter may have held
+        // back a heartbeat.
         let may_delay = |FaultPeriod { fault, impact, .. }: &FaultPeriod| {
-            impact.affects_link(candidate, node)
-                && (impact.affects_node(node) || !fault.effect.down.contains(&candidate))
+            let mut peers = run.evidence.expectations.nodes.iter();
+            impact.affects_node(voter)
+                || peers.any(|peer| impact.affects_link(*peer, voter) && !fault.effect.down.contains(peer))
         };
         if event.role != Role::Follower
+            || since > event.at
             || counted_between(&run.evidence.history, since, event.at) < run.election * 12 / 10
             || run.health.acting(period).any(may_delay)
         {
             continue;
         }
-        if answer == PreVoteAnswer::LeaderAlive {
+        if kind == PreVoteAnswer::LeaderAlive {
             let what = format!(
                 "refused a PreVote to {candidate} because of a live leader, although {candidate} had not led since {}",
                 seconds(since)
             );
             refusals.is_proven |=
                 run.is_punctual() && !run.health.acting_on_connections(period).any(may_delay);
-            refusals.wrong.insert((node, event.term), (event.place, what));
+            refusals.wrong.insert((voter, led.elected.term), (event.place, what));
         } else {
             refusals.right += 1;
         }

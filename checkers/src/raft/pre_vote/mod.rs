@@ -2,6 +2,8 @@
 //!
 //! Mistakes in PreVote never violate safety. They depose working leaders or delay elections. Traces contain neither
 //! heartbeats nor the arrival of messages, so most rules apply only if [`Conditions`] rules out other explanations.
+//! They need log lines about PreVotes. The suite `pre-vote` also provokes the outcome of each mistake, for
+//! which terms and leaders are enough.
 //!
 //! | module | judges |
 //! |---|---|
@@ -46,10 +48,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     } else {
         candidates::judge_by_received_grants(run, &mut violations)
     };
-    // These rules are those of libraries that log their grants, and whose followers log their terms.
+    let answers = answers::all(run);
     let shows_answers = evidence.shows(Observable::PreVoteGranted);
     if shows_answers {
-        answers::judge(run, &mut violations);
+        answers::judge(run, &answers, &mut violations);
+    }
+    // These rules need the terms of followers, which a log that is silent about its grants may lack too.
+    if voters_log_grants(run) {
         rounds::judge(run, &mut violations);
     }
     // For a trace, the checker `elections` has a stricter form of this rule.
@@ -68,13 +73,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         "no node sought election after the boot, except for transfers",
     );
     let mut finding = violations.finding(opportunities, valid).with_checked("campaigns", campaigns);
-    for (name, times) in occasions::count(run) {
+    for (name, times) in occasions::count(run, &answers).into_iter().filter(|(_, times)| *times > 0) {
         finding = finding.with_checked(name, times);
     }
     if !shows_answers {
         finding = finding.without(
             "nodes answer PreVotes correctly",
-            "it needs `leader.pre_vote_granted` in a description",
+            "it needs `leader.pre_vote_granted` or `pre_vote_received` in a description",
         );
     }
     while_fixed(evidence, finding, "campaigns")
@@ -97,6 +102,10 @@ fn count_pre_votes(run: &Conditions<'_>) -> usize {
 /// Returns whether the traces contain every answer before it is sent, so that a missing or a single wrong one is a proof.
 fn has_all_answers(run: &Conditions<'_>) -> bool {
     run.evidence.is_traced() && run.evidence.shows(Observable::ExactTimers)
+}
+
+fn voters_log_grants(run: &Conditions<'_>) -> bool {
+    run.evidence.is_traced() || run.events().all().any(is_grant)
 }
 
 fn is_grant(event: &NodeEvent<'_>) -> bool {

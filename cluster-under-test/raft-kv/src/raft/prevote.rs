@@ -80,7 +80,7 @@ impl Raft {
             PreVoteAnswer::LogBehind | PreVoteAnswer::TermPassed => "rejected MsgPreVote from",
         };
         self.log_answer(words, candidate, end);
-        self.trace(TraceEvent::PreVoteAnswer { term, candidate: traced(candidate), answer });
+        self.trace(TraceEvent::PreVoteAnswer { term, candidate: Some(traced(candidate)), answer });
     }
 
     /// Handles a granted reply to the `PreVote` request for `term`.

@@ -18,6 +18,7 @@ pub const PRESETS: &[(&str, &str)] = &[
     ("openraft", include_str!("presets/openraft.toml")),
     ("dragonboat", include_str!("presets/dragonboat.toml")),
     ("ratis", include_str!("presets/ratis.toml")),
+    ("plain", include_str!("presets/plain.toml")),
 ];
 
 /// Declares the table with its patterns, and the functions that go through all of them.
@@ -224,7 +225,10 @@ impl Description {
             (Observable::Candidate, table.candidate.is_some()),
             (Observable::PreCandidate, table.pre_candidate.is_some()),
             (Observable::VoteReceived, table.vote_received.is_some()),
-            (Observable::PreVoteGranted, table.pre_vote_granted.is_some()),
+            (
+                Observable::PreVoteGranted,
+                table.pre_vote_granted.is_some() || table.pre_vote_received.is_some(),
+            ),
             (Observable::PreVoteRefused, table.pre_vote_refused.is_some()),
             (Observable::ExactTimers, self.settings.exact_timers),
             (Observable::Truncation, table.truncation.is_some()),

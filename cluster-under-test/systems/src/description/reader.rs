@@ -97,22 +97,23 @@ impl DescriptionFile {
         polls
     }
 
-    /// Appends a response of `leader.status` to the file that takes the place of the log. A node that is down has none.
-    fn poll_leader(&self, node: &NodeSpec) {
-        let Some(mut spec) = self.description.leader.as_ref().and_then(LeaderTable::status_spec).cloned()
-        else {
-            return;
-        };
+    /// Appends a response of `leader.status` to the file that takes the place of the log. Returns whether the
+    /// node has answered; `None` if the description has no such request.
+    pub fn poll_leader(&self, node: &NodeSpec) -> Option<bool> {
+        let mut spec = self.description.leader.as_ref()?.status_spec()?.clone();
         if spec.request.is_some() {
             // A follower may report its role with the status of an error.
             spec.expect.get_or_insert_with(|| Pattern::known(""));
         }
-        let Ok(response) = spec.perform("leader.status", Placeholders::new(self, node), 1) else { return };
+        let Ok(response) = spec.perform("leader.status", Placeholders::new(self, node), 1) else {
+            return Some(false);
+        };
         let line = response.text.split_whitespace().collect::<Vec<_>>().join(" ") + "\n";
         let file = File::options().append(true).create(true).open(status_log(node));
         if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
             tracing::warn!(node = %node.id, %error, "cannot save the status of a node; faults cannot target the leader");
         }
+        Some(true)
     }
 
     /// For each of the required patterns that matches no line, returns its field, the closest line, and what that lacks.
@@ -380,17 +381,17 @@ impl LogReader {
             events.extend(self.vote_received(&groups, term_of(&groups)));
         }
         if let Some(groups) = find(&table.pre_vote_granted) {
-            events.extend(self.pre_vote_answer(&groups, PreVoteAnswer::Granted));
+            events.push(self.pre_vote_answer(&groups, PreVoteAnswer::Granted));
         }
         if let Some(groups) = find(&table.pre_vote_refused) {
-            events.extend(self.pre_vote_answer(&groups, PreVoteAnswer::LeaderAlive));
+            events.push(self.pre_vote_answer(&groups, PreVoteAnswer::LeaderAlive));
         }
         if let Some(groups) = find(&table.pre_vote_outdated) {
             let answer = match log_ends_in(&groups) {
                 Some([own, candidate]) if candidate >= own => PreVoteAnswer::TermPassed,
                 _ => PreVoteAnswer::LogBehind,
             };
-            events.extend(self.pre_vote_answer(&groups, answer));
+            events.push(self.pre_vote_answer(&groups, answer));
         }
         events
     }
@@ -416,10 +417,10 @@ impl LogReader {
         Some(TraceEvent::VoteReceived { term, voter, own })
     }
 
-    fn pre_vote_answer(&self, groups: &Groups, answer: PreVoteAnswer) -> Option<TraceEvent> {
+    fn pre_vote_answer(&self, groups: &Groups, answer: PreVoteAnswer) -> TraceEvent {
         // The term of this node says nothing about that of the candidate, so it is unknown unless the line has it.
         let term = term_in(groups, false).unwrap_or(0);
-        Some(TraceEvent::PreVoteAnswer { term, candidate: self.candidate_in(groups)?, answer })
+        TraceEvent::PreVoteAnswer { term, candidate: self.candidate_in(groups), answer }
     }
 
     /// Returns the remaining events in such a line: those about the log, snapshots, transfers and members.

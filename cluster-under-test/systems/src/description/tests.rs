@@ -282,6 +282,21 @@ fn each_preset_recognizes_its_library_and_reads_its_log() {
     }
 }
 
+#[test]
+fn the_preset_plain_reads_the_lines_that_the_book_lists() {
+    let book = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/own-system.md"))
+        .expect("the book");
+    let lines = Vec::from_iter(book.lines().filter(|line| line.starts_with("raft: ")));
+    assert_eq!(crate::recognize_library(&[lines.join("\n")]), Some("plain"));
+    let table = super::leader::LeaderTable::preset("plain").expect("it is built in");
+    for (field, pattern) in table.patterns() {
+        assert!(lines.iter().any(|line| pattern.is_match(&super::pattern::Subject::new(line))), "{field}");
+    }
+    for line in lines {
+        assert!(!events("library = 'plain'", &format!("n1 {line}")).is_empty(), "{line}");
+    }
+}
+
 /// These logs show fewer kinds of events. Those of dragonboat have a second shard, whose leaders do not count.
 #[test]
 fn presets_with_groups_find_the_leaders_of_the_first_group() {

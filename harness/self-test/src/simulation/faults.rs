@@ -124,6 +124,8 @@ impl World {
                 for &(clock, change) in changes {
                     machine.set_clock(clock, Some(change), shared);
                 }
+                effect.only_time_of_day =
+                    changes.iter().all(|&(clock, _)| clock == nemesis::clock::Clock::Realtime);
                 effect.clock_step_ms = nemesis::clock::step_ms(changes.iter().copied());
                 effect.clock_rate_percent =
                     nemesis::clock::rate_percent(changes.iter().map(|&(_, change)| change));

@@ -68,6 +68,10 @@ impl StepControl for RunningCluster {
     }
 
     fn state(&self, node: NodeId) -> NodeState {
+        // The next regular status request would come too late for a step command.
+        if self.system_of(node).file.poll_leader(self.spec(node)) == Some(false) {
+            return NodeState::default();
+        }
         self.observer().refresh(node).0
     }
 

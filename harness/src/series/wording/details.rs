@@ -215,6 +215,7 @@ fn result(case: &CaseResult) -> String {
         CaseOutcome::Undecided if runs == 0 => "in other shards",
         CaseOutcome::Undecided => "not found",
         CaseOutcome::DoesNotApply => "does not apply",
+        CaseOutcome::Waived => "cannot be checked",
     };
     words.to_owned()
 }

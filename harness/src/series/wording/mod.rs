@@ -2,7 +2,7 @@
 //!
 //! The [parent module](super) defines the terms, and [`super::summary`] contrasts the kinds of results.
 //!
-//! A fact has one place. The headline has the system and the result. Whatever makes the exit status nonzero is a failure or a
+//! A fact has one place. The headline has the system, the result, and the count of the rules. Whatever makes the exit status nonzero is a failure or a
 //! notice. What limits the worth of a pass is a gap. Everything else is a detail. Do not add clauses to the headline.
 
 mod details;
@@ -37,7 +37,7 @@ impl SeriesSummary {
             part: Vec::from_iter(header.night().map(|_| header.label.clone()).into_iter().chain(shard))
                 .join(", "),
             verdict: self.verdict,
-            headline: format!("{}: {}", self.systems(), self.result()),
+            headline: format!("{}: {}{}", self.systems(), self.result(), self.rule_counts()),
             // Closed failures come last, so the others keep their positions.
             failures: self
                 .failures
@@ -113,6 +113,23 @@ impl SeriesSummary {
             SeriesVerdict::Valid => answer.unwrap_or(found),
             _ => found,
         }
+    }
+
+    /// The clause with the number of rules in each state; empty for a suite without rules.
+    fn rule_counts(&self) -> String {
+        let mut parts = Vec::new();
+        for state in [RuleState::Broken, RuleState::Held, RuleState::NotChecked, RuleState::DoesNotApply] {
+            // Several entries may show that the same promise is broken.
+            let rules = self.cases.iter().flat_map(|case| &case.rules).filter(|rule| rule.state == state);
+            let number = BTreeSet::from_iter(rules.map(|rule| &rule.about)).len();
+            let subject = if parts.is_empty() { count(number, "rule") } else { number.to_string() };
+            match (number, state) {
+                (0, _) => {}
+                (2.., RuleState::DoesNotApply) => parts.push(format!("{subject} do not apply")),
+                _ => parts.push(format!("{subject} {state}")),
+            }
+        }
+        if parts.is_empty() { String::new() } else { format!("; {}", parts.join(", ")) }
     }
 
     /// The sentence that says which side is better; `None` if the entry is no comparison.
@@ -245,9 +262,9 @@ impl SeriesSummary {
 }
 
 impl CaseResult {
-    /// A case has none if it does not apply, is left to other shards, or has not shown an optional violation.
+    /// A case has none if it does not apply, is waived, is left to other shards, or has not shown an optional violation.
     fn has_verdict(&self) -> bool {
-        !matches!(self.outcome, CaseOutcome::Undecided | CaseOutcome::DoesNotApply)
+        !matches!(self.outcome, CaseOutcome::Undecided | CaseOutcome::DoesNotApply | CaseOutcome::Waived)
     }
 
     /// Why it has not passed, apart from its failures.
@@ -264,7 +281,7 @@ impl CaseResult {
             return lines;
         }
         let (expect, runs) = (&self.case.expect, count(tally.runs as usize, "run"));
-        let unchecked = self.rules.iter().filter(|rule| rule.state == RuleState::NotChecked);
+        let unchecked = self.rules.iter().filter(|rule| rule.is_missing());
         lines.extend(unchecked.map(|rule| format!("not checked: {} ({})", rule.about, rule.evidence)));
         lines.extend(self.unfinished.clone());
         if tally.runs > 0 && expect.is_violation_expected() && !expect.optional {

@@ -10,7 +10,6 @@ use crate::failures::SeriesVerdict;
 use crate::report::series::{Labelled, SearchGrid};
 use crate::search::Gap;
 use crate::series::covered::Dimension;
-use crate::series::rules::RuleState;
 use crate::series::summary::{CaseOutcome, CaseResult, SeriesSummary};
 use crate::series::tally::Tally;
 use crate::spec::left_out::LeftOut;
@@ -21,7 +20,7 @@ const KINDS_NAMED: usize = 3;
 impl SeriesSummary {
     /// The last lines of the report.
     pub(super) fn facts(&self) -> Vec<Labelled> {
-        let mut facts = Vec::from_iter(self.rule_counts().map(|text| ("rules", text)));
+        let mut facts = Vec::new();
         for (position, entry) in self.header.entries.iter().enumerate() {
             // The answer of a single valid comparison is its headline.
             let answer = self
@@ -54,20 +53,6 @@ impl SeriesSummary {
             ));
         }
         facts
-    }
-
-    fn rule_counts(&self) -> Option<String> {
-        let mut parts = Vec::new();
-        for state in [RuleState::Broken, RuleState::Held, RuleState::NotChecked, RuleState::DoesNotApply] {
-            // Several entries may show that the same promise is broken.
-            let rules = self.cases.iter().flat_map(|case| &case.rules).filter(|rule| rule.state == state);
-            match (BTreeSet::from_iter(rules.map(|rule| &rule.about)).len(), state) {
-                (0, _) => {}
-                (number @ 2.., RuleState::DoesNotApply) => parts.push(format!("{number} rules do not apply")),
-                (number, _) => parts.push(format!("{} {state}", count(number, "rule"))),
-            }
-        }
-        (!parts.is_empty()).then(|| parts.join(" · ") + " (listed in the details of the report)")
     }
 
     /// The violations that are no failures, because the suite expects or allows them.
@@ -130,6 +115,8 @@ impl SeriesSummary {
     /// What the runs have not tested, the largest gap first.
     fn gaps(&self, sum: &Tally) -> Vec<String> {
         let mut gaps = Vec::from_iter(self.searches().iter().flat_map(|case| case.search_gaps(false)));
+        let waived = self.cases.iter().flat_map(|case| &case.rules).filter(|rule| rule.is_waived);
+        gaps.extend(waived.map(|rule| format!("not checked: {} ({})", rule.about, rule.evidence)));
         gaps.extend(sum.gaps());
         gaps.extend(
             self.header.inapplicable.iter().map(|(case, reason)| format!("{case} does not apply: {reason}")),

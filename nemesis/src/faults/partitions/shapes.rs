@@ -280,8 +280,7 @@ pub(crate) const PARTITION_ISLAND: Fault = Fault {
 /// Cuts the links between the targets and the clients. All nodes stay connected with each other.
 ///
 /// A leader that no client can reach stays the leader, so the other nodes must forward the requests of clients to this
-/// leader. The harness can still observe which node is the leader, because it reads the traces or queries the nodes
-/// from inside their network namespaces.
+/// leader. The harness still reads the logs, but its status requests take the same links as the clients.
 pub(crate) const PARTITION_CLIENTS: Fault = Fault {
     name: "partition-clients",
     about: "cut the target nodes off from clients, in both directions; all nodes stay connected with each other",

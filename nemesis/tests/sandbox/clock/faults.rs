@@ -225,7 +225,12 @@ fn every_clock_fault_takes_effect_and_heals() {
         assert_eq!(effect.clock_step_ms.take().is_some(), text.starts_with("clock-step"), "{text}");
         let changes_rate = text.starts_with("clock-rate") || text.starts_with("clock-freeze");
         assert_eq!(effect.clock_rate_percent.take().is_some(), changes_rate, "{text}");
-        assert_eq!(effect, FaultEffect { skewed: [N1].into(), ..FaultEffect::default() }, "{text}");
+        let only_time_of_day = text.starts_with("clock-strobe") || text.contains("clock=realtime");
+        assert_eq!(
+            effect,
+            FaultEffect { only_time_of_day, skewed: [N1].into(), ..FaultEffect::default() },
+            "{text}"
+        );
         let receipt = healed(&mut cluster, &mut active);
         assert_outcome(&receipt, Outcome::Installed, "after the heal");
         assert!(active.is_empty());

@@ -1,0 +1,70 @@
+//! Finds nodes that do not recover between two faults.
+//!
+//! This is a part of [`super::recovery`]. The next fault often cures a node that is stuck, for example because
+//! it causes an election. So the limit for a recovery also applies after each earlier heal that leaves no fault.
+
+use evidence::history::{RunStage, Time};
+use evidence::overload::{counted_between, was_severe};
+use evidence::text::seconds;
+use evidence::timeline::{Health, Window};
+use evidence::{Evidence, receipts};
+
+use super::service::Service;
+use crate::finding::{Stall, Violation, ViolationKind};
+
+/// Returns a violation for each node that served nothing for longer than the limit, although no fault acted.
+pub(super) fn nodes(evidence: &Evidence, limit: Time) -> Vec<Violation> {
+    let history = &evidence.history;
+    let mut windows = without_faults(evidence);
+    windows.retain(|window| window.until - window.from > limit);
+    // After a failed heal, it is not known when the fault ended.
+    if windows.is_empty()
+        || history.incidents().iter().any(|(_, event)| receipts::failed_heal(event).is_some())
+    {
+        return Vec::new();
+    }
+    let service = Service::of(evidence);
+    let mut violations = Vec::new();
+    for node in evidence.expectations.topology().servers() {
+        let mut gaps = windows.iter().filter_map(|&window| service.longest_gap_of(node, window));
+        let Some(gap) = gaps.find(|gap| {
+            counted_between(history, gap.from, gap.until) > limit && !was_severe(history, gap.from, gap.until)
+        }) else {
+            continue;
+        };
+        let line = format!(
+            "{node} served no request from {} to {}, although no fault was in force; the limit is {}",
+            seconds(gap.from),
+            seconds(gap.until),
+            seconds(limit)
+        );
+        violations.push(Violation {
+            stall: Some(Stall { node: Some(node), from: gap.from, until: gap.until }),
+            ..Violation::new(
+                ViolationKind::NodeDidNotRecoverInTime,
+                vec![line],
+                vec![history.locate(gap.event)],
+            )
+        });
+    }
+    violations
+}
+
+/// Returns the windows between a heal and the next fault, or the final reads.
+fn without_faults(evidence: &Evidence) -> Vec<Window> {
+    let history = &evidence.history;
+    let end = history.stage_start(RunStage::FinalReads).unwrap_or(history.last_time());
+    let health = Health::of(evidence);
+    let mut faults =
+        Vec::from_iter(health.in_force(Window { from: 0, until: end }).map(|fault| fault.window));
+    faults.sort_by_key(|fault| fault.from);
+    let mut windows = Vec::new();
+    let mut healed = faults.first().map_or(end, |first| first.until);
+    for fault in faults.into_iter().chain([Window { from: end, until: end }]) {
+        if healed < fault.from {
+            windows.push(Window { from: healed, until: fault.from });
+        }
+        healed = healed.max(fault.until);
+    }
+    windows
+}
