@@ -85,3 +85,15 @@ fn a_panic_and_its_slow_exit_are_one_crash() {
     checkout.run(1, &format!("{RESTART} --mode stepped"));
     assert_eq!(checkout.violations("crashes"), ["node-crashed"]);
 }
+
+#[apply(case)]
+fn a_logged_panic_counts_although_the_node_is_then_killed_and_counts_once_if_it_crashes() {
+    let logged = r#"log('{"level":"panic","msg":"no entry"}\n')"#;
+    let test = format!("{RESTART} --mode stepped");
+    let killed = with_store(1, logged);
+    killed.run(1, &test);
+    assert_eq!(killed.violations("crashes"), ["node-panicked"]);
+    let crashed = with_store(2, &format!(r"{logged}; log('panic: no entry\n'); sys.exit(2)"));
+    crashed.run(1, &test);
+    assert_eq!(crashed.violations("crashes"), ["node-crashed"]);
+}

@@ -201,10 +201,20 @@ const FORMS: &[ReportForm] = &[
         frame: "",
         stack: StackKind::First,
     },
-    // The highest level of common loggers: as a word, as a field, and as the letter of glog. And a panic of Go behind a prefix.
+    // The level `panic` of Go's loggers, as a field and in the text of zap, logrus and zerolog. And a panic
+    // of Go behind a prefix.
+    ReportForm {
+        severity: Severity::Panic,
+        start: r#"(^|\s)(level|lvl)=panic\b|"(level|lvl|severity)": ?"(panic|PANIC)"|\t(panic|PANIC)\t|\[PANIC\]|^PANI\[|^\S+ PNC |[\]|] ?panic: "#,
+        message: "",
+        frame: "",
+        stack: StackKind::First,
+    },
+    // The highest level of common loggers: as a word, as a field, and as the letter of glog. The `PANIC` of
+    // PostgreSQL is also its deliberate stop after a disk error.
     ReportForm {
         severity: Severity::Fatal,
-        start: r#"(^|[\s\[|"=])(FATAL|FATA|FTL|PANIC|CRITICAL|EMER)([\s\[\]|":]|$)|(^|\t|\[)[Ff]atal[\s:\]]|(level|lvl)"?[=:] ?"?(fatal|panic|crit)|^F\d{4,8} |[\].|] ?panic: "#,
+        start: r#"(^|[\s\[|"=])(FATAL|FATA|FTL|PANIC|CRITICAL|EMER)([\s\[\]|":]|$)|(^|\t|\[)[Ff]atal[\s:\]]|(level|lvl)"?[=:] ?"?(fatal|panic|crit)|^F\d{4,8} |\. ?panic: "#,
         message: "",
         frame: "",
         stack: StackKind::First,
@@ -262,6 +272,12 @@ impl CrashReport {
 
     pub(super) fn severity(&self) -> Severity {
         FORMS[self.form].severity
+    }
+
+    /// Whether a logger has reported a panic. The runtime usually reports it again, with the stack, unless
+    /// the process recovers or ends first.
+    pub(super) fn announces_panic(&self) -> bool {
+        self.severity() == Severity::Panic && FORMS[self.form].message.is_empty()
     }
 
     pub(super) fn lacks_message(&self) -> bool {
@@ -437,6 +453,24 @@ mod tests {
             "LOG_FATAL_ONLY=0",
         ] {
             assert!(CrashReport::beginning_with(line).is_none(), "{line}");
+        }
+    }
+
+    #[test]
+    fn the_level_panic_is_a_panic_but_a_setting_that_names_it_is_not() {
+        for (line, is_panic) in [
+            (r#"{"level":"panic","msg":"no log"}"#, true),
+            (r#"time="10:00:00" level=panic msg="no log""#, true),
+            ("2026-12-01T10:00:00Z\tPANIC\traft.go:7\tno log", true),
+            ("PANI[0003] no log", true),
+            ("10:00AM PNC no log", true),
+            (r#"{"level":"info","log-level":"panic"}"#, false),
+            ("flags: --log-level=panic", false),
+            ("disk.panic: false", false),
+            ("PANIC:  could not fsync file", false),
+        ] {
+            let report = CrashReport::beginning_with(line);
+            assert_eq!(report.is_some_and(|report| report.announces_panic()), is_panic, "{line}");
         }
     }
 

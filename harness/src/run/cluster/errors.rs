@@ -166,17 +166,18 @@ impl Errors {
                 report.add(line);
                 *lines += 1;
             }
-            (_, Some(new)) => {
+            (open, Some(new)) => {
+                // One panic must not count twice, and the report of the runtime has the place.
+                let is_from_runtime = new.severity() == Severity::Panic && !new.announces_panic();
+                open.take_if(|(report, ..)| report.announces_panic() && is_from_runtime);
                 self.close_report(stream);
                 self.streams[stream].open = Some((new, Instant::now(), 1));
             }
             (_, None) => {}
         }
-        if self.streams[stream]
-            .open
-            .as_ref()
-            .is_some_and(|(report, _, lines)| *lines >= LINES_MAX || report.describe().1)
-        {
+        if self.streams[stream].open.as_ref().is_some_and(|(report, _, lines)| {
+            *lines >= LINES_MAX || (report.describe().1 && !report.announces_panic())
+        }) {
             self.close_report(stream);
         }
     }
