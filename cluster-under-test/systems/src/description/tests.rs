@@ -219,6 +219,18 @@ fn a_role_belongs_to_the_last_term_that_a_role_confirms() {
 }
 
 #[test]
+fn a_preset_shows_a_restart_in_term_0() {
+    for (library, line) in [
+        ("etcd-raft", "9e8b became follower at term 0"),
+        ("raft-rs", "became follower at term 0, raft_id: 1, term: 0"),
+        ("openraft", "get_initial_state: vote: <T0-N1:->, last_purged_log_id: None"),
+    ] {
+        let events = events(&format!("library = '{library}'"), &format!("n1 start\nn1 {line}"));
+        assert!(events.contains(&(NodeId(1), TraceEvent::Term { term: 0 })), "{library}: {events:?}");
+    }
+}
+
+#[test]
 fn a_pre_vote_has_a_term_only_if_its_line_shows_it() {
     let patterns = format!("{PATTERNS}\npre_vote_granted = 'yes to (?<node>n\\d)(?: for (?<term>\\d+))?'");
     let mut terms = Vec::new();
