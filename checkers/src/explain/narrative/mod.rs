@@ -35,6 +35,8 @@ const LONG_FACTS_MAX: usize = 40;
 const SIMILAR_MAX: usize = 3;
 /// The maximum number of facts in one sentence.
 const PREDICATES_MAX: usize = 4;
+/// The long version prints one time for each sentence, so a sentence covers at most this time.
+const SENTENCE_SPAN_MAX: Time = 1_000_000_000;
 
 /// One thing that happened, as a part of a sentence.
 struct Fact {
@@ -122,7 +124,7 @@ pub fn long(evidence: &Evidence) -> Vec<String> {
         if !lines.is_empty() {
             lines.push(String::new());
         }
-        for (at, sentence) in period.sentences(LONG_FACTS_MAX) {
+        for (at, sentence) in period.sentences(LONG_FACTS_MAX, SENTENCE_SPAN_MAX) {
             lines.push(format!("{:>8}  {}", tenths(at), capitalized(&sentence)));
         }
         let later = Vec::from_iter(all[position + 1..].iter().filter(is_similar));
@@ -218,7 +220,7 @@ impl Period {
             Some(_) => format!("At {},", tenths(self.from)),
             None => "Without a fault,".to_owned(),
         };
-        for (position, (_, sentence)) in self.sentences(SHORT_FACTS_MAX).into_iter().enumerate() {
+        for (position, (_, sentence)) in self.sentences(SHORT_FACTS_MAX, Time::MAX).into_iter().enumerate() {
             paragraph += " ";
             paragraph += &if position == 0 { sentence } else { capitalized(&sentence) };
         }
@@ -226,7 +228,7 @@ impl Period {
     }
 
     /// Returns the sentences about the most important facts, each with its time. They begin with a lowercase letter.
-    fn sentences(&self, facts_max: usize) -> Vec<(Time, String)> {
+    fn sentences(&self, facts_max: usize, span_max: Time) -> Vec<(Time, String)> {
         let mut positions = Vec::from_iter(0..self.facts.len());
         positions.sort_by_key(|&position| self.facts[position].kind);
         let omitted = positions.split_off(positions.len().min(facts_max)).len();
@@ -235,7 +237,11 @@ impl Period {
         let mut groups = Vec::<Vec<&Fact>>::new();
         for fact in positions.into_iter().map(|position| &self.facts[position]) {
             match groups.last_mut() {
-                Some(group) if group.len() < PREDICATES_MAX && continues(group[group.len() - 1], fact) => {
+                Some(group)
+                    if group.len() < PREDICATES_MAX
+                        && fact.at - group[0].at <= span_max
+                        && continues(group[group.len() - 1], fact) =>
+                {
                     group.push(fact);
                 }
                 _ => groups.push(vec![fact]),
