@@ -193,6 +193,7 @@ pub fn describe(evidence: &Evidence, event: &TraceEvent) -> String {
         TraceEvent::VoteStored { term } => format!("has stored its vote of term {term}"),
         TraceEvent::State { index, state } => format!("has state {state} at index {index}"),
         TraceEvent::UnsettledState { index, state } => format!("may have state {state} at index {index}"),
+        TraceEvent::Unanswered { action, .. } => format!("does not answer `{action}`"),
         TraceEvent::IncomparableStates { .. } => "has a state that cannot be compared".to_owned(),
         TraceEvent::Configuration(_) => "reports its members and settings".to_owned(),
 

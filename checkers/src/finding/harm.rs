@@ -210,9 +210,10 @@ impl ViolationKind {
             | Self::CampaignAgainstAWorkingLeader => (DamageKind::Election, Harm::BrokenRule),
             Self::NodePanicked | Self::NodeCrashed | Self::NodeSpins => (DamageKind::Crash, Harm::Crash),
             Self::NodeExitedWithoutACrash => (DamageKind::Crash, Harm::Doubt),
-            Self::FollowerDoesNotCatchUp | Self::NodeDidNotRecover | Self::NodeDidNotRecoverInTime => {
-                (DamageKind::Lag, Harm::NoService)
-            }
+            Self::FollowerDoesNotCatchUp
+            | Self::NodeDidNotRecover
+            | Self::NodeDidNotRecoverInTime
+            | Self::NodeIsStuck => (DamageKind::Lag, Harm::NoService),
             Self::WritesDidNotRecover
             | Self::WritesDidNotRecoverInTime
             | Self::NoServiceByAConnectedMajority

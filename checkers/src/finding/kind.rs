@@ -158,6 +158,7 @@ pub enum ViolationKind {
     FollowerDoesNotCatchUp,
     NodeDidNotRecover,
     NodeDidNotRecoverInTime,
+    NodeIsStuck,
 
     // Outages.
     WritesDidNotRecover,

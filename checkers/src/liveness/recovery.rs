@@ -3,21 +3,24 @@
 //! [`super::availability`] needs only a majority, so it does not notice a single node that never rejoins. After the last heal,
 //! no fault can explain an outage any more, so this checker requires service from every node. The limit starts at that heal.
 //!
-//! A node has recovered when it acknowledges a write and answers a read. Reads do not suffice, because a node that is
-//! permanently cut off from its cluster may still answer them from its own state. `availability.rs` defines *update* and
-//! *write*.
+//! A node has recovered when it acknowledges a write, and answers each kind of operation and each query of an
+//! operator that worked before. Reads do not suffice, because a node that is permanently cut off from its
+//! cluster may still answer them from its own state. `availability.rs` defines *update* and *write*.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use evidence::connectivity::StablePeriod;
 use evidence::disturbance::disturbances;
+use evidence::history::trace::TraceEvent;
 use evidence::history::{
-    Event, FaultEffect, History, NodeId, Operation, RunStage, Time, is_update, is_write,
+    Event, FaultEffect, History, NodeId, Operation, RunStage, Time, is_answer, is_update, is_write,
 };
 use evidence::overload::{counted_between, was_severe};
+use evidence::text::log_lines::printable;
 use evidence::text::{count, names, seconds};
 use evidence::timeline::leadership_intervals;
-use evidence::{Evidence, Exception};
+use evidence::{Evidence, Exception, receipts};
 
 use crate::finding::{
     Budget, Checker, Doubt, Finding, Opportunities, Stall, UnknownReason, Violation, ViolationForm,
@@ -26,7 +29,7 @@ use crate::finding::{
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "recovery",
-    about: "within a time limit after the heal, every node acknowledges a write and answers a read",
+    about: "within a time limit after the heal, every node acknowledges a write and answers what it answered before",
     violation_form: ViolationForm::NoRecovery,
     workloads: Workloads::Each,
     ..Checker::new(check)
@@ -56,6 +59,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         recovery.judge_node(node);
     }
     recovery.judge_writes();
+    recovery.judge_kinds();
+    recovery.judge_queries();
     // If exits have left no majority, they explain the outage of the surviving nodes too.
     if !exits_spare_majority(evidence) {
         for violation in &mut recovery.late {
@@ -75,6 +80,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 /// The identity of the violations that an exit explains. Without it, a user who accepts a known crash and the outage that follows
 /// it would also accept a hang without a crash.
 const AFTER_AN_EXIT: &str = "after a node exited";
+
+/// A kind of operation has not recovered only if a node has failed it this often.
+const ERRORS_MIN: usize = 3;
 
 /// The results for the nodes that have been judged so far.
 struct Recovery<'a> {
@@ -99,7 +107,6 @@ impl Recovery<'_> {
                 requests.push(operation);
             }
         }
-        self.late.extend(self.deadline.without_reads(node, requests.iter().copied()));
 
         // Any successful request suffices if the node got no update that must succeed, as with locks, or if only the leader
         // accepts writes.
@@ -154,6 +161,71 @@ impl Recovery<'_> {
                 self.late.push(deadline.violation(ViolationKind::WritesDidNotRecover, line, None));
             }
             Served::Undecided => self.undecided.push("writes".to_owned()),
+        }
+    }
+
+    /// Each kind of operation that worked before the heal must work again. Every node must answer reads, and
+    /// the kinds that all nodes answered before the first fault. For other kinds, one node suffices, because
+    /// it may take a leader.
+    fn judge_kinds(&mut self) {
+        let Deadline { history, healed_at, limit, .. } = self.deadline;
+        let Some(first_write) = self.deadline.first_write(history.operations().iter()) else { return };
+        // The clients repeat an operation that fails until the limit.
+        if counted_between(history, healed_at, history.last_time()) < limit {
+            return;
+        }
+        let first_fault = disturbances(self.evidence).first().map_or(healed_at, |fault| fault.began);
+        let mut kinds = BTreeMap::<&str, Vec<&Operation>>::new();
+        for operation in history.operations() {
+            kinds.entry(operation.op.name()).or_default().push(operation);
+        }
+        for (name, operations) in kinds {
+            let is_read = operations[0].op.is_read();
+            if !is_read && answering(&operations, 0..healed_at).is_empty() {
+                continue;
+            }
+            let before = answering(&operations, 0..first_fault);
+            let after = answering(&operations, healed_at..Time::MAX);
+            let needs_each_node = is_read || self.served.keys().all(|node| before.contains(node));
+            for (&node, &served) in &self.served {
+                if after.contains(&node) || !(needs_each_node || after.is_empty()) {
+                    continue;
+                }
+                // Earlier errors belong to an outage that has been judged already.
+                let from = served.max(first_write);
+                let mut errors = operations.clone();
+                errors.retain(|error| {
+                    error.node == Some(node) && error.reason().is_some() && error.invoked_at >= from
+                });
+                self.late.extend(self.deadline.only_errors(node, name, from, &errors));
+            }
+        }
+    }
+
+    /// A node must answer the queries that the others answer. Clients may not notice that its state machine
+    /// is stuck, for example if it redirects them to the leader.
+    fn judge_queries(&mut self) {
+        let Deadline { history, .. } = self.deadline;
+        // A node that is still removed or cut off need not answer.
+        if history.incidents().iter().any(|(_, event)| receipts::heal(event).is_some()) {
+            return;
+        }
+        for (place, event) in self.evidence.events() {
+            let TraceEvent::Unanswered { action, waited_ms, reason } = event else { continue };
+            let (node, until) = (place.node(), self.evidence.time(place));
+            let from = until.saturating_sub(waited_ms.saturating_mul(1_000_000));
+            let text = vec![
+                format!(
+                    "{node} did not answer `{action}` from {} to {}, although other nodes did",
+                    seconds(from),
+                    seconds(until)
+                ),
+                format!("it had answered after the boot; the last error: {reason}"),
+            ];
+            self.late.push(Violation {
+                stall: Some(Stall { node: Some(node), from, until }),
+                ..Violation::new(ViolationKind::NodeIsStuck, text, vec![place.locate()])
+            });
         }
     }
 
@@ -216,6 +288,20 @@ impl Recovery<'_> {
         }
         finding.excusing(Exception::Load, extended).with_checked("nodes", servers)
     }
+}
+
+/// Returns the nodes that have answered one of these operations in this period.
+fn answering(operations: &[&Operation], period: Range<Time>) -> BTreeSet<NodeId> {
+    let mut nodes = BTreeSet::new();
+    for operation in operations {
+        if let (Some(completion), Some(at)) = (&operation.completion, operation.completed_at)
+            && period.contains(&at)
+            && is_answer(&operation.op, completion)
+        {
+            nodes.extend(operation.node);
+        }
+    }
+    nodes
 }
 
 /// Returns whether the cluster can serve without the nodes that have exited for good.
@@ -346,33 +432,27 @@ impl<'a> Deadline<'a> {
         }
     }
 
-    /// Reports a node that serves other requests, but has failed all reads until the end of the limit.
-    fn without_reads(
-        &self,
-        node: NodeId,
-        requests: impl Iterator<Item = &'a Operation>,
-    ) -> Option<Violation> {
-        let (reads, others): (Vec<_>, Vec<_>) = requests.partition(|request| request.op.is_read());
-        // A response that the description cannot decode may be correct, so it counts as an answer. The checker `coverage` makes
-        // such a run unknown.
-        let is_answered = |request: &&Operation| {
-            request.reply().is_some() || request.reason().is_some_and(|reason| reason.invalid_response)
-        };
-        let serves = |requests: &[&Operation]| requests.iter().any(is_answered);
-        // A node that serves nothing at all is reported by the caller. And reads must have been tried until the end of the limit.
-        let last = reads.last().filter(|_| !serves(&reads) && serves(&others))?;
-        (counted_between(self.history, self.healed_at, last.completed_at?) >= self.limit).then(|| {
-            let (reads, healed) = (count(reads.len(), "read"), seconds(self.healed_at));
-            let line = format!("{node} served 0 of {reads} after the heal at {healed}");
-            let mut violation = self.violation(ViolationKind::NodeDidNotRecover, line, Some(node));
-            violation.events.push(self.history.locate(last.invoke_event));
-            violation.stall = Some(self.stall(Some(node), |read| read.op.is_read()));
-            violation
-        })
+    /// Reports a node that has served other requests since `from`, but has kept failing the operation `name`.
+    fn only_errors(&self, node: NodeId, name: &str, from: Time, errors: &[&Operation]) -> Option<Violation> {
+        let last = errors.last().filter(|_| errors.len() >= ERRORS_MIN)?;
+        if counted_between(self.history, from, last.completed_at?) < self.limit / 2 {
+            return None;
+        }
+        let line = format!(
+            "{node} served other requests after the heal at {}, but each `{name}` failed ({} times)",
+            seconds(self.healed_at),
+            errors.len()
+        );
+        let mut violation = self.violation(ViolationKind::NodeDidNotRecover, line, Some(node));
+        violation.text.push(format!("the last error: {}", printable(&last.reason()?.text, 200)));
+        violation.identity = format!("each `{name}` fails");
+        violation.events.push(self.history.locate(last.invoke_event));
+        violation.stall = Some(self.stall(Some(node), |operation| operation.op.name() == name));
+        Some(violation)
     }
 
     /// Returns the period from the last success of this kind before the heal until the end of the limit.
-    fn stall(&self, node: Option<NodeId>, counts: fn(&Operation) -> bool) -> Stall {
+    fn stall(&self, node: Option<NodeId>, counts: impl Fn(&Operation) -> bool) -> Stall {
         let own =
             self.history.operations().iter().filter(|operation| node.is_none() || operation.node == node);
         let served = own.filter(|operation| operation.reply().is_some() && counts(operation));

@@ -48,7 +48,7 @@
 //! n1: pre-vote 2 | vote-stored 2 | lost 2 | messages n2 100 | snapshot-sent 5 n2 | chunk 5 64 | matched 2 n2
 //! n1: voters 3 | shown 2 n1 | received n2 2 | compared 5@1 3@1 | status 9 8 | shared-terms   (own log first; last and commit index)
 //! n1: still-leads | pre-vote-received n2 | logged 5 add x 1 | responses write x 1 fail conflict ok write x
-//! n1: older-term 1 | incomparable TEXT
+//! n1: older-term 1 | incomparable TEXT | unanswered actions.digest 5000 TEXT
 //! n1: configuration version=3.5 n1 n2 learners n3
 //! ----
 //! invalid: …
@@ -630,6 +630,11 @@ impl<'a> StoryLine<'a> {
             }
             "failpoint" => TraceEvent::Failpoint { name: self.rest() },
             "older-term" => TraceEvent::OlderTerm { term: self.number() },
+            "unanswered" => TraceEvent::Unanswered {
+                action: self.next().to_owned(),
+                waited_ms: self.number(),
+                reason: self.rest(),
+            },
             "incomparable" => TraceEvent::IncomparableStates { positions: self.rest() },
             "reset" => TraceEvent::Reset,
             "still-leads" => TraceEvent::StillLeads,

@@ -196,6 +196,7 @@ impl Symptom {
                     ViolationKind::NodeCrashed
                         | ViolationKind::NodeSpins
                         | ViolationKind::NodeDidNotRecover
+                        | ViolationKind::NodeIsStuck
                         | ViolationKind::WritesDidNotRecover
                         | ViolationKind::FollowerDoesNotCatchUp
                 )

@@ -39,6 +39,7 @@ use crate::os::stop::StopRequest;
 use crate::plan::{OPERATION_TIMEOUT_MS, Plan, RandomStream};
 use crate::run::cluster::RunningCluster;
 use crate::run::event::{self, DriveState, Stage};
+use crate::run::kinds::{AnsweredKinds, SinceHeal};
 use crate::run::overload;
 use crate::run::recorder::Recorder;
 use crate::workload::{ClientSlot, Generator, TimeoutPolicy, has_written};
@@ -48,6 +49,9 @@ use crate::workload::{ClientSlot, Generator, TimeoutPolicy, has_written};
 pub const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Time between two operations that check whether a node has recovered.
 pub const PROBE_PERIOD: Duration = Duration::from_millis(50);
+/// After its write, a probe sends at most this number of operations in search of a kind that no client has
+/// sent since the heal. A workload may never generate that kind again.
+const PROBE_DRAWS_MAX: usize = 20;
 /// Maximum number of attempts for a final read.
 const FINAL_READ_ATTEMPTS: u32 = 5;
 /// Maximum duration of the reads after a violation has ended the run.
@@ -82,6 +86,7 @@ pub(super) struct Driver {
     pub(super) stop: StopRequest,
     /// The key of the write that was acknowledged last.
     pub(super) last_acknowledged: Mutex<Option<String>>,
+    pub(super) kinds: Mutex<AnsweredKinds>,
 }
 
 /// For each node, a client process that is free for an extra request (see `Driver::send`).
@@ -91,6 +96,8 @@ type IdleProcesses = Arc<Mutex<BTreeMap<NodeId, ClientProcess>>>;
 pub(super) struct DriveOutcome {
     /// The number of packets that the nodes sent to each other until the last fault was healed.
     pub(super) packets: u64,
+    /// Whether all nodes served again after the last heal.
+    pub(super) has_recovered: bool,
     /// Whether some node did not recover, catch up or answer its final reads.
     pub(super) is_stuck: bool,
 }
@@ -120,6 +127,7 @@ impl Driver {
             event::enter(Stage::Recovering { had_faults: plan.schedule.injections().next().is_some() });
             let probes = self.ready(self.probes()).await;
             recorder.stage(RunStage::Recovery);
+            self.kinds.lock().heal();
             has_recovered = self.probe_all_nodes(probes).await;
         }
         end_of_clients.request();
@@ -130,7 +138,7 @@ impl Driver {
         }
         if stop.requested() {
             self.read_again().await;
-            return Ok(DriveOutcome { packets, is_stuck: false });
+            return Ok(DriveOutcome { packets, has_recovered: false, is_stuck: false });
         }
 
         // With `--consistency stale-ms`, a read may miss recent writes. Wait until all are older than that, or a lost write
@@ -154,7 +162,8 @@ impl Driver {
         if unresponsive.is_empty() && !stop.requested() {
             recorder.stage(RunStage::End);
         }
-        Ok(DriveOutcome { packets, is_stuck: !has_recovered || !have_caught_up || !unresponsive.is_empty() })
+        let is_stuck = !has_recovered || !have_caught_up || !unresponsive.is_empty();
+        Ok(DriveOutcome { packets, has_recovered, is_stuck })
     }
 
     /// Limits stepped time to the pace of real time during a long outage. A node may be waiting for a clock that the stepper
@@ -491,8 +500,8 @@ impl Driver {
         move || overload::elapsed(began) >= Duration::from_millis(self.plan.recovery_limit_ms)
     }
 
-    /// Sends operations to each node until the node has completed a write, or until the recovery limit has passed. The checker
-    /// `recovery` then decides. Returns whether all nodes have done so.
+    /// Sends operations to each node until the node serves again, or until the recovery limit has passed. The
+    /// checker `recovery` then decides. Returns whether all nodes have done so.
     async fn probe_all_nodes(&self, processes: Vec<ClientProcess>) -> bool {
         let mut probes = processes.into_iter().map(ClientProcess::probe).collect::<JoinSet<_>>();
         let is_late = self.recovery_timer();
@@ -662,24 +671,35 @@ impl ClientProcess {
         }
     }
 
-    /// Sends operations until a write has succeeded, which shows that the node can commit. If the client then holds a
-    /// lock, it continues until it has released the lock.
+    /// Sends operations until a write has succeeded, which shows that the node can commit, and until the node
+    /// has answered each kind of operation that it answered before. If the client then holds a lock, it
+    /// continues until it has released the lock.
     async fn probe(mut self) {
         let mut rng = Pcg64Mcg::seed_from_u64(
             self.driver.plan.seed_of(RandomStream::Operations) ^ u64::from(self.node.0),
         );
+        let (driver, endpoint) = (Arc::clone(&self.driver), (self.workload, self.node));
+        let find = |state| driver.kinds.lock().find(endpoint, state);
         let mut written = false;
+        let mut draws = 0;
         loop {
-            let op = self.driver.next_op(self.workload, self.slot, &mut rng);
+            let failing = find(SinceHeal::NotAnswered);
+            let wanted = failing.or(find(SinceHeal::NotSent).filter(|_| draws < PROBE_DRAWS_MAX));
+            if written && wanted.is_none() && self.holds().is_none() {
+                return;
+            }
+            draws += usize::from(written);
+            let wanted = wanted.filter(|_| written);
+            let op = wanted.and_then(|kind| driver.generators[self.workload].lock().next_of(kind, &mut rng));
+            let op = op.unwrap_or_else(|| driver.next_op(self.workload, self.slot, &mut rng));
             let completion = self.perform(&op).await;
             written |= has_written(&op, &completion);
-            if matches!(completion, Completion::Ok(_)) && written && self.holds().is_none() {
+            if driver.cluster.exited().contains(&self.node) {
                 return;
             }
-            if self.driver.cluster.exited().contains(&self.node) {
-                return;
+            if !written || !matches!(completion, Completion::Ok(_)) || draws > PROBE_DRAWS_MAX {
+                sleep(PROBE_PERIOD).await;
             }
-            sleep(PROBE_PERIOD).await;
         }
     }
 
@@ -737,7 +757,7 @@ impl ClientProcess {
     }
 
     async fn perform(&mut self, op: &Op) -> Completion {
-        let Driver { cluster, recorder, generators, .. } = &*self.driver;
+        let Driver { cluster, recorder, generators, kinds, .. } = &*self.driver;
         self.client.ready().await;
         // Only the main workload shows service. The renewal of a lease, for example, needs no commit.
         let requested_at =
@@ -748,7 +768,9 @@ impl ClientProcess {
             recorder.ledger.complete(self.id, &completion, || recorder.complete(self.id, &completion));
             completion
         };
+        kinds.lock().invoke((self.workload, self.node), op);
         let completion = cluster.as_client(self.node, operation).await;
+        kinds.lock().complete((self.workload, self.node), op, &completion);
         cluster.keep_second_responses(self.node, self.client.take_second_responses());
         generators[self.workload].lock().completed(self.slot, op, &completion);
         match (&completion, requested_at) {

@@ -12,6 +12,7 @@ mod drive;
 pub(crate) mod event;
 mod step_controller;
 pub use drive::{PROBE_PERIOD, RETRY_DELAY};
+mod kinds;
 mod ledger;
 mod observer;
 mod overload;
@@ -174,6 +175,7 @@ impl RunContext<'_> {
         // A node can also crash while it answers the last requests.
         let supervisor = cluster.supervise(Arc::clone(&self.recorder))?;
         let spins = SpinWatch::start(cluster, &self.recorder)?;
+        let queries = cluster.working_queries();
         let mut generators = Vec::new();
         for workload in self.plan.workloads() {
             generators.push(self.plan.start_generator(workload)?.into());
@@ -186,10 +188,15 @@ impl RunContext<'_> {
             generators,
             stop: self.stop.clone(),
             last_acknowledged: Default::default(),
+            kinds: Default::default(),
         };
-        let drive::DriveOutcome { packets, is_stuck } = Arc::new(driver).drive().await?;
+        let drive::DriveOutcome { packets, has_recovered, mut is_stuck } = Arc::new(driver).drive().await?;
         drop(watch);
         warn(self.run.write_traffic(packets, cluster.processor_time()));
+        // A node that does not serve has been waited for already.
+        if has_recovered {
+            is_stuck |= cluster.record_stuck_nodes(&queries, self.stop)?;
+        }
         cluster.record_states(!is_stuck && !self.stop.requested())?;
         cluster.record_requests()?;
         if cluster.system().file.has(systems::Action::Members) && !self.stop.requested() {

@@ -299,6 +299,10 @@ pub trait Generator: Send {
     }
     /// The next operation of the process in this slot. Random choices come from `rng`.
     fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op;
+    /// For a kind that [`next`](Self::next) seldom returns: an operation of this kind, or one that prepares it.
+    fn next_of(&mut self, _kind: OpKind, _rng: &mut Pcg64Mcg) -> Option<Op> {
+        None
+    }
     /// Receives the result of an operation. Later operations may depend on this result.
     fn completed(&mut self, _slot: ClientSlot, _op: &Op, _completion: &Completion) {}
     /// An additional pause before the next operation, during which the process sends nothing, not even heartbeats for

@@ -31,7 +31,7 @@ pub use event_ref::EventRef;
 pub use keys::{ONLY_KEY, by_key};
 pub use object::Object;
 pub use operation::{EventIndex, History, HistoryBuilder, Operation, Recorded};
-pub use operation::{is_update, is_write};
+pub use operation::{is_answer, is_update, is_write};
 pub use receipt::{Observation, Outcome, Receipt, Source};
 pub use resource::Resource;
 pub use stepping::Stepping;

@@ -5,8 +5,8 @@
 //! of recording.
 
 use super::{
-    Appendix, Completion, Edn, Event, FailureReason, Header, MicroOp, NodeId, Object, Op, ProcessId, Reply,
-    RunStage, Time, Value, Values,
+    Appendix, Completion, Edn, Event, FailureReason, Header, MicroOp, NodeId, Object, Op, OpKind, ProcessId,
+    Reply, RunStage, Time, Value, Values,
 };
 use crate::history::EventRef;
 use crate::history::json::Malformed;
@@ -542,5 +542,17 @@ pub fn is_update(operation: &Operation) -> bool {
         | Op::Append { .. }
         | Op::Add { .. }
         | Op::Enqueue { .. } => true,
+    }
+}
+
+/// Returns whether a node has answered an operation, and not returned an error or nothing.
+///
+/// A failed comparison is an answer. The updates of a user's workload report it as `fail`. A response that
+/// the description cannot decode may be correct, so it is an answer too.
+pub fn is_answer(op: &Op, completion: &Completion) -> bool {
+    match completion {
+        Completion::Ok(_) => true,
+        Completion::Fail { .. } if op.kind() == OpKind::Other && !op.is_read() => true,
+        Completion::Fail { reason } | Completion::Info { reason } => reason.invalid_response,
     }
 }

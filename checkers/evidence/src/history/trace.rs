@@ -413,6 +413,16 @@ pub enum TraceEvent {
         /// The index and the further values that each node reported.
         positions: String,
     },
+    /// At the end of the run, the node did not answer a query that other nodes answered. All nodes had
+    /// answered it after the boot.
+    Unanswered {
+        /// The field of the query in the description, such as `actions.digest`.
+        action: String,
+        /// For how long the query was repeated.
+        waited_ms: u64,
+        /// The last error.
+        reason: String,
+    },
     /// The processes of the node have ended, for any reason. The harness records this event, because a node cannot
     /// record its own end.
     Exit,
@@ -781,6 +791,11 @@ pub(super) fn read_event(line: &Line<'_>) -> Result<TraceEvent, Malformed> {
             commit: line.optional("commit")?,
             applied: line.optional("applied")?,
         }),
+        "unanswered" => TraceEvent::Unanswered {
+            action: line.field("action")?,
+            waited_ms: number(line, "waited_ms")?,
+            reason: line.field("reason")?,
+        },
         "incomparable_states" => TraceEvent::IncomparableStates { positions: line.field("positions")? },
         "exit" => TraceEvent::Exit,
         event => return Err(line.malformed("event", format!("`{event}` is not an event of format {FORMAT}"))),

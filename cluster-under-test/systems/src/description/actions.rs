@@ -242,6 +242,12 @@ impl DescriptionFile {
         Ok(self.perform(Action::Stacks, node, vec![("pid".to_owned(), pid.to_string())])?.text)
     }
 
+    /// Performs an action that changes nothing, only to see whether the node answers it.
+    pub fn query(&self, action: Action, node: &NodeSpec) -> Result<(), ActionError> {
+        let index = (action == Action::Digest).then(|| ("index".to_owned(), "0".to_owned()));
+        self.perform(action, node, Vec::from_iter(index)).map(drop)
+    }
+
     /// Returns the indexes that the node reports.
     pub fn status(&self, node: &NodeSpec) -> Result<Progress, ActionError> {
         let output = self.perform(Action::Status, node, Vec::new())?;

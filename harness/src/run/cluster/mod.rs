@@ -49,6 +49,7 @@ mod machine;
 mod maintenance;
 mod members;
 mod processes;
+mod queries;
 mod shortages;
 mod spins;
 mod stacks;

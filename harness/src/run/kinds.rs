@@ -1,0 +1,49 @@
+//! Follows which kinds of operations each node answers, so that the recovery stage lasts until all that worked
+//! before work again. The checker `recovery` then decides.
+
+use std::collections::BTreeMap;
+
+use checkers::history::{Completion, NodeId, Op, OpKind, is_answer};
+
+/// The position of a workload in the plan, and a node.
+type Endpoint = (usize, NodeId);
+
+/// The kinds that each endpoint has ever answered, by name.
+#[derive(Default)]
+pub(super) struct AnsweredKinds(BTreeMap<Endpoint, BTreeMap<String, (OpKind, SinceHeal)>>);
+
+/// What has happened to a kind of operation since the last heal.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum SinceHeal {
+    NotSent,
+    NotAnswered,
+    Answered,
+}
+
+impl AnsweredKinds {
+    /// Notes that all faults are healed, so that earlier answers no longer count.
+    pub(super) fn heal(&mut self) {
+        for (_, state) in self.0.values_mut().flat_map(BTreeMap::values_mut) {
+            *state = SinceHeal::NotSent;
+        }
+    }
+
+    pub(super) fn invoke(&mut self, endpoint: Endpoint, op: &Op) {
+        if let Some((_, state @ SinceHeal::NotSent)) = self.0.entry(endpoint).or_default().get_mut(op.name())
+        {
+            *state = SinceHeal::NotAnswered;
+        }
+    }
+
+    pub(super) fn complete(&mut self, endpoint: Endpoint, op: &Op, completion: &Completion) {
+        if is_answer(op, completion) {
+            let kinds = self.0.entry(endpoint).or_default();
+            kinds.insert(op.name().to_owned(), (op.kind(), SinceHeal::Answered));
+        }
+    }
+
+    /// Returns a kind that is in this state.
+    pub(super) fn find(&self, endpoint: Endpoint, wanted: SinceHeal) -> Option<OpKind> {
+        self.0.get(&endpoint)?.values().find(|(_, state)| *state == wanted).map(|&(kind, _)| kind)
+    }
+}
