@@ -58,6 +58,9 @@ class Store:
         if op["f"] == "write":
             self.post("/v3/kv/put", {"key": key, "value": b64(op["value"])})
             return {"reply": "write"}
+        if op["f"] == "delete":
+            self.post("/v3/kv/deleterange", {"key": key})
+            return {"reply": "delete"}
         if op["f"] == "cas":
             condition = {"key": key, "target": "VALUE", "result": "EQUAL", "value": b64(op["from"])}
             swap = {"request_put": {"key": key, "value": b64(op["to"])}}

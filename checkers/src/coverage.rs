@@ -6,7 +6,9 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use evidence::history::{Event, FaultAction, History, NodeId, Outcome, RunStage, Time, is_update, is_write};
+use evidence::history::{
+    Event, FaultAction, History, NodeId, Op, Outcome, RunStage, Time, is_update, is_write,
+};
 use evidence::history::{Observation, Source};
 use evidence::summary::{FaultCounts, OperationCounts, Summary};
 use evidence::text::log_lines::printable;
@@ -21,6 +23,8 @@ use crate::liveness::shortage;
 
 /// The number of undeclared replies of a healthy cluster from which a run is unknown.
 const UNDECLARED_MIN: usize = 3;
+/// The number of failed deletes from which a run without a successful one is unknown.
+const FAILED_DELETES_MIN: usize = 3;
 
 /// The checker of what a run has exercised.
 pub const CHECKER: Checker = Checker {
@@ -149,6 +153,25 @@ fn idle_workloads(history: &History) -> Vec<String> {
     idle
 }
 
+/// Reports deletes that never work. They are so rare that a short run may have none, or only some during an
+/// outage. So only those count whose node had accepted its previous write.
+fn failing_deletes(history: &History) -> Option<String> {
+    let mut accepts_writes = BTreeMap::new();
+    let mut errors = Vec::new();
+    for operation in history.operations() {
+        match operation.op {
+            Op::Write { .. } => _ = accepts_writes.insert(operation.node, is_write(operation)),
+            Op::Delete { .. } if is_write(operation) => return None,
+            Op::Delete { .. } if accepts_writes.get(&operation.node) == Some(&true) => {
+                errors.extend(operation.reason());
+            }
+            _ => {}
+        }
+    }
+    let last = errors.last().filter(|_| errors.len() >= FAILED_DELETES_MIN)?;
+    Some(format!("no delete succeeded; the last error: {}", printable(&last.text, 200)))
+}
+
 /// Describes what the run was meant to exercise, but did not.
 fn unexercised_parts(evidence: &Evidence, summary: &Summary) -> Vec<String> {
     let expected = &evidence.expectations;
@@ -165,6 +188,7 @@ fn unexercised_parts(evidence: &Evidence, summary: &Summary) -> Vec<String> {
         }
     }
     if !expected.operation_kinds.is_empty() {
+        missing_items.extend(failing_deletes(history));
         missing_items.extend(idle_workloads(history));
     }
     if summary.operations.ok < expected.ok_operations_min {

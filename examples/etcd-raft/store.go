@@ -11,11 +11,12 @@ import (
 	"sync"
 )
 
-// A command is a write, or a compare-and-set if From is not nil.
+// A command is a write, a delete, or a compare-and-set if From is not nil.
 type command struct {
-	Key   string
-	Value string
-	From  *string `json:",omitempty"`
+	Key    string
+	Value  string
+	From   *string `json:",omitempty"`
+	Delete bool    `json:",omitempty"`
 }
 
 // An outcome reports whether a command was refused and, if so, the value that it found.
@@ -47,7 +48,11 @@ func (s *store) apply(index uint64, c command) outcome {
 	if current, found := s.state.Values[c.Key]; c.From != nil && (!found || current != *c.From) {
 		return outcome{refused: true, current: current}
 	}
-	s.state.Values[c.Key] = c.Value
+	if c.Delete {
+		delete(s.state.Values, c.Key)
+	} else {
+		s.state.Values[c.Key] = c.Value
+	}
 	return outcome{}
 }
 

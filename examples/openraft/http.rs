@@ -30,7 +30,7 @@ struct Node {
 
 pub fn routes(raft: Raft, store: Store) -> Router {
     Router::new()
-        .route("/kv/{key}", get(read).put(write))
+        .route("/kv/{key}", get(read).put(write).delete(delete))
         .route("/status", get(status))
         .route("/digest", get(digest))
         .route("/members", get(members))
@@ -117,7 +117,15 @@ async fn write(
     Query(mut query): Parameters,
     value: String,
 ) -> Reply {
-    match node.raft.client_write(Command { key, value, from: query.remove("from") }).await {
+    propose(&node, Command { key, value: Some(value), from: query.remove("from") }).await
+}
+
+async fn delete(State(node): State<Node>, Path(key): Path<String>) -> Reply {
+    propose(&node, Command { key, value: None, from: None }).await
+}
+
+async fn propose(node: &Node, command: Command) -> Reply {
+    match node.raft.client_write(command).await {
         Ok(response) => match response.data {
             Outcome::Done => Ok(()),
             Outcome::Refused { current } => {

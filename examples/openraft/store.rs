@@ -14,17 +14,17 @@ use tokio::task::block_in_place;
 
 use crate::{Types, disk, or_exit};
 
-/// A write, or a compare-and-set if `from` is given.
+/// A write, a delete if there is no `value`, or a compare-and-set if `from` is given.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Command {
     pub key: String,
-    pub value: String,
+    pub value: Option<String>,
     pub from: Option<String>,
 }
 
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
-        write!(f, "{}={}", self.key, self.value)
+        write!(f, "{}={:?}", self.key, self.value)
     }
 }
 
@@ -48,7 +48,10 @@ impl Data {
         if command.from.is_some() && command.from.as_ref() != current {
             return Outcome::Refused { current: current.cloned() };
         }
-        self.values.insert(command.key, command.value);
+        match command.value {
+            Some(value) => self.values.insert(command.key, value),
+            None => self.values.remove(&command.key),
+        };
         Outcome::Done
     }
 }

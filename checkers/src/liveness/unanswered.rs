@@ -63,7 +63,8 @@ pub(super) fn requests(evidence: &Evidence) -> Option<Violation> {
     for (position, operation) in operations.iter().enumerate() {
         // Only these are single requests. Other operations may wait for other clients, or repeat a conditional update until it
         // succeeds, so they can be slow in a correct cluster.
-        let is_single = matches!(operation.op.kind(), OpKind::Read | OpKind::Write | OpKind::Cas);
+        let is_single =
+            matches!(operation.op.kind(), OpKind::Read | OpKind::Write | OpKind::Cas | OpKind::Delete);
         let (Some(reason), Some(ended), true) = (operation.reason(), operation.completed_at, is_single)
         else {
             continue;

@@ -41,11 +41,11 @@ use std::time::Duration;
 pub use calibration::Calibration;
 pub(crate) use calibration::Trial;
 pub(crate) use changes::Kept;
-use checkers::history::NodeId;
+use checkers::history::{NodeId, OpKind};
 use checkers::model::Object;
 use checkers::text::count;
 use checkers::timeline::SETTLING;
-use checkers::{Expectations, MajorityService, RaftSettings, Tolerance, Topology};
+use checkers::{Consistency, Expectations, MajorityService, RaftSettings, Tolerance, Topology};
 pub use context::FaultSupport;
 pub(crate) use context::{ChosenBy, OMITTED, ScheduleContext};
 pub use goal::CoverageGoal;
@@ -356,9 +356,14 @@ impl Plan {
     }
 
     /// Returns the generator of the operations. For a user's workload, that starts a program.
-    pub(crate) fn start_generator(&self, workload: &Workload) -> Result<Box<dyn workload::Generator>> {
+    pub fn start_generator(&self, workload: &Workload) -> Result<Box<dyn workload::Generator>> {
         let mut generator = (workload.generator)();
         generator.start(self.system(), self.program.as_ref(), self.seed_of(RandomStream::Operations))?;
+        // With deletes, the checker `sequential` would have to search all keys together, which takes too long.
+        if self.system().supports(OpKind::Delete) && self.expectations.consistency != Consistency::Sequential
+        {
+            generator.enable_deletes();
+        }
         Ok(generator)
     }
 

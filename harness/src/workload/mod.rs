@@ -297,6 +297,8 @@ pub trait Generator: Send {
     fn error(&self) -> Option<&Error> {
         None
     }
+    /// Lets registers be deleted too.
+    fn enable_deletes(&mut self) {}
     /// The next operation of the process in this slot. Random choices come from `rng`.
     fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op;
     /// For a kind that [`next`](Self::next) seldom returns: an operation of this kind, or one that prepares it.

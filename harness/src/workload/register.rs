@@ -1,7 +1,10 @@
-//! Registers with read, write and compare-and-set.
+//! Registers with read, write, compare-and-set and delete.
 //!
 //! Every value is written at most once in a run, so the value of a read identifies the write. A compare-and-set expects
 //! the last value that any client has read or written, so that many compare-and-set operations succeed.
+//!
+//! A delete makes the empty value repeat, so its key needs the slow search of the checker. So only separate
+//! keys with few operations are deleted. About half of them end empty, and show if a deleted value returns.
 
 use std::collections::VecDeque;
 
@@ -17,9 +20,9 @@ use super::{ClientSlot, Generator, Part, Workload, has_written};
 pub(super) const REGISTER: Workload = Workload {
     name: "register",
     object: Object::Register,
-    about: "independent registers: read, write a unique value, compare-and-set",
+    about: "independent registers: read, write a unique value, compare-and-set, and delete if the clients can",
     operation_kinds: &[OpKind::Read, OpKind::Write, OpKind::Cas],
-    generator: || Box::new(CasRegisters::new("r")),
+    generator: || Box::new(CasRegisters::new("r", "rd")),
     load: None,
     lease: None,
     guard: Guard::Revision,
@@ -33,7 +36,9 @@ pub(super) const REGISTER: Workload = Workload {
 pub(super) const FRESH_REGISTER: Workload = Workload {
     name: "fresh-register",
     about: "like `register`, but each key gets only a few updates, so that later ones do not hide a damaged replica",
-    generator: || Box::new(FreshRegisters { registers: CasRegisters::new("f"), written: VecDeque::new() }),
+    generator: || {
+        Box::new(FreshRegisters { registers: CasRegisters::new("f", "fd"), written: VecDeque::new() })
+    },
     ..REGISTER
 };
 
@@ -41,21 +46,54 @@ pub(super) const FRESH_REGISTER: Workload = Workload {
 const LAST_UPDATE_EVERY: Value = 3;
 /// Reads choose among the keys of this number of acknowledged updates.
 const RECENT_UPDATES: usize = 4;
+/// One in this number of operations uses a key that can be deleted.
+const DELETABLE_EVERY: u32 = 10;
+/// The number of operations on such a key.
+const DELETABLE_OPERATIONS: u32 = 16;
 
 struct CasRegisters {
     /// The state of each key is the last value that a client has read from it or written to it.
     keys: Keys<Option<Value>>,
+    /// The state of each key is whether it has been written since its last delete.
+    deletable: Keys<bool>,
+    has_deletes: bool,
     next_value: Value,
 }
 
 impl CasRegisters {
-    fn new(prefix: &'static str) -> Self {
-        Self { keys: Keys::usual(prefix), next_value: 0 }
+    fn new(prefix: &'static str, deletable_prefix: &'static str) -> Self {
+        let deletable = Keys::new(deletable_prefix, 1, DELETABLE_OPERATIONS);
+        Self { keys: Keys::usual(prefix), deletable, has_deletes: false, next_value: 0 }
+    }
+
+    /// Many stores refuse to delete a missing key, so writes and deletes alternate.
+    fn write_or_delete(&mut self, rng: &mut Pcg64Mcg) -> Op {
+        let drawn = self.deletable.draw(rng);
+        let key = drawn.name.clone();
+        if std::mem::take(&mut drawn.state) {
+            return Op::Delete { key };
+        }
+        self.next_value += 1;
+        Op::Write { key, value: self.next_value }
     }
 }
 
 impl Generator for CasRegisters {
+    fn enable_deletes(&mut self) {
+        self.has_deletes = true;
+    }
+
+    fn next_of(&mut self, kind: OpKind, rng: &mut Pcg64Mcg) -> Option<Op> {
+        (kind == OpKind::Delete).then(|| self.write_or_delete(rng))
+    }
+
     fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
+        if self.has_deletes && rng.random_ratio(1, DELETABLE_EVERY) {
+            if slot.part == Part::Mixed && rng.random_ratio(2, 3) {
+                return self.write_or_delete(rng);
+            }
+            return Op::Read { key: self.deletable.draw(rng).name.clone() };
+        }
         let drawn = self.keys.draw(rng);
         let (key, seen) = (drawn.name.clone(), drawn.state);
         let kind = match slot.part {
@@ -85,10 +123,13 @@ impl Generator for CasRegisters {
         if let Some(last_seen) = self.keys.state(key) {
             *last_seen = seen.or(*last_seen);
         }
+        if let Some(is_written) = self.deletable.state(key) {
+            *is_written |= has_written(op, completion);
+        }
     }
 
     fn final_reads(&self) -> Vec<Op> {
-        self.keys.reads()
+        [self.deletable.reads(), self.keys.reads()].concat()
     }
 }
 
@@ -99,6 +140,14 @@ struct FreshRegisters {
 }
 
 impl Generator for FreshRegisters {
+    fn enable_deletes(&mut self) {
+        self.registers.enable_deletes();
+    }
+
+    fn next_of(&mut self, kind: OpKind, rng: &mut Pcg64Mcg) -> Option<Op> {
+        self.registers.next_of(kind, rng)
+    }
+
     fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
         match self.registers.next(slot, rng) {
             Op::Read { .. } if !self.written.is_empty() => {

@@ -81,6 +81,7 @@ mod consent;
 mod docs;
 mod hostile;
 mod runner;
+mod stores;
 mod structure;
 
 // Released systems. Only these modules download anything; `.ci/second-tier` lists them too.

@@ -53,7 +53,7 @@ toy.refuses = take_lock";
 fn a_missing_fsync_is_one_failure_of_which_each_symptom_can_be_shown() {
     let checkout = Checkout::new();
     checkout.write("power.toml", "[power]\nsteps = \"wait 2\\npower-loss all\\nheal\\nwait 3\"");
-    checkout.simulate(1, "--system black-box --bug no-fsync --nodes 3 --rate 20 --scenario ./power.toml");
+    checkout.simulate(1, "--system black-box --bug no-fsync --nodes 3 --rate 20 --workload fresh-register --scenario ./power.toml");
     let failures = checkout.symptoms("results/latest");
     assert!(failures.len() == 1 && failures[0].len() > 3, "{failures:?}");
 

@@ -12,11 +12,12 @@
 //! - If a read of v is invoked after v was certainly overwritten, the time between the two events is a lower bound of
 //!   the age.
 //!
-//! Reads of keys with deletes or repeated values are not judged, because the age of nil or of a value written twice is
-//! ambiguous.
+//! A delete counts as a write of nil. A read of nil gets the lowest age that the initial value or any delete
+//! explains. Reads of keys with other repeated values are not judged.
 
 mod by_node;
 
+use std::cmp::max_by_key;
 use std::collections::BTreeMap;
 
 use evidence::history::{History, Object, Operation, Time, by_key};
@@ -171,6 +172,8 @@ struct Overwrites<'a> {
     writers: BTreeMap<u64, &'a Operation>,
     /// For each value, the time when the value was certainly overwritten, and the operation that overwrote it.
     overwritten: BTreeMap<Held, (Time, &'a Operation)>,
+    /// The invocation of each delete, and the same for the nil that it has written.
+    deletes: Vec<(Time, Option<(Time, &'a Operation)>)>,
 }
 
 /// The staleness of a read.
@@ -182,15 +185,16 @@ enum ReadAge<'a> {
 }
 
 impl<'a> Overwrites<'a> {
-    /// Evaluates the operations of a key. Returns `None` if a value was written more than once or the key was deleted.
+    /// Evaluates the operations of a key. Returns `None` if a value was written more than once.
     fn of(operations: &[&'a Operation]) -> Option<Overwrites<'a>> {
         let mut writers = BTreeMap::new();
         let mut replaced: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
         let mut shown: BTreeMap<u64, Time> = BTreeMap::new();
+        let mut deletes = Vec::new();
         for &operation in operations {
             let view = view(operation);
             match view {
-                RegisterView::Clear => return None,
+                RegisterView::Clear => deletes.push(operation),
                 RegisterView::Swap { from, to } => replaced.entry(from).or_default().push(to),
                 _ => {}
             }
@@ -212,6 +216,9 @@ impl<'a> Overwrites<'a> {
             .iter()
             .filter_map(|(value, writer)| Some((writer.invoked_at, *shown.get(value)?, *writer)))
             .collect();
+        by_invocation.extend(
+            deletes.iter().filter_map(|&delete| Some((delete.invoked_at, delete.returned()?, delete))),
+        );
         by_invocation.sort_by_key(|&(invoked, shown, writer)| (invoked, shown, writer.index));
         let mut earliest: Vec<(Time, &Operation)> = Vec::with_capacity(by_invocation.len());
         for &(_, shown, writer) in by_invocation.iter().rev() {
@@ -236,7 +243,10 @@ impl<'a> Overwrites<'a> {
                 overwritten.insert(value, first);
             }
         }
-        Some(Overwrites { writers, overwritten })
+        let deletes = deletes
+            .iter()
+            .map(|delete| (delete.invoked_at, delete.returned().and_then(|at| after(Some(at)))));
+        Some(Overwrites { writers, overwritten, deletes: deletes.collect() })
     }
 
     fn judge(&self, read: &Operation) -> ReadAge<'a> {
@@ -251,8 +261,15 @@ impl<'a> Overwrites<'a> {
                 Some(_) => {}
             }
         }
-        match self.overwritten.get(&held) {
-            Some(&(at, overwriter)) if at < read.invoked_at => {
+        let mut overwritten = self.overwritten.get(&held).copied();
+        for &(invoked, of_delete) in &self.deletes {
+            if held.is_none() && read.completed_at.is_none_or(|at| invoked <= at) {
+                overwritten =
+                    overwritten.zip(of_delete).map(|(one, other)| max_by_key(one, other, |&(at, _)| at));
+            }
+        }
+        match overwritten {
+            Some((at, overwriter)) if at < read.invoked_at => {
                 ReadAge::Stale { age: read.invoked_at - at, overwriter }
             }
             _ => ReadAge::Fresh,

@@ -65,6 +65,11 @@ def perform(op):
             # A primary that has been deposed may have compared an old value.
             raise NoEffect("the register has another value")
         return {"reply": "swapped"}
+    if op["f"] == "delete":
+        if not data.delete_one(key).deleted_count:
+            # A primary that has been deposed may have missed the write.
+            raise NoEffect("the register is empty")
+        return {"reply": "delete"}
     operator = "$set" if op["f"] == "write" else "$inc" if is_number else "$push"
     data.update_one(key, {operator: {"value": op["value"]}}, upsert=True)
     return {"reply": op["f"]}

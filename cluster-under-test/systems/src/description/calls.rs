@@ -65,6 +65,10 @@ impl DescriptionFile {
         let write = checked(["write", "body"], Some(&store.write), &store.body)?;
         let cas =
             checked(["cas", "cas_body"], store.cas.as_ref(), store.cas_body.as_ref().unwrap_or(&store.body))?;
+        let delete = match store.delete_request() {
+            Some((line, body)) => checked(["delete", "delete_body"], Some(line), body)?,
+            None => None,
+        };
         checked(["local_read", "read_body"], store.local_read.as_ref(), &store.read_body)?;
         let has_refusal = store.not_leader.is_some() || store.refused != HttpKvOptions::default().refused;
         if write.is_some() && !has_refusal && store.redirect.iter().flat_map(Pattern::pointers).count() > 0 {
@@ -72,13 +76,13 @@ impl DescriptionFile {
                 "a response with the status OK is no redirect; add `not_leader`",
             ));
         }
-        let calls = [read, write, cas];
+        let calls = [read, write, delete, cas];
         for (field, pattern, calls) in [
             ("value", Some(&store.value), &calls[..1]),
             ("revision", store.revision.as_ref(), &calls[..1]),
             ("absent", Some(&store.absent), &calls[..1]),
             ("written", store.written.as_ref(), &calls[1..]),
-            ("conflict", Some(&store.conflict), &calls[2..]),
+            ("conflict", Some(&store.conflict), &calls[3..]),
             ("refused", Some(&store.refused), &calls),
             ("not_leader", store.not_leader.as_ref(), &calls),
             ("redirect", store.redirect.as_ref(), &calls),

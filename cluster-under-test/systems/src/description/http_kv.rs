@@ -12,6 +12,7 @@
 //! | compare-and-set | matches `conflict` | by value, `ok`: it differed; by revision, `fail` |
 //! | update | matches `written` | `ok` |
 //! | update | matches `refused`, or the request was not sent | `fail` |
+//! | delete | matches `absent` | `fail`: there was nothing to delete |
 //! | update | anything else, or none | `info` |
 //!
 //! A response that no pattern matches is recorded as undeclared.
@@ -58,6 +59,12 @@ pub struct HttpKvOptions {
     pub(crate) cas: Option<RequestLine>,
     /// Its body; by default, that of a write.
     pub(crate) cas_body: Option<String>,
+    /// The request that deletes a key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) delete: Option<RequestLine>,
+    /// Its body; by default, that of a read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) delete_body: Option<String>,
     /// The headers of all requests.
     pub(crate) headers: BTreeMap<String, String>,
     /// The value in the response to a read: a number, or a number in Base64.
@@ -92,6 +99,8 @@ impl Default for HttpKvOptions {
             body: "{value}".to_owned(),
             cas: None,
             cas_body: None,
+            delete: None,
+            delete_body: None,
             headers: BTreeMap::new(),
             value: Pattern::known(r"^200 (\d+)\s*$"),
             revision: None,
@@ -108,7 +117,14 @@ impl Default for HttpKvOptions {
 
 impl HttpKvOptions {
     pub(crate) fn supports(&self, kind: OpKind) -> bool {
-        matches!(kind, OpKind::Read | OpKind::Write) || (kind == OpKind::Cas && self.cas.is_some())
+        matches!(kind, OpKind::Read | OpKind::Write)
+            || (kind == OpKind::Cas && self.cas.is_some())
+            || (kind == OpKind::Delete && self.delete.is_some())
+    }
+
+    /// Returns the request that deletes a key, with its body.
+    pub(super) fn delete_request(&self) -> Option<(&RequestLine, &String)> {
+        Some((self.delete.as_ref()?, self.delete_body.as_ref().unwrap_or(&self.read_body)))
     }
 
     /// Returns commands that write and read a key at the node with this address.
@@ -263,15 +279,16 @@ impl HttpKv {
         self.session.deadline = Instant::now() + self.options.timeout;
         let store = self.store;
         let mut own = vec![("key".to_owned(), op.key().unwrap_or_default().to_owned())];
-        let (request, value, from) = match (op, &store.cas) {
-            (Op::Read { .. }, _) => {
+        let (request, value, from, success) = match (op, &store.cas, store.delete_request()) {
+            (Op::Read { .. }, ..) => {
                 return Ok(Reply::Read { value: self.read(&own, self.options.reads).await?.0 });
             }
-            (Op::Write { value, .. }, _) => ((&store.write, &*store.body), *value, None),
-            (Op::Cas { from, to, .. }, Some(line)) => {
-                ((line, store.cas_body.as_deref().unwrap_or(&store.body)), *to, Some(*from))
+            (Op::Write { value, .. }, ..) => ((&store.write, &*store.body), *value, None, Reply::Write),
+            (Op::Cas { from, to, .. }, Some(line), _) => {
+                ((line, store.cas_body.as_deref().unwrap_or(&store.body)), *to, Some(*from), Reply::Swapped)
             }
-            (other, _) => {
+            (Op::Delete { .. }, _, Some((line, body))) => ((line, &**body), 0, None, Reply::Delete),
+            (other, ..) => {
                 return fail(format!("the description has no request for the operation `{}`", other.kind()));
             }
         };
@@ -307,9 +324,8 @@ impl HttpKv {
                 fail(format!("conflict: {}", shortened(&text)))
             }
             Some(_) if store.conflict.is_match(&response) => Ok(Reply::Mismatch),
-            _ if store.is_written(&response) && !is_redirect => {
-                Ok(if from.is_some() { Reply::Swapped } else { Reply::Write })
-            }
+            _ if store.is_written(&response) && !is_redirect => Ok(success),
+            _ if success == Reply::Delete && store.absent.is_match(&response) => fail(shortened(&text)),
             _ if store.refused.is_match(&response) => fail(shortened(&text)),
             _ if is_redirect => {
                 self.reads_first = true;

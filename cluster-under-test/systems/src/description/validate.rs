@@ -236,6 +236,8 @@ impl Description {
                 all.add_with(&field("body"), [&store.body], &["key", "value"]);
                 all.add_with(&field("cas"), store.cas.iter().map(|line| &line.0), &of_cas);
                 all.add_with(&field("cas_body"), &store.cas_body, &of_cas);
+                all.add_with(&field("delete"), store.delete.iter().map(|line| &line.0), &["key"]);
+                all.add_with(&field("delete_body"), &store.delete_body, &["key"]);
                 all.add(&field("headers"), store.headers.values());
             }
         }
@@ -610,9 +612,11 @@ impl Description {
         }
         let read = [&store.read.0, &store.read_body];
         let write = [&store.write.0, &store.body];
-        for (name, texts, needed) in
-            [("read", read, "key"), ("write", write, "key"), ("write", write, "value")]
-        {
+        let mut requests = vec![("read", read, "key"), ("write", write, "key"), ("write", write, "value")];
+        requests.extend(store.delete_request().map(|(line, body)| ("delete", [&line.0, body], "key")));
+        let has_request = store.delete.is_some() || store.delete_body.is_none();
+        require(has_request, &field("delete"), "`delete_body` needs this request")?;
+        for (name, texts, needed) in requests {
             let is_sent = texts
                 .into_iter()
                 .chain(store.headers.values())

@@ -119,8 +119,11 @@ impl System {
             }
             Protocol::Lines(_) if kind == OpKind::Other => self.workload.is_some(),
             Protocol::Lines(LinesOptions { operations: Some(all), .. }) => all.contains(&kind),
-            // Few systems have watches or leases, and one with its own workload may not even have registers.
-            Protocol::Lines(_) => self.workload.is_none() && !matches!(kind, OpKind::Watch | OpKind::Renew),
+            // Few client programs have deletes, watches or leases, and one with its own workload may not even
+            // have registers.
+            Protocol::Lines(_) => {
+                self.workload.is_none() && !matches!(kind, OpKind::Delete | OpKind::Watch | OpKind::Renew)
+            }
         }
     }
 

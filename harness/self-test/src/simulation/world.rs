@@ -167,7 +167,7 @@ impl World {
                     harness::plan::raft_kv_rules(plan.settings.bug.as_deref())?,
                 ),
                 environment,
-                generator: (workload::find(&plan.workload)?.generator)(),
+                generator: plan.start_generator(workload::find(&plan.workload)?)?,
                 rng: Pcg64Mcg::seed_from_u64(plan.seed_of(RandomStream::Nodes)),
                 operations: Pcg64Mcg::seed_from_u64(plan.seed_of(RandomStream::Operations)),
                 history: Vec::with_capacity(512),

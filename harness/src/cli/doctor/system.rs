@@ -196,6 +196,7 @@ fn next_step(plan: &Plan, library: Option<&str>) -> String {
         (has(Action::Remove), "add `actions.members`, `remove` and `add`: scenarios then change the members"),
         (is_traced || has(Action::Digest), "add `actions.digest`: the states of the nodes are then compared"),
         (system.supports(OpKind::Cas), "add `cas`: clients then see more violations"),
+        (system.supports(OpKind::Delete), "add `delete`: a deleted key that returns is then noticed"),
         (has(Action::Transfer), "add `actions.transfer`: scenarios then hand the leadership over"),
     ];
     steps
