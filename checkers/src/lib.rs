@@ -93,6 +93,8 @@ pub use liveness::bounds::counters;
 
 // For the reports of the harness. Like the module `explain`, these are not part of the stable interface.
 #[doc(hidden)]
+pub use client::lost_writes::final_reads_lack_writes;
+#[doc(hidden)]
 pub use evidence::text::{self, log_lines, plain};
 #[doc(hidden)]
 pub use explain::{

@@ -17,6 +17,10 @@
 //! In a register, most lost writes cannot be detected, because a later write would have overwritten their values
 //! anyway. So the reported number of lost writes is a minimum.
 //!
+//! If reads may be stale, a missing write may only be late. The harness then repeats the final reads until they
+//! show all writes, or until the cluster has had [time to settle](evidence::Expectations::settling_ms). A write
+//! that only some nodes still lack after that time shows that they do not catch up.
+//!
 //! A key is checked only if clients read it through a majority of the nodes at the end, because a single node may be
 //! behind. If a run ends early, some keys are not read. The report lists the writes to unread keys as not checked. If
 //! the traces contain the entries of the log, this checker does not apply, because `durable-commit` reports each entry
@@ -25,27 +29,57 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::finding::{
-    Budget, Checker, Finding, Opportunities, UnknownReason, Violation, ViolationKind, Workloads,
+    Budget, Checker, Doubt, Finding, Opportunities, Stall, UnknownReason, Violation, ViolationKind, Workloads,
 };
-use evidence::history::{NodeId, Object, Op, Operation, Reply, RunStage, Time, Value, by_key};
+use evidence::history::{History, NodeId, Object, Op, Operation, Reply, RunStage, Time, Value, by_key};
 use evidence::text::{count, seconds};
-use evidence::{Consistency, Evidence};
+use evidence::{Evidence, receipts};
 use rustc_hash::FxHashSet;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "lost-writes",
     about: "acknowledged writes are still present at the end of the run; lost writes are counted",
     applies: |evidence| {
-        let expected = &evidence.expectations;
-        // A system with a weaker guarantee may answer the final reads with an old state.
         !evidence.is_traced()
-            && expected.consistency == Consistency::Linearizable
-            && matches!(evidence.history.object(), Object::Register | Object::Set | Object::List)
+            && has_final_state(&evidence.history)
             && evidence.history.operations().iter().any(|operation| written(operation).is_some())
     },
     workloads: Workloads::Each,
     ..Checker::new(check)
 };
+
+fn has_final_state(history: &History) -> bool {
+    matches!(history.object(), Object::Register | Object::Set | Object::List)
+}
+
+/// Returns whether the latest final read of some key through some node lacks an acknowledged write.
+pub fn final_reads_lack_writes(history: &History) -> bool {
+    let Some(end) = history.stage_start(RunStage::FinalReads) else { return false };
+    let lacks_writes = |operations: &Vec<&Operation>| {
+        let reads = last_reads(operations, end);
+        writes(operations).into_iter().any(|write| reads.iter().any(|(_, shown)| shown.lacks(write)))
+    };
+    let of_workloads = history.by_workload();
+    of_workloads.iter().any(|own| has_final_state(own) && by_key(own.operations()).values().any(lacks_writes))
+}
+
+/// Returns the acknowledged writes of a key, each with its value.
+fn writes<'a>(operations: &[&'a Operation]) -> Vec<(&'a Operation, Option<Value>)> {
+    operations.iter().filter_map(|&write| Some((write, written(write)?))).collect()
+}
+
+/// Returns the latest final read of a key through each node.
+fn last_reads<'a>(operations: &[&'a Operation], end: Time) -> Vec<(&'a Operation, Shown)> {
+    let mut nodes = BTreeSet::new();
+    let mut reads = Vec::new();
+    for &read in operations.iter().rev().filter(|operation| operation.invoked_at >= end) {
+        reads.extend(
+            Shown::by(read, operations).filter(|_| nodes.insert(read.node)).map(|shown| (read, shown)),
+        );
+    }
+    reads.reverse();
+    reads
+}
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let history = &evidence.history;
@@ -59,17 +93,29 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let (mut checked, mut lost) = (Scope::default(), Vec::new());
     let mut all = Scope::default();
     let majority = evidence.expectations.topology().servers().len() / 2 + 1;
+    let settling = evidence.expectations.settling_ms().saturating_mul(1_000_000);
+    let mut behind = BTreeMap::new();
+    let mut is_unsettled = false;
     for operations in by_key(history.operations()).values() {
-        let writes = operations.iter().filter_map(|&write| Some((write, written(write)?)));
-        let writes = writes.collect::<Vec<_>>();
+        let writes = writes(operations);
         all.add(writes.len());
-        let reads = operations.iter().filter(|operation| operation.invoked_at >= end);
-        let last = reads.filter_map(|read| Some((*read, Shown::by(read, operations)?))).collect::<Vec<_>>();
-        let through = last.iter().map(|(read, _)| read.node).collect::<BTreeSet<_>>();
-        let Some(&(read, _)) = last.first().filter(|_| through.len() >= majority) else { continue };
+        let last = last_reads(operations, end);
+        if last.len() < majority {
+            continue;
+        }
         checked.add(writes.len());
-        let is_lost = |value| last.iter().all(|(_, shown)| shown.lacks(value));
-        lost.extend(writes.into_iter().filter(|&write| is_lost(write)).map(|(write, _)| (write, read)));
+        for write in writes {
+            let lacking = last.iter().filter(|(_, shown)| shown.lacks(write));
+            let lacking = Vec::from_iter(lacking.map(|&(read, _)| read));
+            if lacking.iter().any(|read| read.invoked_at - end < settling) {
+                is_unsettled = true;
+            } else if lacking.len() == last.len() {
+                lost.push((write.0, lacking[0]));
+            } else if settling > 0 {
+                // If reads must not be stale, the checker of that promise reports these.
+                behind.extend(lacking.iter().filter_map(|read| Some((read.node?, (write.0, *read)))));
+            }
+        }
     }
     if checked.writes == 0 {
         let missing = "no key was read from a majority of the nodes at the end";
@@ -90,12 +136,22 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     });
     let mut violations = violation(evidence, &lost, checked, all).into_iter().collect::<Vec<_>>();
     violations.iter_mut().for_each(|violation| violation.text.extend(rest.clone()));
+    // A node that is still removed or cut off cannot catch up.
+    if history.incidents().iter().all(|(_, event)| receipts::heal(event).is_none()) {
+        violations
+            .extend(behind.into_iter().map(|(node, (write, read))| stays_behind(history, node, write, read)));
+    }
+    let doubt = is_unsettled.then(|| {
+        let text = "the final reads lack acknowledged writes, but ended before the cluster had to settle";
+        Doubt::new(UnknownReason::Incomplete, text.to_owned())
+    });
     let valid = format!("none of {} was lost", count(checked.writes, "acknowledged write"));
     let finding = Finding::new(
         Opportunities::new(checked.writes, "no written key was read at the end"),
         violations,
         valid,
     )
+    .doubting(doubt)
     .with_checked("acknowledged writes", checked.writes)
     .with_checked("lost writes", lost.len());
     rest.iter().fold(finding, |finding, rest| finding.without("no write at all is lost", rest))
@@ -163,6 +219,19 @@ impl Shown {
             Self::Elements(elements) => value.is_some_and(|value| !elements.contains(&value)),
             Self::WrittenUntil(returned) => write.invoked_at > *returned,
         }
+    }
+}
+
+/// Describes a node that lacks a write which other nodes have.
+fn stays_behind(history: &History, node: NodeId, write: &Operation, read: &Operation) -> Violation {
+    let line = format!(
+        "{node} still lacked an acknowledged write at {}, although other nodes had it and no fault was in force",
+        seconds(read.invoked_at)
+    );
+    let text = vec![line, history.row(write), history.row(read)];
+    Violation {
+        stall: Some(Stall { node: Some(node), from: write.invoked_at, until: read.invoked_at }),
+        ..Violation::new(ViolationKind::FollowerDoesNotCatchUp, text, history.places(&[write, read]))
     }
 }
 

@@ -94,8 +94,10 @@ pub(super) fn resolve(
     let system = programs.system();
     let spec = given.over(chosen);
     let workloads = spec.workloads_on(system);
-    let workload = workload::find_all(workloads)?[0];
-    let consistency = match &spec.consistency {
+    let all = workload::find_all(workloads)?;
+    let workload = all[0];
+    let described = system.defaults.consistency.as_ref().filter(|_| all.iter().any(|one| one.has_reads()));
+    let consistency = match spec.consistency.as_ref().or(described) {
         Some(text) => {
             text.parse().map_err(|reason| Error::usage(format!("--consistency {text}: {reason}")))?
         }

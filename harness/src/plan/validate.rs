@@ -237,12 +237,14 @@ impl Plan {
                 format!("--consistency {level}: the workload {name} has no lists"),
                 "choose --workload txn or append",
             ),
-            Consistency::StaleWithinMs(_) if object != Object::Register => refuse(
-                format!(
-                    "--consistency stale-ms: the age of a read can be checked only for registers, not for {name}"
-                ),
-                "choose --workload register, or --consistency sequential",
-            ),
+            level @ (Consistency::Stale | Consistency::StaleWithinMs(_)) if object != Object::Register => {
+                refuse(
+                    format!(
+                        "--consistency {level}: the age of a read can be checked only for registers, not for {name}"
+                    ),
+                    "choose --workload register, or --consistency sequential",
+                )
+            }
             _ => Ok(()),
         }
     }

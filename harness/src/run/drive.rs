@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::monotonic_ns;
-use checkers::Consistency;
+use checkers::final_reads_lack_writes;
 use checkers::history::{Completion, NodeId, Op, Reply, RunStage};
 use checkers::timeline::TimelineEvent;
 use nemesis::clock::stepped;
@@ -37,6 +37,8 @@ use crate::error::{Error, Result};
 use crate::os::periodic::Periodic;
 use crate::os::stop::StopRequest;
 use crate::plan::{OPERATION_TIMEOUT_MS, Plan, RandomStream};
+use crate::results::evidence::read_plan_and_history;
+use crate::results::run_dir::RunDir;
 use crate::run::cluster::RunningCluster;
 use crate::run::event::{self, DriveState, Stage};
 use crate::run::kinds::{AnsweredKinds, SinceHeal};
@@ -54,6 +56,8 @@ pub const PROBE_PERIOD: Duration = Duration::from_millis(50);
 const PROBE_DRAWS_MAX: usize = 20;
 /// Maximum number of attempts for a final read.
 const FINAL_READ_ATTEMPTS: u32 = 5;
+/// Minimum time between two rounds of final reads.
+const SETTLING_PERIOD_MIN: Duration = Duration::from_millis(500);
 /// Maximum duration of the reads after a violation has ended the run.
 const READ_AGAIN_LIMIT: Duration = Duration::from_secs(5);
 /// An outage counts as long after this many election timeouts, which are enough for a normal election.
@@ -79,6 +83,7 @@ pub(super) struct Driver {
     pub(super) plan: Plan,
     /// The expected length of the drive stage.
     pub(super) duration: Duration,
+    pub(super) run: RunDir,
     pub(super) cluster: RunningCluster,
     pub(super) recorder: Arc<Recorder>,
     /// One for each workload.
@@ -141,22 +146,21 @@ impl Driver {
             return Ok(DriveOutcome { packets, has_recovered: false, is_stuck: false });
         }
 
-        // With `--consistency stale-ms`, a read may miss recent writes. Wait until all are older than that, or a lost write
-        // would pass as a stale read.
-        let limit_ms = plan.recovery_limit_ms;
-        if let Consistency::StaleWithinMs(bound_ms) = plan.expectations.consistency {
-            stop.sleep(Duration::from_millis(bound_ms.min(plan.time_limit_ms.max(limit_ms)))).await;
-        }
         self.wait_for_statuses(has_recovered).await;
         event::enter(Stage::Reading);
         recorder.stage(RunStage::FinalReads);
-        let (unresponsive, have_caught_up) = tokio::join!(self.final_reads(), self.wait_for_laggards());
+        let began = Instant::now();
+        let (mut unresponsive, have_caught_up) = tokio::join!(self.final_reads(), self.wait_for_laggards());
+        drop(pacing);
+        if unresponsive.is_empty() {
+            unresponsive = self.read_until_settled(began).await;
+        }
+        let limit_ms = plan.recovery_limit_ms;
         for node in &unresponsive {
             event::warn(format!(
                 "{node} has not answered a read for {limit_ms} ms; its remaining final reads are skipped"
             ));
         }
-        drop(pacing);
         // Record the `End` stage only if no final read is missing. If the history has no `End` stage, the checkers consider
         // the run incomplete.
         if unresponsive.is_empty() && !stop.requested() {
@@ -566,6 +570,30 @@ impl Driver {
             })
             .collect::<JoinSet<_>>();
         readers.join_all().await.into_iter().flatten().collect()
+    }
+
+    /// Repeats the final reads, which `began` at this time, while they lack writes and may still be stale.
+    /// Otherwise a lost write would pass as a stale read. Returns the nodes that stopped responding.
+    async fn read_until_settled(self: &Arc<Self>, began: Instant) -> BTreeSet<NodeId> {
+        let limit = Duration::from_millis(self.plan.expectations.settling_ms());
+        // A history that cannot be read is reported when the run is judged.
+        let lack_writes = || {
+            read_plan_and_history(&self.run).is_ok_and(|(_, history, _)| final_reads_lack_writes(&history))
+        };
+        let mut waited = Duration::ZERO;
+        while waited < limit && lack_writes() {
+            // Each round reads all keys, so the rounds become rarer.
+            let rest = limit.saturating_sub(overload::elapsed(began));
+            if !self.stop.sleep(began.elapsed().min(rest).max(SETTLING_PERIOD_MIN)).await {
+                break;
+            }
+            waited = overload::elapsed(began);
+            let unresponsive = self.final_reads().await;
+            if !unresponsive.is_empty() {
+                return unresponsive;
+            }
+        }
+        BTreeSet::new()
     }
 
     /// If a violation has ended the run, reads the affected key once more through every node, now without faults. These

@@ -183,6 +183,7 @@ impl RunContext<'_> {
         let driver = drive::Driver {
             plan: Plan::clone(self.plan),
             duration: self.plan.duration(),
+            run: self.run.clone(),
             cluster: cluster.clone(),
             recorder: Arc::clone(&self.recorder),
             generators,

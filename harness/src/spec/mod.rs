@@ -168,12 +168,13 @@ pub struct RunSpec {
     /// [default: 0.7 and 8 election timeouts; 2s for watches, locks and leases, or with fewer than 3 clients per node]
     #[arg(long, value_name = "TIME", help_heading = CLIENT)]
     pub operation_timeout: Option<ClientTimeouts>,
-    /// Consistency that the system promises [default: linearizable, or as in the workload]
+    /// Consistency that the system promises [default: linearizable, or as in the description or the workload]
     ///
     /// `linearizable`: operations take effect one at a time, in real-time order, on whichever node. `sequential`: operations
     /// take effect one at a time, and those of one client in its own order; a client may see the operations of others late.
     /// `stale-ms=N`: as `linearizable`, but a read may return a value that was overwritten at most N milliseconds before the
-    /// read began (registers only). `exclusive`: no client is elected while another one is still the leader (elections only).
+    /// read began (registers only). `stale`: the same without a bound, for local reads.
+    /// `exclusive`: no client is elected while another one is still the leader (elections only).
     /// `at-least-once`: a queue loses no acknowledged element (workload `work-queue` only).
     #[arg(long, value_name = "LEVEL", value_parser = list, help_heading = VERDICT)]
     pub consistency: Option<String>,

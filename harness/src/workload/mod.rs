@@ -108,6 +108,11 @@ impl Workload {
             && self.name != WRITES.name
     }
 
+    /// Whether its clients read keys, so that a system with local reads may give them stale values.
+    pub(crate) fn has_reads(&self) -> bool {
+        self.operation_kinds.iter().any(|kind| matches!(kind, OpKind::Read | OpKind::Txn))
+    }
+
     /// Whether its clients have leases, which they renew by their own clocks.
     pub(crate) fn has_leases(&self) -> bool {
         self.lease.is_some() || self.object == Object::Lease

@@ -41,3 +41,19 @@ fn a_kind_of_operation_that_fails_after_a_restart_has_not_recovered() {
     assert_contains(&checkout.run(1, TEST), &["each `delete` failed"]);
     assert_eq!(checkout.violations("recovery"), ["node-did-not-recover"]);
 }
+
+#[apply(case)]
+fn local_reads_may_be_stale_but_lose_no_write() {
+    let hide = "[os.rename(key, key + '.hidden') for key in keys]";
+    let show = "[os.path.exists(key) or os.rename(key + '.hidden', key) for key in keys]";
+    let checkout = with_restart(
+        "defaults.consistency = 'stale'",
+        &format!("{hide}; threading.Timer(2, lambda: {show}).start()"),
+    );
+    let test = format!("{TEST} --workload fresh-register");
+    checkout.run(0, &test);
+    assert!(checkout.finding("staleness")["checked"]["stale reads"].as_u64() > Some(0));
+    checkout.edit("mine.py", ".start()", "");
+    checkout.run(1, &format!("{test} --consistency stale-ms=600000"));
+    assert_eq!(checkout.violations("lost-writes"), ["lost-write"]);
+}

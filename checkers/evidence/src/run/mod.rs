@@ -262,6 +262,18 @@ impl Expectations {
         }
     }
 
+    /// Returns for how long reads may still be stale once all faults are healed and the clients have stopped
+    /// writing, in milliseconds.
+    pub fn settling_ms(&self) -> u64 {
+        match self.consistency {
+            Consistency::Linearizable | Consistency::Exclusive | Consistency::AtLeastOnce => 0,
+            Consistency::StaleWithinMs(bound_ms) => bound_ms.min(self.recovery_limit_ms),
+            Consistency::Stale | Consistency::Sequential | Consistency::Isolation(_) => {
+                self.recovery_limit_ms
+            }
+        }
+    }
+
     /// Whether the system declares this quirk.
     pub fn declares(&self, quirk: Quirk) -> bool {
         self.exceptions.contains_key(&quirk)
@@ -334,6 +346,8 @@ pub enum Consistency {
     /// Updates are linearizable. A read may return a value that was overwritten at most the given number of
     /// milliseconds before the read.
     StaleWithinMs(u64),
+    /// Updates are linearizable. A read may return any earlier value, until the cluster has settled.
+    Stale,
     /// Operations are linearizable. In addition, at most one process at a time believes that it is the leader of a
     /// given election.
     Exclusive,
@@ -360,6 +374,7 @@ impl fmt::Display for Consistency {
             Consistency::Linearizable => f.write_str("linearizable"),
             Consistency::Sequential => f.write_str("sequential"),
             Consistency::StaleWithinMs(bound_ms) => write!(f, "stale-ms={bound_ms}"),
+            Consistency::Stale => f.write_str("stale"),
             Consistency::Exclusive => f.write_str("exclusive"),
             Consistency::AtLeastOnce => f.write_str("at-least-once"),
             Consistency::Isolation(level) => level.fmt(f),
@@ -377,10 +392,10 @@ impl FromStr for Consistency {
                 .map_err(|_| ParseError(format!("`{bound}` is not a whole number of milliseconds")));
             return bound_ms.map(Consistency::StaleWithinMs);
         }
-        let named = [Self::Linearizable, Self::Sequential, Self::Exclusive, Self::AtLeastOnce];
+        let named = [Self::Linearizable, Self::Sequential, Self::Stale, Self::Exclusive, Self::AtLeastOnce];
         let found = named.into_iter().find(|named| named.to_string() == text);
         found.or_else(|| text.parse::<Level>().ok().map(Consistency::from)).ok_or_else(|| {
-            ParseError("choose linearizable, sequential, stale-ms=N, exclusive, at-least-once, or an isolation level such as \
+            ParseError("choose linearizable, sequential, stale, stale-ms=N, exclusive, at-least-once, or an isolation level such as \
              snapshot-isolation"
                 .to_owned())
         })

@@ -36,10 +36,10 @@ use by_node::ByNode;
 pub const CHECKER: Checker = Checker {
     name: "staleness",
     about: "updates are linearizable; no read returns a value that was overwritten longer ago than the bound",
-    promise: Some("no read is older than the bound"),
+    promise: Some("reads are no older than promised"),
     applies: |evidence| {
         let operations = evidence.history.operations();
-        matches!(evidence.expectations.consistency, Consistency::StaleWithinMs(_))
+        matches!(evidence.expectations.consistency, Consistency::Stale | Consistency::StaleWithinMs(_))
             && (operations.is_empty() || operations.iter().any(|operation| operation.op.key().is_some()))
     },
     needs_reads: true,

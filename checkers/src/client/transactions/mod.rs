@@ -84,9 +84,10 @@ fn level(evidence: &Evidence) -> Level {
         Consistency::Isolation(level) => level,
         Consistency::Linearizable | Consistency::Exclusive => Level::STRICT_SERIALIZABLE,
         // These guarantees do not require that the order of transactions respects real time.
-        Consistency::Sequential | Consistency::StaleWithinMs(_) | Consistency::AtLeastOnce => {
-            Level::STRONG_SESSION_SERIALIZABLE
-        }
+        Consistency::Sequential
+        | Consistency::Stale
+        | Consistency::StaleWithinMs(_)
+        | Consistency::AtLeastOnce => Level::STRONG_SESSION_SERIALIZABLE,
     }
 }
 

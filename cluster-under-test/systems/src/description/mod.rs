@@ -265,6 +265,9 @@ pub struct ProcessTable {
 pub struct RunDefaults {
     /// The default of `--workload`.
     pub workload: Option<String>,
+    /// The default of `--consistency` for workloads with reads, such as `stale` for a store with local reads.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consistency: Option<String>,
     /// The default of `--time-limit`.
     pub time_limit_s: Option<u64>,
     /// The default of `--recovery-limit`.

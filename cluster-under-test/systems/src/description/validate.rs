@@ -327,6 +327,9 @@ impl Description {
             }
         }
         let defaults = &self.defaults;
+        if let Some(text) = &defaults.consistency {
+            text.parse::<evidence::Consistency>().map_err(FieldError::at("defaults.consistency"))?;
+        }
         for fault in &defaults.tolerates {
             nemesis::faults::find(fault).map_err(FieldError::at("defaults.tolerates"))?;
         }
