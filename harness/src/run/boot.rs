@@ -2,14 +2,17 @@
 //! returns an error with the reason.
 //!
 //! A node counts as serving when it has completed an operation of the workload on a key that the run does not use.
+//! A node that has never joined can answer a local read too, so it may also have to show a write: see [`Marker`].
 //! Operations during the boot are not recorded in the history and do not affect the verdict.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use checkers::history::{Completion, ExitIntent, NodeId, Object, Op};
+use checkers::Consistency;
+use checkers::history::{Completion, ExitIntent, NodeId, Object, Op, OpKind, Reply, Value};
 use checkers::log_lines::{is_logged_error, printable, readable};
+use nemesis::cluster::Processes;
 use nemesis::net::{Endpoint, SandboxKind, foreign};
 use nemesis::os::memory;
 use systems::{Action, Client, NodeSpec};
@@ -148,16 +151,18 @@ async fn wait_until_serving(
 ) -> Result<()> {
     let limit_s = cluster.system().of_each_group().map(|group| group.node.boot_limit_s).max().unwrap_or(0);
     let mut client = cluster.client(node, plan.client_options());
+    let mut marker = Marker::of(plan, cluster, node);
     let (mut last_exit, mut exits) = (None::<UnexpectedExit>, BTreeMap::<NodeId, usize>::new());
     event::enter(Stage::Booting { node, obstacle: None });
     for attempt in 1.. {
         let obstacle = match cluster.pending_step(node) {
             Some(step) => Err(format!("{step} (see {})", cluster.spec(node).steps_log().display())),
             None if !cluster.server_ids().contains(&node) => Ok(()),
-            None => probe
-                .send(&mut *client, &format!("boot-{node}-{attempt}"))
-                .await
-                .map_err(|error| format!("its client's last error: {error}")),
+            None => match (probe.send(&mut *client, &format!("boot-{node}-{attempt}")).await, &mut marker) {
+                (Err(error), _) => Err(format!("its client's last error: {error}")),
+                (Ok(()), Some(marker)) => marker.show(&mut *client, attempt).await,
+                (Ok(()), None) => Ok(()),
+            },
         };
         let Err(obstacle) = obstacle.and_then(|()| if is_last { all_vote(cluster, node) } else { Ok(()) })
         else {
@@ -313,6 +318,72 @@ impl Probe {
             }
         }
         Ok(())
+    }
+}
+
+/// A key that is written through a node, or through another server if it refuses, and then read through it.
+///
+/// This shows that the node belongs to a cluster that commits. In an ordered start, the first node is the only
+/// server, so the second one starts when there is a leader to join. If nodes commit separately, the boot
+/// succeeds, and the checkers report the split.
+struct Marker<'a> {
+    plan: &'a Plan,
+    cluster: &'a RunningCluster,
+    node: NodeId,
+    /// The kind of operation that writes it.
+    kind: OpKind,
+    /// The server that gets the next write, with its client, unless it is the node itself.
+    other: Option<(NodeId, Box<dyn Client>)>,
+}
+
+impl<'a> Marker<'a> {
+    /// Returns `None` if the workload cannot read a key, or if a read and the list of members prove as much.
+    /// Writes would only change the indexes that scenarios count on.
+    fn of(plan: &'a Plan, cluster: &'a RunningCluster, node: NodeId) -> Option<Self> {
+        let has_proof = cluster.system().file.has(Action::Members)
+            && !cluster.system().starts_in_order()
+            && plan.expectations.consistency == Consistency::Linearizable;
+        if has_proof || plan.servers() == 1 {
+            return None;
+        }
+        let kind = plan.main_workload().plain_update()?;
+        Some(Self { plan, cluster, node, kind, other: None })
+    }
+
+    /// Writes the value, and fails unless the node's `own` client then gets this value or an earlier one.
+    async fn show(&mut self, own: &mut dyn Client, value: Value) -> std::result::Result<(), String> {
+        let key = || format!("boot-{}", self.node);
+        let write = match self.kind {
+            OpKind::Append => Op::Append { key: key(), value },
+            OpKind::Add => Op::Add { key: key(), value },
+            _ => Op::Write { key: key(), value },
+        };
+        let (writer, completion) = match &mut self.other {
+            Some((other, client)) => (*other, client.invoke(&write).await),
+            None => (self.node, own.invoke(&write).await),
+        };
+        if let Completion::Fail { reason } | Completion::Info { reason } = completion {
+            // Perhaps only the leader accepts writes.
+            let servers = self.cluster.server_ids();
+            let next = servers.iter().find(|&&next| next > writer && self.cluster.pid(next).is_some());
+            let next = *next.unwrap_or(&servers[0]);
+            self.other =
+                (next != self.node).then(|| (next, self.cluster.client(next, self.plan.client_options())));
+            let reason = printable(&reason.text, REASON_CHARS);
+            return Err(format!("it answers reads, but no node accepts a write; {writer}: {reason}"));
+        }
+        match own.invoke(&Op::Read { key: key() }).await {
+            Completion::Ok(Reply::Read { value: Some(1..) }) => Ok(()),
+            Completion::Ok(Reply::ReadList { values }) if !values.is_empty() => Ok(()),
+            Completion::Ok(_) => {
+                Err(format!("it lacks a key that was written through {writer}, so it may not have joined"))
+            }
+            Completion::Fail { reason } | Completion::Info { reason } => Err(format!(
+                "its client's last error: read of {}: {}",
+                key(),
+                printable(&reason.text, REASON_CHARS)
+            )),
+        }
     }
 }
 

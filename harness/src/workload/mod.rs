@@ -113,6 +113,13 @@ impl Workload {
         self.operation_kinds.iter().any(|kind| matches!(kind, OpKind::Read | OpKind::Txn))
     }
 
+    /// The kind of update that needs no lock and no special guard, and whose effect a read of its key shows.
+    pub(crate) fn plain_update(&self) -> Option<OpKind> {
+        let has = |kind: &OpKind| self.operation_kinds.contains(kind);
+        let is_readable = has(&OpKind::Read) && self.lease.is_none() && self.guard != Guard::Range;
+        [OpKind::Write, OpKind::Append, OpKind::Add].into_iter().find(has).filter(|_| is_readable)
+    }
+
     /// Whether its clients have leases, which they renew by their own clocks.
     pub(crate) fn has_leases(&self) -> bool {
         self.lease.is_some() || self.object == Object::Lease

@@ -86,3 +86,24 @@ fn only_the_first_step_can_keep_a_founder_from_booting() {
     let text = checkout.run(254, "test --system black-box --scenario leader-cut-off,founding+disk-crash");
     assert!(text.contains("name it first"), "{text}");
 }
+
+#[apply(case)]
+fn the_second_node_starts_when_the_first_accepts_writes_and_must_then_show_one() {
+    require(Needs::Steps);
+    // n1 answers reads at once, but is elected only after a second. n2 joins only if n1 leads by then.
+    let script = "
+leads = time.time() + 1
+def do_PUT(self):
+    toy.refuses = lambda: is_alone or node == 1 and time.time() < leads
+    if not toy.refuses(): open(sys.argv[1] + '/leads', 'w')
+    self.do_GET()
+    toy.refuses = lambda: False
+toy.Handler.do_PUT = do_PUT
+is_alone = node == 2 and not os.path.exists(sys.argv[1] + '/leads')
+if is_alone: sys.argv[1] = '.'";
+    let checkout = with_toy("node.env.JOIN = '{earlier}'\nnode.boot_limit_s = 3", script);
+    let test = STEPPED_ALONE.replace("--nodes 1", "--nodes 2");
+    checkout.run(0, &test);
+    checkout.edit("mine.py", "node == 2 and not", "node == 2 and");
+    assert_contains(&checkout.run(255, &test), &["n2 did not serve", "may not have joined"]);
+}
