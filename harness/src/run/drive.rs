@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use super::monotonic_ns;
 use checkers::final_reads_lack_writes;
-use checkers::history::{Completion, NodeId, Op, Reply, RunStage};
+use checkers::history::{Completion, NodeId, Op, OpKind, Reply, RunStage};
 use checkers::timeline::TimelineEvent;
 use nemesis::clock::stepped;
 use nemesis::cluster::{Processes, Request};
@@ -411,6 +411,15 @@ impl Driver {
         }
     }
 
+    /// A kind of operation of this workload that the run must exercise, but that no node has answered yet. A
+    /// short run can lack one by chance, and would then be unknown.
+    fn missing_kind(&self, workload: usize) -> Option<OpKind> {
+        let mut kinds = self.plan.workloads()[workload].operation_kinds.iter().copied();
+        kinds.find(|&kind| {
+            self.plan.expectations.operation_kinds.contains(&kind) && !self.kinds.lock().contains(kind)
+        })
+    }
+
     /// The processes of the drive and recovery stages.
     fn workers(self: &Arc<Self>) -> Vec<ClientProcess> {
         let plan = &self.plan;
@@ -712,7 +721,8 @@ impl ClientProcess {
         let mut draws = 0;
         loop {
             let failing = find(SinceHeal::NotAnswered);
-            let wanted = failing.or(find(SinceHeal::NotSent).filter(|_| draws < PROBE_DRAWS_MAX));
+            let untried = find(SinceHeal::NotSent).or_else(|| driver.missing_kind(self.workload));
+            let wanted = failing.or(untried.filter(|_| draws < PROBE_DRAWS_MAX));
             if written && wanted.is_none() && self.holds().is_none() {
                 return;
             }

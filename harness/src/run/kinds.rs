@@ -42,6 +42,11 @@ impl AnsweredKinds {
         }
     }
 
+    /// Returns whether any node has ever answered an operation of this kind.
+    pub(super) fn contains(&self, wanted: OpKind) -> bool {
+        self.0.values().flat_map(BTreeMap::values).any(|&(kind, _)| kind == wanted)
+    }
+
     /// Returns a kind that is in this state.
     pub(super) fn find(&self, endpoint: Endpoint, wanted: SinceHeal) -> Option<OpKind> {
         self.0.get(&endpoint)?.values().find(|(_, state)| *state == wanted).map(|&(kind, _)| kind)

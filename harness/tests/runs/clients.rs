@@ -17,9 +17,8 @@ fn clients_find_a_leader_that_no_follower_names_and_still_ask_an_old_one() {
     assert!(checkout.events("fail").is_empty());
     assert!(checkout.events("invoke").iter().any(|event| event["node"] == "n1"));
 
-    // n1 now serves too, and soon after the boot from other files.
-    let moves = "if node == 1: threading.Timer(3, lambda: sys.argv.insert(1, '.')).start()";
-    checkout.edit("mine.py", "node != 3", &format!("node == 2\n{moves}"));
+    // n1 now serves too, from other files.
+    checkout.edit("mine.py", "node != 3", "node == 2\nsys.argv[1] += '/..' * (node == 1)");
     checkout.run(1, test);
     checkout.assert_verdicts("invalid", &["linearizable"]);
 }
@@ -89,7 +88,7 @@ fn prepared_data_second_responses_and_the_log_reach_the_checkers() {
             done''']"#;
     let checkout = Checkout::new();
     checkout.write("twice.toml", description);
-    checkout.run(1, "test --system twice.toml --nodes 1 --faults none --time-limit 1 --rate 50");
+    checkout.run(1, "test --system twice.toml --nodes 3 --faults none --time-limit 1 --rate 50");
     checkout.assert_verdicts("invalid", &["logged-once", "one-response"]);
 }
 
