@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use evidence::connectivity::StablePeriod;
 use evidence::disturbance::{Disturbance, disturbances, until_healed};
+use evidence::history::trace::{SnapshotOrigin, TraceEvent};
 use evidence::history::{Completion, NodeId, OpKind, Operation, RunStage, Time, is_update, is_write};
 use evidence::overload::{counted, counted_between, was_severe};
 use evidence::text::{joined, seconds};
@@ -121,7 +122,30 @@ impl<'a> Service<'a> {
     fn extended_limit(&self, planned: &TimeLimit, demand: &Demand<'_>, lateness: Time) -> TimeLimit {
         let history = &self.evidence.history;
         let boot = history.stage_start(RunStage::Drive).unwrap_or(0);
-        planned.in_period(demand.period, demand.majority.as_ref(), &self.faults, boot, lateness)
+        let mut limit =
+            planned.in_period(demand.period, demand.majority.as_ref(), &self.faults, boot, lateness);
+        limit.add("the transfer of a snapshot", self.snapshot_transfer(demand));
+        limit
+    }
+
+    /// Returns the longest time for which a node of the majority received a snapshot that it then installed. A bare majority
+    /// commits nothing meanwhile, and the time grows with the data. An attempt that had to begin again does not count.
+    fn snapshot_transfer(&self, demand: &Demand<'_>) -> Time {
+        let is_needed = |node| demand.majority.as_ref().is_some_and(|nodes| nodes.contains(&node));
+        let mut longest = 0;
+        for trace in self.evidence.traces.iter().filter(|trace| is_needed(trace.node())) {
+            let mut began = None;
+            for (at, event) in self.evidence.timed(trace).take_while(|(at, _)| *at <= demand.period.until) {
+                match event {
+                    TraceEvent::SnapshotChunk { offset: 0, .. } => began = Some(at.max(demand.period.from)),
+                    TraceEvent::Snapshot { origin: SnapshotOrigin::Installed, .. } => {
+                        longest = longest.max(at.saturating_sub(began.take().unwrap_or(at)));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        longest
     }
 
     /// A gap above the limit is a violation, unless an exception applies.

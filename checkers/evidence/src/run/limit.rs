@@ -81,7 +81,8 @@ impl TimeLimit {
         self.0.iter().map(|(_, time)| *time).fold(0, Time::saturating_add)
     }
 
-    pub(super) fn add(&mut self, purpose: &str, time: Time) {
+    /// Adds a term of `time` nanoseconds, unless that is zero.
+    pub fn add(&mut self, purpose: &str, time: Time) {
         if time > 0 {
             self.0.push((purpose.to_owned(), time));
         }
