@@ -86,6 +86,7 @@ impl Circumstances<'_> {
             fault.touches(self.extent.onset_ns, self.extent.proven_ns)
                 && !fault.effect.skewed.is_empty()
                 && fault.effect.impaired.is_empty()
+                && !fault.effect.only_time_of_day
         };
         (self.case.evidence.expectations.relies_on_clocks && self.case.faults.iter().any(is_drift)).then(
             || "The system relies on a limited drift of its clocks, and a fault has exceeded it.".to_owned(),

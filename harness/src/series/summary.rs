@@ -200,7 +200,7 @@ impl Journals {
                     }
                 }
                 JournalLine::Uncheckable(case, rules) => {
-                    self.uncheckable.entry(case).or_default().extend(rules)
+                    self.uncheckable.entry(case).or_default().extend(rules);
                 }
                 JournalLine::MissingFaults(missing) => {
                     self.missing_faults.insert(missing);

@@ -108,7 +108,7 @@ impl Quirk {
             }
             Self::FaultyDisk => "an outage while the disk of a leader or a candidate hangs or fails",
             Self::TimeOfDay => {
-                "a late or early timer while the time of day of its node is wrong; after a step back, for the size of the step"
+                "a late or early timer while the time of day of its node is wrong; after a step back, for the size of the step; the limit for the final recovery still applies"
             }
             Self::LateFounder => {
                 "an initial member that is initialized after the others serve campaigns for term 1 without PreVotes"

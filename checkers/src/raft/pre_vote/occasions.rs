@@ -5,7 +5,7 @@ use evidence::history::trace::{PreVoteAnswer, Role};
 
 use super::answers::Answer;
 use crate::raft::conditions::Conditions;
-use crate::raft::events::{ElectionEvent, NodeEvent, Reason};
+use crate::raft::events::{ElectionEvent, NodeEvent, NodeEvents, Reason};
 use crate::raft::voters::booted_at;
 
 /// Returns how often each occasion arose after the boot, by the name under which a suite requires it.
@@ -24,7 +24,7 @@ pub(super) fn count(run: &Conditions<'_>, answers: &[Answer<'_>]) -> [(&'static 
             to_former_leaders += 1;
         }
     }
-    let events = run.events().nodes.iter().flat_map(|node| node.with_earlier());
+    let events = run.events().nodes.iter().flat_map(NodeEvents::with_earlier);
     let rounds = events.filter(|(event, _)| event.kind == ElectionEvent::PreVote && event.at >= booted_at);
     [
         ("grants to former leaders", to_former_leaders),
