@@ -88,7 +88,7 @@ fn prepared_data_second_responses_and_the_log_reach_the_checkers() {
             done''']"#;
     let checkout = Checkout::new();
     checkout.write("twice.toml", description);
-    checkout.run(1, "test --system twice.toml --nodes 3 --faults none --time-limit 1 --rate 50");
+    checkout.run(1, "test --system twice.toml --nodes 1 --faults none --time-limit 1 --rate 50");
     checkout.assert_verdicts("invalid", &["logged-once", "one-response"]);
 }
 

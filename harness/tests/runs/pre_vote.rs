@@ -94,7 +94,7 @@ fn a_status_shows_outcomes_and_a_rule_about_messages_is_left_out_before_the_runs
     let suite = format!("suite pre-vote isolated-node former-leader {ON_MINE} --vary election-timeout=300ms");
     let output = checkout.output(&suite).split_whitespace().collect::<Vec<_>>().join(" ");
     let position = |text| output.find(text).unwrap_or_else(|| panic!("{text}: {output}"));
-    assert!(position("“a former leader can get PreVotes”: it needs") < position("isolated-node, seed 1"));
+    assert!(position("“a former leader can get PreVotes”: it needs") < position("300ms, seed 1"));
     assert_contains(&output, &["VALID", "no failure in 1 run; 3 rules held, 1 not checked"]);
 }
 

@@ -127,13 +127,19 @@ fn a_replay_with_another_setting_says_whether_the_failure_depends_on_it() {
 #[apply(case)]
 fn a_replay_needs_a_compare_and_set_only_for_a_lost_update() {
     require(Needs::Steps);
-    let checkout = Checkout::new();
+    let checkout = Checkout::with_python();
+    // The store knows no POST, so no compare-and-set succeeds.
+    checkout.edit(
+        "store.toml",
+        "client.http-kv.port = 8080",
+        "client.http-kv = { port = 8080, cas = 'POST /{key}?from={from}' }",
+    );
+    checkout.write("flaws", "none");
     for (kind, status) in [("stale-read", 0), ("lost-update", 125)] {
-        let header =
-            format!("system = 'raft-kv'\nviolations = ['{kind}']\nclosed = 2027-01-01\nreason = 'x'");
+        let header = format!("system = 'store'\nviolations = ['{kind}']\nclosed = 2027-01-01\nreason = 'x'");
         let scenario = "nodes = [1]\nprefers = 'mode=stepped,rate=4,concurrency=2'\nsteps = 'wait 1s'";
         checkout.write("short.toml", &format!("[regression]\n{header}\n[short]\n{scenario}"));
-        checkout.run(status, "replay short.toml --runs 1");
+        checkout.run(status, "replay short.toml --runs 1 --system store.toml");
         assert_contains(&checkout.read("results/replay/latest/findings.json"), &["no cas succeeded"]);
     }
 }
