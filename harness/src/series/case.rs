@@ -179,6 +179,10 @@ impl PreparedCase {
         let plan = self.planner().and_then(|planner| planner.plan(entry.seed.unwrap_or_default()));
         for rule in &entry.rules {
             let reason = match &plan {
+                // The faults of a scenario last for a number of election timeouts. With a guess, no timer may fire.
+                Ok(plan) if !plan.system().knows_election_timeout() => {
+                    Some("it needs `settings.election_ms`".to_owned())
+                }
                 Ok(plan) => rule.why_uncheckable(&plan.expectations),
                 Err(error) => Some(error.message.clone()),
             };

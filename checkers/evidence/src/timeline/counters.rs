@@ -183,6 +183,12 @@ pub const COUNTERS: &[Counter] = &[
         ..counter(Events(is_quorumless_term))
     },
     Counter {
+        name: "term_jumps",
+        about: "times that the highest term rose by more than one, so that neither a log nor a status showed who began a term",
+        needs: &[Observable::Leader, Observable::Term],
+        ..counter(Events(is_term_jump))
+    },
+    Counter {
         name: "refused_pre_votes",
         about: "PreVotes that were refused because of a live leader (Raft thesis, 9.6)",
         needs: &[Observable::Leader, Observable::Role, Observable::PreVoteRefused],
@@ -379,6 +385,11 @@ fn is_quorumless_term(state: &ClusterState, node: NodeId, event: &TraceEvent) ->
     event.entered_term().is_some_and(|term| term > state.highest_term)
         && state.newest.is_some_and(|(_, leader)| leader != node)
         && (state.links.lacks_majority(node) || state.links.connected_majority().is_none())
+}
+
+fn is_term_jump(state: &ClusterState, _: NodeId, event: &TraceEvent) -> bool {
+    state.newest.is_some()
+        && event.entered_term().is_some_and(|term| term.saturating_sub(state.highest_term) > 1)
 }
 
 fn is_challenge(state: &ClusterState, node: NodeId, event: &TraceEvent) -> bool {

@@ -94,10 +94,14 @@ impl System {
         self.file.has(action).then_some(&self.file)
     }
 
+    /// Returns whether the description states the election timeout, or passes it to the nodes.
+    pub fn knows_election_timeout(&self) -> bool {
+        self.settings.election_ms.is_some() || self.passes("election_ms")
+    }
+
     /// Returns the time within which a connected majority serves again; `None` if the description promises none.
     pub fn failover_ms(&self, election_ms: u64) -> Option<u64> {
-        let has_timeout = self.settings.election_ms.is_some() || self.passes("election_ms");
         let timeouts = self.settings.failover_timeouts.unwrap_or(FAILOVER_TIMEOUTS);
-        (has_timeout && timeouts > 0).then_some(election_ms.saturating_mul(timeouts))
+        (self.knows_election_timeout() && timeouts > 0).then_some(election_ms.saturating_mul(timeouts))
     }
 }
