@@ -201,20 +201,20 @@ const FORMS: &[ReportForm] = &[
         frame: "",
         stack: StackKind::First,
     },
-    // The level `panic` of Go's loggers, as a field and in the text of zap, logrus and zerolog. And a panic
-    // of Go behind a prefix.
+    // The level `panic` of Go's loggers, as a field and in the text of zap, logrus and zerolog. Only other
+    // fields may precede the field, because a message can name this level too.
     ReportForm {
         severity: Severity::Panic,
-        start: r#"(^|\s)(level|lvl)=panic\b|"(level|lvl|severity)": ?"(panic|PANIC)"|\t(panic|PANIC)\t|\[PANIC\]|^PANI\[|^\S+ PNC |[\]|] ?panic: "#,
+        start: r#"^([\w.]+=("[^"]*"|\S*) )*(level|lvl)=panic\b|"(level|lvl|severity)": ?"(panic|PANIC)"|\t(panic|PANIC)\t|\[PANIC\]|^PANI\[|^\S+ PNC "#,
         message: "",
         frame: "",
         stack: StackKind::First,
     },
     // The highest level of common loggers: as a word, as a field, and as the letter of glog. The `PANIC` of
-    // PostgreSQL is also its deliberate stop after a disk error.
+    // PostgreSQL is also its deliberate stop after a disk error. And a panic of Go behind a prefix.
     ReportForm {
         severity: Severity::Fatal,
-        start: r#"(^|[\s\[|"=])(FATAL|FATA|FTL|PANIC|CRITICAL|EMER)([\s\[\]|":]|$)|(^|\t|\[)[Ff]atal[\s:\]]|(level|lvl)"?[=:] ?"?(fatal|panic|crit)|^F\d{4,8} |\. ?panic: "#,
+        start: r#"(^|[\s\[|"=])(FATAL|FATA|FTL|PANIC|CRITICAL|EMER)([\s\[\]|":]|$)|(^|\t|\[)[Ff]atal[\s:\]]|(level|lvl)"?[=:] ?"?(fatal|panic|crit)|^F\d{4,8} |[\].|] ?panic: "#,
         message: "",
         frame: "",
         stack: StackKind::First,
@@ -466,6 +466,8 @@ mod tests {
             ("10:00AM PNC no log", true),
             (r#"{"level":"info","log-level":"panic"}"#, false),
             ("flags: --log-level=panic", false),
+            ("INFO starting with log level=panic", false),
+            ("[INFO] panic: handler installed", false),
             ("disk.panic: false", false),
             ("PANIC:  could not fsync file", false),
         ] {
