@@ -67,7 +67,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             violation.identity = AFTER_AN_EXIT.to_owned();
         }
     }
-    for violation in super::stuck::nodes(evidence, recovery.deadline.limit) {
+    for violation in super::stuck::nodes(evidence, recovery.deadline.limit, recovery.only_writer.is_none()) {
         // A node that is still stuck after the final heal is reported once.
         let node_of = |violation: &Violation| violation.stall.and_then(|stall| stall.node);
         if recovery.late.iter().all(|late| node_of(late) != node_of(&violation)) {
@@ -165,8 +165,8 @@ impl Recovery<'_> {
     }
 
     /// Each kind of operation that worked before the heal must work again. Every node must answer reads, and
-    /// the kinds that all nodes answered before the first fault. For other kinds, one node suffices, because
-    /// it may take a leader.
+    /// the kinds that a follower or two nodes answered before the first fault. For other kinds, one node
+    /// suffices, because it may take a leader.
     fn judge_kinds(&mut self) {
         let Deadline { history, healed_at, limit, .. } = self.deadline;
         let Some(first_write) = self.deadline.first_write(history.operations().iter()) else { return };
@@ -175,6 +175,9 @@ impl Recovery<'_> {
             return;
         }
         let first_fault = disturbances(self.evidence).first().map_or(healed_at, |fault| fault.began);
+        let mut leaders = leadership_intervals(self.evidence);
+        leaders.retain(|interval| interval.touches(0, first_fault));
+        let is_follower = |node: &NodeId| !leaders.is_empty() && leaders.iter().all(|led| led.node != *node);
         let mut kinds = BTreeMap::<&str, Vec<&Operation>>::new();
         for operation in history.operations() {
             kinds.entry(operation.op.name()).or_default().push(operation);
@@ -186,7 +189,7 @@ impl Recovery<'_> {
             }
             let before = answering(&operations, 0..first_fault);
             let after = answering(&operations, healed_at..Time::MAX);
-            let needs_each_node = is_read || self.served.keys().all(|node| before.contains(node));
+            let needs_each_node = is_read || before.len() > 1 || before.iter().any(is_follower);
             for (&node, &served) in &self.served {
                 if after.contains(&node) || !(needs_each_node || after.is_empty()) {
                     continue;

@@ -242,6 +242,14 @@ impl<'a> Service<'a> {
         self.times.longest_gap(requests, &served, (window.from, window.until))
     }
 
+    /// Returns the longest time in a window for which a node acknowledged no write.
+    pub(crate) fn longest_gap_in_writes(&self, node: NodeId, window: Window) -> Option<ServiceGap> {
+        let is_own = |operation: &Operation| operation.node == Some(node) && is_update(operation);
+        let updates = self.late.iter().copied().filter(|operation| is_own(operation));
+        let written = self.served(|operation| is_own(operation) && is_write(operation));
+        self.times.longest_gap(updates, &written, (window.from, window.until))
+    }
+
     /// For each node and kind of operation, compares the longest time without service with the limit that the run sets.
     pub(crate) fn judge_nodes(&mut self, limit: Time) {
         let mut groups: BTreeMap<(OpKind, NodeId), Vec<&Operation>> = BTreeMap::new();

@@ -13,7 +13,8 @@ use super::service::Service;
 use crate::finding::{Stall, Violation, ViolationKind};
 
 /// Returns a violation for each node that served nothing for longer than the limit, although no fault acted.
-pub(super) fn nodes(evidence: &Evidence, limit: Time) -> Vec<Violation> {
+/// If `all_write`, every node accepts writes in a healthy cluster, so reads alone do not count as service.
+pub(super) fn nodes(evidence: &Evidence, limit: Time, all_write: bool) -> Vec<Violation> {
     let history = &evidence.history;
     let mut windows = without_faults(evidence);
     windows.retain(|window| window.until - window.from > limit);
@@ -26,14 +27,20 @@ pub(super) fn nodes(evidence: &Evidence, limit: Time) -> Vec<Violation> {
     let service = Service::of(evidence);
     let mut violations = Vec::new();
     for node in evidence.expectations.topology().servers() {
-        let mut gaps = windows.iter().filter_map(|&window| service.longest_gap_of(node, window));
-        let Some(gap) = gaps.find(|gap| {
+        let mut gaps = Vec::new();
+        for &window in &windows {
+            gaps.extend(service.longest_gap_of(node, window).map(|gap| ("request", gap)));
+            if all_write {
+                gaps.extend(service.longest_gap_in_writes(node, window).map(|gap| ("write", gap)));
+            }
+        }
+        let Some((what, gap)) = gaps.into_iter().find(|(_, gap)| {
             counted_between(history, gap.from, gap.until) > limit && !was_severe(history, gap.from, gap.until)
         }) else {
             continue;
         };
         let line = format!(
-            "{node} served no request from {} to {}, although no fault was in force; the limit is {}",
+            "{node} served no {what} from {} to {}, although no fault was in force; the limit is {}",
             seconds(gap.from),
             seconds(gap.until),
             seconds(limit)

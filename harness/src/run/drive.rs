@@ -584,7 +584,8 @@ impl Driver {
     /// Repeats the final reads, which `began` at this time, while they lack writes and may still be stale.
     /// Otherwise a lost write would pass as a stale read. Returns the nodes that stopped responding.
     async fn read_until_settled(self: &Arc<Self>, began: Instant) -> BTreeSet<NodeId> {
-        let limit = Duration::from_millis(self.plan.expectations.settling_ms());
+        // The history has its own clock, by which the last round must not begin a moment too early.
+        let limit = Duration::from_millis(self.plan.expectations.settling_ms().saturating_add(1));
         // A history that cannot be read is reported when the run is judged.
         let lack_writes = || {
             read_plan_and_history(&self.run).is_ok_and(|(_, history, _)| final_reads_lack_writes(&history))
@@ -709,7 +710,7 @@ impl ClientProcess {
     }
 
     /// Sends operations until a write has succeeded, which shows that the node can commit, and until the node
-    /// has answered each kind of operation that it answered before. If the client then holds a lock, it
+    /// has answered each kind of operation that worked before. If the client then holds a lock, it
     /// continues until it has released the lock.
     async fn probe(mut self) {
         let mut rng = Pcg64Mcg::seed_from_u64(

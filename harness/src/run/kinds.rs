@@ -8,7 +8,7 @@ use checkers::history::{Completion, NodeId, Op, OpKind, is_answer};
 /// The position of a workload in the plan, and a node.
 type Endpoint = (usize, NodeId);
 
-/// The kinds that each endpoint has ever answered, by name.
+/// The kinds that each endpoint should answer, by name.
 #[derive(Default)]
 pub(super) struct AnsweredKinds(BTreeMap<Endpoint, BTreeMap<String, (OpKind, SinceHeal)>>);
 
@@ -21,10 +21,16 @@ pub(super) enum SinceHeal {
 }
 
 impl AnsweredKinds {
-    /// Notes that all faults are healed, so that earlier answers no longer count.
+    /// Notes that all faults are healed, so that earlier answers no longer count. A node may never have drawn a
+    /// rare kind, so it gets all that any node has answered in its workload.
     pub(super) fn heal(&mut self) {
-        for (_, state) in self.0.values_mut().flat_map(BTreeMap::values_mut) {
-            *state = SinceHeal::NotSent;
+        let mut answered = BTreeMap::<usize, BTreeMap<_, _>>::new();
+        for (&(workload, _), kinds) in &self.0 {
+            let unsent = kinds.iter().map(|(name, &(kind, _))| (name.clone(), (kind, SinceHeal::NotSent)));
+            answered.entry(workload).or_default().extend(unsent);
+        }
+        for ((workload, _), kinds) in &mut self.0 {
+            kinds.clone_from(&answered[workload]);
         }
     }
 
