@@ -165,8 +165,8 @@ impl Recovery<'_> {
     }
 
     /// Each kind of operation that worked before the heal must work again. Every node must answer reads, and
-    /// the kinds that a follower or two nodes answered before the first fault. For other kinds, one node
-    /// suffices, because it may take a leader.
+    /// the kinds that a follower has answered before the first fault or after the heal. For other kinds, one
+    /// node suffices, because only the leader may serve them.
     fn judge_kinds(&mut self) {
         let Deadline { history, healed_at, limit, .. } = self.deadline;
         let Some(first_write) = self.deadline.first_write(history.operations().iter()) else { return };
@@ -175,21 +175,29 @@ impl Recovery<'_> {
             return;
         }
         let first_fault = disturbances(self.evidence).first().map_or(healed_at, |fault| fault.began);
-        let mut leaders = leadership_intervals(self.evidence);
-        leaders.retain(|interval| interval.touches(0, first_fault));
-        let is_follower = |node: &NodeId| !leaders.is_empty() && leaders.iter().all(|led| led.node != *node);
+        let leaders = leadership_intervals(self.evidence);
+        let follower_answered = |operations: &[&Operation], period: Range<Time>| {
+            let mut led = Vec::from_iter(&leaders);
+            led.retain(|interval| interval.touches(period.start, period.end));
+            let nodes = answering(operations, period);
+            // Without logs, one of two nodes must be the follower.
+            if led.is_empty() {
+                return nodes.len() > 1;
+            }
+            nodes.iter().any(|node| led.iter().all(|interval| interval.node != *node))
+        };
         let mut kinds = BTreeMap::<&str, Vec<&Operation>>::new();
         for operation in history.operations() {
             kinds.entry(operation.op.name()).or_default().push(operation);
         }
         for (name, operations) in kinds {
-            let is_read = operations[0].op.is_read();
-            if !is_read && answering(&operations, 0..healed_at).is_empty() {
+            let needs_each_node = operations[0].op.is_read()
+                || follower_answered(&operations, 0..first_fault)
+                || follower_answered(&operations, healed_at..Time::MAX);
+            if !needs_each_node && answering(&operations, 0..healed_at).is_empty() {
                 continue;
             }
-            let before = answering(&operations, 0..first_fault);
             let after = answering(&operations, healed_at..Time::MAX);
-            let needs_each_node = is_read || before.len() > 1 || before.iter().any(is_follower);
             for (&node, &served) in &self.served {
                 if after.contains(&node) || !(needs_each_node || after.is_empty()) {
                     continue;
@@ -448,7 +456,7 @@ impl<'a> Deadline<'a> {
         );
         let mut violation = self.violation(ViolationKind::NodeDidNotRecover, line, Some(node));
         violation.text.push(format!("the last error: {}", printable(&last.reason()?.text, 200)));
-        violation.identity = format!("each `{name}` fails");
+        violation.identity = name.to_owned();
         violation.events.push(self.history.locate(last.invoke_event));
         violation.stall = Some(self.stall(Some(node), |operation| operation.op.name() == name));
         Some(violation)
