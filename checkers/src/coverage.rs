@@ -12,7 +12,7 @@ use evidence::history::{
 use evidence::history::{Observation, Source};
 use evidence::summary::{FaultCounts, OperationCounts, Summary};
 use evidence::text::log_lines::printable;
-use evidence::text::{count, joined, names, seconds};
+use evidence::text::{count, identity, joined, names, seconds};
 use evidence::timeline::{Health, SETTLING, Timeline, Window, leadership_intervals};
 use evidence::{Evidence, Exception, NO_LOGS, Observable, gaps, overload, receipts};
 
@@ -55,43 +55,44 @@ fn doubts(evidence: &Evidence, summary: &Summary) -> Vec<Doubt> {
     let expected = &evidence.expectations;
     let history = &evidence.history;
     let mut doubts = Vec::from_iter(undeclared_replies(evidence));
-    let mut doubt = |reason, text| doubts.push(Doubt::new(reason, text));
+    doubts.extend(invalid_responses(history));
+    // Users accept a doubt by its reason and its tag, so the tags must not change.
+    let mut doubt = |reason, tag: &str, text| doubts.push(Doubt::new(reason, text).about(tag));
 
-    if let Some(text) = invalid_responses(history) {
-        doubt(UnknownReason::UnreadableResponse, text);
-    }
     for (_, event) in history.incidents() {
         if let Event::NotSteppable { text, .. } = event {
             let text = format!("the system cannot be stepped: {text}; use --mode real-time");
-            doubt(UnknownReason::NotSteppable, text);
+            doubt(UnknownReason::NotSteppable, "", text);
         }
     }
     if let Some(gap) = gaps::in_logs(evidence) {
-        doubt(UnknownReason::MissingEvidence, format!("a log is late or silent: {gap}"));
+        doubt(UnknownReason::MissingEvidence, "log", format!("a log is late or silent: {gap}"));
     }
     for text in unexercised_parts(evidence, summary) {
-        doubt(UnknownReason::NotExercised, text);
+        doubt(UnknownReason::NotExercised, "", text);
     }
-    for text in history.incidents().iter().filter_map(|(_, event)| receipts::heal(event)) {
-        doubt(UnknownReason::UnprovenHeal, text);
+    for (_, event) in history.incidents() {
+        if let (Event::Fault { fault, .. }, Some(text)) = (event, receipts::heal(event)) {
+            doubt(UnknownReason::UnprovenHeal, fault, text);
+        }
     }
     // Other faults of the run must not hide that its disk faults test nothing.
     if let Some(text) = history.incidents().iter().find_map(|(_, event)| receipts::unused_disk(event)) {
-        doubt(UnknownReason::MissingEvidence, text);
+        doubt(UnknownReason::MissingEvidence, "disk", text);
     }
     if history.stage_start(RunStage::End).is_some() {
-        for text in never_healed(history) {
-            doubt(UnknownReason::UnprovenHeal, text);
+        for (fault, text) in never_healed(history) {
+            doubt(UnknownReason::UnprovenHeal, fault, text);
         }
         let mut lost = unread_keys(history);
         lost.retain(|_, reads| !reads.is_answered);
         if let Some(key) = lost.keys().next() {
             let text =
                 format!("no node answered the final reads of {}, such as {key}", count(lost.len(), "key"));
-            doubt(UnknownReason::MissingEvidence, text);
+            doubt(UnknownReason::MissingEvidence, "final-reads", text);
         }
     } else if expected.complete {
-        doubt(UnknownReason::Incomplete, "the run ended early".to_owned());
+        doubt(UnknownReason::Incomplete, "", "the run ended early".to_owned());
     }
     if expected.every_step
         && let Some(wait) = expired_waits(history).iter().find(|wait| wait.source == Source::Expired)
@@ -100,7 +101,7 @@ fn doubts(evidence: &Evidence, summary: &Summary) -> Vec<Doubt> {
             "the scenario timed out waiting until {}; if that may happen, begin the line with `optional`",
             printable(&wait.seen, 100)
         );
-        doubt(UnknownReason::NotExercised, text);
+        doubt(UnknownReason::NotExercised, "", text);
     }
     doubts
 }
@@ -244,17 +245,16 @@ fn not_installed(summary: &Summary) -> usize {
 }
 
 /// Reports the responses that the clients could not read. No checker has judged them, although they may contain corrupt data.
-fn invalid_responses(history: &History) -> Option<String> {
+fn invalid_responses(history: &History) -> Option<Doubt> {
     let mut invalid = history.operations().iter().filter_map(|operation| {
         let reason = operation.reason().filter(|reason| reason.invalid_response)?;
-        Some((history.locate(operation.complete_event?), reason))
+        Some((history.locate(operation.complete_event?), operation.op.name(), reason))
     });
-    let (first, reason) = invalid.next()?;
+    let (first, name, reason) = invalid.next()?;
     let responses = count(1 + invalid.count(), "response");
-    Some(format!(
-        "{responses} could not be judged; the first is at {first}: {}",
-        printable(&reason.text, 200)
-    ))
+    let text =
+        format!("{responses} could not be judged; the first is at {first}: {}", printable(&reason.text, 200));
+    Some(Doubt::new(UnknownReason::UnreadableResponse, text).about(name))
 }
 
 /// Reports repeated replies that nothing declares and nothing explains. Their operations are indeterminate, so an error such
@@ -306,7 +306,8 @@ fn undeclared_replies(evidence: &Evidence) -> Option<Doubt> {
         history.locate(first),
         printable(&reason.text, 300)
     );
-    Some(Doubt::new(kind, text))
+    let reply = if kind == UnknownReason::Overload { String::new() } else { identity(&reason.text) };
+    Some(Doubt::new(kind, text).about(reply))
 }
 
 /// The results of the final reads of one key.
@@ -364,7 +365,7 @@ fn not_injected(history: &History, counts: &FaultCounts) -> Option<String> {
 
 /// Returns the faults that were never healed. The recovery stage and the final reads took place while these faults were
 /// still in force. Each injection needs its own heal, even if another fault affects the same nodes.
-fn never_healed(history: &History) -> impl Iterator<Item = String> {
+fn never_healed(history: &History) -> impl Iterator<Item = (&String, String)> {
     let mut open = Vec::new();
     for (_, event) in history.incidents() {
         let Event::Fault { time, fault, action, nodes, receipt, .. } = event else { continue };
@@ -383,7 +384,7 @@ fn never_healed(history: &History) -> impl Iterator<Item = String> {
         }
     }
     open.into_iter().map(|(fault, nodes, time)| {
-        format!("{fault} of {} at {} was never healed", joined(nodes, "+"), seconds(time))
+        (fault, format!("{fault} of {} at {} was never healed", joined(nodes, "+"), seconds(time)))
     })
 }
 

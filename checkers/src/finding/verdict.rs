@@ -104,6 +104,11 @@ impl Doubt {
     pub fn new(reason: UnknownReason, text: impl Into<String>) -> Self {
         Self { reason, identity: String::new(), text: text.into() }
     }
+
+    /// Sets the identity: a fixed tag, a name, or the system's own words.
+    pub(crate) fn about(self, identity: impl Into<String>) -> Self {
+        Self { identity: identity.into(), ..self }
+    }
 }
 
 impl Finding {

@@ -77,9 +77,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     recovery.finding()
 }
 
-/// The identity of the violations that an exit explains. Without it, a user who accepts a known crash and the outage that follows
-/// it would also accept a hang without a crash.
-const AFTER_AN_EXIT: &str = "after a node exited";
+/// The identity of the violations that an exit explains. Without it, a user who accepts a known crash and the
+/// outage that follows would also accept a hang without a crash. Users' rules match it, so it must not
+/// change.
+const AFTER_AN_EXIT: &str = "after-exit";
 
 /// A kind of operation has not recovered only if a node has failed it this often.
 const ERRORS_MIN: usize = 3;

@@ -147,9 +147,8 @@ fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunFailur
     print_progress("the file has no run, so its scenario runs until it fails");
     let programs = programs_for(stored, &args.replacements, args.allow_programs)?;
     let plan = scenario::plan(&stored.reproduction, &programs)?;
-    let is_meant = |symptom: &Symptom| {
-        symptom.is_of_system() && stored.symptoms().contains(&SavedSymptom::of(symptom, ""))
-    };
+    let is_meant =
+        |symptom: &Symptom| symptom.is_of_system() && stored.symptoms().contains(&SavedSymptom::of(symptom));
     let deadline = Instant::now() + Duration::from(args.budget);
     let plans = (0..=REPLAYS).map(|nth| ((), nth_replay(&plan, nth)));
     let (mut failed, mut runs) = (None, 0);

@@ -145,7 +145,7 @@ pub(crate) fn accept(
     reason: &str,
     allows_whole_kind: bool,
 ) -> Result<String> {
-    for violation in occurrence.violations.iter().filter(|violation| !violation.is_named_by_message) {
+    for violation in occurrence.violations.iter().filter(|own| !own.is_named_by_message && !own.is_doubt) {
         if !allows_whole_kind && Acceptance::draft(occurrence, violation, reason).faults.is_empty() {
             let message = format!(
                 "no fault limits this failure, so its rule would accept every `{}` of {}",

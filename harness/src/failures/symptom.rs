@@ -1,13 +1,14 @@
-//! The form in which a symptom is stored, listed, accepted and closed.
+//! The key by which a symptom is stored, listed, accepted and closed.
+//!
+//! Users commit these keys, so they are made of kinds, names and the system's own words. None contains one of
+//! our messages, which we must be free to reword.
 
 use std::fmt;
 
 use checkers::UnknownReason;
 use checkers::finding::ViolationKind;
-use checkers::text::identity;
 use serde::{Deserialize, Serialize};
 
-use crate::error::Error;
 use crate::results::symptom::{Symptom, SymptomKind};
 
 /// The kinds for a run that has ended with an error: before its cluster served, or later.
@@ -32,31 +33,29 @@ const ALIKE: [&[ViolationKind]; 4] = [
 pub(crate) struct SavedSymptom {
     /// A kind of violation such as `lost-write`, or a reason for doubt such as `unexpected-exit`.
     pub kind: String,
-    /// The message and place of a crash, an assertion or a doubt, [without numbers and directories](identity). Otherwise empty.
+    /// The message and place of a crash, [without numbers and directories](checkers::text::identity), the
+    /// counter of an assertion, or what a doubt is about. Otherwise empty.
     pub message: String,
 }
 
 impl SavedSymptom {
-    /// `text` is the line that describes the symptom.
-    pub(crate) fn of(symptom: &Symptom, text: &str) -> Self {
-        let (kind, message) = match symptom.kind {
-            SymptomKind::Violation(kind) => (kind.to_string(), symptom.identity.clone()),
-            // One reason covers doubts that have nothing in common, such as a silent log and a failed final read.
-            SymptomKind::Unknown(reason) if symptom.identity.is_empty() => {
-                (reason.to_string(), identity(text))
+    pub(crate) fn of(Symptom { checker, kind, identity }: &Symptom) -> Self {
+        let (kind, message) = match kind {
+            // Whether the harness kills a node before its panic does is a matter of timing.
+            SymptomKind::Violation(ViolationKind::NodePanicked) => {
+                (ViolationKind::NodeCrashed.to_string(), identity)
             }
-            SymptomKind::Unknown(reason) => (reason.to_string(), symptom.identity.clone()),
+            SymptomKind::Violation(kind) => (kind.to_string(), identity),
+            // Many checkers have doubts with the same reason, such as missing evidence.
+            SymptomKind::Unknown(reason) if identity.is_empty() => (reason.to_string(), checker),
+            SymptomKind::Unknown(reason) => (reason.to_string(), identity),
         };
-        Self { kind, message }
+        Self { kind, message: message.clone() }
     }
 
-    /// The symptom of an error that has ended a run.
-    pub(crate) fn of_error(error: &Error, has_booted: bool) -> Self {
-        // After its first clause, an error has details that depend on the workload and the mode.
-        let text = error.bare_message.as_ref().unwrap_or(&error.message);
-        let clause = text.split([';', '(', '\n']).next().unwrap_or_default();
-        let kind = if has_booted { FAILED_RUN } else { FAILED_BOOT };
-        Self { kind: kind.to_owned(), message: identity(clause) }
+    /// The symptom of a run that an error has ended.
+    pub(crate) fn of_error(has_booted: bool) -> Self {
+        Self::from(if has_booted { FAILED_RUN } else { FAILED_BOOT }.to_owned())
     }
 
     /// This symptom, and the one that a checker reports for the same event if no later read shows whether an old value came from

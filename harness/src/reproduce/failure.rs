@@ -57,8 +57,7 @@ impl RunFailure {
 
     /// Returns the failure of a run that consists of the violation or unexpected exit with a symptom like `sought`.
     pub(crate) fn find(run: &RunDir, sought: &SavedSymptom) -> Result<Option<Self>> {
-        let counts =
-            |symptom: &Symptom| symptom.is_of_system() && sought.is_like(&SavedSymptom::of(symptom, ""));
+        let counts = |symptom: &Symptom| symptom.is_of_system() && sought.is_like(&SavedSymptom::of(symptom));
         Ok(Self::all(run, &read_findings(run.path())?.findings, &counts)?.into_iter().next())
     }
 
@@ -119,14 +118,9 @@ pub(crate) fn of_error(error: &Error, plan: &Plan) -> Vec<Occurrence> {
     }
     // If a node has exited, its message says why the boot has failed.
     if has_booted || all.is_empty() {
-        let symptom = SavedSymptom::of_error(error, has_booted);
-        let violation = SavedViolation {
-            title: format!("{} ({})", symptom.title(), symptom.message),
-            symptom,
-            is_doubt: true,
-            is_named_by_message: true,
-            ..SavedViolation::default()
-        };
+        let symptom = SavedSymptom::of_error(has_booted);
+        let violation =
+            SavedViolation { title: symptom.title(), symptom, is_doubt: true, ..SavedViolation::default() };
         let plan = record.as_ref().and_then(|record| record.plan.as_ref()).unwrap_or(plan);
         all.push(occurrence(
             plan,
@@ -172,7 +166,7 @@ fn violations(
 ) -> Vec<SavedViolation> {
     let mut violations = Vec::<SavedViolation>::new();
     for ObservedSymptom { symptom, text, nodes, period } in symptoms {
-        let saved = SavedSymptom::of(&symptom, &text);
+        let saved = SavedSymptom::of(&symptom);
         let faults = faults_before(evidence, period.map_or(Time::MAX, |(_, proof)| proof));
         // Two checkers can report one kind. A rule must match the earlier report too.
         if let Some(known) = violations.iter_mut().find(|known| known.symptom == saved) {

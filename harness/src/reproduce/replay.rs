@@ -107,8 +107,7 @@ impl Sought {
     }
 
     fn outcome(&self, RunResult { found, run, .. }: &RunResult) -> Result<ReplayOutcome> {
-        if symptoms(&found.findings).iter().any(|(symptom, text)| self.has(&SavedSymptom::of(symptom, text)))
-        {
+        if symptoms(&found.findings).iter().any(|(symptom, _)| self.has(&SavedSymptom::of(symptom))) {
             return Ok(ReplayOutcome::Recurred);
         }
         let (mut evidence, _) = read_evidence(run)?;

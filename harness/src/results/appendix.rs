@@ -10,7 +10,6 @@ use std::os::unix::fs::FileExt;
 
 use checkers::finding::{Doubt, Extent, Violation, ViolationKind};
 use checkers::history::{Appendix, RecordedSymptom};
-use checkers::text::identity;
 use checkers::{CHECKERS, Evidence, Finding, History, UnknownReason, Verdict};
 use serde::Deserialize;
 use serde::de::IntoDeserializer;
@@ -46,20 +45,14 @@ pub fn append(run: &RunDir, evidence: &Evidence, findings: &[Finding]) -> Result
 pub(crate) fn text(evidence: &Evidence, findings: &[Finding]) -> String {
     let observed = failures(findings).concat();
     let mut recorded = Vec::new();
-    for (symptom, text) in symptoms(findings) {
+    for (symptom, _) in symptoms(findings) {
         let first = observed.iter().find(|observed| observed.symptom == symptom);
-        // Doubts without an identity are distinguished by their text.
-        let is_known_by_words = symptom.verdict() == Verdict::Unknown && symptom.identity.is_empty();
         recorded.push(RecordedSymptom {
             kind: match symptom.kind {
                 SymptomKind::Unknown(reason) => reason.to_string(),
                 SymptomKind::Violation(kind) => kind.to_string(),
             },
-            identity: if is_known_by_words && !symptom.is_noise() {
-                identity(&text)
-            } else {
-                symptom.identity
-            },
+            identity: symptom.identity,
             checker: symptom.checker,
             nodes: first.map(|first| first.nodes.clone()).unwrap_or_default(),
             period: first.and_then(|first| first.period),

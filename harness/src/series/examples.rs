@@ -60,9 +60,7 @@ pub(super) fn gather(shards: &[PathBuf], source: &Path, sought: &SavedSymptom, p
 pub(super) fn copy(run: &RunDir, sought: &SavedSymptom, place: &Path) -> Result<()> {
     let mut files = run.diagnostics(&run.read_plan()?);
     let symptoms = symptoms(&read_findings(run.path())?.findings);
-    if let Some((symptom, _)) =
-        symptoms.iter().find(|(symptom, text)| SavedSymptom::of(symptom, text) == *sought)
-    {
+    if let Some((symptom, _)) = symptoms.iter().find(|(symptom, _)| SavedSymptom::of(symptom) == *sought) {
         crate::os::write(&place.join(EXAMPLE_OF), &super::encode::json(symptom))?;
         files.extend(symptom.is_of_system().then(|| run.pcap()));
     }

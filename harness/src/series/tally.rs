@@ -104,7 +104,7 @@ pub(super) struct FailureGroup {
 
 impl FailureGroup {
     pub(super) fn saved_symptom(&self) -> SavedSymptom {
-        SavedSymptom::of(&self.id.symptom, &self.summary)
+        SavedSymptom::of(&self.id.symptom)
     }
 
     pub(super) fn is_violation(&self) -> bool {

@@ -87,7 +87,7 @@ fn a_panic_and_its_slow_exit_are_one_crash() {
 }
 
 #[apply(case)]
-fn a_logged_panic_counts_although_the_node_is_then_killed_and_counts_once_if_it_crashes() {
+fn a_logged_panic_has_one_key_whether_the_node_is_then_killed_or_crashes() {
     let logged = r#"log('{"level":"panic","msg":"no entry"}\n')"#;
     let test = format!("{RESTART} --mode stepped");
     let killed = with_store(1, logged);
@@ -96,4 +96,7 @@ fn a_logged_panic_counts_although_the_node_is_then_killed_and_counts_once_if_it_
     let crashed = with_store(2, &format!(r"{logged}; log('panic: no entry\n'); sys.exit(2)"));
     crashed.run(1, &test);
     assert_eq!(crashed.violations("crashes"), ["node-crashed"]);
+    for checkout in [killed, crashed] {
+        assert_eq!(checkout.finding("crashes")["violations"][0]["identity"], "no entry");
+    }
 }

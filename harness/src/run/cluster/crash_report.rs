@@ -280,6 +280,15 @@ impl CrashReport {
         self.severity() == Severity::Panic && FORMS[self.form].message.is_empty()
     }
 
+    /// Whether this is Go's report of the panic that a logger has `announced`. Loggers panic with their
+    /// message, except logrus, which passes a pointer.
+    pub(super) fn repeats(&self, announced: &str) -> bool {
+        let Some(rest) = self.lines.strip_prefix("panic: ") else { return false };
+        let message = rest.lines().next().unwrap_or_default();
+        let message = message.split(" [recovered").next().unwrap_or_default();
+        message.starts_with("(*logrus.Entry)") || announced.contains(&printable(message, MESSAGE_CHARS))
+    }
+
     pub(super) fn lacks_message(&self) -> bool {
         !parts(self.form)[0].is_match(&self.lines)
     }
@@ -473,6 +482,20 @@ mod tests {
         ] {
             let report = CrashReport::beginning_with(line);
             assert_eq!(report.is_some_and(|report| report.announces_panic()), is_panic, "{line}");
+        }
+    }
+
+    #[test]
+    fn the_runtime_repeats_only_the_panic_that_was_announced() {
+        let announced = message_of(r#"{"level":"panic","caller":"kv/log.go:7","msg":"no \"log\""}"#);
+        for (line, repeats) in [
+            (r#"panic: no "log""#, true),
+            (r#"panic: no "log" [recovered]"#, true),
+            ("panic: (*logrus.Entry) 0xc000123", true),
+            ("panic: runtime error: index out of range", false),
+        ] {
+            let report = CrashReport::beginning_with(line).expect(line);
+            assert_eq!(report.repeats(&announced), repeats, "{line}");
         }
     }
 

@@ -77,6 +77,8 @@ pub(super) struct Errors {
     disk_error_at: Option<Instant>,
     /// The last report of the current process that can end it.
     last_report: Option<(Instant, Severity, String)>,
+    /// The panics that the logger of the current process has announced.
+    announced: Vec<String>,
     /// How often each panic has occurred, by its identity.
     panics: BTreeMap<String, usize>,
     /// Panics after a disk error, which count unless the process ends within [`STOP_LIMIT`].
@@ -100,6 +102,7 @@ impl Errors {
             disk_errors: 0,
             disk_error_at: None,
             last_report: None,
+            announced: Vec::new(),
             panics: BTreeMap::new(),
             held_back: Vec::new(),
             crashed_children: Vec::new(),
@@ -166,18 +169,17 @@ impl Errors {
                 report.add(line);
                 *lines += 1;
             }
-            (open, Some(new)) => {
-                // One panic must not count twice, and the report of the runtime has the place.
-                let is_from_runtime = new.severity() == Severity::Panic && !new.announces_panic();
-                open.take_if(|(report, ..)| report.announces_panic() && is_from_runtime);
+            (_, Some(new)) => {
                 self.close_report(stream);
                 self.streams[stream].open = Some((new, Instant::now(), 1));
             }
             (_, None) => {}
         }
-        if self.streams[stream].open.as_ref().is_some_and(|(report, _, lines)| {
-            *lines >= LINES_MAX || (report.describe().1 && !report.announces_panic())
-        }) {
+        if self.streams[stream]
+            .open
+            .as_ref()
+            .is_some_and(|(report, _, lines)| *lines >= LINES_MAX || report.describe().1)
+        {
             self.close_report(stream);
         }
     }
@@ -186,6 +188,14 @@ impl Errors {
         let Some((report, at, _)) = self.streams[stream].open.take() else { return };
         let (mut text, _) = report.describe();
         let severity = report.severity();
+        // One panic has one report: the first, because the process may end before its runtime prints another.
+        if let Some(first) = self.announced.iter().rfind(|first| report.repeats(first)) {
+            self.last_report = Some((Instant::now(), severity, first.clone()));
+            return;
+        }
+        if report.announces_panic() {
+            self.announced.push(text.clone());
+        }
         if severity == Severity::Signal {
             // The tracer has already reported the crash that the shell now logs. Count it once.
             self.crashed_children.pop();
@@ -245,7 +255,7 @@ impl Errors {
     /// Describes the crashes of processes that must be recorded now.
     pub(super) fn take_crashed_children(&mut self, is_last: bool) -> Vec<String> {
         let due = self.crashed_children.extract_if(.., |(at, ..)| is_last || elapsed(*at) >= ERROR_PERIOD);
-        due.map(|(_, program, signal)| format!("{program} died of {signal}")).collect()
+        due.map(|(_, program, signal)| format!("{program}: {signal}")).collect()
     }
 
     pub(super) fn has_unreported_panic(&self) -> bool {
@@ -263,6 +273,7 @@ impl Errors {
         let after_disk_error = self.had_disk_error();
         self.disk_error_at = None;
         self.held_back.clear();
+        self.announced.clear();
         self.unreported_error = None;
         let log = self.log_tail();
         let mut lines = Vec::new();
@@ -310,6 +321,7 @@ impl Errors {
         self.unreported.extend(survived.map(|(_, text)| (true, text)));
         self.disk_error_at = None;
         self.last_report = None;
+        self.announced.clear();
         // Otherwise this error would be recorded after the restart, and attributed to the next process.
         self.unreported_error = None;
         self.streams.iter_mut().for_each(|stream| stream.recent.clear());

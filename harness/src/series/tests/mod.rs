@@ -66,7 +66,7 @@ fn draw(added: &Symptom, rng: &mut Pcg64Mcg) -> GreenSeries {
     let mut entry = SuiteEntry { name: "a".to_owned(), ..SuiteEntry::default() };
     let kinds = Vec::from_iter(
         (usual.verdict() == Verdict::Invalid)
-            .then(|| format!("{}: {}", usual.checker, failures::SavedSymptom::of(&usual, ""))),
+            .then(|| format!("{}: {}", usual.checker, failures::SavedSymptom::of(&usual))),
     );
     let mut has_usual = true;
     match rng.random_range(0..5) {
