@@ -271,6 +271,10 @@ pub(super) fn check_visit(
         return Err(Error::usage("it is written for another number of nodes"));
     }
     context.check_scenario(scenario, ChosenBy::Seed)?;
+    // A scenario with assertions runs as if the user had named it, so its targets must be possible as written.
+    if scenario.has_assertions() {
+        context.check_scenario(scenario, ChosenBy::Name)?;
+    }
     let is_burst = |line: &Line| matches!(line, Line::StepCommand(StepCommand::Write(..), _));
     let has_burst = scenario.lines.iter().any(|lines| lines.iter().all(is_burst));
     if has_burst && visit.combination.fault().is_some() && context.plan.system().client.is_program() {
